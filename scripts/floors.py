@@ -25,7 +25,7 @@ FLOORS = (
     ("certificates", ("tls",)),
     ("policy", ("cluster",)),
     ("the operating system", ("machine",)),
-    ("errors", ("errors",)),
+    ("what all are made of", ("errors", "frozen")),
 )
 """Name and rooms of each floor, from the top: a room is a package, or a module of its own."""
 WALLS = {

@@ -14,6 +14,7 @@ import logging
 import re
 from typing import TYPE_CHECKING
 
+import frozen
 from backup import compression, rclone_errors
 from backup import listing as listings
 
@@ -36,7 +37,7 @@ _NAME = re.compile(
 _PART = re.compile(r"[0-9a-f]{1,16}/[0-9a-z.-]{1,255}\.partial")  # rclone shortens long names
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Segment:
     """A stretch of recorded changes, as its name tells.
 

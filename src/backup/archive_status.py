@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import dataclasses
 import pathlib
 
+import frozen
 from backup import listing as listings
 from machine import codec
 
@@ -13,7 +13,7 @@ _SILENT = 60.0  # seconds after which what was told says nothing of now
 _LATE = 300.0  # seconds of changes that are not stored, after which that is a fault
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Status:
     """How far the archive is; times in seconds since the epoch, 0 for never.
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import time
 from typing import TYPE_CHECKING
 
 import errors
+import frozen
 from backup import create, moments, operations, recorded
 from backup import manifest as manifests
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from backup import seal
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Chosen:
     """A moment that can be restored.
 

@@ -5,16 +5,16 @@ Two applications that are told one `cluster-name` would delete each other's back
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
 
+import frozen
 from backup import owner as owners
 
 if TYPE_CHECKING:
     from backup import listing as listings
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Claimant:
     """Who wants to write in a folder.
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import errno
 import hashlib
 import os
@@ -10,6 +9,7 @@ import subprocess
 import zlib
 from typing import TYPE_CHECKING
 
+import frozen
 from backup import rclone_errors
 from machine import files, processes
 
@@ -28,7 +28,7 @@ _PACK = {"zstd": ("-q", "-1", "-T1", "-c"), "gzip": ("-1", "-n", "-c")}
 _UNPACK = {"zstd": ("-q", "-d", "-c"), "gzip": ("-d", "-c")}
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Digest:
     """A file's size in bytes and its sha256."""
 

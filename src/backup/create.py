@@ -13,6 +13,7 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
+import frozen
 from backup import catalog as catalogs
 from backup import compression, proof, worker
 from backup import manifest as manifests
@@ -34,7 +35,7 @@ _EVERY = 5.0  # seconds between two words on progress
 _PREFIX = "etcd-backup-"
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class About:
     """Who takes a backup, and of what.
 
@@ -237,7 +238,7 @@ def _held(folder: pathlib.Path, *, wait: bool = False) -> Generator[bool]:
         os.close(descriptor)
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class _Facts:
     revision: int
     storage_version: str

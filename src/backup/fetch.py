@@ -7,6 +7,7 @@ import pathlib
 import shutil
 from typing import TYPE_CHECKING
 
+import frozen
 from backup import archive, compression, peer_transfer, rclone, rclone_errors
 from backup import catalog as catalogs
 from backup import manifest as manifests
@@ -23,7 +24,7 @@ UNMADE = "that moment cannot be made"
 """Begins why a backup and what was archived since are of no use together."""
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class File:
     """A file on this unit, such as an action's `path` or the resource; others may change it.
 
@@ -38,7 +39,7 @@ class File:
     size: int = 0
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Shared:
     """A file that another unit serves (`peer_transfer.Share`).
 
@@ -53,7 +54,7 @@ class Shared:
     size: int
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Stored:
     """A backup on the remote.
 
@@ -75,7 +76,7 @@ class Stored:
         return Stored(folder, manifest.id, manifest.sha256, manifest.size)
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Moment(Stored):
     """A snapshot of one revision, made here of a backup and the archive (`backup.moments`).
 
@@ -93,7 +94,7 @@ TLS = tuple[pathlib.Path, pathlib.Path, pathlib.Path]
 """Files of certificate, key and authority."""
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Fetched:
     """A snapshot on this disk, with the content that was meant.
 

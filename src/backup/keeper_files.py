@@ -7,6 +7,7 @@ import dataclasses
 import pathlib
 from typing import TYPE_CHECKING
 
+import frozen
 from backup import catalog as catalogs
 from backup import claimant as claimants
 from backup import listing as listings
@@ -50,7 +51,7 @@ def told_reason() -> dict[str, str]:
     return {"reason": told} if told else {}
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Config:
     """What the charm tells the keeper; no secrets.
 
@@ -237,7 +238,7 @@ class Config:
         return not self.remote or self.interval <= 0
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Status:
     """What the keeper tells the charm; times in seconds since the epoch, 0 for never.
 

@@ -8,6 +8,7 @@ import os
 import re
 from typing import TYPE_CHECKING
 
+import frozen
 from backup import manifest as manifests
 from backup import owner as owners
 from backup import pins as pinning
@@ -26,7 +27,7 @@ _CLAIM = re.compile(
 )  # as it is written
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Listing:
     """What a folder holds.
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import dataclasses
 import datetime
 import json
 import re
 import secrets
 
+import frozen
 from backup import schedule, seal
 from cluster import revisions
 from machine import codec, outside
@@ -23,7 +23,7 @@ LONGEST = 100 * 86400.0  # seconds that taking a backup may last
 FILE = re.compile(rf"({ID.pattern})(\.db|\.db\.zst|\.db\.gz|\.json|\.[0-9a-z.]{{1,60}}\.partial)")
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Manifest:
     """What is known of a backup; the JSON beside it.
 

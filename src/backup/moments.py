@@ -16,6 +16,7 @@ import math
 import time
 from typing import TYPE_CHECKING
 
+import frozen
 from backup import manifest as manifests
 
 if TYPE_CHECKING:
@@ -34,7 +35,7 @@ class MomentError(LookupError):
     """There is no way to that moment; the text is one sentence."""
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Way:
     """How a revision is reached.
 
@@ -62,7 +63,7 @@ class Way:
         return self.base.size + _SLOWNESS * sum(segment.size for segment in self.segments)
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Window:
     """Revisions of one timeline that can all be restored.
 
@@ -81,7 +82,7 @@ class Window:
     ended: float
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Moments:
     """What can be restored from one folder.
 

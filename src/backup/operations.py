@@ -13,6 +13,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 import errors
+import frozen
 from backup import catalog as catalogs
 from backup import claimant as claimants
 from backup import copies, pins, rclone_errors, schedule, seal
@@ -34,7 +35,7 @@ class BackupError(Exception):
     """Nothing was done; the text is one sentence."""
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Operations:
     """One cluster's backups, as one unit works on them.
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import argparse
 import contextlib
-import dataclasses
 import errno
 import http.server
 import ipaddress
@@ -24,6 +23,7 @@ import subprocess
 import sys
 from typing import Any
 
+import frozen
 from backup import rclone, rclone_errors, remote_settings
 from etcd import config as etcd_config
 from machine import processes, sandbox
@@ -39,7 +39,7 @@ _STRANGERS = 32  # of those at most: systemd lets the server have 64 threads
 PORTS = range(20000, 30000)  # below those that Linux gives to connections that it makes
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Share:
     """One file for the other units.
 

@@ -6,10 +6,10 @@ takes it all the same, and the manifest keeps its code.
 
 from __future__ import annotations
 
-import dataclasses
 import json
 from typing import TYPE_CHECKING
 
+import frozen
 from backup import manifest as manifests
 from machine import codec, outside
 
@@ -23,7 +23,7 @@ FORMAT = 1
 LONGEST = 200  # characters of a label
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Pin:
     """Who pinned a backup, and why; the JSON beside it.
 

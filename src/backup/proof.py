@@ -13,6 +13,7 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
+import frozen
 from etcd import client as clients
 from etcd import responses, scratch
 from etcd import snapshot as snapshots
@@ -32,7 +33,7 @@ _HASH = 60.0  # seconds for the hash of a store, and what its size takes besides
 _PASSES = 8  # how often a snapshot is read or written until it is restored, opened and hashed
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Limits:
     """What a proof may take of the machine.
 
@@ -51,7 +52,7 @@ class Limits:
         return cls(memory, cls.seconds + _PASSES * size / snapshots.SLOW_DISK)
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Proof:
     """What the restored backup was found to hold.
 

@@ -25,6 +25,7 @@ import time
 from collections.abc import Callable
 from typing import IO, TYPE_CHECKING, Any, cast
 
+import frozen
 from backup import rclone_errors, rclone_process
 from machine import files, outside, processes
 
@@ -47,7 +48,7 @@ UPLOADS = ("--no-check-dest", "--copy-links", *_UNCOMPARED)
 _UPLOAD = ("copyto", *UPLOADS)
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Entry:
     """One object on the remote.
 

@@ -9,6 +9,7 @@ import itertools
 import re
 from typing import TYPE_CHECKING
 
+import frozen
 from backup import manifest as manifests
 from backup import moments
 from etcd import segment as segments
@@ -24,7 +25,7 @@ _AT_ONCE = 50  # segments on the disk
 _UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Found:
     """A revision: the newest at a time, or one that was named.
 
@@ -39,7 +40,7 @@ class Found:
     error: float = 0.0
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Change:
     """One key's change.
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import enum
 
+import frozen
 from backup import rclone_errors, remote_settings
 
 
@@ -18,7 +19,7 @@ class State(enum.Enum):
     WRONG = "wrong"
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Choice:
     """Where backups go.
 

@@ -7,6 +7,7 @@ import hashlib
 import re
 from typing import TYPE_CHECKING
 
+import frozen
 from backup import rclone_errors
 from machine import codec, outside
 
@@ -22,7 +23,7 @@ _OF_FILES = re.compile(r"file|path|socket|cert|ccache|command|credentials$|^ssh$
 PASSED = ("AWS_", "AZURE_", "GOOGLE_", "OS_")  # of variables that rclone's backends read
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Settings:
     """What reaching a remote takes. Holds credentials: write it to 0600 files only.
 
@@ -116,7 +117,7 @@ class Settings:
 _SETTINGS = codec.Codec(Settings, otherwise=codec.Form(free=True, longest=outside.LARGEST))
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class S3:
     """What the `s3` interface tells, typed.
 

@@ -8,6 +8,8 @@ import hashlib
 import re
 from typing import TYPE_CHECKING
 
+import frozen
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable, Iterable
 
@@ -44,7 +46,7 @@ def interval(text: str, option: str = "backup-interval", least: float = LEAST) -
     return seconds
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Pace:
     """How fast a scheduled backup goes, bytes per second.
 
@@ -138,7 +140,7 @@ def prove_now(every_nth: int, since: int, any_proven: bool) -> bool:
     return every_nth > 0 and (not any_proven or since >= every_nth)
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Point:
     """One backup as retention sees it.
 
@@ -153,7 +155,7 @@ class Point:
     proven: bool = False
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Retention:
     """Which backups stay. All zero: every one.
 

@@ -14,6 +14,7 @@ import re
 import secrets
 from typing import TYPE_CHECKING, Any
 
+import frozen
 from machine import codec, outside
 
 if TYPE_CHECKING:
@@ -28,7 +29,7 @@ _SHORT = 32  # hexadecimal digits: 128 bits of the code
 _CODE, _KEY = "hmac_sha256", "hmac_key"
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Key:
     """One key.
 
@@ -43,7 +44,7 @@ class Key:
     made_at: float
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Keys:
     """The application's keys, newest first; none before the leader has made one."""
 

@@ -20,6 +20,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 import errors
+import frozen
 from backup import manifest as manifests
 from backup import proof, rclone_errors
 from etcd import client as clients
@@ -45,7 +46,7 @@ _NICE = 9  # of a proof, beyond the keeper's own: nobody waits for it
 _STRIDE = 64 * 1024  # bytes of a snapshot between two rests
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Cluster:
     """How a child reaches etcd.
 

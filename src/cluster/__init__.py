@@ -1,1 +1,1 @@
-"""Membership policy: pure functions over frozen pictures, no I/O, no imports of ours."""
+"""Membership policy: pure functions over frozen pictures, without any I/O."""

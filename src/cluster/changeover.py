@@ -21,6 +21,8 @@ import dataclasses
 import time
 from typing import TYPE_CHECKING, Protocol
 
+import frozen
+
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
 
@@ -50,7 +52,7 @@ class Dated(Protocol):
         ...
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Authority:
     """One that is not the cluster's own; times are the leader's, in Unix seconds.
 
@@ -69,7 +71,7 @@ class Authority:
     idle: int = 0
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Unit:
     """One unit that clients can read a bundle from, or soon will.
 
@@ -84,7 +86,7 @@ class Unit:
     shows: frozenset[str] = frozenset()
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Scene:
     """What a move depends on.
 

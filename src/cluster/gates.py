@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import dataclasses
-
+import frozen
 from cluster import queries, rotation, versions
 from cluster import upgrade as upgrades
 from cluster import view as views
@@ -12,7 +11,7 @@ FIRST_DOWN = (3, 6)
 """The first minor version that can write its store as the one before it reads it."""
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Gate:
     """One condition of an upgrade.
 

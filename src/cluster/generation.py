@@ -7,8 +7,9 @@ stamp carries the committed record's token.
 
 from __future__ import annotations
 
-import dataclasses
 import enum
+
+import frozen
 
 
 class Source(enum.Enum):
@@ -20,7 +21,7 @@ class Source(enum.Enum):
     PREVIOUS = "previous"  # data kept aside by a replaced generation, put back
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Founder:
     """A unit named by the record as one that starts this generation's data.
 
@@ -38,7 +39,7 @@ class Founder:
         return member_name(self.unit)
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Detail:
     """What a generation's data is made from; "" and 0 where there is nothing to say.
 
@@ -85,7 +86,7 @@ class Detail:
     reason: str = ""
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Generation:
     """One committed or proposed founding of the cluster.
 

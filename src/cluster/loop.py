@@ -9,6 +9,7 @@ from __future__ import annotations
 import dataclasses
 from typing import TYPE_CHECKING, Any
 
+import frozen
 from cluster import generation as generations
 from cluster import plan as plans
 from cluster import steps
@@ -30,12 +31,12 @@ RECORD = 60.0
 """Seconds for which a hook acts on the record that it has read: it never gets a newer one."""
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Look:
     """Everything is to be looked at; sent a `views.View`."""
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Planned:
     """What is planned now; sent nothing.
 
@@ -48,26 +49,26 @@ class Planned:
     now: float
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Time:
     """How late it is; sent seconds of a clock that nobody sets."""
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Say:
     """The sentence is to be shown at once: this hook takes long; sent nothing."""
 
     message: str
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Do:
     """A step is to be done; sent "", or one sentence that says why it could not be."""
 
     step: steps.Step
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Again:
     """Another hook is to come; sent nothing.
 
@@ -85,7 +86,7 @@ _FOLLOWED = (steps.RecordUpgrade, steps.Lower, steps.Rehearse, steps.Rotate, ste
 Request = Look | Planned | Time | Say | Do | Again
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Ended:
     """What a hook came to.
 

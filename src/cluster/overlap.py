@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import dataclasses
+import frozen
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Overlap:
     """The operator's word on it.
 

@@ -6,9 +6,9 @@ first one that speaks, and whose steps pass the guard on quorum, is the plan.
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
 
+import frozen
 from cluster import (
     corruption,
     founding,
@@ -56,7 +56,7 @@ _SLOW = (
 )
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Plan:
     """What to do now, in order, and what to say meanwhile.
 

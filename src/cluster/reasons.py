@@ -5,11 +5,12 @@
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Mapping  # noqa: TC003 - a public type of this module
 
+import frozen
 
-@dataclasses.dataclass(frozen=True)
+
+@frozen.dataclass
 class Reason:
     """One reason.
 

@@ -9,6 +9,8 @@ from __future__ import annotations
 import dataclasses
 import enum
 
+import frozen
+
 PEER, CLIENT = "peer", "client"
 DOMAINS = (PEER, CLIENT)
 _MARK = 16  # characters
@@ -30,7 +32,7 @@ ORDER = {
 """The stages of each domain: nobody outside of the cluster knows the peers' authority."""
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Rotation:
     """One authority takes over from another.
 

@@ -6,9 +6,10 @@ again from what it then sees.
 
 from __future__ import annotations
 
-import dataclasses
 import math
 from typing import TYPE_CHECKING, ClassVar
+
+import frozen
 
 if TYPE_CHECKING:
     from cluster import generation as generations
@@ -17,7 +18,7 @@ if TYPE_CHECKING:
     from cluster import view as views
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Step:
     """Base of all steps.
 
@@ -37,7 +38,7 @@ class Step:
     by_record: ClassVar[bool] = False
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Propose(Step):
     """Leader: write `proposal`, to be prepared by every founder; None withdraws it."""
 
@@ -47,7 +48,7 @@ class Propose(Step):
     reason: str = ""
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Commit(Step):
     """Leader: write `generation` (and drop `proposal` when it is the one committed)."""
 
@@ -56,7 +57,7 @@ class Commit(Step):
     generation: generations.Generation
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Prepare(Step):
     """Build `prepared/<token>/` from the proposal's source. The running cluster is not touched.
 
@@ -66,14 +67,14 @@ class Prepare(Step):
     proposal: generations.Generation
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Discard(Step):
     """Remove `prepared/<token>/` of a proposal that was withdrawn."""
 
     token: str
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Stop(Step):
     """Stop the local etcd and keep it stopped.
 
@@ -84,14 +85,14 @@ class Stop(Step):
     last: bool = False
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class SetAside(Step):
     """Rename `current/` to `kept/...`: etcd is stopped first. Nothing is deleted."""
 
     reason: str
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Adopt(Step):
     """Rename `prepared/<token>/` to `current/`; there is no `current/`."""
 
@@ -99,7 +100,7 @@ class Adopt(Step):
     token: str
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class PutBack(Step):
     """Rename the kept data of `token` to `current/`; there is no `current/`."""
 
@@ -107,7 +108,7 @@ class PutBack(Step):
     token: str
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Found(Step):
     """Stamp an empty `current/` and start etcd `new` with the generation's initial cluster."""
 
@@ -115,7 +116,7 @@ class Found(Step):
     generation: generations.Generation
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Join(Step):
     """Stamp an empty `current/` and start etcd `existing` with exactly this initial cluster."""
 
@@ -124,14 +125,14 @@ class Join(Step):
     initial_cluster: str
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class CatchUp(Step):
     """Promote this unit's learner as soon as etcd agrees, and wait until it serves, in bounds."""
 
     peer_url: str
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Start(Step):
     """Start etcd on the `current/` data it has (its WAL says who it is).
 
@@ -144,7 +145,7 @@ class Start(Step):
     compare: bool = True
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Restart(Step):
     """Restart etcd for what it reads only at its start, leadership moved away first.
 
@@ -158,26 +159,26 @@ class Restart(Step):
     release: str = ""
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class EndTurn(Step):
     """This unit has nothing to restart for any more: the next one may have the turn."""
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class AddLearner(Step):
     """`member add --learner` for this unit's peer URL."""
 
     peer_url: str
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Promote(Step):
     """`member promote`, refused by etcd until the learner is in sync."""
 
     member_id: int
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class RemoveMember(Step):
     """`member remove`."""
 
@@ -185,7 +186,7 @@ class RemoveMember(Step):
     member_id: int
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class UpdateMember(Step):
     """`member update`: this member's peer URL changed; the restart comes after."""
 
@@ -193,45 +194,45 @@ class UpdateMember(Step):
     peer_url: str
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class MoveLeader(Step):
     """Hand raft leadership from this member to another voter."""
 
     to: int
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Open(Step):
     """Let clients reach this unit's restored data: etcd starts anew and believes them."""
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Compare(Step):
     """Members hold different keys: arm the CORRUPT alarm of those that no majority agrees with."""
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Arm(Step):
     """Raise an alarm: with CORRUPT nobody can write."""
 
     alarm: views.Alarm
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Disarm(Step):
     """`alarm disarm` of one alarm."""
 
     alarm: views.Alarm
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Finish(Step):
     """After confirmation: drop or move the replaced data as asked."""
 
     generation: generations.Generation
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Wake(Step):
     """Run the charm again without waiting for Juju's tick.
 
@@ -245,7 +246,7 @@ class Wake(Step):
     within: float = math.inf
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Grant(Step):
     """Leader: write `turn`: this unit, and no other, may restart etcd now."""
 
@@ -255,7 +256,7 @@ class Grant(Step):
     number: int
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Rotate(Step):
     """Leader: write that an authority's rotation begins, or goes on.
 
@@ -272,7 +273,7 @@ class Rotate(Step):
     again: bool = False
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Fail(Step):
     """Publish this unit's `failure` of the proposal or founding with this token."""
 
@@ -282,7 +283,7 @@ class Fail(Step):
     reason: str
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class RecordUpgrade(Step):
     """Leader: write how far an upgrade is."""
 
@@ -291,7 +292,7 @@ class RecordUpgrade(Step):
     record: upgrades.Upgrade
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Lower(Step):
     """Leader: have etcd write its stores as an earlier minor version reads them, `3.5.0`."""
 
@@ -299,12 +300,12 @@ class Lower(Step):
     version: str
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class CancelLower(Step):
     """Leader: have etcd write its stores as its own version does again."""
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Rehearse(Step):
     """Run the new release on a copy of this unit's data, and tell whether that works."""
 
@@ -312,7 +313,7 @@ class Rehearse(Step):
     record: upgrades.Upgrade
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class SwitchBack(Step):
     """Start this unit's data with the release of before, and tell why.
 
@@ -327,7 +328,7 @@ class SwitchBack(Step):
     reason: str
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Switch(Step):
     """Have etcd's next start run another release: it does not run, and has no data here."""
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 from typing import TYPE_CHECKING
 
+import frozen
 from cluster import generation as generations
 from cluster import queries
 from cluster import view as views
@@ -13,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Known:
     """What a unit knows of itself beside its etcd and its disk.
 

@@ -5,9 +5,10 @@ Sources are etcd's changelogs (`CHANGELOG/` of etcd-io/etcd) and upgrade guides,
 
 from __future__ import annotations
 
-import dataclasses
 import re
 from typing import TYPE_CHECKING
+
+import frozen
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -16,7 +17,7 @@ Version = tuple[int, int, int]
 MinorVersion = tuple[int, int]
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Minor:
     """One minor version of etcd.
 

@@ -9,6 +9,7 @@ import dataclasses
 import enum
 from typing import TYPE_CHECKING
 
+import frozen
 from cluster import overlap as overlaps
 
 if TYPE_CHECKING:
@@ -34,7 +35,7 @@ class DiskFacts:
     size: int = dataclasses.field(default=0, compare=False)
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class KnownVoters:
     """Who votes in a cluster, by one unit's word.
 
@@ -47,7 +48,7 @@ class KnownVoters:
     token: str = ""
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Failure:
     """What did not work on a unit.
 
@@ -60,7 +61,7 @@ class Failure:
     reason: str
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Turn:
     """Who may restart etcd now.
 
@@ -73,7 +74,7 @@ class Turn:
     number: int = 0
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Fenced:
     """What some data was stopped for.
 
@@ -86,7 +87,7 @@ class Fenced:
     where: str = ""
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Unit:
     """One unit of the application, as Juju and its databag tell.
 
@@ -163,7 +164,7 @@ class Unit:
     shows: tuple[str, ...] = ()
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Alarm:
     """An armed alarm; `kind` is NOSPACE or CORRUPT."""
 
@@ -178,7 +179,7 @@ Before 3.6 that is so for every follower: the answers that the leader compares n
 """
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Member:
     """One member, as etcd's member list and a status probe of its endpoint tell.
 
@@ -218,7 +219,7 @@ class Service(enum.Enum):
     FAILED = "failed"  # gave up, or keeps restarting
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Disk:
     """This unit's data root.
 
@@ -250,7 +251,7 @@ class Disk:
     closed: bool = False
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Etcd:
     """The cluster as this unit sees it through its client.
 
@@ -280,7 +281,7 @@ class Etcd:
     installed: str = ""
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Policy:
     """The operator's choices and the bounds, times in seconds.
 
@@ -314,7 +315,7 @@ class Policy:
     upgrades: str = "patch"
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Releases:
     """Etcd's releases on a machine, each as `3.5.16-0123456789ab`, "" for none.
 
@@ -333,7 +334,7 @@ class Releases:
     size: int = 0
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class View:
     """Everything `plan` may know.
 

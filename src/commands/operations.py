@@ -11,6 +11,7 @@ import dataclasses
 import time
 from typing import TYPE_CHECKING, Any
 
+import frozen
 from backup import archive_status, create, keeper_files
 from backup import manifest as manifests
 from backup import operations as backups
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
     from tls import store
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Answer:
     """What a verb answers.
 

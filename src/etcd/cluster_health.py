@@ -7,6 +7,7 @@ import dataclasses
 from typing import TYPE_CHECKING
 
 import errors
+import frozen
 from cluster import versions
 from etcd import report
 
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
     from etcd import responses
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class EndpointHealth:
     """One endpoint: healthy, seconds its linearizable read took, and why it is not."""
 
@@ -28,7 +29,7 @@ class EndpointHealth:
     reason: str = ""
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Health:
     """The whole cluster at one moment.
 

@@ -12,6 +12,7 @@ import re
 from typing import Any
 
 import errors
+import frozen
 from machine import files
 from tls import pem_files
 
@@ -64,7 +65,7 @@ def served_tls(root: pathlib.Path | None = None) -> pem_files.TLSFiles:
     return dataclasses.replace(shown, ca=tls_files(GATEWAY, root).ca)
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Config:
     """Everything that etcd is told.
 

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 import json
 import re
 from typing import TYPE_CHECKING, Any, cast
 
 import errors
+import frozen
 from etcd import service
 from machine import processes
 
@@ -32,7 +32,7 @@ class FailureKind(enum.Enum):
     OTHER = "other"
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Failure:
     """A reason with the sentence for the operator.
 

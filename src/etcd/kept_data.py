@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import datetime
 import errno
 import json
@@ -11,6 +10,7 @@ import os
 from typing import TYPE_CHECKING, Any
 
 import errors
+import frozen
 from etcd import disk_facts, ownership
 from etcd import stamp as stamps
 from machine import files, outside
@@ -23,7 +23,7 @@ NOTE = "kept.json"
 _SPARE = 64 << 20  # bytes that a copy leaves to others, an etcd among them
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Kept:
     """Data that was set aside: where, what, when (UTC, ISO 8601) and why."""
 

@@ -9,6 +9,7 @@ import re
 from typing import TYPE_CHECKING, Any
 
 import errors
+import frozen
 from machine import outside
 
 if TYPE_CHECKING:
@@ -42,7 +43,7 @@ _STATUS_COLUMNS = (
 _MEMBER_COLUMNS = ("ID", "STATUS", "NAME", "PEER ADDRS", "CLIENT ADDRS", "IS LEARNER")
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Endpoints:
     """`endpoint status` of all members: who answered what, and the version that all can do."""
 

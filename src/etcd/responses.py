@@ -6,9 +6,9 @@ Facts are dictionaries by the names of etcd's JSON; gRPC's messages are brought 
 from __future__ import annotations
 
 import base64
-import dataclasses
 from typing import TYPE_CHECKING, Any
 
+import frozen
 from cluster import view as views
 from etcd import protowire
 
@@ -19,7 +19,7 @@ _KEY_NUMBERS = ("create_revision", "mod_revision", "version", "lease")
 _ALARMS = {1: "NOSPACE", 2: "CORRUPT"}
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class EndpointStatus:
     """What one endpoint says of itself.
 
@@ -56,7 +56,7 @@ class EndpointStatus:
     storage_version: str = ""
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Probe:
     """The outcome of asking one endpoint for its status: an answer or the reason of none."""
 
@@ -70,7 +70,7 @@ class Probe:
         return self.status is not None and bool(self.status.leader) and not self.status.errors
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Membership:
     """The member list as one endpoint gave it.
 
@@ -95,7 +95,7 @@ class Membership:
         return next((m for m in self.members if peer_url in m.peer_urls), None)
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class KeyValue:
     """One key at one revision."""
 
@@ -107,7 +107,7 @@ class KeyValue:
     lease: int
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class HashKV:
     """Hash of one member's store up to `revision`, comparable at equal `compact_revision`."""
 
@@ -116,7 +116,7 @@ class HashKV:
     revision: int
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Download:
     """A snapshot on disk: bytes, sha256 of the whole file, seconds it took, cluster it is of."""
 

@@ -17,6 +17,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 import errors
+import frozen
 from etcd import client as clients
 from etcd import config as etcd_config
 from etcd import failure as failures
@@ -51,7 +52,7 @@ class ScratchError(errors.EtcdError):
         self.machine = machine
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Member:
     """A started member.
 

@@ -25,6 +25,7 @@ import zlib
 from typing import TYPE_CHECKING, NamedTuple
 
 import errors
+import frozen
 from etcd import changes, responses
 from machine import codec, outside
 
@@ -43,7 +44,7 @@ _LEVEL = 1  # half the size at 100 MB/s; level 6 takes three times as long for a
 _BUFFER = 64 << 10  # bytes that are compressed at once
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Moment:
     """A linearizable read: what tells revisions from times.
 
@@ -60,7 +61,7 @@ class Moment:
     answered: int
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Header:
     """What a segment is. Whoever watches gives the first part; `Writer` knows the second.
 

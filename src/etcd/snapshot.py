@@ -7,7 +7,6 @@ by `etcdutl`, or by `etcdctl` where that does not exist yet (3.4).
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import hashlib
 import os
 import shutil
@@ -15,6 +14,7 @@ import subprocess
 from typing import TYPE_CHECKING, Any
 
 import errors
+import frozen
 from cluster import queries, versions
 from etcd import bolt, service, snapshot_stream, splice
 from machine import files, outside, processes
@@ -33,7 +33,7 @@ _TORN = (
 )
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class SnapshotInfo:
     """A file that was proven to be a snapshot.
 
@@ -280,7 +280,7 @@ def _can_bump() -> bool:
     return version >= (3, 5, 10) or (3, 4, 27) <= version < (3, 5, 0)
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class _Facts:
     revision: int
     version: str

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import math
 import re
 import time
@@ -11,6 +10,7 @@ import types
 from typing import TYPE_CHECKING
 
 import errors
+import frozen
 from cluster import queries
 from etcd import membership
 from etcd import snapshot as snapshots
@@ -35,7 +35,7 @@ _QUOTA = re.compile(
 )
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Defragmented:
     """One member's database file before and after, bytes, and the seconds it took."""
 

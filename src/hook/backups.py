@@ -8,6 +8,7 @@ import logging
 import time
 from typing import TYPE_CHECKING
 
+import frozen
 from backup import (
     archive_status,
     copies,
@@ -43,7 +44,7 @@ log = logging.getLogger(__name__)
 CHECKED = files.MEMORY / "remote-checked"
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Problem:
     """What keeps backups, or options, from being as they should be.
 

@@ -14,6 +14,7 @@ import json
 import time
 from typing import TYPE_CHECKING
 
+import frozen
 from cluster import changeover as changeovers
 from cluster import generation as generations
 from etcd import config as etcd_config
@@ -35,7 +36,7 @@ FRESH = 6 * 3600  # seconds that certificates found in order are not looked at w
 _LEAVING = 30.0  # seconds between two looks whether a unit that leaves has left
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Trust:
     """What came of it.
 

@@ -6,6 +6,7 @@ import dataclasses
 import time
 from typing import TYPE_CHECKING
 
+import frozen
 from cluster import changeover as changeovers
 from hook import client_access
 from machine import codec, outside
@@ -22,7 +23,7 @@ _MARK = 16  # characters of a fingerprint that tell it from others
 _SOON = 600.0  # seconds: what is further away is seen by update-status
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class _Noted:
     """The leader's record."""
 

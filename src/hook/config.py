@@ -12,6 +12,7 @@ import re
 import shlex
 from typing import TYPE_CHECKING, TypeAlias, TypeVar
 
+import frozen
 from backup import catalog as catalogs
 from backup import remote_settings, schedule
 from cluster import view as views
@@ -72,7 +73,7 @@ class SettingsError(Exception):
     """A value that cannot be used; the text is the sentence for `juju status`."""
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Settings:
     """What the operator chose.
 

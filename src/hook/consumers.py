@@ -13,6 +13,7 @@ import time
 import urllib.parse
 from typing import TYPE_CHECKING
 
+import frozen
 from cluster import queries, upgrade, versions
 from etcd import config as etcd_config
 from etcd import service
@@ -40,7 +41,7 @@ _HAD = "consumers-had"
 numbers of relations in the other record."""
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class _Given:
     """One certificate: its serial number, its end, and when it was signed or replaced."""
 
@@ -49,7 +50,7 @@ class _Given:
     at: int
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class _Record:
     """Number of a relation to the certificate that it was given.
 

@@ -13,6 +13,7 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
+import frozen
 from backup import archive_status, keeper_files
 from etcd import client as clients
 from etcd import data
@@ -28,7 +29,7 @@ FILE = files.MEMORY / "idle.json"
 VALID = 3600.0  # seconds until everything is looked at again
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class _Place:
     """How etcd is reached without asking Juju; an `observe.Reach`."""
 
@@ -46,7 +47,7 @@ class _Place:
         return clients.Client(self.urls, pem_files.TLSFiles(*map(pathlib.Path, self.tls)))
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class _Noted:
     """What a hook saw that left nothing to do.
 

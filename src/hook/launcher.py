@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import dataclasses
 import pathlib
 import shlex
 from typing import TYPE_CHECKING
 
 import errors
+import frozen
 from cluster import view as views
 from etcd import client as clients
 from etcd import config as etcd_config
@@ -25,7 +25,7 @@ RESTORE = "ETCD_ADMIN_RESTORE"
 """Variable that carries the parameters of a restore, as JSON, to the charm."""
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Place:
     """The cluster as this unit reaches it.
 

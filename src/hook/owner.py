@@ -8,7 +8,6 @@ another one's record, or an etcd that no record tells of, touches nothing.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import logging
 import os
 import pathlib
@@ -17,6 +16,7 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
+import frozen
 from backup import keeper_files
 from etcd import config as etcd_config
 from etcd import service
@@ -45,7 +45,7 @@ class ForeignError(errors.EtcdError):
     """The machine's etcd is not this unit's; the text says whose, and what to do."""
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Owner:
     """A unit of one application of one model.
 

@@ -17,6 +17,7 @@ import urllib.parse
 from typing import TYPE_CHECKING
 
 import errors
+import frozen
 from backup import create, fetch, keeper_files, operations, peer_transfer, rclone_errors
 from cluster import generation as generations
 from cluster import queries, restoring, revisions
@@ -37,7 +38,7 @@ MARGIN = 64 * 1024**2  # bytes that must stay free
 _PERSON = "ubuntu"  # whom juju scp and juju ssh log in as
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Source:
     """A verified snapshot on this unit, ready to be restored.
 

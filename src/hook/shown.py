@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 from typing import TYPE_CHECKING
 
 import errors
+import frozen
 from backup import keeper_files
 from hook import config as configs
 from hook import owner
@@ -27,7 +27,7 @@ FAULTS: dict[type[Exception], str] = {
 """What ends a hook with its own sentence, and the reason for it; the kinds of an error first."""
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Shown:
     """A status.
 

@@ -16,6 +16,7 @@ import threading
 import time
 from typing import TYPE_CHECKING, Any
 
+import frozen
 from backup import archive, compression, copies, moments, rclone_errors, schedule
 from keeper import thinning
 
@@ -36,7 +37,7 @@ _DAMAGED = 21600.0  # seconds until a backup that was damaged is tried again
 _END = 5.0  # seconds that a round may take to end with the keeper
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Order:
     """What a round works on.
 

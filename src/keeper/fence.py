@@ -10,7 +10,6 @@ systemd from starting it again.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import datetime
 import json
 import logging
@@ -19,6 +18,7 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
+import frozen
 from backup import keeper_files
 from etcd import config as etcd_config
 from etcd import connected, data, service
@@ -40,7 +40,7 @@ GONE = 3.0  # seconds after which a unit that is still gone is gone
 _ANSWER = 2.0  # seconds that this unit's etcd has for an answer
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Known:
     """What the charm tells about the members of this cluster and of those before it.
 

@@ -20,6 +20,7 @@ import urllib.parse
 from typing import TYPE_CHECKING, Any, cast
 
 import errors
+import frozen
 from backup import archive_status, keeper_files, schedule
 from cluster import versions
 from etcd import client as clients
@@ -46,7 +47,7 @@ _SENTENCE = 200  # characters of an error that become a label
 _VERSION = re.compile(r'^etcd_server_version\{server_version="([^"]+)"\} 1$', re.MULTILINE)
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Seen:
     """What this unit's etcd says when it is asked.
 
@@ -119,7 +120,7 @@ def render(
     return "".join(map(_family, families)) + (seen.text if seen else "")
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class _Gauge:
     name: str
     help: str

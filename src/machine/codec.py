@@ -18,6 +18,7 @@ import types
 import typing
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
+import frozen
 from machine import outside
 
 if TYPE_CHECKING:
@@ -34,7 +35,7 @@ _HEXADECIMAL = re.compile(r"[0-9a-f]{1,16}")
 _DECIMAL = re.compile(r"[0-9]{1,20}")
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Form:
     """What is asked of a value beyond its type.
 
@@ -70,7 +71,7 @@ class Form:
 _ANY = Form()
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class _Field:
     """One field of a record: its name, its key in JSON, its default, and both ways."""
 

@@ -18,6 +18,7 @@ import json
 import math
 from typing import TYPE_CHECKING, Any, cast
 
+import frozen
 from machine import outside
 from tls import certificate
 
@@ -45,7 +46,7 @@ class State(enum.Enum):
     WRONG = "wrong"
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Answer:
     """What the authority has answered.
 

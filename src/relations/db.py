@@ -10,6 +10,7 @@ import dataclasses
 import re
 from typing import TYPE_CHECKING
 
+import frozen
 from relations import network
 
 if TYPE_CHECKING:
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
 _OTHER_MODEL = re.compile(r"remote-[0-9a-f]{32}")  # so Juju names who consumes an offer
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Credentials:
     """What a consumer needs: PEM texts, where to connect, and etcd's version.
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import ipaddress
 import socket
 import urllib.parse
@@ -11,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import ops
 
+import frozen
 from relations import databag
 
 if TYPE_CHECKING:
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from cluster import view as views
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Addresses:
     """Where this unit is reached, by the network spaces of the endpoints `cluster` and `db`.
 

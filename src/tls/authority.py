@@ -12,6 +12,7 @@ import re
 import secrets
 from typing import TYPE_CHECKING, Any, cast
 
+import frozen
 from cluster import stages
 from machine import codec, outside
 from tls import certificate
@@ -47,7 +48,7 @@ class Usage(enum.Enum):
     BOTH = "both"  # etcd's peers are both; its gateway dials its own server as a client
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Pair:
     """A PEM certificate and its unencrypted PEM private key."""
 
@@ -55,7 +56,7 @@ class Pair:
     key: bytes = dataclasses.field(repr=False)
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Authority:
     """A certificate authority that can sign.
 
@@ -217,7 +218,7 @@ class Authority:
         return Pair(_pem(builder.sign(signer, hashes.SHA256())), key_pem(key))
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Authorities:
     """The application's two trust domains."""
 

@@ -8,12 +8,13 @@ from __future__ import annotations
 import base64
 import binascii
 import contextlib
-import dataclasses
 import hashlib
 import ipaddress
 import re
 import time
 from typing import TYPE_CHECKING
+
+import frozen
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable
@@ -34,7 +35,7 @@ class CertificateError(Exception):
     """A certificate, key or authority cannot be used; the text is one sentence."""
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Facts:
     """What a certificate and the authorities published with it say.
 

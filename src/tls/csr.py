@@ -7,6 +7,7 @@ import json
 import os
 from typing import TYPE_CHECKING, Any
 
+import frozen
 from tls import authority, certificate, store
 
 if TYPE_CHECKING:
@@ -16,7 +17,7 @@ if TYPE_CHECKING:
 PATH = store.ROOT / "request.json"
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Request:
     """A PEM signing request and its PEM private key (EC P-256)."""
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 import time
 from typing import TYPE_CHECKING, Any
 
+import frozen
 from tls import certificate, renewal
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ _NEEDED_BY = {
 }
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Details:
     """What one certificate or authority says of itself.
 
@@ -96,7 +96,7 @@ def _usages(cert: x509.Certificate) -> tuple[str, ...]:
     return tuple(usages)
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Entry:
     """One certificate, or one authority that certificates are verified by.
 

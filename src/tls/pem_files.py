@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
+
+import frozen
 
 if TYPE_CHECKING:
     import pathlib
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class TLSFiles:
     """Paths of PEM files: the CA bundle to trust, and a certificate with its key."""
 

@@ -7,13 +7,14 @@ only, and reads its certificate again at every handshake: saying something new n
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import re
 import socket
 import ssl
 import urllib.parse
 from concurrent import futures
 from typing import TYPE_CHECKING
+
+import frozen
 
 if TYPE_CHECKING:
     import pathlib
@@ -26,7 +27,7 @@ _MOST = 32  # peers asked at the same time
 _REQUEST = b"GET /version HTTP/1.1\r\nHost: peer\r\nConnection: close\r\n\r\n"
 
 
-@dataclasses.dataclass(frozen=True)
+@frozen.dataclass
 class Served:
     """A generation, as a certificate names it.
 
