@@ -13,11 +13,11 @@ if TYPE_CHECKING:
 
 def compare(view: views.View) -> Steps | None:
     """Leader: members hold different keys: find out whose are wrong, where a majority can tell."""
+    if views.UNNAMED not in view.etcd.alarms:
+        return None
     voters = queries.voters(view)
     able = sum(member.healthy for member in voters)
-    if views.UNNAMED not in view.etcd.alarms or able < queries.quorum(len(voters)):
-        return None
-    return (steps.Compare(),)
+    return (steps.Compare(),) if able >= queries.quorum(len(voters)) else None
 
 
 def disarm(view: views.View) -> Steps | None:
@@ -25,7 +25,9 @@ def disarm(view: views.View) -> Steps | None:
 
     Data that an earlier revision of the charm restored bears one until it is confirmed.
     """
-    if view.etcd.members is None or (view.generation is not None and view.generation.closed):
+    if not view.etcd.alarms or view.etcd.members is None:
+        return None
+    if view.generation is not None and view.generation.closed:
         return None
     there = {views.UNNAMED.member_id, *(member.id for member in view.etcd.members)}
     gone = (alarm for alarm in view.etcd.alarms if alarm.member_id not in there)
@@ -47,6 +49,8 @@ def proven(view: views.View, member: views.Member) -> str:
     A CORRUPT alarm is believed when a majority of voters is without it, and a difference when
     it is one from a majority.
     """
+    if not member.corrupt and not view.disk.differs:
+        return ""
     voters = queries.voters(view)
     needed = queries.quorum(len(voters))
     if member.corrupt and sum(not m.corrupt for m in voters) >= needed:

@@ -40,10 +40,10 @@ def found_again(view: views.View) -> Steps | None:
 
     It was never seen healthy, so nothing is lost; a unit that has yet to tell may have its data.
     """
-    founders = queries.published(view)
-    if not never_starts(view) or queries.untold(view) or not founders:
+    if not never_starts(view) or queries.untold(view):
         return None
-    return (steps.Commit(_new(view, founders)),)
+    founders = queries.published(view)
+    return (steps.Commit(_new(view, founders)),) if founders else None
 
 
 def never_starts(view: views.View) -> bool:

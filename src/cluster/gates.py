@@ -26,6 +26,8 @@ class Gate:
 
 def offered(view: views.View) -> str:
     """The release that all units have staged or run, "" where they have not, or all run it."""
+    if not any(unit.staged for unit in view.units):
+        return ""
     units = units_of(view)
     found = {unit.staged or unit.release for unit in units}
     return found.pop() if len(found) == 1 and any(unit.staged for unit in units) else ""

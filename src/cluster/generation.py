@@ -8,6 +8,7 @@ stamp carries the committed record's token.
 from __future__ import annotations
 
 import enum
+import functools
 
 import frozen
 
@@ -131,6 +132,7 @@ def member_name(unit: str) -> str:
     return unit.replace("/", "-")
 
 
+@functools.lru_cache
 def unit_name(member: str) -> str:
     """The Juju unit of an etcd member name: `my-etcd-0` is `my-etcd/0`."""
     application, _, number = member.rpartition("-")

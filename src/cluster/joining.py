@@ -38,12 +38,8 @@ def may_join(view: views.View) -> bool:
 
 def make_room(view: views.View) -> Steps | None:
     """Remove the member that this unit was before it lost its data."""
-    member = queries.mine(view)
-    if (
-        not may_join(view)
-        or member is None
-        or (member.learner and not queries.has_started(member))
-    ):
+    member = queries.mine(view) if may_join(view) else None
+    if member is None or (member.learner and not queries.has_started(member)):
         return None
     if exhausted(view) or not queries.may_remove(view, member):
         return None

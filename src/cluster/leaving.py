@@ -94,8 +94,8 @@ def _is_spared(view: views.View) -> bool:
 def remove_gone(view: views.View) -> Steps | None:
     """Leader: remove a member whose unit Juju has no more."""
     for member in view.etcd.members or ():
-        if not member.name or not queries.ours(view, member):
+        if not member.name or not queries.is_gone(view, member):
             continue
-        if queries.is_gone(view, member) and queries.may_remove(view, member):
+        if queries.ours(view, member) and queries.may_remove(view, member):
             return (steps.RemoveMember(member.id),)
     return None

@@ -85,14 +85,14 @@ def _old_may_serve(view: views.View, generation: generations.Generation) -> bool
 
 def start(view: views.View) -> Steps | None:
     """Start etcd on data of the committed generation."""
-    if not _startable(view) or view.etcd.service is not views.Service.STOPPED:
+    if view.etcd.service is not views.Service.STOPPED or not _startable(view):
         return None
     return (steps.Start(),)
 
 
 def start_again(view: views.View) -> Steps | None:
     """Try an etcd once more that gave up, after everything else that this unit can do."""
-    if not _startable(view) or view.etcd.service is not views.Service.FAILED:
+    if view.etcd.service is not views.Service.FAILED or not _startable(view):
         return None
     if view.disk.differs:
         return corruption.tell(view)

@@ -83,6 +83,7 @@ class Again:
 
 _FOLLOWED = (steps.RecordUpgrade, steps.Lower, steps.Rehearse, steps.Rotate, steps.Grant)
 """Steps whose unit looks again soon after the hook that they end: its own turn may be next."""
+_LOOK, _TIME = Look(), Time()
 Request = Look | Planned | Time | Say | Do | Again
 
 
@@ -118,15 +119,17 @@ def run(
         decide: what plans, `plans.plan` by default.
     """
     plan = yield from _round(decide, leader)
-    until, rounds, said = (yield Time()) + (LEAD if leader else STAY), 0, ""
+    until, rounds, said = (yield _TIME) + (LEAD if leader else STAY), 0, ""
     moves = 0  # rounds: a leaving unit that gets on is not cut short, however slow its machine is
-    while ((yield Time()) < until or 0 < moves < ROUNDS) if leaves else rounds < ROUNDS:
+    while ((yield _TIME) < until or 0 < moves < ROUNDS) if leaves else rounds < ROUNDS:
         rounds += 1
         if leaves and said != plan.message:
             said = plan.message
             yield Say(said)
-        seen: float = yield Time()
-        if _begins(plan) and seen > read_at + RECORD:
+        seen: float = yield _TIME
+        if not plan.steps:
+            break
+        if seen > read_at + RECORD and _begins(plan):
             yield Again(RETRY, exactly=True)
             break
         done, failed = yield from _steps(plan, seen, decide, leader)
@@ -137,7 +140,7 @@ def run(
             yield Again(RETRY)
             if not leaves:
                 break
-        if not plan.steps or any(step.ends_hook for step in done):
+        if any(step.ends_hook for step in done):
             if _follows_up(plan):
                 yield Again(RETRY, exactly=True)
             break
@@ -155,7 +158,7 @@ def run(
 def _round(
     decide: Callable[[views.View], plans.Plan] | None, leader: bool
 ) -> Generator[Request, Any, plans.Plan]:
-    view: views.View = yield Look()
+    view: views.View = yield _LOOK
     if leader and not view.leader:  # not all the while: the next hook may
         yield Again(RETRY)
     plan = (decide or plans.plan)(view)
@@ -178,7 +181,7 @@ def _steps(
     """
     done: list[steps.Step] = []
     for step in plan.steps:
-        if (yield Time()) - seen > plans.VALID and not isinstance(step, steps.Wake):
+        if (yield _TIME) - seen > plans.VALID and not isinstance(step, steps.Wake):
             break
         if step.final and step not in (yield from _round(decide, leader)).steps:
             break

@@ -134,7 +134,7 @@ def frozen(view: views.View) -> bool:
     the voters knows of yet.
     """
     return (
-        queries.unanswered(view) and lost_by_juju(view) and may_recover(view) and not view.proposal
+        queries.unanswered(view) and may_recover(view) and not view.proposal and lost_by_juju(view)
     )
 
 

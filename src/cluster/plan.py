@@ -135,12 +135,17 @@ def plan(view: views.View) -> Plan:
     """Decide this unit's next steps."""
     steps, keys = decide(view), clocks(view)
     state, message = status.describe(view)
-    quiet = state in (State.DEGRADED, State.UPGRADING) and (told_of_it(view) or _is_stuck(view))
-    waits = state is not State.HEALTHY and not quiet
-    awaited = restarting.awaited(view) or upgrading.awaited(view) or rotation.awaited(view)
-    if not steps and (waits or awaited) and not view.dying:
+    if not steps and not view.dying and _waits(view, state):
         steps = _look_again(view, state)
     return Plan(steps, state, message, keys)
+
+
+def _waits(view: views.View, state: State) -> bool:
+    """Whether this unit waits for something that no event announces."""
+    quiet = state in (State.DEGRADED, State.UPGRADING) and (told_of_it(view) or _is_stuck(view))
+    if state is not State.HEALTHY and not quiet:
+        return True
+    return restarting.awaited(view) or upgrading.awaited(view) or rotation.awaited(view)
 
 
 def _look_again(view: views.View, state: State) -> Steps:

@@ -17,20 +17,20 @@ def found(view: views.View) -> list[str]:
     return [*_members(view), *_units(view), *_etcd(view)]
 
 
-def _members(view: views.View) -> list[str]:
+def _members(view: views.View) -> Iterator[str]:
     members = view.etcd.members or ()
     foreign = [m for m in members if m.name and queries.unit_of(view, m) is None]
-    known = [m for m in members if m not in foreign]
-    return [
-        *(_foreign(view, m) for m in foreign),
-        *(_silent(view, m) for m in known if not m.healthy and not m.learner),
-        *(
-            f"etcd reports the data of {phrases.name_of(m)} as corrupt"
-            for m in members
-            if m.corrupt
-        ),
-        *(f"{phrases.name_of(m)} catches up as a learner" for m in members if m.learner),
-    ]
+    for member in foreign:
+        yield _foreign(view, member)
+    for member in members:
+        if not member.healthy and not member.learner and member not in foreign:
+            yield _silent(view, member)
+    for member in members:
+        if member.corrupt:
+            yield f"etcd reports the data of {phrases.name_of(member)} as corrupt"
+    for member in members:
+        if member.learner:
+            yield f"{phrases.name_of(member)} catches up as a learner"
 
 
 def _foreign(view: views.View, member: views.Member) -> str:
@@ -115,9 +115,10 @@ def _elsewhere(view: views.View, members: list[views.Unit]) -> tuple[list[str], 
     silent: list[str] = []
     other: list[str] = []
     for unit in members:
+        if queries.committed(view, unit):
+            continue
         well = queries.is_healthy(view, unit.name)
-        new = well and queries.token_of(view, unit) is None
-        if not new and not queries.committed(view, unit):
+        if not well or queries.token_of(view, unit) is not None:  # else it is new
             (silent if well and here else other).append(unit.name)
     return silent, other
 

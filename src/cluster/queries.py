@@ -37,7 +37,7 @@ def me(view: views.View) -> views.Unit:
 
 def alive(view: views.View) -> tuple[views.Unit, ...]:
     """Units that Juju has and does not remove, by unit number."""
-    return tuple(sorted((u for u in view.units if u.alive), key=lambda u: number(u.name)))
+    return tuple(sorted([u for u in view.units if u.alive], key=lambda u: number(u.name)))
 
 
 def untold(view: views.View) -> tuple[views.Unit, ...]:
@@ -73,12 +73,17 @@ def is_member_of(member: views.Member, unit: views.Unit) -> bool:
 
 def member_of(view: views.View, unit: views.Unit) -> views.Member | None:
     """The member that belongs to `unit`, None when it has none or no quorum answers."""
-    return next((m for m in view.etcd.members or () if is_member_of(m, unit)), None)
+    for member in view.etcd.members or ():
+        if is_member_of(member, unit):
+            return member
+    return None
 
 
 def mine(view: views.View) -> views.Member | None:
     """This unit's member: the one that its etcd is, else the one of its data, else of its name."""
-    members = view.etcd.members or ()
+    members = view.etcd.members
+    if members is None:
+        return None
     data = view.disk.member if view.disk.token is not None else ""
     if data and view.unit(generations.unit_name(data)) is not None:
         data = ""
@@ -92,8 +97,10 @@ def mine(view: views.View) -> views.Member | None:
 
 def unit_of(view: views.View, member: views.Member) -> views.Unit | None:
     """The unit that `member` belongs to, None when Juju has no such unit."""
-    found = next((u for u in view.units if is_member_of(member, u)), None)
-    return found or heir(view, member)
+    for unit in view.units:
+        if is_member_of(member, unit):
+            return unit
+    return heir(view, member)
 
 
 def heir(view: views.View, member: views.Member) -> views.Unit | None:
@@ -147,7 +154,10 @@ def is_healthy(view: views.View, name: str) -> bool:
 
 def learner(view: views.View) -> views.Member | None:
     """The learner that etcd has now: there can only be one at a time."""
-    return next((m for m in view.etcd.members or () if m.learner or not m.name), None)
+    for member in view.etcd.members or ():
+        if member.learner or not member.name:
+            return member
+    return None
 
 
 def database(view: views.View) -> int:
@@ -233,7 +243,7 @@ def known_voters(
         unit: its name.
         answered: a quorum answers it now.
     """
-    if not seen.voters:
+    if not seen.voters or (seen.voters, seen.token) == (told.voters, told.token):
         return told
     stays = told.token == seen.token and set(told.voters) <= set(seen.voters)
     known = unit in told.voters or unit not in seen.voters
@@ -403,9 +413,9 @@ def _away(unit: views.Unit, member: str) -> bool:
 def wants_turn(view: views.View, unit: views.Unit) -> bool:
     """Whether the running etcd of `unit` has to restart for an address or a configuration."""
     member = member_of(view, unit)
-    if member is None or member.learner or not committed(view, unit):
+    if member is None or member.learner:
         return False
-    return unit.stale or moved(member, unit)
+    return (unit.stale or moved(member, unit)) and committed(view, unit)
 
 
 def turn_of_another(view: views.View) -> bool:

@@ -22,6 +22,8 @@ def grant(view: views.View) -> Steps | None:
     holder = view.unit(view.turn.unit)
     waiting = upgrading.in_order(view, [u for u in queries.alive(view) if _wants_turn(view, u)])
     unused = is_unused(view)
+    if not waiting and not unused:
+        return None
     member = queries.member_of(view, holder) if holder is not None else None
     able = holder in waiting and member is not None and member.healthy
     bound = view.policy.learner_deadline if able else view.policy.answer_wait
@@ -79,24 +81,27 @@ def restart(view: views.View) -> Steps | None:
     if member is None:
         return _restart_without_quorum(view)
     moved = queries.moved(member, own) and not member.learner
-    leaves = queries.somebody_leaves(view) and not moved
-    if _has_turn(view) and leaves:
+    if _has_turn(view) and not moved and queries.somebody_leaves(view):
         return (steps.EndTurn(),)  # each would wait for the other: there will be another turn
     release = upgrading.due(view)
     if not (moved or view.etcd.stale or release):
-        late = view.waited(queries.turn_key(view)) > view.policy.answer_wait  # not all are well
-        idle = late or not _wants_turn(view, own)
-        return (steps.EndTurn(),) if _has_turn(view) and idle else None
+        return (steps.EndTurn(),) if _has_turn(view) and _is_idle(view) else None
     if moved and own.peer_url and _is_unreached(view, member):
         return (steps.UpdateMember(member.id, own.peer_url),)
     if not member.learner and not _has_turn(view) and len(view.etcd.members or ()) > 1:
         return None
-    if not queries.may_restart(view, member) or leaves:
+    if not queries.may_restart(view, member) or (not moved and queries.somebody_leaves(view)):
         return None
     if handed := local.hand_over(view, member):
         return handed  # takes seconds: whether all others are well is looked at again after it
     update = (steps.UpdateMember(member.id, own.peer_url),) if moved and own.peer_url else ()
     return (*update, steps.Restart(release))
+
+
+def _is_idle(view: views.View) -> bool:
+    """Whether this unit has no use for its turn, or has waited in vain for all to be well."""
+    late = view.waited(queries.turn_key(view)) > view.policy.answer_wait
+    return late or not _wants_turn(view, queries.me(view))
 
 
 def _is_unreached(view: views.View, member: views.Member) -> bool:

@@ -230,6 +230,8 @@ def give_up(view: views.View) -> Steps | None:
 
 def discard(view: views.View) -> Steps | None:
     """Remove what was prepared for proposals that did not come to be."""
+    if not view.disk.prepared:
+        return None
     wanted = {g.token for g in (view.proposal, view.generation) if g is not None}
     wanted -= {view.disk.token}
     return tuple(steps.Discard(t) for t in view.disk.prepared if t not in wanted) or None

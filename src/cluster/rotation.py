@@ -43,9 +43,10 @@ def in_order(view: views.View, units: list[views.Unit]) -> list[views.Unit]:
 
 def begin(view: views.View) -> Steps | None:
     """Replace an authority long before it ends."""
-    rotating = {record.domain for record in view.rotations}
-    due = [domain for domain in view.ending if domain not in rotating]
-    return (steps.Rotate(due[0]),) if due and is_calm(view) else None
+    for domain in view.ending:
+        if all(record.domain != domain for record in view.rotations) and is_calm(view):
+            return (steps.Rotate(domain),)
+    return None
 
 
 def advance(view: views.View) -> Steps | None:
@@ -53,7 +54,7 @@ def advance(view: views.View) -> Steps | None:
 
     A stage that has yet to begin, as an earlier leader's clock was ahead, begins again.
     """
-    for record in view.rotations if is_calm(view) else ():
+    for record in view.rotations if view.rotations and is_calm(view) else ():
         if record.since > view.now + AHEAD:
             return (steps.Rotate(record.domain, record.stage, again=True),)
         if not late(view, record) and view.now >= _lasts_until(view, record):

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import dataclasses
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import frozen
 from cluster import generation as generations
@@ -11,7 +10,9 @@ from cluster import queries
 from cluster import view as views
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Sequence
+
+_NO_RELEASES = views.Releases()
 
 
 @frozen.dataclass
@@ -39,7 +40,7 @@ class Known:
     options: str = ""
     cut_off: bool = False
     waited: float = 0.0
-    releases: views.Releases = dataclasses.field(default_factory=views.Releases)
+    releases: views.Releases = _NO_RELEASES
     believes: tuple[str, ...] = ()
     shows: tuple[str, ...] = ()
 
@@ -67,53 +68,68 @@ def describe_unit(
         proposal: the next one.
         patience: seconds without a quorum that are no news (`Policy.answer_wait`).
     """
-    records = [record for record in (proposal, committed) if record is not None]
     answered = etcd.members is not None and committed is not None
-    failure = me.failure
-    if failure and etcd.members is not None and failure.of not in {r.token for r in records}:
-        failure = None
-    own = (m for m in etcd.members or () if m.id == etcd.local_id) if answered else ()
     told = queries.known_voters(
         views.KnownVoters(me.voters, me.voters_of), known.voters, me.name, answered=answered
     )
     replaced = committed.detail.previous_token if committed else ""
-    here = known.releases if disk.token is not None else views.Releases()
-    return dataclasses.replace(
-        me,
-        peer_url=known.peer_url or me.peer_url,
-        client_url=known.client_url or me.client_url,
-        token=disk.token,
-        member=disk.member,
-        failure=failure,
-        member_id=etcd.local_id,
-        started=etcd.local_id is not None,
-        prepared=next((r.token for r in records if queries.ready_for(disk, r)), None),
-        kept=replaced if replaced in disk.kept else "",
-        heard=committed.token if committed else "",
-        broken=bool(disk.broken),
-        unanswered=not answered and committed is not None and known.waited > patience,
-        facts=disk.facts,
-        stale=etcd.stale,
-        voters=told.voters,
-        voters_of=told.token,
-        joins=known.joins,
-        registered_peer_url=next(
-            (m.peer_urls[0] for m in own if m.peer_urls), me.registered_peer_url
-        ),
-        options=known.options,
-        cut_off=known.cut_off,
-        release=here.active,
-        staged=here.offered if here.offered != here.active else "",
-        before=here.before,
-        believes=me.believes if etcd.stale else known.believes,
-        shows=known.shows,
-    )
+    here = known.releases if disk.token is not None else _NO_RELEASES
+    of_disk = {
+        "token": disk.token,
+        "member": disk.member,
+        "prepared": _prepared(disk, proposal) or _prepared(disk, committed),
+        "kept": replaced if replaced in disk.kept else "",
+        "broken": bool(disk.broken),
+        "facts": disk.facts,
+        "release": here.active,
+        "staged": here.offered if here.offered != here.active else "",
+        "before": here.before,
+        "shows": known.shows,
+    }
+    of_etcd = {
+        "peer_url": known.peer_url or me.peer_url,
+        "client_url": known.client_url or me.client_url,
+        "failure": me.failure and _failure(me.failure, etcd, proposal, committed),
+        "member_id": etcd.local_id,
+        "started": etcd.local_id is not None,
+        "heard": committed.token if committed else "",
+        "unanswered": not answered and committed is not None and known.waited > patience,
+        "stale": etcd.stale,
+        "voters": told.voters,
+        "voters_of": told.token,
+        "joins": known.joins,
+        "registered_peer_url": (answered and _registered(etcd)) or me.registered_peer_url,
+        "options": known.options,
+        "cut_off": known.cut_off,
+        "believes": me.believes if etcd.stale else known.believes,
+    }
+    now: dict[str, Any] = {**vars(me), **of_disk, **of_etcd}
+    return me if now == vars(me) else views.Unit(*now.values())
+
+
+def _prepared(disk: views.Disk, record: generations.Generation | None) -> str | None:
+    return record.token if record is not None and queries.ready_for(disk, record) else None
+
+
+def _failure(
+    failure: views.Failure, etcd: views.Etcd, *records: generations.Generation | None
+) -> views.Failure | None:
+    counts = etcd.members is None or any(r is not None and r.token == failure.of for r in records)
+    return failure if counts else None
+
+
+def _registered(etcd: views.Etcd) -> str:
+    """The peer URL that etcd lists for the local member, "" for none."""
+    for member in etcd.members or ():
+        if member.id == etcd.local_id and member.peer_urls:
+            return member.peer_urls[0]
+    return ""
 
 
 def seen(
     etcd: views.Etcd,
     committed: generations.Generation | None,
-    units: Iterable[views.Unit],
+    units: Sequence[views.Unit],
     before: views.KnownVoters,
 ) -> views.KnownVoters:
     """The voters that a quorum agrees upon now, else those of before.
@@ -122,10 +138,14 @@ def seen(
     """
     if etcd.members is None or committed is None:
         return before
-    at = {unit.peer_url: unit.name for unit in units if unit.peer_url}
-    names = (
-        generations.unit_name(m.name) if m.name else at.get(next(iter(m.peer_urls), ""), "")
+    names = [
+        generations.unit_name(m.name) if m.name else _unit_at(m, units)
         for m in etcd.members
         if not m.learner
-    )
+    ]
     return views.KnownVoters(tuple(sorted(filter(None, names))), committed.token)
+
+
+def _unit_at(member: views.Member, units: Sequence[views.Unit]) -> str:
+    at = {unit.peer_url: unit.name for unit in units if unit.peer_url}
+    return at.get(next(iter(member.peer_urls), ""), "")

@@ -75,9 +75,10 @@ def wants_turn(view: views.View, unit: views.Unit) -> bool:
 
     Nobody keeps a turn while the upgrade is paused: who joins or leaves waits for its end.
     """
-    record, member = record_of(view), queries.member_of(view, unit)
-    if record is not None and record.paused:
+    record = record_of(view)
+    if record is None or record.paused:
         return False
+    member = queries.member_of(view, unit)
     voter = member is not None and not member.learner
     return voter and queries.committed(view, unit) and bool(target(view, unit))
 
@@ -87,11 +88,13 @@ def due(view: views.View) -> str:
 
     A restart for options is one for options alone: its turn was given while not all was well.
     """
+    record = record_of(view)
+    if record is None or not record.phase.open or record.paused:
+        return ""
     own = queries.me(view)
     if view.etcd.stale or queries.wants_turn(view, own) or not gates.all_well(view):
         return ""
-    record = record_of(view)
-    if record is None or record.paused or (_has_begun(view, record) and not _settled(view)):
+    if _has_begun(view, record) and not _settled(view):
         return ""
     if record.phase is Phase.ROLLING and _is_raised(view, record):
         return ""
@@ -305,9 +308,10 @@ def _refused(record: upgrades.Upgrade, unit: views.Unit) -> bool:
 
 def try_(view: views.View) -> Steps | None:
     """Try the release on a copy of this unit's data."""
-    record, own = record_of(view), queries.me(view)
+    record = record_of(view)
     if record is None or record.phase not in (Phase.CHECKING, Phase.ROLLING):
         return None
+    own = queries.me(view)
     if not _may_follow(record, own) or _refused(record, own) or view.etcd.local_id is None:
         return None
     return (steps.Rehearse(record),)
@@ -318,10 +322,11 @@ def go_back(view: views.View) -> Steps | None:
 
     Also once all go back: turns come while all are well, and this one is not before it has.
     """
-    record, own = record_of(view), queries.me(view)
-    if record is None or own.release != record.to or not _may_return(view):
+    record = record_of(view)
+    if record is None or record.phase not in (Phase.ROLLING, Phase.RETURNING):
         return None
-    if record.phase not in (Phase.ROLLING, Phase.RETURNING):
+    own = queries.me(view)
+    if own.release != record.to or not _may_return(view):
         return None
     if view.etcd.service is views.Service.FAILED:
         reason = view.etcd.failure or view.disk.broken or "etcd ends at its start"

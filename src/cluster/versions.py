@@ -5,6 +5,7 @@ Sources are etcd's changelogs (`CHANGELOG/` of etcd-io/etcd) and upgrade guides,
 
 from __future__ import annotations
 
+import functools
 import re
 from typing import TYPE_CHECKING
 
@@ -52,18 +53,21 @@ MINORS: Mapping[MinorVersion, Minor] = {
 """What is known of each minor version; of a newer one nothing is."""
 
 
+@functools.lru_cache
 def parse(text: str) -> Version | None:
     """The numbers of `3.5.16` or `3.6.0-rc.1`, None where there are none."""
     found = re.match(r"(\d{1,9})\.(\d{1,9})\.(\d{1,9})", text)
     return (int(found[1]), int(found[2]), int(found[3])) if found else None
 
 
+@functools.lru_cache
 def minor_of(text: str) -> MinorVersion:
     """The minor version of `3.5.16` or `3.5`; (0, 0) where there is none."""
     found = re.match(r"(\d{1,9})\.(\d{1,9})", text)
     return (int(found[1]), int(found[2])) if found else (0, 0)
 
 
+@functools.lru_cache
 def dotted(version: tuple[int, ...]) -> str:
     """`3.5.16` or `3.5`."""
     return ".".join(map(str, version))

@@ -399,8 +399,14 @@ class View:
 
     def unit(self, name: str) -> Unit | None:
         """The unit called `name`, None when neither Juju nor the relation knows it."""
-        return next((u for u in self.units if u.name == name), None)
+        for unit in self.units:
+            if unit.name == name:
+                return unit
+        return None
 
     def waited(self, key: str) -> float:
         """Seconds since this unit first saw the situation `key`, 0 when it just did."""
-        return next((max(0.0, self.now - t) for k, t in self.since if k == key), 0.0)
+        for situation, began in self.since:
+            if situation == key:
+                return max(0.0, self.now - began)
+        return 0.0
