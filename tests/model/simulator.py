@@ -12,9 +12,11 @@ the store, counted from the one that it began with: clients remember those.
 
 from __future__ import annotations
 
+import bisect
 import collections
 import contextlib
 import dataclasses
+import functools
 import itertools
 import random
 import zlib
@@ -50,8 +52,9 @@ RUNNING, STOPPED, FAILED, ABSENT = (
 
 FILE = generations.Detail(path="b1", revision=50)
 """A snapshot that somebody took of another cluster, which any operator may restore again."""
-OVERLAP = 60.0
-"""Seconds that clients have to learn a new authority."""
+UNFENCED = views.Fenced()
+OVERLAP = overlap.Overlap(60.0)
+"""How long clients have to learn a new authority."""
 WAIT = 5.0
 """Seconds from one look of a leaving unit to the next."""
 RELEASE = "3.6.16-a"
@@ -127,7 +130,7 @@ class Data:
         self.store: tuple[int, ...] = ()  # the first minor version that reads it
         self.closed = False  # no client reaches it
         self.returned = False  # its disk came back after its unit had told of it as lost
-        self.fenced = views.Fenced()
+        self.fenced = UNFENCED
 
     def copy(self) -> Data:
         data = Data(self.token, self.member, self.index, self.members, self.content)
@@ -342,21 +345,20 @@ class World:
 
     def peers(self, of: Machine, token: str) -> list[Machine]:
         """Machines that `of` reaches and that run a member of the cluster `token`."""
-        near = of.connected
-        return [
-            m
-            for m in (*self.machines.values(), *self.gone)
-            if m.running
-            and m.current
-            and m.current.token == token
-            and not m.paused
-            and (m is of or (near and m.up and not m.cut and m.side == of.side))
-            and (not self.rotated or self.talk(of, m))
-        ]
+        if not of.connected:
+            data = of.current
+            return [of] if of.running and data and data.token == token and not of.paused else []
+        found = []
+        for m in (*self.machines.values(), *self.gone) if self.gone else self.machines.values():
+            near = m.running and m.up and not m.cut and not m.paused and m.side == of.side
+            if near and m.current and m.current.token == token:
+                found.append(m)
+        return [m for m in found if m is of or self.talk(of, m)] if self.rotated else found
 
     def talk(self, a: Machine, b: Machine) -> bool:
         """Whether each believes what the other shows: who is shown anything else hangs up."""
-        known, others = (m.believes if m.running else m.trusts for m in (a, b))
+        known = a.believes if a.running else a.trusts
+        others = b.believes if b.running else b.trusts
         return a is b or (a.shows <= others and b.shows <= known)
 
     def check_trust(self) -> None:
@@ -378,7 +380,7 @@ class World:
         if not machines:
             return None
         best = _newest(machines)
-        voters = {r.id for r in best.members if not r.learner}
+        voters = _voters(best.members)
         present = [m for m in machines if m.current and m.current.member in voters]
         if len(present) < queries.quorum(len(voters)):
             return None
@@ -507,11 +509,11 @@ class World:
             if machine.running and machine.current:
                 running.setdefault(machine.current.token, []).append(machine)
         for token, machines in running.items():
-            newest = _newest(machines)
+            minors = {versions.minor_of(m.ran) for m in machines}
             there = {m.current.member for m in machines if m.current and m.connected}
-            if {r.id for r in newest.members} <= there:
-                lowest = min(versions.minor_of(m.ran) for m in machines)
-                if {versions.minor_of(m.ran) for m in machines} == {self.lowered.get(token)}:
+            if _by_id(_newest(machines).members).keys() <= there:
+                lowest = min(minors)
+                if minors == {self.lowered.get(token)}:
                     del self.lowered[token]  # all are down
                 if token not in self.lowered:
                     self.versions[token] = max(lowest, self.versions.get(token, lowest))
@@ -531,7 +533,7 @@ class World:
             if found is None:
                 continue
             best, _ = found
-            record = next((r for r in best.members if r.id == data.member), None)
+            record = _by_id(best.members).get(data.member)
             if record is None:
                 machine.running, machine.failed, machine.broken = False, True, "removed"
                 continue
@@ -560,6 +562,8 @@ class World:
         """
         everywhere = (*self.machines.values(), *self.gone)
         running = [m for m in everywhere if m.running and m.current and m.connected]
+        if not self.gone and len({m.current.token for m in running if m.current}) < 2:
+            return
         for machine in running:
             gone = machine.name not in self.machines and not machine.stays
             newer = [m for m in running if m.serves > machine.serves and m.side == machine.side]
@@ -570,8 +574,11 @@ class World:
         serving: dict[int, set[str]] = {}
         for machine in running:
             data = machine.current
-            if data and machine.running and not data.closed and self.quorum(machine, data.token):
-                serving.setdefault(machine.side, set()).add(data.token)
+            if not data or not machine.running or data.closed:
+                continue
+            tokens = serving.setdefault(machine.side, set())
+            if data.token not in tokens and self.quorum(machine, data.token):
+                tokens.add(data.token)
         for tokens in serving.values():
             if len(tokens) > 1:
                 raise Violation(f"two clusters that reach each other: {sorted(tokens)}")
@@ -618,86 +625,94 @@ class World:
             hook.names = {m.name: m.alive for m in self.machines.values()}
         now, releases = self.now + machine.skew, self.releases(machine)
         disk = self.disk(machine, facts=etcd.members is None)
-        others = [bag for name, bag in hook.bags.items() if name in hook.names]
-        machine.seen = telling.seen(etcd, generation, [*others, hook.me], machine.seen)
+        self.tell(machine, hook, etcd, disk, releases)
+        units = []
+        for name, alive in hook.names.items():
+            if name == machine.name:
+                unit, alive = hook.me, not hook.dying
+            else:
+                unit = hook.bags.get(name) or _unit(name)
+            units.append(unit if alive else _dying(unit))
+        hook.prepared = disk.prepared
+        return views.View(  # in the order of its fields: by their names it takes thrice as long
+            machine.name,
+            leads,
+            now,
+            machine.installed,
+            hook.dying,
+            self.planned_units(),
+            tuple(units),
+            generation,
+            hook.proposal,
+            disk,
+            etcd,
+            f"t{self.tokens + 1}",
+            tuple(machine.since.items()),
+            self.recover if leads else None,
+            self.policy,
+            hook.turn,
+            self.backup if self.policy.recover_total_loss else None,
+            "",
+            self.beside(machine, generation) if leads else (),
+            hook.said_unanswered,
+            hook.upgrade,
+            releases,
+            rotations(hook.authorities) if self.rotated else (),
+            (),
+            OVERLAP,
+        )
+
+    def tell(
+        self,
+        machine: Machine,
+        hook: Hook,
+        etcd: views.Etcd,
+        disk: views.Disk,
+        releases: views.Releases,
+    ) -> None:
+        """Bring what the unit tells of itself up to date."""
+        generation = hook.generation
+        if etcd.members is not None:
+            others = [bag for name, bag in hook.bags.items() if name in hook.names]
+            machine.seen = telling.seen(etcd, generation, [*others, hook.me], machine.seen)
         began = machine.since.get(queries.silent_key(generation)) if generation else None
+        waited = 0.0 if began is None else self.now + machine.skew - began
+        url = machine.url if machine.installed else None
+        joins = len(machine.joins) - bisect.bisect(machine.joins, self.now - 3600)
+        believes, shows = _in_order(machine.trusts), _in_order(machine.shows)
         hook.me = telling.describe_unit(
             hook.me,
             etcd,
             disk,
             telling.Known(
-                machine.seen,
-                peer_url=machine.url if machine.installed else None,
-                client_url=machine.url if machine.installed else None,
-                joins=sum(t > self.now - 3600 for t in machine.joins),
-                waited=0.0 if began is None else now - began,
-                releases=releases,
-                believes=tuple(sorted(machine.trusts)),
-                shows=tuple(sorted(machine.shows)),
+                machine.seen, url, url, joins, "", False, waited, releases, believes, shows
             ),
             committed=generation,
             proposal=hook.proposal,
             patience=self.policy.answer_wait,
         )
-        units = []
-        for name, alive in hook.names.items():
-            bag = hook.bags.get(name)
-            if name == machine.name:
-                unit = hook.me
-                if unit.alive is hook.dying:
-                    unit = dataclasses.replace(unit, alive=not hook.dying)
-            elif bag is None:
-                unit = views.Unit(name, alive=alive)
-            else:
-                unit = bag if alive else dataclasses.replace(bag, alive=False)
-            units.append(unit)
-        view = views.View(
-            me=machine.name,
-            leader=leads,
-            now=now,
-            ready=machine.installed,
-            dying=hook.dying,
-            planned=self.planned_units(),
-            units=tuple(units),
-            generation=generation,
-            proposal=hook.proposal,
-            disk=disk,
-            etcd=etcd,
-            fresh_token=f"t{self.tokens + 1}",
-            since=tuple(machine.since.items()),
-            recover=self.recover if leads else None,
-            policy=self.policy,
-            turn=hook.turn,
-            newest_backup=self.backup if self.policy.recover_total_loss else None,
-            beside=self.beside(machine, generation) if leads else (),
-            said_unanswered=hook.said_unanswered,
-            upgrade=hook.upgrade,
-            releases=releases,
-            rotations=rotations(hook.authorities),
-            overlap=overlap.Overlap(OVERLAP),
-        )
-        hook.prepared = view.disk.prepared
-        return view
 
     def releases(self, machine: Machine) -> views.Releases:
         """What the machine has, with the version that its data has."""
         version = self.versions.get(machine.current.token) if machine.current else None
+        here = machine.releases
         if version is None:
-            return machine.releases
-        return dataclasses.replace(machine.releases, data=versions.dotted(version))
+            return here
+        return _releases(here.active, here.offered, here.before, versions.dotted(version))
 
     def disk(self, machine: Machine, facts: bool) -> views.Disk:
-        data = machine.current if facts else None
+        data = machine.current
         return views.Disk(
-            token=machine.current.token if machine.current else None,
-            prepared=tuple(machine.prepared),
-            kept=tuple(machine.kept),
-            facts=views.DiskFacts(1, data.index, data.revision) if data else None,
-            broken=machine.broken,
-            finished=machine.finished,
-            member=machine.current.name if machine.current else "",
-            fenced=machine.current.fenced if machine.current else views.Fenced(),
-            closed=machine.current is not None and machine.current.closed,
+            data.token if data else None,
+            tuple(machine.prepared),
+            tuple(machine.kept),
+            _facts(1, data.index, data.revision) if data and facts else None,
+            machine.broken,
+            0,
+            machine.finished,
+            data.name if data else "",
+            data.fenced if data else UNFENCED,
+            data is not None and data.closed,
         )
 
     def beside(
@@ -736,38 +751,29 @@ class World:
         told, found = self.answer(machine, generation)
         local = machine.current.member if machine in told and machine.current else None
         if found is None or generation is None:
-            return views.Etcd(service, local_id=local, stale=machine.stale and machine.running)
+            return views.Etcd(service, None, None, None, local, machine.stale and machine.running)
         best, present = found
         by_id = {m.current.member: m for m in told if m.current}
-        alarms = self.alarms.get(generation.token, set())
+        alarms = self.alarms.get(generation.token, ())
         members = []
         for r in best.members:
             at = by_id.get(r.id)
-            members.append(
-                views.Member(
-                    r.id,
-                    r.name,
-                    (r.url,),
-                    (r.url,) if r.started else (),
-                    r.learner,
-                    at is not None and not (self.flaky and self.random.random() < 0.02),
-                    at.current.index if at is not None and at.current else 0,
-                    r.id in alarms,
-                    upgrades.shown(at.ran) if at is not None else "",
-                    versions.dotted(at.current.store) if at is not None and at.current else "",
-                )
-            )
-        led = self.led.get(generation.token)
-        data = [m.current for m in present if m.current]
-        head = next((d for d in data if d.member == led), data[0] if data else None)
+            if at is None or at.current is None:
+                members.append(_member(r, r.id in alarms))
+                continue
+            well, data = not (self.flaky and self.random.random() < 0.02), at.current
+            members.append(_member(r, r.id in alarms, well, data.index, at.ran, data.store))
+        led, first = self.led.get(generation.token), present[0].current
+        if led is None or not any(m.current and m.current.member == led for m in present):
+            led = first.member if first else None
         return views.Etcd(
             service,
             tuple(members),
             zlib.crc32(generation.token.encode()),
-            head.member if head else None,
+            led,
             local,
             machine.stale and machine.running,
-            alarms=tuple(views.Alarm(i, "CORRUPT") for i in sorted(alarms)),
+            tuple(views.Alarm(i, "CORRUPT") for i in sorted(alarms)) if alarms else (),
         )
 
     # act
@@ -797,6 +803,7 @@ class World:
 
     def full_hook(self, name: str) -> None:
         if self.advance(name):
+            self.last[name].alone = True
             collections.deque(self.hooks[name], maxlen=0)
             self.hooks.pop(name, None)
 
@@ -805,7 +812,7 @@ class World:
         hook = self.last[machine.name] = Hook(self, machine.name)
         hook.dying = not machine.alive
         hook.leaves, machine.between = hook.dying and not machine.between, False
-        bag = self.bags.get(machine.name, views.Unit(machine.name))
+        bag = self.bags.get(machine.name, hook.me)
         hook.me = bag
         if bag.last_started < machine.last_started or bag.turn_done < machine.turn_done:
             hook.me = dataclasses.replace(
@@ -850,24 +857,31 @@ class World:
             except StopIteration as end:
                 return end.value
             answer = None
-            match request:
-                case loop.Time():
-                    yield
+            match type(request):
+                case loop.Time:
+                    if not hook.alone:
+                        yield
                     answer = self.now
-                case loop.Look():
+                case loop.Look:
                     answer = hook.view = self.observe(machine, hook)
                     hook.epoch = self.epoch
                     self.check_loss(hook.view)
-                case loop.Planned(plan=plan, now=now):
-                    machine.since = {k: min(machine.since.get(k, now), now) for k in plan.clocks}
-                    self.ended[machine.name] = plan
-                    if hook.leaves and not plan.steps and queries.alive(hook.view):
-                        self.check_leaver(machine)  # what comes later nobody can know
-                case loop.Again(exactly=exactly):
-                    machine.between = machine.between or (exactly and hook.dying)
-                    self.now += WAIT if hook.leaves and not exactly else 0
-                case loop.Do(step=step):
-                    answer = yield from self.do(machine, hook, step)
+                case loop.Planned:
+                    self.note(machine, hook, request.plan, request.now)
+                case loop.Again:
+                    machine.between = machine.between or (request.exactly and hook.dying)
+                    self.now += WAIT if hook.leaves and not request.exactly else 0
+                case loop.Do:
+                    answer = yield from self.do(machine, hook, request.step)
+
+    def note(self, machine: Machine, hook: Hook, plan: plans.Plan, now: float) -> None:
+        """Keep the clocks of a plan."""
+        since, machine.since = machine.since, {}
+        for key in plan.clocks:
+            machine.since[key] = min(since.get(key, now), now)
+        self.ended[machine.name] = plan
+        if hook.leaves and not plan.steps and queries.alive(hook.view):
+            self.check_leaver(machine)  # what comes later nobody can know
 
     def do(self, machine: Machine, hook: Hook, step: steps.Step) -> Generator[None, None, str]:
         """Do one step, and say why it could not be done."""
@@ -1002,6 +1016,8 @@ class World:
         return there or any(token in (unit.token, unit.kept) for unit in told)
 
     def step(self, machine: Machine, hook: Hook, step: steps.Step) -> None:
+        if isinstance(step, steps.Wake):
+            return
         view = hook.view
         token = self.generation.token if self.generation else ""
         before = view.etcd.members is not None and bool(self.quorum(machine, token))
@@ -1101,9 +1117,6 @@ class World:
     def do_Fail(self, machine: Machine, hook: Hook, step: steps.Fail) -> None:  # noqa: N802
         hook.me = dataclasses.replace(hook.me, failure=views.Failure(step.token, step.reason))
 
-    def do_Wake(self, machine: Machine, hook: Hook, step: steps.Wake) -> None:  # noqa: N802
-        pass
-
     def founding_records(self, g: generations.Generation) -> tuple[Record, ...]:
         return tuple(
             Record(member_id(f.peer_url, g.token), f.member, f.peer_url, False) for f in g.founders
@@ -1196,7 +1209,7 @@ class World:
         if hook.generation is None or machine.current.token != hook.generation.token:
             raise Violation("started data of another generation")
         machine.last_started = max(machine.last_started, hook.generation.number)
-        machine.serves, machine.current.fenced = hook.generation.number, views.Fenced()
+        machine.serves, machine.current.fenced = hook.generation.number, UNFENCED
         del g
         self.run(machine)
         self.check_one_cluster()
@@ -1428,6 +1441,45 @@ class World:
             machine.kept.pop(step.generation.detail.previous_token, None)
 
 
+# What is frozen is made once: a history looks at the same again and again.
+_once = functools.lru_cache(4096)
+_unit, _facts, _releases = _once(views.Unit), _once(views.DiskFacts), _once(views.Releases)
+
+
+@_once
+def _dying(unit: views.Unit) -> views.Unit:
+    return dataclasses.replace(unit, alive=False)
+
+
+@_once
+def _in_order(marks: frozenset[str]) -> tuple[str, ...]:
+    return tuple(sorted(marks))
+
+
+@functools.lru_cache
+def _by_id(members: tuple[Record, ...]) -> dict[int, Record]:
+    return {r.id: r for r in members}
+
+
+@functools.lru_cache
+def _voters(members: tuple[Record, ...]) -> frozenset[int]:
+    return frozenset(r.id for r in members if not r.learner)
+
+
+@functools.lru_cache
+def _member(
+    r: Record,
+    corrupt: bool,
+    well: bool = False,
+    index: int = 0,
+    ran: str = "",
+    store: tuple[int, ...] = (),
+) -> views.Member:
+    urls = (r.url,), (r.url,) if r.started else ()
+    shown = upgrades.shown(ran), versions.dotted(store)
+    return views.Member(r.id, r.name, *urls, r.learner, well, index, corrupt, *shown)
+
+
 def _newest(machines: list[Machine]) -> Data:
     best = machines[0].current
     for machine in machines:
@@ -1441,6 +1493,7 @@ class Hook:
     """What one hook saw at its start, and what it wants to write."""
 
     __slots__ = (
+        "alone",
         "authorities",
         "bags",
         "dying",
@@ -1476,11 +1529,12 @@ class Hook:
                     self.bags[name] = bag
         self.names: dict[str, bool] = {}  # units by Juju's goal state, and whether they live
         self.writes: dict[str, object] = {}
+        self.alone = False  # nothing else happens until it ends
         self.dying = False  # its unit is being removed
         self.leaves = False  # this hook is its teardown, and no look that the charm asked for
         self.epoch = 0
         self.view: views.View
-        self.me = views.Unit(unit)  # what it tells of itself, flushed when it ends
+        self.me = _unit(unit)  # what it tells of itself, flushed when it ends
         self.said_unanswered = False
         self.prepared: tuple[str, ...] = ()  # as it saw its disk last
         self.unit = unit
