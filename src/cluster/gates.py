@@ -65,7 +65,8 @@ def _no_way(view: views.View) -> str:
         return ""
     name, now = versions.dotted(to), versions.dotted(runs)
     if to < runs:
-        return _no_way_down(name, now)
+        highest = max((unit.release for unit in units_of(view)), key=versions.minor_of)
+        return _no_way_down(name, upgrades.shown(highest) or now)
     if to[:2] not in versions.MINORS:
         return f"this charm knows no way from etcd {now} to {name}: refresh the charm"
     if len(versions.stops(runs, to[:2])) == 1:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster import local, queries, steps, upgrading
+from cluster import local, queries, steps, switching
 from cluster import view as views
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ def may_join(view: views.View) -> bool:
         and queries.me(view).peer_url is not None
         and not queries.restoring(view)
         and not local.founds(view, generation)
-        and upgrading.may_join(view, view.releases.active)
+        and switching.may_join(view, view.releases.active)
     )
 
 

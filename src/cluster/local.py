@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster import corruption, losses, queries, steps
+from cluster import corruption, losses, queries, steps, switching
 from cluster import generation as generations
 from cluster import view as views
 
@@ -43,10 +43,10 @@ def begin(view: views.View) -> Steps | None:
     if not founds(view, generation) or _old_may_serve(view, generation):
         return None
     if generation.source is generations.Source.NEW:
-        return (steps.Found(generation),)
+        return None if switching.is_left_out(view) else (steps.Found(generation),)
     if generation.token in view.disk.prepared:
         return (steps.Adopt(generation.token), steps.Start(compare=False))
-    if _is_to_prepare(view, generation):
+    if _is_to_prepare(view, generation) and not switching.is_left_out(view):
         return (steps.Prepare(generation),)
     if generation.confirmed or _failed(view, generation):
         return None

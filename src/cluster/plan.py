@@ -22,6 +22,7 @@ from cluster import (
     rotation,
     status,
     steps,
+    switching,
     upgrading,
 )
 from cluster import generation as generations
@@ -102,11 +103,12 @@ LOCAL: tuple[Rule, ...] = (
     local.halt,
     local.replace,
     restoring.open_,
+    switching.follow,
     restoring.prepare,
     restoring.give_up,
     local.freeze,
     upgrading.go_back,
-    upgrading.follow,
+    switching.patch,
     local.mend,
     local.begin,
     local.start,

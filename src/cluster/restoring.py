@@ -6,7 +6,7 @@ import dataclasses
 from typing import TYPE_CHECKING
 
 from cluster import generation as generations
-from cluster import losses, phrases, queries, revisions, steps
+from cluster import losses, phrases, queries, revisions, steps, switching
 from cluster import view as views
 
 if TYPE_CHECKING:
@@ -49,6 +49,8 @@ def withdraw(view: views.View) -> Steps | None:
         unit = view.unit(founder.unit)
         if unit and unit.failure and unit.failure.of == proposal.token:
             return (steps.Propose(None, f"{unit.name}: {unit.failure.reason}"),)
+    if apart := switching.too_far_apart(u for u in view.units if u.prepared == proposal.token):
+        return (steps.Propose(None, apart),)
     left = tuple(f for f in proposal.founders if _stands(view, f))
     if left != proposal.founders:
         gone = phrases.listed([f.unit for f in proposal.founders if f not in left])
@@ -205,6 +207,8 @@ def prepare(view: views.View) -> Steps | None:
         if view.etcd.members is not None:
             return (steps.Fail(proposal.token, "a quorum of members answers it"),)
         return (steps.Stop(), steps.Prepare(proposal))
+    if switching.is_left_out(view):
+        return (steps.Fail(proposal.token, switching.cannot_join(view)),)
     return (steps.Prepare(proposal),)
 
 

@@ -17,6 +17,7 @@ from cluster import (
     reasons,
     restoring,
     rotation,
+    switching,
     upgrading,
     versions,
 )
@@ -313,11 +314,9 @@ def _no_quorum(view: views.View) -> Status | None:
     generation = view.generation
     if generation is None or view.etcd.members is not None:
         return None
-    if (
-        generation.source is generations.Source.NEW
-        and not generation.confirmed
-        and not queries.overdue(view)
-    ):
+    if losses.unseen(view) and switching.is_left_out(view):
+        return State.JOINING, switching.cannot_join(view)
+    if losses.unseen(view) and not queries.overdue(view):
         return State.FOUNDING, "founding the cluster"
     if late := _late(view, generation):
         return late
@@ -407,8 +406,8 @@ def _joining(view: views.View) -> Status | None:
         return State.JOINING, "catching up as a learner"
     if joining.exhausted(view):
         return _stuck(view)
-    if not upgrading.may_join(view, view.releases.active):
-        return State.JOINING, upgrading.cannot_join(view)
+    if not switching.may_join(view, view.releases.active):
+        return State.JOINING, switching.cannot_join(view)
     busy = queries.learner(view)
     if busy is not None and busy is not member:
         return State.JOINING, f"waiting for {busy.name or 'another unit'} to join first"

@@ -73,7 +73,7 @@ def describe_unit(
         views.KnownVoters(me.voters, me.voters_of), known.voters, me.name, answered=answered
     )
     replaced = committed.detail.previous_token if committed else ""
-    here = known.releases if disk.token is not None else _NO_RELEASES
+    here = known.releases if disk.token is not None or disk.prepared else _NO_RELEASES
     of_disk = {
         "token": disk.token,
         "member": disk.member,

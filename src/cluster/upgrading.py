@@ -54,10 +54,15 @@ def target(view: views.View, unit: views.Unit) -> str:
     if record is None or not unit.release or _refused(record, unit):
         return ""
     if record.phase is Phase.ROLLING and unit.fit == record.number and unit.release != record.to:
-        return record.to
+        return "" if _is_past(record, unit) else record.to
     if record.phase is Phase.RETURNING and unit.release == record.to:
         return unit.before
     return ""
+
+
+def _is_past(record: upgrades.Upgrade, unit: views.Unit) -> bool:
+    """Whether a later patch has taken over on `unit` from the release of the upgrade."""
+    return unit.staged != record.to == unit.before and versions.patches(unit.release, record.to)
 
 
 def _may_return(view: views.View) -> bool:
@@ -348,50 +353,6 @@ def _is_awaited(view: views.View) -> bool:
     return running and (view.etcd.members is not None or len(queries.me(view).voters) <= 2)
 
 
-def follow(view: views.View) -> Steps | None:
-    """An etcd that does not run has no turn to wait for.
-
-    Without data it takes what the others run; in an upgrade only where it cannot join otherwise.
-    With data, and while no quorum answers, there are no turns: a later patch takes over where the
-    present one fails, or nothing could mend that.
-    """
-    record, here = record_of(view), view.releases
-    if here.offered in ("", here.active) or view.etcd.service is views.Service.RUNNING:
-        return None
-    free = record is None or record.phase is Phase.FINISHED or record.to != here.offered
-    if view.disk.token is None:
-        known = free and here.offered in {unit.release for unit in view.units}
-        if (known or not may_join(view, here.active)) and may_join(view, here.offered):
-            return (steps.Switch(here.offered),)
-        return None
-    fails = free and view.etcd.service is views.Service.FAILED and view.etcd.members is None
-    old, new = versions.parse(here.active), versions.parse(here.offered)
-    if fails and old and new and old[:2] == new[:2] and old < new:
-        return (steps.Switch(here.offered), steps.Start())
-    return None
-
-
-def may_join(view: views.View, release: str) -> bool:
-    """Whether etcd of a release may join those that run: by the way that an upgrade may go.
-
-    On the way down the cluster has the older version before any member runs that. And a unit that
-    went back tells so later than its member does.
-    """
-    record = record_of(view)
-    answered = [member.version for member in view.etcd.members or () if member.version]
-    there = [gates.lowest(view), min(answered, key=versions.minor_of, default="")]
-    if record is not None and record.phase.open and record.down:
-        there.append(record.to)
-    return all(_goes_with(versions.minor_of(release), versions.parse(each)) for each in there)
-
-
-def _goes_with(to: versions.MinorVersion, runs: versions.Version | None) -> bool:
-    """Whether a minor version is that of a release that runs, or the next one from there."""
-    if runs is None or to in ((0, 0), runs[:2]):
-        return True
-    return runs[:2] < to and len(versions.stops(runs, to)) == 1
-
-
 # What people are told.
 
 
@@ -412,12 +373,6 @@ def doing(view: views.View) -> str:
         moving = "taking etcd down" if record.down else "upgrading etcd"
         return f"{moving} to {to}: {done} of {len(units)} units run it{goes_on}"
     return f"going back to etcd {upgrades.shown(record.before)}{goes_on}: {record.reason}"
-
-
-def cannot_join(view: views.View) -> str:
-    """Why this unit waits with what it has installed."""
-    here, others = upgrades.shown(view.releases.active), upgrades.shown(gates.lowest(view))
-    return f"etcd {here} cannot join members of {others}: attach a release that they can go to"
 
 
 def notes(view: views.View) -> list[str]:

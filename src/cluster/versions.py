@@ -67,6 +67,12 @@ def minor_of(text: str) -> MinorVersion:
     return (int(found[1]), int(found[2])) if found else (0, 0)
 
 
+def patches(new: str, old: str) -> bool:
+    """Whether `new` is a later patch of the minor version of `old`."""
+    to, runs = parse(new), parse(old)
+    return to is not None and runs is not None and to[:2] == runs[:2] and to > runs
+
+
 @functools.lru_cache
 def dotted(version: tuple[int, ...]) -> str:
     """`3.5.16` or `3.5`."""

@@ -22,6 +22,7 @@ from cluster import (
     rotation,
     stages,
     steps,
+    switching,
     upgrading,
 )
 from cluster import generation as generations
@@ -521,6 +522,15 @@ BUGS: dict[str, tuple[Callable[[], Any], Any]] = {
         lambda: _patch(upgrading, "_may_return", lambda view: bool(queries.me(view).before)),
         plans.plan,
     ),
+    "founds with whatever is attached": (
+        lambda: _patch(switching, "is_left_out", _no),
+        plans.plan,
+    ),
+    "restores with what each machine has": (
+        lambda: _patch(switching, "_begins_anew", _no),
+        plans.plan,
+    ),
+    "never patches a member that fails": (lambda: _without(switching.patch), plans.plan),
     "drops an authority whose certificates are shown": (
         lambda: _taken_for_done(stages.Stage.SHOW),
         plans.plan,
@@ -560,6 +570,9 @@ FIRST = {
 """Where the histories begin of a bug that few of them expose."""
 
 WRITTEN = {
+    "never patches a member that fails",
+    "founds with whatever is attached",
+    "restores with what each machine has",
     "acts on a record that it read long ago",
     "counts those that left among the voters",
     "takes what joined unheard for empty",

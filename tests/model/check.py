@@ -255,7 +255,7 @@ class History:
     def attach(self, minors: int, fault: str) -> None:
         """Have all machines stage a release so many minor versions above the lowest that runs."""
         world = self.world
-        ran = [versions.minor_of(m.ran) for m in world.machines.values() if m.current]
+        ran = [versions.minor_of(m.releases.active) for m in world.machines.values() if m.current]
         token = world.generation.token if world.generation else ""
         runs = max(world.versions.get(token, ()), min(ran, default=(3, 6)))
         number = len(world.faulty) + 1
@@ -265,9 +265,8 @@ class History:
         world.log(f"OP attach {release} {fault}")
         for machine in world.machines.values():
             active = machine.releases.active
-            fresh = (
-                machine.current is None and not machine.kept and machine.name not in world.hooks
-            )
+            used = machine.current or machine.kept or machine.prepared
+            fresh = not used and machine.name not in world.hooks
             if world.activates or fresh:
                 active = release
             machine.releases = dataclasses.replace(
@@ -458,7 +457,8 @@ class History:
     def decided(self) -> None:
         """Faults last, and time goes by: a new generation is confirmed or taken back all the same.
 
-        Wherever machines that reach each other and Juju hold a quorum of either.
+        Wherever machines that reach each other and Juju hold a quorum of either. But where no
+        machine has data to go back to, it waits for a silent unit that may, and names that one.
         """
         world = self.world
         world.log("FAULTS LAST")
@@ -479,6 +479,8 @@ class History:
             for m in world.machines.values()
             if m.connected and not m.mute and m.alive and m.installed and not m.broken
         ]
+        if not world.has(record.detail.previous_token, ()) and self.names_silent(together):
+            return
         for token in (record.token, record.detail.previous_token):
             for side in (0, 1):
                 near = [m for m in together if m.side == side]
@@ -488,6 +490,16 @@ class History:
                 ]
                 if token and world.could_serve(there):
                     raise simulator.Violation("neither confirmed nor taken back")
+
+    def names_silent(self, together: list[simulator.Machine]) -> bool:
+        """Whether none has begun, and each is blocked with the name of a unit that is away."""
+        world = self.world
+        away = [m.name for m in world.machines.values() if m.mute or m.paused or not m.up]
+        said = [plans.plan(world.last[m.name].view) for m in together]
+        return not any(m.current for m in together) and all(
+            plan.status == "blocked" and any(name in plan.message for name in away)
+            for plan in said
+        )
 
     def converge(self) -> None:
         """No more faults: all units run hooks in turn; the operator does what a status says."""
@@ -508,20 +520,32 @@ class History:
         for machine in world.machines.values():
             if machine.slow > 30:
                 machine.slow = 30
+        if not self.heals():
+            said = (f"{name}: {plan.message}" for name, plan in world.ended.items())
+            raise simulator.Violation(f"did not converge: {'; '.join(said)}")
+
+    def heals(self) -> bool:
+        """Run hooks until all is well; fewer while all units merely wait, as real ones do."""
+        world, pause = self.world, 0
         for round_ in range(ROUNDS):
+            if round_ and round_ % 15 == 0:
+                self.obey()
+            seconds = 5 if round_ < 30 else 40
+            if pause:
+                world.now, pause = world.now + seconds, pause - 1
+                continue
+            before = world.acts, dict(world.bags)
             world.tick()
             for name in list(world.machines):
                 world.full_hook(name)
             if world.leader not in world.machines:
                 world.elect()
-            world.now += 5 if round_ < 30 else 40
+            world.now += seconds
             if self.healthy():
-                return
-            if round_ % 15 == 14:
-                self.obey()
-        raise simulator.Violation(
-            "did not converge: " + "; ".join(f"{n}: {p.message}" for n, p in world.ended.items())
-        )
+                return True
+            if before == (world.acts, world.bags):
+                pause = int(plans.SLOW // seconds)
+        return False
 
     def obey(self) -> None:
         """The operator runs what a blocked status names."""
@@ -531,7 +555,9 @@ class History:
             if not machine.alive and plan is not None and plan.steps:
                 world.log(f"OPERATOR force-remove {machine.name}")
                 world.force_remove(machine.name)
-        if any("attach a release" in plan.message for plan in world.ended.values()):
+        said = [plan.message for plan in world.ended.values()]
+        said += [bag.failure.reason for bag in world.bags.values() if bag.failure]
+        if any("attach a release" in sentence for sentence in said):
             self.attach(0, "")
         blocked = [p.message for p in world.ended.values() if p.status == "blocked"]
         commands = {verb for verb in ("recover", "restore") for m in blocked if verb in m}
@@ -584,6 +610,7 @@ VERBS = sorted(
 UPGRADES = (
     *("release", "release", "downgrade", "kill", "revive", "reboot_all", "wait", "wait"),
     *("leader", "heal", "stale", "isolate", "add", "wipe", "remove"),
+    *("restore", "force_remove", "pause", "break"),
 )
 """What befalls worlds in which releases of etcd come and go."""
 
@@ -602,10 +629,15 @@ def play(
     return ""
 
 
+def verbs_of(seed: int) -> tuple[str, ...]:
+    """What befalls a history unless somebody chooses: every fifth one is about releases."""
+    return UPGRADES if seed % 5 == 0 else ()
+
+
 def _play(job: tuple[int, tuple[str, ...]]) -> tuple[int, str]:
     seed, verbs = job
     try:
-        return seed, play(seed, verbs=verbs)
+        return seed, play(seed, verbs=verbs or verbs_of(seed))
     except Exception as error:
         return seed, f"{type(error).__name__}: {error}"
 
@@ -621,7 +653,7 @@ def main() -> int:
     options = parser.parse_args()
     verbs = tuple(filter(None, options.verbs.split(",")))
     if options.show is not None:
-        history = History(options.show, verbs=verbs, trace=True)
+        history = History(options.show, verbs=verbs or verbs_of(options.show), trace=True)
         try:
             history.run()
         except simulator.Violation as violation:

@@ -11,12 +11,10 @@ from typing import TYPE_CHECKING
 
 from cluster import plan as plans
 from cluster import view as views
-from model import check
+from model import check, simulator
 
 if TYPE_CHECKING:
     from collections.abc import Callable
-
-    from model import simulator
 
 FOLDER = pathlib.Path(__file__).parent / "histories"
 PATIENCE = 80
@@ -158,6 +156,10 @@ class _Player:
     def do_restore(self) -> None:
         self.history.op_restore()
 
+    def do_attach(self, minors: str, fault: str = "") -> None:
+        """A release so many minor versions above what runs, which may fail: `tried`, `soon`."""
+        self.history.attach(int(minors), fault)
+
     # What fate does.
 
     def do_kill(self, *units: str) -> None:
@@ -211,6 +213,13 @@ class _Player:
     def do_converge(self) -> None:
         """No more faults: one healthy cluster follows."""
         self.history.converge()
+
+    def do_healthy(self) -> None:
+        """All is well already, without any help."""
+        self.world.decide = self.decide
+        self.do_hooks()
+        if not self.history.healthy():
+            raise simulator.Violation("not healthy")
 
     def do_expect(self, *words: str) -> None:
         """What units last planned contains the words somewhere."""

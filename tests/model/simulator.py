@@ -270,6 +270,7 @@ class World:
         self.epoch = 0
         self.hooks: dict[str, Iterator[None]] = {}
         self.hook_count = 0
+        self.acts = 0  # steps that were tried, wake-ups apart
         self.ended: dict[str, plans.Plan] = {}
         self.trace: list[str] | None = None
         self.backup = FILE
@@ -494,6 +495,9 @@ class World:
             raise Violation(f"{machine.name} starts {release} on a store of {data.store}")
         if now is not None and not now <= version <= (now[0], now[1] + 1):
             raise Violation(f"{machine.name} starts {release} in a cluster of {now}")
+        for other in self.peers(machine, data.token) if self.faulty else ():
+            if other is not machine and abs(versions.minor_of(other.ran)[1] - version[1]) > 1:
+                raise Violation(f"{machine.name} starts {release} beside {other.ran}")
         machine.ran, machine.may_run = release, ""
 
     def die(self) -> None:
@@ -1018,6 +1022,7 @@ class World:
     def step(self, machine: Machine, hook: Hook, step: steps.Step) -> None:
         if isinstance(step, steps.Wake):
             return
+        self.acts += 1
         view = hook.view
         token = self.generation.token if self.generation else ""
         before = view.etcd.members is not None and bool(self.quorum(machine, token))

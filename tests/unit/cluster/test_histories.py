@@ -47,7 +47,7 @@ def test_given_seeded_histories_when_played_then_no_promise_is_broken(seed: int)
     assert not broken
 
 
-@pytest.mark.parametrize("seed", range(0, 400, 100))
+@pytest.mark.parametrize("seed", range(0, 2000, 100))
 def test_given_releases_that_come_and_fail_when_played_then_no_promise_is_broken(
     seed: int,
 ) -> None:

@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 import test_plan as small
 
-from cluster import gates, queries, stages, steps, upgrading
+from cluster import gates, queries, stages, steps, switching, upgrading
+from cluster import generation as generations
 from cluster import plan as plans
 from cluster import upgrade as upgrades
 from cluster import view as views
@@ -492,13 +493,13 @@ def on_the_way_down(phase: Phase, store: str) -> views.View:
 def test_given_a_way_down_when_a_unit_with_a_newer_release_comes_then_it_does_not_join() -> None:
     """The cluster has the version of 3.5 soon, and etcd 3.7 would start beside it."""
     view = on_the_way_down(Phase.LOWERING, "3.6.0")
-    known = {each: upgrading.may_join(view, each) for each in ("3.5.36-b", "3.6.16-a", "3.7.3-c")}
+    known = {each: switching.may_join(view, each) for each in ("3.5.36-b", "3.6.16-a", "3.7.3-c")}
     assert known == {"3.5.36-b": False, "3.6.16-a": True, "3.7.3-c": False}
 
 
 def test_given_a_unit_that_went_back_and_has_yet_to_say_so_when_another_comes_then_it_waits():
     view = on_the_way_down(Phase.FAILED, "3.6.0")
-    assert not upgrading.may_join(small.changed(view, 0, release="3.5.36-b"), "3.5.36-b")
+    assert not switching.may_join(small.changed(view, 0, release="3.5.36-b"), "3.5.36-b")
 
 
 def test_given_stores_written_for_the_newer_release_again_when_planned_then_nobody_goes_down():
@@ -509,3 +510,54 @@ def test_given_stores_written_for_the_newer_release_again_when_planned_then_nobo
     assert isinstance(step, steps.RecordUpgrade) and step.record.phase is Phase.RETURNING
     turn = dataclasses.replace(view, turn=views.Turn(view.me, 7), leader=False)
     assert steps.Restart("3.5.36-b") not in plans.plan(turn).steps
+
+
+def test_given_a_member_that_fails_past_the_way_back_when_a_patch_comes_then_it_takes_it() -> None:
+    patch = "3.6.17-d"
+    view = under_way(cluster(1, to=NEXT), Phase.ROLLING, 0, 1, 2)
+    failed = dataclasses.replace(view.etcd, service=views.Service.FAILED, local_id=None)
+    view = dataclasses.replace(view, etcd=failed, releases=views.Releases(NEXT, patch, OLD, "3.6"))
+    assert switching.patch(view) == (steps.Switch(patch), steps.Start())
+    patched = small.changed(view, 1, release=patch, before=NEXT)
+    assert not upgrading.target(patched, patched.units[1]), "it goes back to what failed"
+
+
+def test_given_a_unit_that_joined_with_a_newer_minor_when_going_down_then_that_counts() -> None:
+    view = cluster(to=OLD, etcd=small.etcd(0))
+    for number, release in enumerate((NEXT, NEXT, "3.7.3-d")):
+        view = small.changed(view, number, release=release)
+    assert "etcd 3.7.3 cannot go to 3.5.35 at once" in gates._no_way(view)
+
+
+def restoring(view: views.View) -> views.View:
+    assert view.generation
+    source = generations.Source.BACKUP
+    proposal = generations.Generation(2, "next", source, view.generation.founders)
+    return dataclasses.replace(view, proposal=proposal)
+
+
+def test_given_a_new_unit_with_a_far_release_when_a_restore_is_asked_then_it_says_so() -> None:
+    far = views.Releases("3.7.3-d", "3.7.3-d")
+    view = restoring(cluster(2, disk=views.Disk(), releases=far, etcd=small.silent()))
+    stopped = dataclasses.replace(view.etcd, service=views.Service.STOPPED)
+    (step,) = plans.plan(dataclasses.replace(view, etcd=stopped)).steps
+    assert isinstance(step, steps.Fail)
+    assert step.reason.startswith("etcd 3.7.3 cannot join members of 3.5.35")
+
+
+@pytest.mark.parametrize(("other", "withdrawn"), [(NEXT, False), ("3.7.3-d", True)])
+def test_given_founders_two_minors_apart_when_they_are_ready_then_nothing_stops(
+    other: str, withdrawn: bool
+) -> None:
+    view = small.changed(restoring(cluster()), 1, prepared="next")
+    view = small.changed(view, 2, prepared="next", release=other)
+    assert small.do(view) == (["Propose"] if withdrawn else ["Prepare"])
+
+
+def test_given_a_restore_that_is_undone_when_its_old_data_returns_then_by_its_release() -> None:
+    view = small.changed(cluster(1), 2, release=NEW)
+    assert view.generation
+    back = dataclasses.replace(view.generation, number=3, source=generations.Source.PREVIOUS)
+    stopped, disk = small.silent(views.Service.STOPPED), views.Disk(kept=(back.token,))
+    view = dataclasses.replace(view, generation=back, etcd=stopped, disk=disk)
+    assert small.do(view) == ["PutBack", "Start"]
