@@ -15,7 +15,7 @@ import re
 from typing import TYPE_CHECKING
 
 import frozen
-from backup import compression, rclone_errors
+from backup import compression, rclone_errors, rclone_listing
 from backup import listing as listings
 
 if TYPE_CHECKING:
@@ -289,7 +289,7 @@ def digest(segments: Iterable[Segment]) -> str:
     return hashlib.sha256(names.encode()).hexdigest() if names else ""
 
 
-def _segments(entries: Iterable[rclone.Entry], place: str) -> dict[str, Segment]:
+def _segments(entries: Iterable[rclone_listing.Entry], place: str) -> dict[str, Segment]:
     """The segments among the objects below a folder, by their names.
 
     Whoever may write there could fill the disk of whoever reads them: a larger one is none.
@@ -300,7 +300,7 @@ def _segments(entries: Iterable[rclone.Entry], place: str) -> dict[str, Segment]
     return {segment.name: segment for segment in found if segment}
 
 
-def _left(entries: Sequence[rclone.Entry], place: str) -> tuple[str, ...]:
+def _left(entries: Sequence[rclone_listing.Entry], place: str) -> tuple[str, ...]:
     """What uploads left that broke off: over a day old by the clock of the remote."""
     before = f"{place}/" if place else ""
     late = max((entry.modified for entry in entries), default=0.0) - listings.LEFTOVER

@@ -12,7 +12,7 @@ import frozen
 from backup import manifest as manifests
 from backup import owner as owners
 from backup import pins as pinning
-from backup import rclone, schedule, seal
+from backup import rclone_listing, schedule, seal
 from machine import files, outside
 
 if TYPE_CHECKING:
@@ -182,7 +182,7 @@ def select(listing: Listing, wanted: str) -> manifests.Manifest:
 
 
 def judge(
-    entries: Iterable[rclone.Entry],
+    entries: Iterable[rclone_listing.Entry],
     texts: Mapping[str, str],
     now: float,
     keys: seal.Keys | None = None,
@@ -317,7 +317,7 @@ class _UnreadError(ValueError):
 
 
 def _listed(
-    name: str, there: Mapping[str, rclone.Entry], texts: Mapping[str, str]
+    name: str, there: Mapping[str, rclone_listing.Entry], texts: Mapping[str, str]
 ) -> manifests.Manifest:
     """The manifest of that name, if its backup is complete.
 

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING
 
 import frozen
 from backup import manifest as manifests
+from backup import rclone_listing
 from machine import codec, outside
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, MutableMapping
 
-    from backup import rclone
 
 SUFFIX = ".pin.json"
 FORMAT = 1
@@ -82,7 +82,9 @@ def labelled(label: str, by: str, at: float) -> Pin:
     return Pin(label, by, float(int(at)))
 
 
-def take(there: MutableMapping[str, rclone.Entry], texts: Mapping[str, str]) -> dict[str, Pin]:
+def take(
+    there: MutableMapping[str, rclone_listing.Entry], texts: Mapping[str, str]
+) -> dict[str, Pin]:
     """The pins among the objects of a folder, by id of their backups; they are taken out.
 
     One that cannot be read holds as well: what it protects is not to be lost for that.

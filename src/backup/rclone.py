@@ -17,16 +17,13 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import datetime
 import os
-import re
 import secrets
 import time
 from collections.abc import Callable
-from typing import IO, TYPE_CHECKING, Any, cast
+from typing import IO, TYPE_CHECKING
 
-import frozen
-from backup import rclone_errors, rclone_process
+from backup import rclone_errors, rclone_listing, rclone_mirror, rclone_process
 from machine import files, outside, processes
 
 if TYPE_CHECKING:
@@ -36,7 +33,6 @@ if TYPE_CHECKING:
 Progress = Callable[[int, int], None]
 """Called with (bytes done, bytes in all or 0 when unknown), about once a second."""
 _LISTING = 64 << 20  # bytes of a listing: some 300,000 objects
-_ENTRIES = 500_000
 _PATIENCE = 5  # objects that do not end
 _ATTEMPTS = 4  # connections in a row that a download does not get on with
 _GETS_ON = 1 << 20  # bytes
@@ -46,21 +42,6 @@ _UNCOMPARED = ("--ignore-checksum",)  # by MD5: sizes are compared all the same
 UPLOADS = ("--no-check-dest", "--copy-links", *_UNCOMPARED)
 """Options of every upload: each object has a name of its own."""
 _UPLOAD = ("copyto", *UPLOADS)
-
-
-@frozen.dataclass
-class Entry:
-    """One object on the remote.
-
-    Attributes:
-        name: relative to what was listed.
-        size: bytes.
-        modified: seconds since the epoch, by the remote's clock; 0 when it does not say.
-    """
-
-    name: str
-    size: int
-    modified: float
 
 
 class Remote(rclone_process.Process):
@@ -271,7 +252,7 @@ class Remote(rclone_process.Process):
             self._must_exist(name)
         return data
 
-    def list(self, prefix: str = "") -> tuple[Entry, ...]:
+    def list(self, prefix: str = "") -> tuple[rclone_listing.Entry, ...]:
         """All objects below a folder, sorted by name; a folder that is not there is empty.
 
         Raises:
@@ -286,9 +267,7 @@ class Remote(rclone_process.Process):
                 return ()
             raise
         try:
-            listed = outside.json_list(raw, _ENTRIES, _LISTING)
-            found = (_entry(e) for e in listed)
-            return tuple(sorted((e for e in found if e), key=lambda entry: entry.name))
+            return rclone_listing.read(raw, _LISTING)
         except outside.OutsideError as error:
             raise rclone_errors.RemoteError(
                 rclone_errors.Kind.OTHER,
@@ -340,7 +319,8 @@ class Remote(rclone_process.Process):
         """
         endless: list[str] = []
         while len(endless) < _PATIENCE:
-            longer = self._mirror(_mirroring(pattern, largest, endless), local, largest)
+            command = [*rclone_mirror.arguments(pattern, largest, endless), *_UNCOMPARED]
+            longer = self._mirror(command, local, largest)
             if not longer:
                 return
             endless.append(longer)
@@ -394,7 +374,7 @@ class Remote(rclone_process.Process):
         """Copy once; the name of an object that did not end, "" for none."""
 
         def check() -> int:
-            size = _refuse_endless(local, largest)
+            size = rclone_mirror.refuse_endless(local, largest)
             # Whoever names objects waits for all of them, others while one after another comes.
             return size if data else len(os.listdir(local))
 
@@ -408,7 +388,7 @@ class Remote(rclone_process.Process):
                     check=check,
                     descriptors=(folder,),
                 )
-        except _EndlessError as error:
+        except rclone_mirror.EndlessError as error:
             return error.name
         except rclone_errors.RemoteError as error:
             if error.kind is rclone_errors.Kind.FULL:
@@ -470,69 +450,8 @@ class Remote(rclone_process.Process):
         return _join(self.settings.path, name)
 
 
-def _mirroring(pattern: str, largest: int, without: list[str]) -> list[str]:
-    command = ["copy", "--max-depth", "1", "--max-size", str(largest), *_UNCOMPARED]
-    command += ["--use-server-modtime", "--transfers", "8", "--checkers", "8"]
-    for name in without:
-        command += ["--filter", f"- /{name}"]
-    return [*command, "--filter", f"+ /{pattern}", "--filter", "- *"]
-
-
 def _join(path: str, name: str) -> str:
     name = name.strip("/")
     if not name:
         return path
     return path + name if path.endswith((":", "/")) else f"{path}/{name}"
-
-
-def _entry(raw: Any) -> Entry | None:
-    """One object of a listing, None when that can be none."""
-    if not isinstance(raw, dict):
-        return None
-    found = cast("dict[str, Any]", raw)
-    name, size = found.get("Path"), found.get("Size")
-    if not isinstance(name, str) or not isinstance(size, int) or not 0 < len(name) <= 4096:
-        return None
-    return Entry(name, size, _seconds(str(found.get("ModTime", ""))))
-
-
-def _seconds(stamp: str) -> float:
-    """RFC 3339, with up to nine digits after the point, as seconds since the epoch; 0 if none."""
-    match = re.fullmatch(
-        r"([0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2})(\.[0-9]{1,9})?"
-        r"(Z|[+-][0-9]{2}:[0-9]{2})",
-        stamp,
-    )
-    if not match:
-        return 0.0
-    zone = "+00:00" if match[3] == "Z" else match[3]
-    try:
-        whole = datetime.datetime.fromisoformat(match[1] + zone).timestamp()
-    except (ValueError, OverflowError):
-        return 0.0
-    return whole + float(match[2] or 0)
-
-
-class _EndlessError(Exception):
-    """An object is longer than the remote's listing said.
-
-    Attributes:
-        name: its name.
-    """
-
-    def __init__(self, name: str) -> None:
-        super().__init__(name)
-        self.name = name
-
-
-def _refuse_endless(folder: pathlib.Path, largest: int) -> int:
-    """Remove a file that grew beyond `largest` bytes while it is written; the bytes of all."""
-    total = 0
-    with contextlib.suppress(FileNotFoundError):
-        for path in folder.iterdir():
-            size = path.stat().st_size
-            total += size
-            if size > largest:
-                path.unlink(missing_ok=True)
-                raise _EndlessError(re.sub(r"\.[0-9a-z]+\.partial$", "", path.name))
-    return total

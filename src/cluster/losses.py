@@ -112,6 +112,31 @@ def scattered(view: views.View) -> bool:
     return all(len(there & set(a)) >= queries.quorum(len(a)) for a in told)
 
 
+def stranded(view: views.View) -> tuple[views.Unit, ...]:
+    """Enough units for a quorum, all of which etcd knows by other addresses: none finds another.
+
+    One that stays would do: it is reached by the others, and talks to them on their connections.
+    """
+    if view.generation is None or view.etcd.members is not None:
+        return ()
+    left = {
+        queries.stands_for(view, u): u for u in queries.alive(view) if queries.committed(view, u)
+    }
+    away = all(_away(unit, member) for member, unit in left.items())
+    accounted = queries.told(view, view.generation.token)
+    enough = all(len(set(a) & left.keys()) >= queries.quorum(len(a)) for a in accounted)
+    return tuple(left.values()) if away and enough else ()
+
+
+def _away(unit: views.Unit, member: str) -> bool:
+    """Whether etcd knows the member of `unit` by another address, as far as `unit` was told."""
+    return (
+        unit.peer_url != unit.registered_peer_url
+        if unit.registered_peer_url
+        else unit.name != member
+    )
+
+
 def may_recover(view: views.View) -> bool:
     """Whether a survivor may found anew without being asked."""
     return view.policy.recover_quorum_loss or unseen(view)

@@ -387,29 +387,6 @@ def moved(member: views.Member, unit: views.Unit) -> bool:
     return unit.peer_url is not None and unit.peer_url not in member.peer_urls
 
 
-def stranded(view: views.View) -> tuple[views.Unit, ...]:
-    """Enough units for a quorum, all of which etcd knows by other addresses: none finds another.
-
-    One that stays would do: it is reached by the others, and talks to them on their connections.
-    """
-    if view.generation is None or view.etcd.members is not None:
-        return ()
-    left = {stands_for(view, u): u for u in alive(view) if committed(view, u)}
-    away = all(_away(unit, member) for member, unit in left.items())
-    accounted = told(view, view.generation.token)
-    enough = all(len(set(a) & left.keys()) >= quorum(len(a)) for a in accounted)
-    return tuple(left.values()) if away and enough else ()
-
-
-def _away(unit: views.Unit, member: str) -> bool:
-    """Whether etcd knows the member of `unit` by another address, as far as `unit` was told."""
-    return (
-        unit.peer_url != unit.registered_peer_url
-        if unit.registered_peer_url
-        else unit.name != member
-    )
-
-
 def wants_turn(view: views.View, unit: views.Unit) -> bool:
     """Whether the running etcd of `unit` has to restart for an address or a configuration."""
     member = member_of(view, unit)

@@ -325,7 +325,7 @@ def _no_quorum(view: views.View) -> Status | None:
     if newcomer or not queries.unanswered(view) or _reads(view, generation):
         state = State.JOINING if newcomer else State.DEGRADED
         return state, "waiting for a quorum of members to answer"
-    moved = queries.stranded(view)
+    moved = losses.stranded(view)
     if moved:
         names = ", ".join(u.name for u in moved)
         known = ", ".join(u.registered_peer_url for u in moved if u.registered_peer_url)

@@ -121,7 +121,7 @@ class Unit:
         options: fingerprint of the options that its running etcd was last started with.
         refused: of options that etcd cannot have there.
         cut_off: its etcd cannot dial a member that answers others, as far as was looked.
-        release: of etcd that its data was started or prepared with, see `Releases`; "" before that.
+        release: of etcd that its data was started or prepared with, see `Releases`; "" before.
         staged: the release that it is offered, "" where it runs that one.
         before: what it may go back to.
         fit: number of the last upgrade whose release ran on a copy of its data.

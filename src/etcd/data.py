@@ -13,15 +13,18 @@ from __future__ import annotations
 
 import contextlib
 import os
-import pathlib
 import stat
 import time
+from typing import TYPE_CHECKING
 
 import errors
 from cluster import view as views
 from etcd import disk_facts, kept_data, ownership
 from etcd import stamp as stamps
 from machine import files
+
+if TYPE_CHECKING:
+    import pathlib
 
 _PART = ".part"
 WORK = ("fetched", "backup", "trial")
@@ -189,7 +192,7 @@ class Root:
         Raises:
             errors.DataError: there is current data.
         """
-        if files.is_folder(self.current) and self._untouched():
+        if files.is_folder(self.current) and disk_facts.is_untouched(self.etcd_dir):
             files.remove(self.current)
         self._refuse_current()
         part = self._fresh(self._current_part, stamp, closed)
@@ -393,7 +396,7 @@ class Root:
         token, member = None, ""
         try:
             stamp = self.stamp()
-            if stamp is not None and not self._untouched():
+            if stamp is not None and not disk_facts.is_untouched(self.etcd_dir):
                 token, member = stamp.token, stamp.member
         except errors.DataError as error:
             broken = broken or str(error)
@@ -417,20 +420,6 @@ class Root:
             fenced=views.Fenced(fence.number, fence.where) if fence else views.Fenced(),
             closed=self.is_closed(),
         )
-
-    def _untouched(self) -> bool:
-        """Whether etcd has not begun with the current data yet.
-
-        It makes an empty database before it asks to join. What cannot be listed may hold all.
-        """
-        unread: list[OSError] = []
-        walk = os.walk(self.etcd_dir, onerror=unread.append)
-        inside = (pathlib.Path(at, name) for at, dirs, names in walk for name in dirs + names)
-        written = [path for path in inside if path.is_symlink() or not path.is_dir()]
-        if any(not isinstance(error, FileNotFoundError) for error in unread):
-            return False
-        database = self.etcd_dir / "member" / "snap" / "db"
-        return not written or (written == [database] and disk_facts.is_empty(database))
 
     def _part(self, token: str) -> pathlib.Path:
         return self.prepared_dir / f"{token}{_PART}"

@@ -4,16 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import os
+import pathlib
 import stat
 import struct
-from typing import TYPE_CHECKING
 
 import errors
 from cluster import view as views
 from machine import files
-
-if TYPE_CHECKING:
-    import pathlib
 
 CLOSED = "closed"
 """Lies beside `etcd/` in data that no client may reach yet: the systemd unit looks for it."""
@@ -27,6 +25,21 @@ def has_data(data_dir: pathlib.Path) -> bool:
     from etcd import wal as wals  # costly, and a hook beside a running etcd reads no log
 
     return bool(wals.logs(data_dir))
+
+
+def is_untouched(data_dir: pathlib.Path) -> bool:
+    """Whether etcd has not begun with a data directory yet.
+
+    It makes an empty database before it asks to join. What cannot be listed may hold all.
+    """
+    unread: list[OSError] = []
+    walk = os.walk(data_dir, onerror=unread.append)
+    inside = (pathlib.Path(at, name) for at, dirs, names in walk for name in dirs + names)
+    written = [path for path in inside if path.is_symlink() or not path.is_dir()]
+    if any(not isinstance(error, FileNotFoundError) for error in unread):
+        return False
+    database = _database(data_dir)
+    return not written or (written == [database] and is_empty(database))
 
 
 def cluster_version(data_dir: pathlib.Path) -> str:

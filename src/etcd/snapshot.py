@@ -1,7 +1,6 @@
 """Snapshot files, offline: proving them, restoring them, and making one from a survivor's disk.
 
-A snapshot is etcd's bbolt database followed by the sha256 of it (32 bytes). The work on it is done
-by `etcdutl`, or by `etcdctl` where that does not exist yet (3.4).
+A snapshot is etcd's bbolt database followed by the sha256 of it (32 bytes).
 """
 
 from __future__ import annotations
@@ -10,14 +9,13 @@ import contextlib
 import hashlib
 import os
 import shutil
-import subprocess
 from typing import TYPE_CHECKING, Any
 
 import errors
 import frozen
 from cluster import queries, versions
-from etcd import bolt, service, snapshot_stream, splice
-from machine import files, outside, processes
+from etcd import bolt, etcdutl, service, snapshot_stream, splice
+from machine import files, outside
 
 if TYPE_CHECKING:
     import pathlib
@@ -25,7 +23,6 @@ if TYPE_CHECKING:
 
 _CHUNK = 1024 * 1024
 SLOW_DISK = queries.READ  # bytes per second that a timeout allows for
-_PASSES = 4  # a restore reads the file and writes it, and reads that for its hash and its keys
 _TORN = (
     "{path} has no hash at its end and is no whole database of etcd: it is damaged, or was copied "
     "while etcd wrote to it; nothing was changed; restore a snapshot (`juju run etcd/leader "
@@ -210,21 +207,21 @@ def restore(
         shutil.rmtree(part)
     refuse_full(directory.parent, size)
     command = [
-        *_tool(), "snapshot", "restore", str(snapshot.absolute()),
+        *etcdutl.program(), "snapshot", "restore", str(snapshot.absolute()),
         f"--data-dir={part.absolute()}",
         f"--name={name}",
         f"--initial-cluster={initial_cluster}",
         f"--initial-cluster-token={token}",
         f"--initial-advertise-peer-urls={peer_url}",
     ]  # fmt: skip
-    if bump and _can_bump():
+    if bump and etcdutl.can_bump():
         command += [f"--bump-revision={bump}", "--mark-compacted"]
     if skip_hash_check:
         command.append("--skip-hash-check")
     database = part / "member" / "snap" / "db"
     try:
-        _run(command, f"{snapshot} cannot be restored", size)
-        if bump and not _can_bump():
+        etcdutl.run(command, f"{snapshot} cannot be restored", size)
+        if bump and not etcdutl.can_bump():
             splice.bump(database, bump)
         files.fsync_tree(part)
         if directory.exists():
@@ -263,7 +260,7 @@ def restore_outside(
     with snapshot.open("rb") as file:
         os.fchmod(file.fileno(), 0o644)  # its folder is ours alone
         command = [
-            *_tool(), "snapshot", "restore", f"/proc/self/fd/{file.fileno()}",
+            *etcdutl.program(), "snapshot", "restore", f"/proc/self/fd/{file.fileno()}",
             f"--data-dir=/proc/self/fd/{folder}/data",
             f"--name={name}",
             f"--initial-cluster={name}={peer_url}",
@@ -271,13 +268,7 @@ def restore_outside(
             f"--initial-advertise-peer-urls={peer_url}",
         ]  # fmt: skip
         failure = f"{snapshot.name} cannot be restored"
-        _run(command, failure, size, descriptors=(folder, file.fileno()), outside=True)
-
-
-def _can_bump() -> bool:
-    """The installed tool can raise revisions on restore (3.4.27, 3.5.10, 3.6)."""
-    version = service.version()
-    return version >= (3, 5, 10) or (3, 4, 27) <= version < (3, 5, 0)
+        etcdutl.run(command, failure, size, descriptors=(folder, file.fileno()), outside=True)
 
 
 @frozen.dataclass
@@ -396,13 +387,13 @@ def _status(path: pathlib.Path) -> dict[str, Any]:
     """What the tool says after reading every page."""
     from etcd import scratch  # costly, and most hooks examine nothing
 
-    command = [*_tool(), "snapshot", "status", str(path.absolute()), "--write-out=json"]
+    command = [*etcdutl.program(), "snapshot", "status", str(path.absolute()), "--write-out=json"]
     try:
-        completed = _run(command, f"{path} could not be examined", path.stat().st_size)
+        completed = etcdutl.run(command, f"{path} could not be examined", path.stat().st_size)
     except errors.ToolError as error:
         if not error.output or scratch.lacks(error.output):  # which says nothing of the file
             raise
-        raise errors.BadHashError(f"{path} is damaged: {_told(error.output)}") from error
+        raise errors.BadHashError(f"{path} is damaged: {etcdutl.told(error.output)}") from error
     try:
         return outside.json_object(completed.stdout)
     except outside.OutsideError as error:
@@ -424,50 +415,3 @@ def refuse_full(folder: pathlib.Path, needed: int) -> None:
         raise errors.TargetError(
             f"{folder} has {free // 2**20} MiB free, but {needed // 2**20 + 1} MiB are needed"
         )
-
-
-def _tool() -> list[str]:
-    """`etcdutl` from 3.5 on, `etcdctl` before."""
-    if service.version() >= (3, 5, 0):
-        with contextlib.suppress(errors.ToolError):
-            return [str(service.binary("etcdutl"))]
-    return [str(service.binary("etcdctl"))]
-
-
-def _run(
-    command: list[str],
-    failure: str,
-    size: int,
-    *,
-    descriptors: tuple[int, ...] = (),
-    outside: bool = False,
-) -> subprocess.CompletedProcess[str]:
-    """Run the tool; the timeout allows for a slow disk."""
-    timeout = 120 + _PASSES * size / SLOW_DISK
-    try:
-        completed = processes.run(
-            command,
-            timeout,
-            environment={"ETCDCTL_API": "3"},
-            descriptors=descriptors,
-            outside=outside,
-        )
-    except (OSError, subprocess.TimeoutExpired) as error:
-        raise errors.ToolError(f"{failure}: {command[0]} could not be run: {error}") from error
-    if completed.returncode < 0:  # for want of memory, as a rule: what it said was no reason
-        raise errors.ToolError(
-            f"{failure}: {command[0]} was ended by signal {-completed.returncode}"
-        )
-    if completed.returncode:
-        output = (completed.stdout + completed.stderr).strip()
-        raise errors.ToolError(f"{failure}: {_told(output)}", output)
-    return completed
-
-
-def _told(output: str) -> str:
-    """The line of a failed tool's output that tells most: its error or panic, else the last."""
-    lines = output.splitlines()
-    for line in lines:
-        if line.startswith(("Error:", "panic:", "fatal error:")):
-            return line[:300]
-    return lines[-1][:300] if lines else "no reason given"

@@ -16,8 +16,8 @@ from cluster import generation as generations
 from cluster import view as views
 from etcd import client as clients
 from etcd import config as etcd_config
-from etcd import data, disk_facts, install, service
-from hook import notes
+from etcd import data, install, service
+from hook import notes, tried
 from machine import files, juju_exec
 from tls import pem_files
 
@@ -34,9 +34,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-TRIED = files.MEMORY / "tried"  # digests of the last configurations that etcd could start with
 CONFIGURED = files.MEMORY / "configured"  # fingerprint of the options in etcd's file
-_KNOWN = 4  # of these
 FINISHED = "finished"
 _WITH_AUTHORITY = ("peer", "server", "client")
 """Certificates whose authorities are told of; those of the others are among these."""
@@ -294,18 +292,12 @@ class Node:
             errors.OptionsError: etcd cannot start with it, likewise.
         """
         config = self._config(initial, initial_cluster, token, compare)
-        self._try(config)
+        tried.check(config, self.root.path / "trial", usual=self.settings.usual)
         changed = etcd_config.ensure_config(config)
         files.ensure_dir(files.MEMORY)
         files.write(CONFIGURED, self.settings.fingerprint)
-        self.note_tried(config)
+        tried.note(config)
         return changed
-
-    def note_tried(self, config: etcd_config.Config) -> None:
-        """Remember that etcd starts with a configuration: it need not try that again."""
-        mark = etcd_config.digest(config)
-        known = [each for each in _tried() if each != mark]
-        files.write(TRIED, "\n".join([*known[1 - _KNOWN :], mark]))
 
     def config_for(self, version: tuple[int, int, int]) -> etcd_config.Config:
         """What an etcd of another version would be told on this unit."""
@@ -317,36 +309,7 @@ class Node:
         Raises:
             errors.EtcdError: as for `configure`.
         """
-        self._try(self._config())
-
-    def _try(self, config: etcd_config.Config) -> None:
-        if problem := etcd_config.unknown(config):
-            raise errors.OptionsError(problem)
-        if etcd_config.in_place(config) or (
-            self.settings.usual and not etcd_config.CONFIG.exists()
-        ):
-            return
-        if problem := self._shuts_writers_out(config):
-            raise errors.OptionsError(problem)
-        if etcd_config.digest(config) in _tried():
-            return
-        from etcd import trial  # costly, and most hooks try nothing
-
-        if problem := trial.why_not(config, self.root.path / "trial"):
-            raise errors.OptionsError(problem)
-
-    def _shuts_writers_out(self, config: etcd_config.Config) -> str:
-        """Why a quota cannot be lowered so far, "" where it can: one full member stops all writes.
-
-        What is not lowered changes nothing for a database that is full already.
-        """
-        size = disk_facts.database_size(self.root.etcd_dir)
-        if size < config.quota_bytes or etcd_config.quota() <= config.quota_bytes:
-            return ""
-        return (
-            f"the database has {size} bytes already, so that nobody could write until it is "
-            "compacted and defragmented"
-        )
+        tried.check(self._config(), self.root.path / "trial", usual=self.settings.usual)
 
     @property
     def configured(self) -> str:
@@ -477,13 +440,6 @@ class Node:
             last_started=begun,
             turn_done=max(self.me.turn_done, noted.get("turn_done", 0)),
         )
-
-
-def _tried() -> list[str]:
-    try:
-        return TRIED.read_text().split()
-    except OSError:
-        return []
 
 
 def _host(url: str | None) -> str | None:

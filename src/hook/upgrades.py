@@ -15,6 +15,7 @@ from cluster import view as views
 from etcd import client as clients
 from etcd import config as etcd_config
 from etcd import disk_facts, service, staging
+from hook import tried
 from hook import unit as units
 from machine import files
 
@@ -107,7 +108,7 @@ def _why_not(node: units.Node, record: upgrades.Upgrade) -> str:
     folder = node.root.path / REHEARSAL
     found = rehearsal.why_not(program, config, safe, folder, present, begins)
     if not found:
-        node.note_tried(config)
+        tried.note(config)
     return found
 
 

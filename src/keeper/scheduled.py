@@ -14,20 +14,12 @@ import time
 from typing import TYPE_CHECKING, Any
 
 import errors
-from backup import (
-    archive_status,
-    create,
-    keeper_files,
-    rclone,
-    rclone_errors,
-    schedule,
-    worker,
-)
+from backup import archive_status, create, keeper_files, rclone, rclone_errors, schedule
 from backup import catalog as catalogs
 from backup import listing as listings
 from backup import manifest as manifests
 from etcd import service
-from keeper import archiving, copying, proving, thinning
+from keeper import archiving, copying, paced, proving, thinning
 from keeper import holder as holders
 from machine import juju_exec
 
@@ -161,7 +153,7 @@ class Keeper:
                 self._proving.close()  # what the other remote has is of no interest any more
             if begins:  # later on a copy may be under way there
                 proving.clear(self._config)  # of one that was killed
-                _remove(self._config.own_workdir)
+                shutil.rmtree(self._config.own_workdir, ignore_errors=True)
             self._remote = None
         if self._config is None:
             raise ValueError("the keeper's configuration cannot be used")
@@ -182,7 +174,8 @@ class Keeper:
             self._proving.close()
         alone = held and not self._holder.place and not self.status.foreign
         self._archiving.follow(config, self._newest() if alone else None)
-        order = copying.Order(config, self._listing, self._retention(), self._cluster, alone)
+        retention = thinning.retention(config)
+        order = copying.Order(config, self._listing, retention, self._cluster, alone)
         self._say(now, **self._copying.follow(order, now))
         self._say(
             now,
@@ -198,14 +191,8 @@ class Keeper:
             skipped = now - self.status.covered_at(now) >= config.interval and self._same(now)
             unchanged = now if skipped else self.status.unchanged_at
             # Whatever did not answer before has answered now. The rest is the holder's to tell.
-            told = {
-                "proof_error": "",
-                "hindered": "",
-                "stays": "",
-                "overdue": 0,
-                "overdue_at": 0.0,
-            }
-            self._succeed(now, unchanged_at=unchanged, **told)
+            told = {"proof_error": "", "hindered": "", "stays": ""}
+            self._succeed(now, unchanged_at=unchanged, overdue=0, overdue_at=0.0, **told)
             return _LOOK
         return self._keep(config, client, now)
 
@@ -253,7 +240,7 @@ class Keeper:
         rolled = listing.archive_proven
         # What the archive needs only the one knows that takes the backups, and removes them.
         holds = self.status.role == "holder"
-        overdue = len(listing.doomed(self._retention(), now)) if holds else 0
+        overdue = len(listing.doomed(thinning.retention(self._config), now)) if holds else 0
         since = self.status.overdue_at if overdue else 0.0
         if overdue and not (since and 0 < self._fewest <= overdue):
             self._fewest, since = overdue, now
@@ -297,13 +284,6 @@ class Keeper:
         if config is None:
             return ""
         return config.claimant.refused(self._listing, config.folder, self._cluster)
-
-    def _retention(self) -> schedule.Retention:
-        """What stays; all of it while the setting cannot be read."""
-        with contextlib.suppress(schedule.ScheduleError):
-            if self._config:
-                return schedule.Retention.parse(self._config.retention)
-        return schedule.Retention()
 
     def _at(self, manifest: manifests.Manifest, now: float) -> float:
         """When a backup was taken: of this unit's own, this unit's clock tells its age best."""
@@ -382,7 +362,7 @@ class Keeper:
             self._listing = dataclasses.replace(self._listing, owner=owner, claimed=True)
 
     def _back_up(self, config: keeper_files.Config, client: clients.Client) -> None:
-        manifest = back_up(config, client, self._root(config), self._cache, self._lock)
+        manifest = paced.back_up(config, client, self._root(config), self._cache, self._lock)
         log.info("%s stored in %.1f s", manifest.id, manifest.duration)
         self._adopt(self._listing.having(manifest), self._listed)
         self._succeed(time.time())
@@ -400,7 +380,8 @@ class Keeper:
     def _remove_old(self, config: keeper_files.Config, catalog: catalogs.Catalog) -> None:
         self._archiving.thin(config, self._listing, self._root(config))
         self._adopt(self._listing, self._listed)
-        if not self._listing.doomed(self._retention(), time.time()) and not self._sweeps():
+        retention = thinning.retention(config)
+        if not self._listing.doomed(retention, time.time()) and not self._sweeps():
             self._say(time.time(), stays="")
             return
         # Others may have been at it: decide on what is there now.
@@ -408,7 +389,7 @@ class Keeper:
         if config.claimant.refused(listing, config.folder, self._cluster):
             self._adopt(listing, time.time())
             return
-        doomed = listing.doomed(self._retention(), time.time())
+        doomed = listing.doomed(retention, time.time())
         removed, stays = thinning.remove(catalog, listing, doomed, config.interval)
         self._adopt(listing.without(removed), time.time())
         self._say(time.time(), stays=stays)
@@ -470,34 +451,3 @@ class Keeper:
             with contextlib.suppress(errors.EtcdError):
                 self._wake()
         self._told = trouble
-
-
-def back_up(
-    config: keeper_files.Config,
-    client: clients.Client,
-    remote: rclone.Remote,
-    cache: pathlib.Path | None = None,
-    lock: pathlib.Path = create.LOCK,
-) -> manifests.Manifest:
-    """Take a scheduled backup, no faster than those who write to etcd hardly notice.
-
-    Raises:
-        errors.EtcdError: no snapshot could be had.
-        rclone_errors.RemoteError: it could not be stored.
-    """
-    pace = schedule.pace(client.status(config.local).db_size, config.interval)
-    return create.create_backup(
-        client,
-        worker.reach(config),
-        config.catalog(remote.paced(pace.moved), cache),
-        config.own_workdir,
-        create.About(config.unit, config.generation, config.token, config.high),
-        pace=pace.read,
-        say=log.info,
-        lock=lock,
-        compact=config.compact,
-    )
-
-
-def _remove(path: pathlib.Path) -> None:
-    shutil.rmtree(path, ignore_errors=True)

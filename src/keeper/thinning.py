@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import math
 import pathlib
 import time
 from typing import TYPE_CHECKING
 
-from backup import rclone_errors
+from backup import rclone_errors, schedule
 from etcd import data
 
 if TYPE_CHECKING:
@@ -37,6 +38,14 @@ class Unread:
         now = time.monotonic()
         self._since = {each: self._since.get(each, now) for each in ids}
         return min((i for i, since in self._since.items() if now - since < _UNREAD), default="")
+
+
+def retention(config: keeper_files.Config | None) -> schedule.Retention:
+    """What stays; all of it while the setting cannot be read."""
+    with contextlib.suppress(schedule.ScheduleError):
+        if config:
+            return schedule.Retention.parse(config.retention)
+    return schedule.Retention()
 
 
 def waits(config: keeper_files.Config) -> bool:

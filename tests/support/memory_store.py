@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from backup import catalog as catalogs
 from backup import manifest as manifests
-from backup import rclone, rclone_errors, seal
+from backup import rclone_errors, rclone_listing, seal
 
 if TYPE_CHECKING:
     import pathlib
@@ -54,10 +54,10 @@ class Store:
     def refuse_unseen(self) -> None:
         """It is there."""
 
-    def list(self, prefix: str = "") -> tuple[rclone.Entry, ...]:
+    def list(self, prefix: str = "") -> tuple[rclone_listing.Entry, ...]:
         place = self._place + prefix
         return tuple(
-            rclone.Entry(
+            rclone_listing.Entry(
                 name.removeprefix(place).lstrip("/"), len(data), self.times.get(name, time.time())
             )
             for name, data in sorted(self.objects.items())

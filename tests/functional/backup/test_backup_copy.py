@@ -15,7 +15,7 @@ from test_backup_way import reach as reach_etcd
 from backup import catalog as catalogs
 from backup import chosen, fetch, operations, past, rclone, remote_choice, schedule
 from hook import backups as unit_backups
-from keeper import copying, scheduled
+from keeper import copying, paced, scheduled
 
 __all__ = ["odd"]
 
@@ -48,7 +48,7 @@ def take(unit: Unit, etcd, s3, text: str) -> str:
     """A backup between two that are due, as `create-backup` takes one."""
     write(etcd, text)
     with etcd.client() as client:
-        made = scheduled.back_up(unit.config, client, s3, lock=unit.folder / "lock").id
+        made = paced.back_up(unit.config, client, s3, lock=unit.folder / "lock").id
     unit.keeper._listed = 0.0
     return made
 

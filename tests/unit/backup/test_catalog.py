@@ -13,7 +13,7 @@ from backup import catalog as catalogs
 from backup import listing as listings
 from backup import manifest as manifests
 from backup import owner as owners
-from backup import rclone, rclone_errors, schedule, seal
+from backup import rclone_errors, rclone_listing, schedule, seal
 from support import memory_store
 
 NOW = 1_795_000_000.0
@@ -25,11 +25,11 @@ def manifest(at: float = NOW, revision: int = 7, **changes) -> manifests.Manifes
     return memory_store.manifest(at, revision, CONTENT, **{**plain, **changes})
 
 
-def entries(*manifests: manifests.Manifest) -> list[rclone.Entry]:
+def entries(*manifests: manifests.Manifest) -> list[rclone_listing.Entry]:
     found = []
     for each in manifests:
-        found.append(rclone.Entry(each.file, each.stored_size, NOW))
-        found.append(rclone.Entry(f"{each.id}.json", 500, NOW))
+        found.append(rclone_listing.Entry(each.file, each.stored_size, NOW))
+        found.append(rclone_listing.Entry(f"{each.id}.json", 500, NOW))
     return found
 
 
@@ -143,7 +143,7 @@ def test_given_any_text_when_read_then_a_value_error(text):
     st.lists(st.text(max_size=40), max_size=8), st.dictionaries(st.text(max_size=9), st.text())
 )
 def test_given_any_listing_when_judged_then_problems_and_no_exception(names, found):
-    listing = listings.judge([rclone.Entry(n, 1, NOW) for n in names], found, NOW)
+    listing = listings.judge([rclone_listing.Entry(n, 1, NOW) for n in names], found, NOW)
     assert listing.manifests == () and listing.leftovers == ()
 
 
@@ -184,7 +184,7 @@ def test_given_a_manifest_under_another_name_when_judged_then_refused():
 def test_given_a_newer_format_when_judged_then_said_and_file_left():
     one = manifest()
     text = json.dumps({**json.loads(one.to_json()), "format": 2})
-    later = rclone.Entry("y", 1, NOW + 1e6)
+    later = rclone_listing.Entry("y", 1, NOW + 1e6)
     listing = listings.judge([*entries(one), later], {f"{one.id}.json": text}, NOW + 1e6)
     assert listing.leftovers == () and "format 2" in listing.problems[0]
 
@@ -229,12 +229,12 @@ PARTS = pytest.mark.parametrize("part", ["1a2b3c4d.partial", "1a2b3c4d.partial.5
 @PARTS
 def test_given_a_broken_upload_under_its_partial_name_when_judged_then_swept_after_a_day(part):
     one = manifest()
-    partials = [rclone.Entry(f"{name}.{part}", 1, NOW) for name in (one.file, "x")]
+    partials = [rclone_listing.Entry(f"{name}.{part}", 1, NOW) for name in (one.file, "x")]
     young = listings.judge([*entries(one), *partials], texts(one), NOW)
     assert young.manifests == (one,) and young.leftovers == () and len(young.problems) == 2
     ahead = listings.judge([*entries(one), *partials], texts(one), NOW + 2 * 86400)
     assert ahead.leftovers == (), "the clock of this unit may be wrong: it may be under way"
-    later = rclone.Entry("y", 1, NOW + 2 * 86400)
+    later = rclone_listing.Entry("y", 1, NOW + 2 * 86400)
     old = listings.judge([*entries(one), *partials, later], texts(one), NOW + 2 * 86400)
     assert old.leftovers == (f"snapshots/{one.file}.{part}",)
 
@@ -242,9 +242,9 @@ def test_given_a_broken_upload_under_its_partial_name_when_judged_then_swept_aft
 @PARTS
 def test_given_a_claim_that_broke_off_when_judged_then_it_is_swept_after_a_day(part):
     one, name = manifest(), f"{owners.FILE}.{part}"
-    listed = [*entries(one), rclone.Entry(name, 1, NOW)]
+    listed = [*entries(one), rclone_listing.Entry(name, 1, NOW)]
     assert listings.judge(listed, texts(one), NOW).leftovers == ()
-    later = rclone.Entry("y", 1, NOW + 2 * 86400)
+    later = rclone_listing.Entry("y", 1, NOW + 2 * 86400)
     old = listings.judge([*listed, later], texts(one), NOW + 2 * 86400)
     assert old.leftovers == (f"snapshots/{name}",)
     assert not [told for told in old.problems if "left alone" in told and "owner" in told]
@@ -286,19 +286,19 @@ def test_given_a_clock_that_was_ahead_when_judged_then_revisions_order_and_the_f
     """On a store with a clock of its own, and on one that takes a unit's word."""
     ahead, later = manifest(NOW + 30 * 86400, revision=8), manifest(NOW - 60, revision=9)
     for modified, word in ((NOW - 3600, "after it was stored"), (0.0, "in the future")):
-        there = [rclone.Entry(e.name, e.size, modified) for e in entries(ahead)]
+        there = [rclone_listing.Entry(e.name, e.size, modified) for e in entries(ahead)]
         there += entries(later)
         listing = listings.judge(there, texts(ahead, later), NOW)
         assert listing.newest == later == listings.select(listing, "latest")
         assert [word in problem for problem in listing.problems] == [True]
         assert ahead.taken_by in listing.problems[0]
-    there = [rclone.Entry(e.name, e.size, NOW - 3600) for e in entries(ahead)]
+    there = [rclone_listing.Entry(e.name, e.size, NOW - 3600) for e in entries(ahead)]
     assert listings.judge(there, texts(ahead), NOW).at(ahead) == NOW - 3600
 
 
 def test_given_two_of_one_revision_when_judged_then_the_one_from_the_future_is_the_older():
     ahead, now = manifest(NOW + 30 * 86400), manifest(NOW)
-    there = [rclone.Entry(e.name, e.size, 0.0) for e in entries(ahead, now)]
+    there = [rclone_listing.Entry(e.name, e.size, 0.0) for e in entries(ahead, now)]
     assert listings.judge(there, texts(ahead, now), NOW).newest == now
 
 
@@ -321,7 +321,7 @@ def test_given_a_clock_that_is_ahead_when_thinned_by_age_then_nothing_goes_for_t
 def test_given_one_from_the_future_when_thinned_then_it_pushes_out_none_that_is_newer():
     ahead = manifest(NOW + 30 * 86400, revision=8)
     later = [manifest(NOW - 60 * n, revision=20 - n) for n in range(3)]
-    there = [rclone.Entry(e.name, e.size, 0.0) for e in entries(ahead, *later)]
+    there = [rclone_listing.Entry(e.name, e.size, 0.0) for e in entries(ahead, *later)]
     listing = listings.judge(there, texts(ahead, *later), NOW)
     assert listing.doomed(schedule.Retention(last=3), NOW) == {ahead.id}
 
@@ -338,7 +338,7 @@ def test_given_proofs_of_an_earlier_charm_when_thinned_then_the_newest_stays_unt
 def test_given_an_owner_when_judged_then_it_is_told_and_no_problem():
     one = manifest()
     mine = owners.Owner("etcd", "prod", "0123", "cd", "t")
-    there = [*entries(one), rclone.Entry(owners.FILE, 9, NOW)]
+    there = [*entries(one), rclone_listing.Entry(owners.FILE, 9, NOW)]
     found = texts(one) | {owners.FILE: mine.to_json()}
     listing = listings.judge(there, found, NOW)
     assert (listing.owner, listing.problems, listing.claimed) == (mine, (), True)

@@ -11,7 +11,7 @@ from test_catalog import NOW, manifest, sealed
 
 from backup import catalog as catalogs
 from backup import claimant as claimants
-from backup import fetch, operations, proof, rclone, seal, worker
+from backup import fetch, operations, proof, rclone_listing, seal, worker
 from backup import listing as listings
 from backup import manifest as manifests
 from backup import owner as owners
@@ -79,8 +79,8 @@ def test_given_backups_that_should_be_gone_when_listed_then_it_is_told_once_they
 def test_given_manifests_of_several_hands_when_shown_then_what_each_is_worth(ours):
     one, other = manifest(NOW, revision=9), manifest(NOW - 60, revision=8)
     keys = seal.Keys().renewed(NOW)
-    there = [rclone.Entry(m.file, m.stored_size, NOW) for m in (one, other)]
-    there += [rclone.Entry(f"{m.id}.json", 500, NOW) for m in (one, other)]
+    there = [rclone_listing.Entry(m.file, m.stored_size, NOW) for m in (one, other)]
+    there += [rclone_listing.Entry(f"{m.id}.json", 500, NOW) for m in (one, other)]
     found = sealed(one, keys=keys) | sealed(other, keys=seal.Keys().renewed(NOW))
     listing = listings.judge(there, found, NOW, keys)
     shown = operations.table(listing)

@@ -7,16 +7,20 @@ from test_catalog import NOW, entries, manifest, texts
 from test_operations import ours
 
 from backup import listing as listings
-from backup import operations, pins, rclone, rclone_errors, schedule, worker
+from backup import operations, pins, rclone_errors, rclone_listing, schedule, worker
 from support import memory_store
 
 __all__ = ["ours"]
 PIN = pins.Pin("before the upgrade", "etcd/0", NOW)
 
 
-def pinned(*wanted, text: str = PIN.to_json()) -> tuple[list[rclone.Entry], dict[str, str]]:
+def pinned(
+    *wanted, text: str = PIN.to_json()
+) -> tuple[list[rclone_listing.Entry], dict[str, str]]:
     names = [f"{each.id}{pins.SUFFIX}" for each in wanted]
-    return [rclone.Entry(name, len(text), NOW) for name in names], dict.fromkeys(names, text)
+    return [rclone_listing.Entry(name, len(text), NOW) for name in names], dict.fromkeys(
+        names, text
+    )
 
 
 def test_given_a_pin_when_written_and_read_then_the_same():
@@ -52,7 +56,7 @@ def test_given_a_pin_that_cannot_be_read_when_thinned_then_its_backup_stays(text
 def test_given_a_pinned_file_whose_manifest_is_gone_when_judged_then_it_is_not_swept():
     one = manifest()
     there, found = pinned(one)
-    later = rclone.Entry("y", 1, NOW + 9 * 86400)
+    later = rclone_listing.Entry("y", 1, NOW + 9 * 86400)
     listing = listings.judge([entries(one)[0], *there, later], found, NOW + 9 * 86400)
     assert listing.leftovers == () and "what there is of it stays" in listing.problems[1]
     listing = listings.judge([entries(one)[0], later], {}, NOW + 9 * 86400)
@@ -98,7 +102,7 @@ def test_given_a_pinned_backup_with_a_copy_when_unpinned_then_both_can_be_delete
 class Silent(memory_store.Store):
     """Does not answer."""
 
-    def list(self, prefix: str = "") -> tuple[rclone.Entry, ...]:
+    def list(self, prefix: str = "") -> tuple[rclone_listing.Entry, ...]:
         raise rclone_errors.RemoteError(rclone_errors.Kind.UNREACHABLE, "no route to the store")
 
 

@@ -11,7 +11,7 @@ import subprocess
 import pytest
 
 import errors
-from etcd import data, kept_data
+from etcd import data, etcdutl, kept_data
 from etcd import snapshot as snapshots
 from etcd import stamp as stamps
 from machine import files
@@ -372,7 +372,7 @@ def test_given_a_tool_that_fails_when_restoring_then_nothing_is_left(tmp_path, m
     tool = tmp_path / "tool"
     tool.write_text("#!/bin/sh\nmkdir -p $4\necho 'Error: no luck' >&2\nexit 1\n")
     tool.chmod(0o755)
-    monkeypatch.setattr(snapshots, "_tool", lambda: [str(tool)])
+    monkeypatch.setattr(etcdutl, "program", lambda: [str(tool)])
     with pytest.raises(errors.ToolError, match=r"cannot be restored: Error: no luck"):
         snapshots.restore(file, tmp_path / "data", "etcd-0", "", "t", "")
     assert sorted(p.name for p in tmp_path.iterdir()) == ["snapshot.db", "tool"]
@@ -391,9 +391,9 @@ def test_given_a_large_snapshot_when_restored_by_a_slow_disk_then_the_tool_may_r
             raise subprocess.TimeoutExpired(command, timeout)
         return subprocess.CompletedProcess(command, 1, "", "Error: all was copied")
 
-    monkeypatch.setattr(snapshots, "_tool", lambda: ["etcdutl"])
+    monkeypatch.setattr(etcdutl, "program", lambda: ["etcdutl"])
     monkeypatch.setattr(snapshots, "refuse_full", lambda *_: None)
-    monkeypatch.setattr(snapshots.processes, "run", copy)
+    monkeypatch.setattr(etcdutl.processes, "run", copy)
     with pytest.raises(errors.ToolError, match="all was copied"):
         snapshots.restore(file, tmp_path / "data", "etcd-0", "", "t", "")
 

@@ -11,9 +11,8 @@ import struct
 import pytest
 
 import errors
-from etcd import disk_facts, offline, protowire
+from etcd import disk_facts, etcdutl, offline, protowire
 from etcd import failure as failures
-from etcd import snapshot as snapshots
 from etcd import wal as wals
 from fuzzing import targets
 
@@ -59,11 +58,11 @@ def test_given_a_tool_that_lacks_memory_when_a_database_is_examined_then_it_is_n
     database.write_bytes(gzip.decompress((targets.SEEDS / "snapshot.gz").read_bytes()))
     log_of(tmp_path, *WHOLE)
     corrupt = failures.Failure(failures.FailureKind.CORRUPT, "its database is corrupt")
-    monkeypatch.setattr(snapshots, "_tool", lambda: ["/bin/sh", "-c", ends])
+    monkeypatch.setattr(etcdutl, "program", lambda: ["/bin/sh", "-c", ends])
     with pytest.raises(errors.ToolError, match="could not be examined"):
         offline.confirms(corrupt, tmp_path, None)
     damage = "echo 'panic: page 7 already freed' >&2; exit 2"
-    monkeypatch.setattr(snapshots, "_tool", lambda: ["/bin/sh", "-c", damage])
+    monkeypatch.setattr(etcdutl, "program", lambda: ["/bin/sh", "-c", damage])
     assert offline.confirms(corrupt, tmp_path, None)
 
 

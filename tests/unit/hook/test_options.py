@@ -74,8 +74,8 @@ class Application:
         self.monkeypatch.setattr(files, "MEMORY", at / "run")
         self.monkeypatch.setattr(notes, "SINCE", at / "run" / "since")
         self.monkeypatch.setattr(options, "FAILED", at / "run" / "failed")
-        for name in ("TRIED", "CONFIGURED"):
-            self.monkeypatch.setattr(units, name, at / "run" / name.lower())
+        self.monkeypatch.setattr("hook.tried.TRIED", at / "run" / "tried")
+        self.monkeypatch.setattr(units, "CONFIGURED", at / "run" / "configured")
         told = self.told.get(unit)
         others = tuple(each for name, each in self.told.items() if name != unit)
         juju = fake_unit.Peers(unit, told=told, others=others, free=self.state)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 import errors
-from backup import archive, rclone, rclone_errors, seal, worker
+from backup import archive, rclone_errors, rclone_listing, seal, worker
 from etcd import responses
 from etcd import segment as segments
 from keeper import archiver
@@ -150,7 +150,7 @@ def test_given_a_strangers_segment_when_going_on_then_the_changes_that_it_claims
 def test_given_a_segment_larger_than_any_of_ours_when_listed_then_nobody_downloads_it(store):
     """It would fill the disk that etcd writes to."""
     name = archive.Segment(7, 1, 5, 1.0, 2.0, "0" * 32).name
-    large = rclone.Entry(name, 1 << 40, 1.0)
+    large = rclone_listing.Entry(name, 1 << 40, 1.0)
     store.child = lambda _: store
     store.list = lambda _: (large,)
     assert archive.Archive(store, "here").read() == ()

@@ -17,7 +17,7 @@ import pytest
 
 import errors
 from backup import archive_status, create, keeper_files, proof, rclone_errors, worker
-from keeper import scheduled
+from keeper import paced, scheduled
 from machine import processes
 from support import dead_process, keeper_config, memory_store
 
@@ -96,7 +96,7 @@ class Unit:
         self.children: list[Child] = []
         monkeypatch.setattr(time, "time", lambda: self.now)
         monkeypatch.setattr(keeper_files.Config, "root", lambda _: self.store)
-        monkeypatch.setattr(scheduled, "back_up", lambda *_: self.take())
+        monkeypatch.setattr(paced, "back_up", lambda *_: self.take())
         monkeypatch.setattr(worker, "prove", self.prove)
         config = keeper_config.told(folder=folder, interval=6 * HOUR)
         (folder / "config").write_text(config.to_json())
@@ -176,7 +176,7 @@ def test_given_a_backup_that_fails_when_it_is_due_then_it_is_tried_again_and_slo
         tries.append(unit.now)
         raise errors.UnreachableError("no snapshot")
 
-    monkeypatch.setattr(scheduled, "back_up", fail)
+    monkeypatch.setattr(paced, "back_up", fail)
     unit.etcd.written += 1
     assert unit.go_on(7 * HOUR).failures == len(tries)
     assert 5 < len(tries) < 20 and tries[1] - tries[0] < 120 < tries[-1] - tries[-2]

@@ -1,0 +1,71 @@
+"""Which configurations etcd may be told: those that it has tried, each of them once."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import errors
+from etcd import config as etcd_config
+from etcd import disk_facts
+from machine import files
+
+if TYPE_CHECKING:
+    import pathlib
+
+
+TRIED = files.MEMORY / "tried"  # digests of the last configurations that etcd could start with
+_KNOWN = 4  # of these
+
+
+def check(config: etcd_config.Config, folder: pathlib.Path, *, usual: bool) -> None:
+    """Have etcd try a configuration, unless it is known to start with it.
+
+    Args:
+        config: what it would be told.
+        folder: where to try; made and removed.
+        usual: the options are such that a first start needs no trial.
+
+    Raises:
+        errors.EtcdError: it could not be tried.
+        errors.OptionsError: etcd cannot have it.
+    """
+    if problem := etcd_config.unknown(config):
+        raise errors.OptionsError(problem)
+    if etcd_config.in_place(config) or (usual and not etcd_config.CONFIG.exists()):
+        return
+    if problem := _shuts_writers_out(config):
+        raise errors.OptionsError(problem)
+    if etcd_config.digest(config) in _tried():
+        return
+    from etcd import trial  # costly, and most hooks try nothing
+
+    if problem := trial.why_not(config, folder):
+        raise errors.OptionsError(problem)
+
+
+def _shuts_writers_out(config: etcd_config.Config) -> str:
+    """Why a quota cannot be lowered so far, "" where it can: one full member stops all writes.
+
+    What is not lowered changes nothing for a database that is full already.
+    """
+    size = disk_facts.database_size(config.data_dir)
+    if size < config.quota_bytes or etcd_config.quota() <= config.quota_bytes:
+        return ""
+    return (
+        f"the database has {size} bytes already, so that nobody could write until it is "
+        "compacted and defragmented"
+    )
+
+
+def note(config: etcd_config.Config) -> None:
+    """Remember that etcd starts with a configuration: it need not try that again."""
+    digest = etcd_config.digest(config)
+    known = [each for each in _tried() if each != digest]
+    files.write(TRIED, "\n".join([*known[1 - _KNOWN :], digest]))
+
+
+def _tried() -> list[str]:
+    try:
+        return TRIED.read_text().split()
+    except OSError:
+        return []
