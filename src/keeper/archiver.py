@@ -423,6 +423,8 @@ def main() -> int:
     """Archive as standard input says, until that is closed."""
     logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s", stream=sys.stderr)
     outside.guard_logs()
+    with contextlib.suppress(PermissionError):  # in a container
+        os.setpriority(os.PRIO_PROCESS, 0, 0)  # a change waits for no backup beside it
     threading.excepthook = _end_with_thread
     processes.PATH = os.environ["PATH"]  # the keeper's, which started this
     given = json.loads(sys.stdin.readline())

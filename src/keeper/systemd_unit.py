@@ -151,6 +151,8 @@ RestartPreventExitStatus={ORPHANED} {_NO_PROGRAM}
 TimeoutStopSec=20
 UMask=0077
 Nice=10
+# But for the archiver: etcd pays for a watch that falls behind.
+LimitNICE=+0
 IOSchedulingClass=best-effort
 IOSchedulingPriority=7
 CPUWeight=20
