@@ -1,26 +1,23 @@
-"""Releases of etcd take over under load, up through the minor versions, and go when they fail."""
+"""Releases of etcd take over under load, whatever dies meanwhile, and go when they fail."""
 
 from __future__ import annotations
 
+import contextlib
 import pathlib
+import re
 import shutil
 import subprocess
 import time
+import zipfile
+from collections.abc import Iterator
 
 import pytest
 import release as releases
+import steps
 from cluster_under_test import Cluster, eventually
 
 pytestmark = [pytest.mark.minijuju, pytest.mark.timeout(3000)]
-
-
-def versions(cluster: Cluster) -> set[str]:
-    """What the units' etcd runs, "" for one that is between two releases."""
-    told = cluster.everywhere(
-        "$(readlink -f /proc/$(systemctl show etcd -p MainPID --value)/exe) --version "
-        "| sed -n 's/^etcd Version: //p'"
-    )
-    return set(told.values())
+BETWEEN = "between stop and start"
 
 
 def test_given_a_release_that_dies_on_the_data_when_attached_then_it_is_taken_back(
@@ -66,35 +63,6 @@ def test_given_five_members_when_a_release_dies_on_the_data_then_it_is_taken_bac
     taken_back(cluster, tmp_path, b"again")
     cluster.juju.remove_unit(*(set(cluster.units()) - before))
     cluster.wait_healthy(3)
-
-
-def test_given_each_minor_version_when_upgraded_under_load_then_nobody_waits_long(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
-    (tmp_path / "client").mkdir()
-    with cluster.writing(tmp_path / "client", limit=1_000_000) as load:
-        # A patch of what runs: nobody has to say anything.
-        wanted = attach(cluster, tmp_path, "3.5")
-        eventually(lambda: versions(cluster) == {wanted}, 600)
-        cluster.wait_healthy(3)
-        for minor in ("3.6", "3.7"):
-            wanted = attach(cluster, tmp_path, minor)
-            cluster.says(cluster.leader(), "is staged", timeout=300)
-            assert len(versions(cluster)) == 1
-            assert "confirm=true" in cluster.run("upgrade").results["run"]
-            cluster.run("upgrade", confirm=True)
-            eventually(lambda wanted=wanted: versions(cluster) == {wanted}, 900)
-            cluster.wait_healthy(3)
-            print(f"{minor}: longest gap {load.longest_gap():.2f} s, refused {len(load.refused)}")
-    cluster.check(3, load)
-    assert load.longest_gap() < 5
-
-
-def attach(cluster: Cluster, folder: pathlib.Path, minor: str) -> str:
-    """Attach the release of a minor version that was built; answers with its version."""
-    release = releases.built(minor)
-    releases.attach(cluster, releases.packed(folder / f"{minor}.tar.gz", release))
-    return release.resolve().name
 
 
 def test_given_a_machine_that_dies_in_its_turn_when_it_is_back_then_the_upgrade_goes_on(
@@ -145,16 +113,95 @@ def linked(cluster: Cluster, unit: str) -> str:
     return found if found.startswith("/usr/local/lib/etcd-") else ""
 
 
-def test_given_the_newest_minor_version_when_taken_down_under_load_then_the_one_before_runs(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
-    (tmp_path / "client").mkdir()
-    with cluster.writing(tmp_path / "client") as load:
-        wanted = attach(cluster, tmp_path, "3.6")
-        cluster.says(cluster.leader(), "is staged", timeout=300)
-        assert "is the action downgrade" in cluster.refusal("upgrade", confirm=True)
-        cluster.run("downgrade", confirm=True)
-        eventually(lambda: versions(cluster) == {wanted}, 900)
-        cluster.wait_healthy(3)
+@contextlib.contextmanager
+def by_order(cluster: Cluster, folder: pathlib.Path) -> Iterator[None]:
+    """Stage another build, and write until all run it: whoever enters gives the order."""
+    cluster.juju.config("etcd", {"upgrade-policy": "none"})
+    cluster.wait_healthy(3)
+    before = set(releases.running(cluster).values())
+    releases.stage(cluster, releases.rebuilt(cluster, folder))
+    (folder / "client").mkdir()
+    with cluster.writing(folder / "client", rate=10.0) as load:
+        yield
+        eventually(lambda: not {"", *before} & set(releases.running(cluster).values()), 600, 3)
     cluster.check(3, load)
-    assert load.longest_gap() < 5
+    assert len(set(releases.running(cluster).values())) == 1
+    assert load.longest_gap() < 15
+    cluster.juju.config("etcd", reset="upgrade-policy")
+
+
+def hold(cluster: Cluster, unit: str, moment: str) -> None:
+    """Have a unit stay at a moment until its machine boots."""
+    if moment != BETWEEN:
+        steps.order(cluster, unit, [f"hold {moment}"])
+        return
+    stays = f"ExecStartPre=+/bin/sh -c 'echo {moment} >/run/etcd-held; sleep 600'"
+    folder = "/run/systemd/system/etcd.service.d"
+    write = f'printf "[Service]\\n{stays}\\n" >{folder}/hold.conf'
+    cluster.shell(unit, f"mkdir -p {folder} && {write} && systemctl daemon-reload")
+
+
+def power_cut(cluster: Cluster, units: set[str], moment: str) -> str:
+    """Cut the power of the first unit that comes to a moment, and give it back; answers which."""
+    (victim,) = eventually(lambda: [u for u in units if steps.is_held(cluster, u, moment)], 600)
+    given = linked(cluster, victim)
+    cluster.kill(victim)
+    time.sleep(5)
+    cluster.start(victim)
+    first = "journalctl -b -u etcd -o json _COMM=etcd | grep -om1 '/usr/local/lib/etcd-[^/]*'"
+    started = eventually(lambda: re.match(r"/usr\S+", cluster.shell(victim, first, ok=False)))
+    assert started[0] == given, "a boot starts what the unit's turn has given it, and nothing else"
+    return victim
+
+
+@pytest.mark.parametrize("moment", ["before Restart", BETWEEN, "after Restart"])
+def test_given_each_machine_when_it_dies_at_its_turn_then_the_upgrade_comes_to_its_end(
+    cluster: Cluster, tmp_path: pathlib.Path, moment: str
+):
+    with by_order(cluster, tmp_path):
+        left = set(cluster.units())
+        for unit in left:
+            hold(cluster, unit, moment)
+        cluster.run("upgrade", confirm=True)
+        while left:
+            left.remove(power_cut(cluster, left, moment))
+
+
+def to_the_middle(cluster: Cluster) -> None:
+    """Begin the upgrade, and wait until the first unit has switched."""
+    units = list(cluster.units())
+    cluster.run("upgrade", confirm=True)
+    eventually(lambda: len({linked(cluster, unit) for unit in units}) == 2, 300)
+
+
+@pytest.mark.parametrize("whose", ["leader", "raft_leader"])
+def test_given_a_leader_that_dies_in_the_middle_when_another_leads_then_the_upgrade_goes_on(
+    cluster: Cluster, tmp_path: pathlib.Path, whose: str
+):
+    with by_order(cluster, tmp_path):
+        to_the_middle(cluster)
+        eventually(lambda: all(map(cluster.serves, cluster.units())))
+        victim = getattr(cluster, whose)()
+        cluster.kill(victim)
+        eventually(lambda: any(u.leader for name, u in cluster.units().items() if name != victim))
+        assert cluster.raft_leader() != victim
+        cluster.start(victim)
+        eventually(lambda: cluster.serves(victim))
+
+
+def test_given_a_paused_upgrade_when_the_charm_is_refreshed_then_it_goes_on_once_resumed(
+    cluster: Cluster, tmp_path: pathlib.Path, etcd_charm: pathlib.Path
+):
+    other = pathlib.Path(shutil.copy(etcd_charm, tmp_path))
+    with zipfile.ZipFile(other, "a") as packed:
+        packed.writestr("refreshed", "yes")
+    with by_order(cluster, tmp_path):
+        to_the_middle(cluster)
+        cluster.run("pause-upgrade")
+        cluster.says(cluster.leader(), "paused until resume-upgrade")
+        cluster.juju.refresh("etcd", path=other)
+        there = "cat /var/lib/juju/agents/*/charm/refreshed || true"
+        eventually(lambda: set(cluster.everywhere(there).values()) == {"yes"}, 300)
+        time.sleep(30)  # three times what is between two turns
+        assert len(set(releases.running(cluster).values())) == 2
+        cluster.run("resume-upgrade")

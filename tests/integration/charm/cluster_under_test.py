@@ -116,7 +116,8 @@ class Cluster:
             assert kept, f"what is there does not reach to revision {least}, or has gaps"
             lost = load.lost(kept)
         assert len(self.hashes()) == 1
-        print(f"{len(load.writes)} writes, longest gap {load.longest_gap():.2f} s, lost {lost}")
+        told = f"{len(load.writes)} writes, {load.unanswered} without an answer"
+        print(f"{told}, longest gap {load.longest_gap():.2f} s, lost {lost}")
 
     @contextlib.contextmanager
     def writing(self, directory: pathlib.Path, **options: float) -> Iterator[load_.Load]:

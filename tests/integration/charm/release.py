@@ -7,12 +7,16 @@ import pathlib
 import tarfile
 from typing import TYPE_CHECKING
 
+from etcd import service
+
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from cluster_under_test import Cluster
 
 BUILT = pathlib.Path(__file__).parents[3] / "build" / "etcd-releases"
+PACKAGED = BUILT.with_name("etcd-3.5")
+"""The programs of the machines' distribution, where that has 3.5."""
 PROGRAMS = ("etcd", "etcdctl", "etcdutl")
 
 
@@ -63,3 +67,32 @@ def running(cluster: Cluster) -> dict[str, str]:
     """The folder of the etcd that each unit runs."""
     exe = "readlink /proc/$(systemctl show etcd -p MainPID --value)/exe || true"
     return {unit: found.rpartition("/")[0] for unit, found in cluster.everywhere(exe).items()}
+
+
+def versions(cluster: Cluster) -> set[str]:
+    """What the units' etcd runs, "" for one that is between two releases."""
+    told = cluster.everywhere(
+        "$(readlink -f /proc/$(systemctl show etcd -p MainPID --value)/exe) --version "
+        "| sed -n 's/^etcd Version: //p'"
+    )
+    return set(told.values())
+
+
+def renamed(path: pathlib.Path, folder: pathlib.Path, version: str) -> pathlib.Path:
+    """A release of the programs in a folder, which call themselves a version of as many digits."""
+    own = version_of(folder)
+    assert len(own) == len(version)
+    there = [folder / name for name in PROGRAMS if (folder / name).exists()]
+    change = own.encode(), version.encode()
+    return archive(path, {f"etcd/{p.name}": p.read_bytes().replace(*change) for p in there})
+
+
+def version_of(folder: pathlib.Path) -> str:
+    """What the etcd in a folder calls itself, `3.5.16`."""
+    return ".".join(map(str, service.version(folder / "etcd")))
+
+
+def stage(cluster: Cluster, release: pathlib.Path, version: str = "") -> None:
+    """Attach a release that does not take over by itself, and wait until all units have it."""
+    attach(cluster, release)
+    cluster.says(cluster.leader(), f"{version} is staged", timeout=300)

@@ -1,0 +1,154 @@
+"""Each gate of an upgrade refuses once, under load: one sentence, and etcd runs what it ran."""
+
+from __future__ import annotations
+
+import pathlib
+from collections.abc import Iterator
+
+import pytest
+import release as releases
+from cluster_under_test import Cluster, eventually
+
+pytestmark = [pytest.mark.minijuju, pytest.mark.timeout(1800)]
+UPDATE = """\
+set -e; cd "$(mktemp -d)"
+dpkg-deb --raw-extract /usr/share/minijuju/repository/etcd-server_*.deb package
+echo updated >>package/usr/bin/etcd
+sed -i 's/^Version: .*/&+1/' package/DEBIAN/control
+dpkg-deb -Znone --build package
+dpkg --install package.deb
+"""
+"""What unattended-upgrades does: another build of the distribution's package goes in."""
+
+
+@pytest.fixture(scope="module")
+def cluster(juju, etcd_charm: pathlib.Path) -> Cluster:
+    """Three units with the distribution's early 3.5, two of which were learners."""
+    juju.model_config({"update-status-hook-interval": "1m"})
+    juju.deploy(etcd_charm, "etcd", config={"upgrade-policy": "none"})
+    if not releases.versions(Cluster(juju).wait_healthy(1)).pop().startswith("3.5.1"):
+        pytest.skip("the distribution has no early etcd 3.5")
+    juju.add_unit("etcd", num_units=2)
+    return Cluster(juju).wait_healthy(3)
+
+
+@pytest.fixture(autouse=True)
+def _load(cluster: Cluster, tmp_path: pathlib.Path) -> Iterator[None]:
+    with cluster.writing(tmp_path, rate=10.0) as load:
+        yield
+    cluster.check(3, load)
+    assert load.longest_gap() < 5
+
+
+@pytest.fixture
+def unchanged(cluster: Cluster, tmp_path: pathlib.Path) -> Iterator[None]:
+    """No unit has switched at the end, and nothing is attached any more."""
+    before = releases.running(cluster)
+    yield
+    (tmp_path / "none.tar.gz").touch()
+    releases.attach(cluster, tmp_path / "none.tar.gz")
+    eventually(lambda: "no unit has another release" in gates(cluster), every=3)
+    assert releases.running(cluster) == before
+
+
+def gates(cluster: Cluster) -> str:
+    return cluster.run("pre-upgrade-check").results["gates"]
+
+
+def stage(cluster: Cluster, folder: pathlib.Path, minor: str) -> None:
+    programs = releases.built(minor)
+    packed = releases.packed(folder / "etcd.tar.gz", programs)
+    releases.stage(cluster, packed, releases.version_of(programs))
+
+
+def upgrade(cluster: Cluster) -> None:
+    before = {"", *releases.running(cluster).values()}
+    cluster.run("upgrade", confirm=True)
+    eventually(lambda: not before & set(releases.running(cluster).values()), 300, every=5)
+    cluster.wait_healthy(3)
+
+
+def test_given_the_package_when_it_is_updated_then_it_takes_the_same_gates(cluster: Cluster):
+    before = releases.running(cluster)
+    for number, unit in enumerate(before):
+        cluster.shell(unit, UPDATE)
+        eventually(lambda unit=unit: cluster.serves(unit))
+        assert releases.running(cluster) == before
+        if number == 0:
+            eventually(lambda: "have staged different releases" in gates(cluster), every=5)
+            assert "different releases" in cluster.refusal("upgrade", confirm=True)
+    cluster.says(cluster.leader(), "is staged")
+    upgrade(cluster)
+
+
+@pytest.mark.usefixtures("unchanged")
+@pytest.mark.parametrize(
+    ("minor", "road"),
+    [("3.6", "attach etcd 3.5.34 or later, then 3.6"), ("3.7", "then 3.6.15 or later, then 3.7")],
+)
+def test_given_a_release_that_skips_one_when_asked_for_then_the_stop_over_is_named(
+    cluster: Cluster, tmp_path: pathlib.Path, minor: str, road: str
+):
+    stage(cluster, tmp_path, minor)
+    assert road in cluster.refusal("upgrade", confirm=True)
+
+
+@pytest.mark.usefixtures("unchanged")
+def test_given_a_damaged_or_a_foreign_release_when_attached_then_it_is_not_staged(
+    cluster: Cluster, tmp_path: pathlib.Path
+):
+    programs, path = releases.built("3.5"), tmp_path / "etcd.tar.gz"
+    damaged = bytearray(releases.packed(path, programs).read_bytes())
+    damaged[len(damaged) // 2] ^= 1
+    path.write_bytes(damaged)
+    releases.attach(cluster, path)
+    cluster.says(cluster.leader(), "is damaged")
+    s390x = b"\x16\x00"  # e_machine, in ELF's header
+    native = {f"etcd/{name}": (programs / name).read_bytes() for name in releases.PROGRAMS}
+    foreign = {name: each[:18] + s390x + each[20:] for name, each in native.items()}
+    releases.attach(cluster, releases.archive(path, foreign))
+    cluster.says(cluster.leader(), "does not run on this machine")
+    assert "no unit has another release" in cluster.refusal("upgrade", confirm=True)
+
+
+@pytest.mark.usefixtures("unchanged")
+def test_given_a_member_down_or_a_rotation_when_an_upgrade_is_asked_for_then_it_is_refused(
+    cluster: Cluster, tmp_path: pathlib.Path
+):
+    stage(cluster, tmp_path, "3.5")
+    assert "is the action upgrade" in cluster.refusal("downgrade", confirm=True)
+    victim = min(set(cluster.units()) - {cluster.leader(), cluster.raft_leader()})
+    cluster.kill(victim)
+    assert f"not well: {victim.replace('/', '-')}" in cluster.refusal("upgrade", confirm=True)
+    cluster.start(victim)
+    cluster.wait_healthy(3)
+    cluster.run("rotate-ca", domain="peer", confirm=True)
+    assert "authorities is being replaced" in cluster.refusal("upgrade", confirm=True)
+    cluster.await_rotation("peer")
+
+
+@pytest.mark.usefixtures("unchanged")
+def test_given_no_room_for_a_copy_when_a_release_is_tried_then_nobody_switches(
+    cluster: Cluster, tmp_path: pathlib.Path
+):
+    stage(cluster, tmp_path, "3.5")
+    free = "$(df --output=avail -B1M /var/lib/etcd | tail -1)"
+    cluster.shell("etcd/1", f"fallocate --length $(({free} - 200))M /var/lib/etcd/filler")
+    try:
+        cluster.run("upgrade", confirm=True)
+        cluster.says(cluster.leader(), "etcd/1: trying it on a copy of the data needs")
+    finally:
+        cluster.shell("etcd/1", "rm /var/lib/etcd/filler")
+
+
+def test_given_voters_that_the_database_has_as_learners_when_3_6_is_tried_then_nobody_switches(
+    cluster: Cluster, tmp_path: pathlib.Path
+):
+    """A build that calls itself a late patch, and lacks its cure, passes the gate of versions."""
+    late = releases.renamed(tmp_path / "late.tar.gz", releases.PACKAGED, "3.5.34")
+    releases.stage(cluster, late, "3.5.34")
+    upgrade(cluster)
+    stage(cluster, tmp_path, "3.6")
+    cluster.run("upgrade", confirm=True)
+    cluster.says(cluster.leader(), "as a learner, where etcd's member list has not")
+    assert releases.versions(cluster) == {"3.5.34"}

@@ -1,0 +1,87 @@
+"""From etcd 3.4 up to 3.7, and down again as far as etcd goes.
+
+The Go module proxy has no release of 3.4. Its last patch, which the charm asks for, is played by
+the distribution's earlier one under that name.
+"""
+
+from __future__ import annotations
+
+import pathlib
+import time
+
+import pytest
+import release as releases
+from cluster_under_test import Cluster, eventually
+
+pytestmark = [pytest.mark.minijuju, pytest.mark.timeout(3000)]
+ROAD = (
+    *(("upgrade", minor) for minor in ("3.5", "3.6", "3.7")),
+    *(("downgrade", minor) for minor in ("3.6", "3.5")),
+)
+
+
+@pytest.fixture
+def first(tmp_path: pathlib.Path) -> dict[str, str]:
+    """The resources of a cluster that begins with 3.4."""
+    if not (releases.BUILT / "3.4").exists():
+        pytest.skip("the distribution has no etcd 3.4")
+    last = releases.renamed(tmp_path / "first.tar.gz", releases.built("3.4"), "3.4.45")
+    return {"etcd": str(last)}
+
+
+def stage(cluster: Cluster, programs: pathlib.Path, folder: pathlib.Path) -> str:
+    """Have all units stage the release of these programs; answers with its version."""
+    version = releases.version_of(programs)
+    releases.stage(cluster, releases.packed(folder / "etcd.tar.gz", programs), version)
+    return version
+
+
+def go(cluster: Cluster, verb: str, programs: pathlib.Path, folder: pathlib.Path) -> None:
+    """Have all units run these programs, as the action says."""
+    before = releases.versions(cluster)
+    wanted = stage(cluster, programs, folder)
+    assert releases.versions(cluster) == before
+    assert cluster.run("pre-upgrade-check").results["run"].endswith(f" {verb} confirm=true")
+    cluster.run(verb, confirm=True)
+    eventually(lambda: releases.versions(cluster) == {wanted}, 300, every=5)
+    cluster.wait_healthy(3)
+
+
+def test_given_each_minor_version_when_changed_under_load_then_nobody_waits_long(
+    juju_model, etcd_charm: pathlib.Path, first: dict[str, str], tmp_path: pathlib.Path
+):
+    with juju_model() as juju:
+        juju.deploy(etcd_charm, "etcd", num_units=3, resources=first)
+        cluster = Cluster(juju).wait_healthy(3)
+        with cluster.writing(tmp_path, rate=20.0) as load:
+            for verb, minor in ROAD:
+                began, before = time.monotonic(), load.unanswered
+                go(cluster, verb, releases.built(minor), tmp_path)
+                gap, failed = load.longest_gap(began), load.unanswered - before
+                print(f"{verb} to {minor}: longest gap {gap:.2f} s, {failed} without an answer")
+        cluster.check(3, load)
+        assert load.longest_gap() < 5
+
+
+def test_given_quiet_members_that_were_learners_when_each_minor_version_comes_then_all_start(
+    juju_model, etcd_charm: pathlib.Path, first: dict[str, str], tmp_path: pathlib.Path
+):
+    """Nothing pushes old entries out of the log, and an early 3.5 forgets who was promoted."""
+    with juju_model() as juju:
+        juju.deploy(etcd_charm, "etcd", resources=first, config={"upgrade-policy": "none"})
+        cluster = Cluster(juju).wait_healthy(1)
+        cluster.put("written", "by 3.4")
+        juju.add_unit("etcd", num_units=2)
+        cluster.wait_healthy(3)
+        if (releases.PACKAGED / "etcd").exists():
+            go(cluster, "upgrade", releases.PACKAGED, tmp_path)
+            juju.add_unit("etcd", num_units=2)
+            cluster.wait_healthy(5)
+            juju.remove_unit("etcd/0", "etcd/1")
+            cluster.wait_healthy(3)
+        for verb, minor in ROAD:
+            go(cluster, verb, releases.built(minor), tmp_path)
+        assert cluster.get("written") == "by 3.4"
+        assert len(cluster.hashes()) == 1
+        stage(cluster, releases.built("3.4"), tmp_path)
+        assert "restore a backup from before" in cluster.refusal("downgrade", confirm=True)
