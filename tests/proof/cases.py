@@ -189,20 +189,24 @@ def undecided(lab: labs.Lab) -> None:
     if not lab.await_held(still, "before Adopt", 180):
         lab.complain("no founder adopted the restored data within 180 s")
     lab.chaos("pause", still)
-    lab.within(60, lambda: lab.cluster.serves(leader) and lab.cluster.serves(cut))
+    # No client reaches an unconfirmed cluster; systemd hears when a member has found a quorum.
+    stamped = f"grep -q {lab.record()['token']} /var/lib/etcd/current/stamp.json"
+    ready = f"{stamped} && systemctl is-active --quiet etcd && echo ready"
+    lab.expect(
+        "no quorum of founders", lambda: "ready" in lab.cluster.shell(cut, ready, ok=False), 60
+    )
     lab.pass_time(10)  # the one that is going to be cut off publishes what it sees
     away = ",".join(lab.machines(leader, still))
     with lab.acting("cut", cut, f"from {leader}, {still}"):
         lab.juju.cli("chaos", "cut", *lab.machines(cut), "--from", away)
     lab.after(lambda: lab.juju.cli("chaos", "heal", *lab.machines(cut)))
-    lab.pass_time(CONFIRM + 20)
-    lab.chaos("resume", still)
-    lab.release(still)
     lab.expect(
-        f"neither confirmed nor rolled back {CONFIRM + 60:g} s after a quorum was there again",
+        f"neither confirmed nor rolled back {CONFIRM + 60:g} s after a founder was cut off",
         lambda: lab.record()["number"] > before and lab.record()["confirmed"],
         CONFIRM + 60,
     )
+    lab.chaos("resume", still)
+    lab.release(still)
     lab.heal()
     lab.settle(3, 300)
     lab.pass_time(10)
