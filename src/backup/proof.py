@@ -204,12 +204,12 @@ class _Watch:
         if self._most > self._limits.memory:
             raise HinderedError(
                 f"proving the backup took more than {self._limits.memory >> 20} MiB of memory: "
-                "given up; it may be good"
+                "the charm stopped the proof; the backup may be good"
             )
         if time.monotonic() - self._began > self._limits.seconds:
             raise HinderedError(
-                f"proving the backup took more than {self._limits.seconds:.0f} s: given up; "
-                "it may be good"
+                f"proving the backup took more than {self._limits.seconds:.0f} s: "
+                "the charm stopped the proof; the backup may be good"
             )
         return self._most
 

@@ -223,7 +223,7 @@ class Process:
                 if now - alive > STALL:
                     raise rclone_errors.RemoteError(
                         rclone_errors.Kind.LOST,
-                        f"{self.words} moved no byte for {STALL:.0f} s: given up",
+                        f"{self.words} moved no byte for {STALL:.0f} s: the transfer was stopped",
                     )
 
     @contextlib.contextmanager

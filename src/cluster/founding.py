@@ -19,7 +19,7 @@ FETCH_AGAIN = 300.0
 """Seconds until all units fetch a backup again that one of them could not restore."""
 
 
-def found(view: views.View) -> Steps | None:
+def bootstrap(view: views.View) -> Steps | None:
     """Leader: commit the first generation when all planned units are there, or at the bound."""
     if view.generation is not None or view.proposal is not None or data_without_record(view):
         return None
@@ -35,7 +35,7 @@ def found(view: views.View) -> Steps | None:
     return (steps.Commit(_new(view, founders)),)
 
 
-def found_again(view: views.View) -> Steps | None:
+def bootstrap_again(view: views.View) -> Steps | None:
     """Leader: replace a first generation that can never start.
 
     It was never seen healthy, so nothing is lost; a unit that has yet to tell may have its data.

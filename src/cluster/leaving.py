@@ -53,7 +53,7 @@ def waits_for(view: views.View) -> str:
         if losses.lost_by_juju(view) or losses.hopeless(view):
             return (
                 "no quorum of members is left, and this unit may have the newest data: "
-                f"{phrases.run(view, 'recover')} goes on without it"
+                f"{phrases.run(view, 'recover')} uses the data of another unit"
             )
         silent = ", ".join(u.name for u in view.units if u.name != view.me and not u.started)
         return (

@@ -43,7 +43,7 @@ def begin(view: views.View) -> Steps | None:
     if not founds(view, generation) or _old_may_serve(view, generation):
         return None
     if generation.source is generations.Source.NEW:
-        return None if switching.is_left_out(view) else (steps.Found(generation),)
+        return None if switching.is_left_out(view) else (steps.Bootstrap(generation),)
     if generation.token in view.disk.prepared:
         return (steps.Adopt(generation.token), steps.Start(compare=False))
     if _is_to_prepare(view, generation) and not switching.is_left_out(view):

@@ -215,7 +215,7 @@ def founding(step: steps.Step) -> str:
     A unit tells of such a step when it cannot do it: the leader decides by that.
     """
     match step:
-        case steps.Prepare(proposal=record) | steps.Found(generation=record):
+        case steps.Prepare(proposal=record) | steps.Bootstrap(generation=record):
             return record.token
         case steps.Adopt(token=token) | steps.PutBack(token=token):
             return token

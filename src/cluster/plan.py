@@ -43,7 +43,7 @@ VALID = 20.0
 
 _SLOW = (
     State.DEGRADED,
-    State.HELD,
+    State.AWAITING_DECISION,
     State.QUORUM_LOST,
     State.NOT_RECOVERED,
     State.CORRUPT,
@@ -87,8 +87,8 @@ RECORD: tuple[Rule, ...] = (
     restoring.commit,
     restoring.roll_back,
     restoring.confirm,
-    founding.found,
-    founding.found_again,
+    founding.bootstrap,
+    founding.bootstrap_again,
     founding.survive,
     founding.recover_all,
     rotation.advance,

@@ -33,7 +33,7 @@ class State(enum.Enum):
 
     INSTALLING = "installing"
     FOUNDING = "founding"
-    HELD = "held"  # an empty cluster would be founded beside the backups of another
+    AWAITING_DECISION = "held"  # an empty cluster would begin beside the backups of another
     JOINING = "joining"
     HEALTHY = "healthy"
     DEGRADED = "degraded"
@@ -73,7 +73,7 @@ def aftermath(state: State, withdrawn: str, committed: generations.Generation | 
     if state is State.NOT_RECOVERED:
         return ""
     if withdrawn:
-        return f"the last restore or recovery was given up, nothing was changed: {withdrawn}"
+        return f"the last restore or recovery was cancelled, nothing was changed: {withdrawn}"
     if committed is None or committed.source is not generations.Source.PREVIOUS:
         return ""
     return f"the last restore or recovery failed and was undone: {committed.detail.reason}"
@@ -110,7 +110,7 @@ def _basics(view: views.View) -> Status | None:
     if founding.data_without_record(view):
         return _unrecorded(view)
     if view.held:
-        return State.HELD, f"not founded: {view.held}"
+        return State.AWAITING_DECISION, f"not founded: {view.held}"
     there, planned = len(queries.published(view)), max(view.planned, len(queries.alive(view)))
     return State.FOUNDING, f"waiting for units to found the cluster: {there} of {planned} ready"
 
@@ -141,7 +141,7 @@ def _choosing(view: views.View, words: str) -> Status:
     if waiting:
         return State.RECOVERING, (
             f"{words}, waiting for {', '.join(waiting)}: where that never happens, "
-            f"{phrases.run(view, 'recover')} goes on without it"
+            f"{phrases.run(view, 'recover')} chooses among the other disks"
         )
     if best is not None and best.failure is not None:
         way = f"{phrases.run(view, 'recover unit=UNIT')} with a unit that holds less"
@@ -255,7 +255,7 @@ def _preparing(view: views.View, proposal: generations.Generation) -> str:
         return words
     return (
         f"{words}, whose disk holds most: start its machine, or, where that is gone for good, run "
-        f"`juju remove-unit --force {name}` to go on without it"
+        f"`juju remove-unit --force {name}` to use another disk"
     )
 
 
@@ -303,7 +303,7 @@ def _recovering(view: views.View) -> Status | None:
 def _without(coming: list[str]) -> str:
     """What to do about units that have told nothing yet: some never come up."""
     order = f"`juju remove-unit --force {' '.join(coming)}`"
-    return f"wait for {_them(coming)}, or run {order} to go on without {_them(coming)}"
+    return f"wait for {_them(coming)}, or remove {_them(coming)} with {order}"
 
 
 def _them(names: list[str]) -> str:

@@ -109,7 +109,7 @@ class PutBack(Step):
 
 
 @frozen.dataclass
-class Found(Step):
+class Bootstrap(Step):
     """Stamp an empty `current/` and start etcd `new` with the generation's initial cluster."""
 
     by_record: ClassVar[bool] = True

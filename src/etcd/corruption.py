@@ -52,7 +52,7 @@ def compare(online: clients.Client) -> tuple[views.Member, ...]:
         )
     wrong = tuple(m for m in voters if m.id in hashes and hashes[m.id].hash != right)
     if silent and not wrong:
-        raise UndecidedError(f"{', '.join(silent)} did not tell what it holds")
+        raise UndecidedError(f"{', '.join(silent)} did not report the hash of its keys")
     for member in wrong:
         online.arm(views.Alarm(member.id, views.UNNAMED.kind))
     online.disarm(views.UNNAMED)

@@ -89,7 +89,7 @@ class Transport:
         """
         began = time.monotonic()
         path, body = _LOOKS[what]
-        facts = self._lightly(endpoint, path, body, timeout, what in _NEED_LEADER)
+        facts = self._via_gateway(endpoint, path, body, timeout, what in _NEED_LEADER)
         if facts is not None:
             return facts
         timeout = max(timeout - (time.monotonic() - began), 0.1)
@@ -134,15 +134,15 @@ class Transport:
 
         def ask(endpoint: str, timeout: float) -> dict[str, Any]:
             began = time.monotonic()
-            facts = self._lightly(endpoint, path, body, timeout, True, repeatable)
+            facts = self._via_gateway(endpoint, path, body, timeout, True, repeatable)
             if facts is not None:
                 return facts
             left = max(timeout - (time.monotonic() - began), 0.1)
-            return self._heavily(endpoint, method, fields, left)
+            return self._via_grpc(endpoint, method, fields, left)
 
         return self._failover(ask, repeatable=repeatable)
 
-    def _heavily(
+    def _via_grpc(
         self, endpoint: str, method: str, fields: dict[str, Any], timeout: float
     ) -> dict[str, Any]:
         """What `_request` asks, through gRPC."""
@@ -182,7 +182,7 @@ class Transport:
         answer = self._send(endpoint, "leasestub", method, request, timeout, grpc_calls.HAS_LEADER)
         return {"ID": answer.ID} if method == "LeaseGrant" else {}
 
-    def _lightly(
+    def _via_gateway(
         self,
         endpoint: str,
         path: str,

@@ -97,7 +97,7 @@ class Actor:
         self._node.root.put_back(step.token)
 
     @do.register
-    def _(self, step: steps.Found) -> None:
+    def _(self, step: steps.Bootstrap) -> None:
         self._first_start(
             step.generation, etcd_config.Initial.NEW, step.generation.initial_cluster
         )

@@ -104,7 +104,7 @@ class Proving:
         """Give up the one that is under way, which is made anew another time."""
         if self._thread is None or self._given_up:
             return
-        log.info("the proof of %s is given up for now", self._tried)
+        log.info("the proof of %s stops, and begins again later", self._tried)
         self._given_up, self._tried = True, ""
         if self._child:
             self._child.kill()

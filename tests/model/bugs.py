@@ -67,13 +67,13 @@ def _forgetful(view: views.View) -> plans.Plan:
 def _selfish(view: views.View) -> plans.Plan:
     plan = plans.plan(view)
     own = tuple(
-        steps.Found(
+        steps.Bootstrap(
             dataclasses.replace(
                 x.generation,
                 founders=tuple(f for f in x.generation.founders if f.unit == view.me),
             )
         )
-        if isinstance(x, steps.Found)
+        if isinstance(x, steps.Bootstrap)
         else x
         for x in plan.steps
     )

@@ -68,7 +68,7 @@ _MOVING = (
     steps.SetAside,
     steps.Adopt,
     steps.PutBack,
-    steps.Found,
+    steps.Bootstrap,
     steps.Join,
     steps.Discard,
     steps.Finish,
@@ -1189,7 +1189,7 @@ class World:
             raise Violation("etcd started on a record that was never flushed")
         return self.generation
 
-    def do_Found(self, machine: Machine, hook: Hook, step: steps.Found) -> None:  # noqa: N802
+    def do_Bootstrap(self, machine: Machine, hook: Hook, step: steps.Bootstrap) -> None:  # noqa: N802
         g = step.generation
         self.committed(g.token)
         if not g.founder(machine.name) or machine.current is not None:

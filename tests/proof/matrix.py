@@ -272,7 +272,9 @@ _TURN = (("leader", "Grant"),)
 ACTIONS = {
     action.name: action
     for action in (
-        Action("deploy", (("leader", "Commit"), ("other", "Found")), lambda _: None, fresh=True),
+        Action(
+            "deploy", (("leader", "Commit"), ("other", "Bootstrap")), lambda _: None, fresh=True
+        ),
         Action("add-unit", _JOIN, _add_unit, 1),
         Action("remove-unit", (), _remove_unit, -1),
         Action("remove-unit --force", (), _remove_by_force, -1),

@@ -613,7 +613,7 @@ def test_given_units_that_did_not_tell_when_a_recovery_is_weighed_then_they_are_
         "members acknowledged would be lost"
     )
     told = recover.loss("etcd/1", disks, ["etcd/2", "etcd/3"])
-    assert "etcd/2, etcd/3 did not tell, and may still serve clients" in told
+    assert "etcd/2, etcd/3 did not report, and may still serve clients" in told
     assert "run `juju remove-unit --force etcd/2 etcd/3` first" in told
 
 

@@ -68,7 +68,7 @@ def test_given_one_against_one_when_compared_then_nobody_is_named(cluster):
 def test_given_a_member_that_is_silent_when_compared_then_it_is_not_trusted(cluster):
     online = alarmed(cluster, 3)
     cluster.nodes[2].stop()
-    with pytest.raises(corruption.UndecidedError, match="etcd-2 did not tell"):
+    with pytest.raises(corruption.UndecidedError, match="etcd-2 did not report"):
         corruption.compare(online)
     assert online.alarms() == (views.UNNAMED,)
 

@@ -248,7 +248,7 @@ def test_given_a_remote_in_disorder_when_listed_and_restored_then_each_is_a_sent
     cluster.run("restore", backup_id=altered)  # found out by the units, before anything stops
     leader = cluster.leader()
     eventually(
-        lambda: "was given up" in cluster.units()[leader].workload_status.message, timeout=180
+        lambda: "was cancelled" in cluster.units()[leader].workload_status.message, timeout=180
     )
     cluster.wait_healthy(UNITS)
     assert cluster.members(leader)["header"]["cluster_id"] == before

@@ -469,7 +469,7 @@ def test_given_a_quorum_removed_when_one_of_the_rest_leaves_then_it_takes_nothin
     if ahead:
         events.run(600, settle=False)
         assert set(world.machines) == {"etcd/0", "etcd/4"}
-        assert "`juju run etcd/leader recover` goes on" in world.ended["etcd/4"].message
+        assert "`juju run etcd/leader recover` uses the data" in world.ended["etcd/4"].message
         world.recover = "etcd/0"
     events.run(900)
     assert settled(world) == healthy(1)

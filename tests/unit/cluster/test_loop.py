@@ -157,7 +157,7 @@ def test_given_a_hook_that_fetched_for_long_when_data_is_to_start_then_the_next_
 def test_given_a_step_when_it_brings_data_of_a_record_to_life_then_it_heeds_the_records_age(
     step: type[steps.Step],
 ):
-    begin = (steps.Found, steps.Join, steps.Adopt, steps.PutBack, steps.Start)
+    begin = (steps.Bootstrap, steps.Join, steps.Adopt, steps.PutBack, steps.Start)
     assert step.by_record == (step in begin)
 
 

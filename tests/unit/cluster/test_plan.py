@@ -205,7 +205,7 @@ class TestFounding:
 
     def test_given_a_record_naming_the_unit_when_empty_then_founds(self) -> None:
         v = fresh(1, generation=record(0, 1, 2, confirmed=False))
-        assert do(v) == ["Found"]
+        assert do(v) == ["Bootstrap"]
 
     def test_given_a_record_not_naming_the_unit_when_empty_then_never_founds(self) -> None:
         assert do(fresh(2, generation=record(0, 1, confirmed=False))) == []
@@ -336,7 +336,7 @@ class TestJoining:
     def test_given_an_unconfirmed_restore_when_joining_then_it_is_a_founder_or_waits(self) -> None:
         v = self.joiner(0, 1, 2, member(3, client_urls=()))
         v = dataclasses.replace(v, generation=record(0, 1, 2, 3))
-        assert do(v) == ["Found"]
+        assert do(v) == ["Bootstrap"]
 
     def test_given_a_unit_without_data_when_the_others_read_of_no_quorum_then_ends_its_hook(
         self,
@@ -808,7 +808,7 @@ class TestLeaving:
         for number in (1, 2):
             v = changed(v, number, unanswered=True)
         message = plans.plan(dataclasses.replace(v, since=(("silent:1", 0.0),))).message
-        assert "`juju run etcd/leader recover` goes on without it" in message
+        assert "`juju run etcd/leader recover` uses the data of another unit" in message
         for disk in (views.Disk(), views.Disk(token="old"), views.Disk("one", broken="bad WAL")):
             v = self.leaving(etcd=silent(), disk=disk)
             assert plans.plan(v).steps == (steps.Stop(),)
@@ -1126,7 +1126,7 @@ class TestQuorumLost:
         assert plans.plan(v).state is plans.State.RECOVERING
         assert plans.plan(v).message == (
             f"a majority of members was removed, {words}: "
-            "where that never happens, `juju run etcd/leader recover` goes on without it"
+            "where that never happens, `juju run etcd/leader recover` chooses among the other disks"
         )
 
     def test_given_all_disks_when_no_unit_finds_a_quorum_then_the_network_is_named_first(
@@ -1354,8 +1354,8 @@ class TestQuorumLost:
         message = plans.plan(v).message
         assert "start the machines of etcd/1, etcd/2, or mend" in message
         assert message.endswith(
-            "etcd/3 has yet to tell what is on disk: wait for it, or run "
-            "`juju remove-unit --force etcd/3` to go on without it"
+            "etcd/3 has yet to tell what is on disk: wait for it, or remove it with "
+            "`juju remove-unit --force etcd/3`"
         )
         assert plans.plan(dataclasses.replace(v, units=units[:3])).state is plans.State.DATA_LOST
 

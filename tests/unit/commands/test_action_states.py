@@ -78,7 +78,7 @@ S = status.State
 SITUATIONS: dict[status.State, tuple[Situation, ...]] = {
     S.INSTALLING: (Situation((), None, record=None, facts=None), NOBODY),
     S.FOUNDING: (Situation((), None, record=None, facts=None),),
-    S.HELD: (Situation((), None, record=None, facts=None),),
+    S.AWAITING_DECISION: (Situation((), None, record=None, facts=None),),
     S.JOINING: (Situation((*MEMBERS[:2], WRONG[2])), Situation((*MEMBERS[:2], WRONG[2]), False)),
     S.HEALTHY: (Situation(),),
     S.DEGRADED: (
