@@ -107,8 +107,8 @@ def loss(unit: str, disks: Mapping[str, views.DiskFacts], silent: Sequence[str])
         return f"{words}what only the missing members acknowledged would be lost"
     removal = f"`juju remove-unit --force {' '.join(silent)}`"
     return (
-        f"{words}{', '.join(silent)} did not report, and may still serve clients: what only they or "
-        "the missing members acknowledged would be lost; bring their machines back instead, if "
+        f"{words}{', '.join(silent)} did not report, and may still serve clients: what only they "
+        "or the missing members acknowledged would be lost; bring their machines back instead, if "
         f"you can; where they are gone for good, run {removal} first: the recovered cluster "
         "starts when they have stopped, or have left Juju"
     )

@@ -72,8 +72,11 @@ def cancel(online: clients.Client) -> None:
 
 
 def _is_lowered(online: clients.Client, version: str) -> bool:
-    stores = [member.storage_version for member in online.observe().members]
+    """Stores follow the cluster's version by seconds: low ones may be about to be raised."""
     wanted = versions.minor_of(version)
+    if versions.minor_of(online.cluster_version()) != wanted:
+        return False
+    stores = [member.storage_version for member in online.observe().members]
     return all(store and versions.minor_of(store) <= wanted for store in stores)
 
 

@@ -6,11 +6,13 @@ import contextlib
 import dataclasses
 import pathlib
 import time
+import urllib.request
 
 import etcd_cluster
 import pytest
 
-from etcd import downgrade, rehearsal, service
+from etcd import config as etcd_config
+from etcd import downgrade, gateway, rehearsal, service
 from support import waiting
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
@@ -185,3 +187,22 @@ def test_given_a_quiet_cluster_when_its_stores_are_lowered_then_the_earlier_vers
         assert {m.version for m in online.observe().members} == {
             ".".join(map(str, service.version()))
         }
+
+
+def test_given_keys_of_the_v2_store_when_3_6_is_tried_then_it_is_refused(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path
+):
+    """The charm never turns that store on; whoever ran etcd on the disk by hand may have."""
+    monkeypatch.setattr(service, "INSTALLED", release((3, 5)))
+    render = etcd_config.render
+    with contextlib.closing(etcd_cluster.Cluster(tmp_path)) as cluster:
+        with monkeypatch.context() as by_hand:
+            by_hand.setattr(etcd_config, "render", lambda *a: f"{render(*a)}enable-v2: true\n")
+            (node,) = cluster.found(1).nodes
+        tls = gateway.context(cluster.tls.ca, cluster.tls.cert, cluster.tls.key)
+        put = urllib.request.Request(f"{node.client_url}/v2/keys/old", b"value=1", method="PUT")
+        urllib.request.urlopen(put, context=tls, timeout=waiting.NEVER).close()
+        taken, program = tmp_path / "taken.db", release((3, 6)) / "etcd"
+        cluster.client().snapshot(taken, node.client_url)
+        config = dataclasses.replace(node.config, version=service.version(program))
+        assert "v2" in rehearsal.why_not(program, config, taken, tmp_path / "rehearsal")

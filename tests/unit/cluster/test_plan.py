@@ -1126,7 +1126,8 @@ class TestQuorumLost:
         assert plans.plan(v).state is plans.State.RECOVERING
         assert plans.plan(v).message == (
             f"a majority of members was removed, {words}: "
-            "where that never happens, `juju run etcd/leader recover` chooses among the other disks"
+            "where that never happens, `juju run etcd/leader recover` "
+            "chooses among the other disks"
         )
 
     def test_given_all_disks_when_no_unit_finds_a_quorum_then_the_network_is_named_first(
