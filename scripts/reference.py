@@ -113,7 +113,7 @@ def metrics() -> list[tuple[str, ...]]:
     config = keeper_files.Config("", "", (), "", "", "", "", 0, "", "", 1.0, "", **told)
     seen = metrics.Seen('etcd_server_version{server_version="3.6.0"} 1', 1, 0, {})
     sight = alarms.Sight({"": True}, (), 1, 1)
-    status = keeper_files.Status(error="x")
+    status = keeper_files.Status(error="x", window_since=1.0)
     archived = archive_status.Status(at=1.0)
     text = metrics.render(
         config, status, seen, 0.0, sight=sight, reason="x", archived=archived, free=1

@@ -69,8 +69,14 @@ class Status:
         why = f": {self.error}" if self.error else ""
         return f"The archive of changes is {listings.duration(self.lag(now))} behind{why}"
 
-    def words(self, now: float) -> str:
-        """One sentence for `health`, "" where another unit archives, or none."""
+    def words(self, now: float, since: float = 0.0, proven: float = 0.0) -> str:
+        """One sentence for `health`, "" where another unit archives, or none.
+
+        Args:
+            now: the time.
+            since: from when on every moment can be restored.
+            proven: the newest moment that was proven.
+        """
         if not self.works(now):
             return ""
         behind = self.head - self.stored
@@ -79,6 +85,12 @@ class Status:
             text = f"the archive is {self.lag(now):.1f} s and {behind} revisions behind"
         if self.error:
             text += f" ({self.error})"
+        if self.pending:
+            text += f"; segments that wait for the remote: {self.pending}"
+        if since:
+            text += f"; it reaches {listings.duration(max(now - since, 0))} back without a gap"
+        if proven:
+            text += f"; its newest proven moment is {listings.duration(max(now - proven, 0))} old"
         if self.gap:
             text += f"; {self.gap}, {listings.duration(max(now - self.gap_at, 0))} ago"
         return text

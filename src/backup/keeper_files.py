@@ -256,6 +256,7 @@ class Status:
         revision: the cluster's revision now: the difference is what would be lost.
         proven: id of the newest one that was proven.
         proven_at: when that one was taken.
+        window_since: from when on every moment can be restored, on the unit that archives.
         archive_proven_at: the newest moment up to which the archive was proven.
         archive_since: the last time when there was no backup yet to which it could have led, 0
             without an archive.
@@ -295,6 +296,7 @@ class Status:
     revision: int = 0
     proven: str = ""
     proven_at: float = 0.0
+    window_since: float = 0.0
     archive_proven_at: float = 0.0
     archive_since: float = 0.0
     next_at: float = 0.0

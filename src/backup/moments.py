@@ -261,6 +261,16 @@ class Moments:
                     bases.update((base.id, *self._steps(base, (*way, *stretch))))
         return frozenset(bases), tuple(s for s in self.segments if s not in kept)
 
+    def unbroken_since(self, without: Iterable[archive.Segment] = ()) -> float:
+        """From when on any time is restored once these are gone; since the epoch, 0 for none."""
+        gone = set(without)
+        left = Moments(self.listing, tuple(s for s in self.segments if s not in gone))
+        if not left.windows:
+            return 0.0
+        newest = left.windows[-1]
+        stretches = _stretches(left.timelines.get(newest.cluster_id, ()))
+        return max(newest.began, stretches[-1][0].began) if stretches else newest.ended
+
     def lost_without(self, base: manifests.Manifest) -> str:
         """The revisions that only this backup makes possible, for people; "" for none."""
         others = tuple(m for m in self.listing.manifests if m.id != base.id)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import bisect
+import functools
 import shutil
 from typing import TYPE_CHECKING
 
@@ -11,6 +13,7 @@ from etcd import kv_hash, moment, segment
 
 if TYPE_CHECKING:
     import pathlib
+    from collections.abc import Mapping
 
     from backup import manifest as manifests
     from backup import seal
@@ -43,7 +46,8 @@ def rebuild(
     place = path.with_name("segments")
     try:
         if revision < base.revision:
-            moment.cut(path, revision)
+            known = functools.partial(_granted, recorded, keys, base.cluster_id, place)
+            moment.cut(path, revision, leases=known)
         elif revision > base.revision:
             every = recorded.read(base.cluster_id)
             found = _chosen(every, keys, base.revision, revision, digest)
@@ -52,8 +56,9 @@ def rebuild(
             files = recorded.get(found, place)
             told = _headers(files)
             _refuse_full(path.parent, sum(header.size for header in told))
-            leases = {int(i, 16): ttl for each in told for i, ttl in each.leases.items()}
-            moment.roll_forward(path, files, revision, base.cluster_id, leases=leases)
+            moment.roll_forward(
+                path, files, revision, base.cluster_id, leases=lambda _: _ttls(told)
+            )
             _compare(path, base, revision, [hashed for each in told for hashed in each.hashes])
     except errors.ArchiveError as error:
         raise rclone_errors.RemoteError(rclone_errors.Kind.CORRUPT, str(error)) from error
@@ -77,6 +82,34 @@ def _chosen(
         rclone_errors.Kind.CORRUPT,
         f"the archive is not what it was when revision {until} was chosen",
     )
+
+
+def _granted(
+    recorded: archive.Archive,
+    keys: seal.Keys | None,
+    cluster_id: int,
+    place: pathlib.Path,
+    puts: Mapping[int, int],
+) -> dict[int, int]:
+    """Times to live of leases that had ended by the backup, as far as the archive has them.
+
+    The segment that put a key with one tells of it, or the next where many came at once.
+    """
+    revisions = sorted(puts.values())
+    every = archive.believed(recorded.read(cluster_id), keys)
+    wanted: dict[archive.Segment, None] = {}
+    for at, each in enumerate(every):
+        if bisect.bisect_left(revisions, each.first) < bisect.bisect_right(revisions, each.last):
+            wanted |= dict.fromkeys(every[at : at + 2])
+    if not wanted:
+        return {}
+    _refuse_full(place.parent, sum(each.size for each in wanted))
+    place.mkdir(mode=0o700, exist_ok=True)
+    return _ttls(_headers([place / each.file for each in recorded.get_sound([*wanted], place)]))
+
+
+def _ttls(headers: list[segment.Header]) -> dict[int, int]:
+    return {int(lease, 16): ttl for each in headers for lease, ttl in each.leases.items()}
 
 
 def _headers(paths: list[pathlib.Path]) -> list[segment.Header]:

@@ -67,8 +67,9 @@ def health(online: clients.Client, quota: int, ends: Mapping[str, float]) -> Ans
         ends: when each certificate and authority ends, seconds since the epoch.
     """
     now = time.time()
-    backed_up = keeper_files.silence(now) or keeper_files.Status.read().words(now)
-    words = "; ".join(filter(None, (backed_up, archive_status.Status.read().words(now))))
+    kept = keeper_files.Status.read()
+    archived = archive_status.Status.read().words(now, kept.window_since, kept.archive_proven_at)
+    words = "; ".join(filter(None, (keeper_files.silence(now) or kept.words(now), archived)))
     days = {name: int((end - now) // certificate.DAY) for name, end in ends.items()}
     free = None
     with contextlib.suppress(ValueError):  # the keeper was told nothing yet

@@ -25,7 +25,10 @@ from etcd import bolt, changes, protowire, segment, splice
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Generator, Iterable, Mapping, Sequence
+    from collections.abc import Callable, Generator, Mapping, Sequence
+
+    Leases = Callable[[Mapping[int, int]], Mapping[int, int]]
+    Leased = dict[bytes, tuple[int, bytes]]
 
 ROW = struct.Struct(">QcQ")
 """A row's key: revision, `_`, the change's number in it."""
@@ -43,7 +46,7 @@ def cut(
     path: pathlib.Path,
     revision: int,
     *,
-    leases: Mapping[int, int] | None = None,
+    leases: Leases = lambda _: {},
     auth: pathlib.Path | None = None,
 ) -> None:
     """Turn a snapshot into that of an earlier revision, in place.
@@ -51,7 +54,8 @@ def cut(
     Args:
         path: a private copy, verified before; it is to be thrown away where this fails.
         revision: the last one that stays.
-        leases: lease ID to the TTL in seconds that it was granted with, as far as they are known.
+        leases: is given those that live keys name and the file lacks, each with a revision that
+            put a key with it; answers the TTLs that it knows of them, in seconds.
         auth: a snapshot with the users and roles of that revision; None where `path` has them.
 
     Raises:
@@ -68,7 +72,7 @@ def cut(
             change.edge(b"key", before=ROW.pack(revision + 1, b"_", 0))
         with bolt.File(path) as file:
             leased = _attached(file)
-        _complete(path, leased.values(), leases or {}, auth)
+        _complete(path, leased, leases, auth)
 
 
 def roll_forward(
@@ -77,7 +81,7 @@ def roll_forward(
     revision: int,
     cluster_id: int,
     *,
-    leases: Mapping[int, int] | None = None,
+    leases: Leases = lambda _: {},
     auth: pathlib.Path | None = None,
 ) -> None:
     """Turn a snapshot into that of a later revision, in place, with changes from the archive.
@@ -111,8 +115,8 @@ def roll_forward(
                 last = told.revision
                 key = ROW.pack(last, b"_", number)
                 rows.append(key + b"t" if told.deleted else key, told.row)
-                _attach(leased, told.row)
-        _complete(path, leased.values(), leases or {}, auth)
+                _attach(leased, key, told.row)
+        _complete(path, leased, leases, auth)
 
 
 def _check(file: bolt.File, revision: int) -> int:
@@ -134,10 +138,7 @@ def _check(file: bolt.File, revision: int) -> int:
 
 
 def _complete(
-    path: pathlib.Path,
-    leased: Iterable[int],
-    leases: Mapping[int, int],
-    auth: pathlib.Path | None,
+    path: pathlib.Path, leased: Leased, leases: Leases, auth: pathlib.Path | None
 ) -> None:
     """Make what has no revisions fit the rows, look at the file's form, and seal it.
 
@@ -149,8 +150,14 @@ def _complete(
             int.from_bytes(key, "big"): protowire.number(value, 2)
             for key, value in change.file.items(change.file.bucket(b"lease"))
         }
-        for lease in leased:
-            granted.setdefault(lease, leases.get(lease, UNKNOWN_TTL))
+        lacking = {
+            lease: int.from_bytes(put[:8], "big")
+            for lease, put in leased.values()
+            if lease not in granted
+        }
+        if lacking:
+            known = leases(lacking)
+            granted |= {lease: known.get(lease, UNKNOWN_TTL) for lease in lacking}
         records = (
             (i.to_bytes(8, "big"), protowire.fields(i, granted[i])) for i in sorted(granted)
         )
@@ -164,20 +171,20 @@ def _complete(
     splice.seal(path)
 
 
-def _attached(file: bolt.File) -> dict[bytes, int]:
-    """The live keys that were put with a lease, and its ID."""
-    leased: dict[bytes, int] = {}
+def _attached(file: bolt.File) -> Leased:
+    """The live keys that were put with a lease: its ID, and the key of their row."""
+    leased: Leased = {}
     for page in file.leaves(file.bucket(b"key")):
-        for _, _, row in bolt.read_leaf(page):
-            _attach(leased, row)
+        for _, key, row in bolt.read_leaf(page):
+            _attach(leased, key, row)
     return leased
 
 
-def _attach(leased: dict[bytes, int], row: bytes) -> None:
+def _attach(leased: Leased, key: bytes, row: bytes) -> None:
     """Follow one more change."""
     lease = changes.lease_of(row)
     if lease:
-        leased[changes.key_of(row)] = lease
+        leased[changes.key_of(row)] = lease, key
     elif leased:
         leased.pop(changes.key_of(row), None)
 

@@ -17,162 +17,35 @@ import dataclasses
 import itertools
 import json
 import logging
-import math
 import os
 import pathlib
 import shutil
 import sys
 import threading
 import time
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 import errors
 from backup import archive, archive_status, keeper_files, rclone_daemon, rclone_errors, worker
 from etcd import segment as segments
+from keeper import lookout
 from keeper import spool as spools
 from machine import outside, processes
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcd import client as clients
-    from etcd import responses
 
 log = logging.getLogger("etcd-archiver")
 
 FAR = 20_000  # revisions behind, above which a watch costs etcd more than a snapshot
-_SLOW = 30.0  # seconds behind, the same
 _LARGEST = 16 << 20  # bytes of a segment, unpacked
 _IDLE = 60.0  # seconds until a segment says that nothing happened
 _HELD = 60.0  # seconds until a segment ends though others wait for the remote
 _AWAITED = 0.001  # seconds that nobody waits for a change that is there already
 _GATHER = 0.1  # seconds for more to come: to wake up for each costs more than the change does
-_LOOK = 1.0  # seconds between two linearizable reads
 _RETRY = (1.0, 30.0)  # seconds until the next try, at first and at most
-_CHECK = 3600.0  # seconds between two hashes of the store, for which a member's writes wait
-_LEASES = 200  # whose time to live is asked for at once
-_KNOWN = 100_000  # leases that are not asked for again, and that a segment's header takes
-_MOMENTS = 1000  # at most in a segment's header
 _ERRORS = (errors.EtcdError, rclone_errors.RemoteError, OSError)
-
-
-class Told(NamedTuple):
-    """What a segment's header says besides; see `segments.Header`."""
-
-    moments: tuple[segments.Moment, ...]
-    leases: dict[str, int]
-    hashes: tuple[responses.HashKV, ...]
-
-
-class Lookout:
-    """What the watch does not carry: when a revision was current, leases' times to live, users.
-
-    And what proves the archive: now and then, what a member says is the hash of its store.
-
-    Attributes:
-        head: the cluster's newest revision, as last seen.
-        auth_revision: that of users and roles, 0 where etcd does not tell.
-    """
-
-    def __init__(self, client: clients.Client) -> None:
-        """Look through a client that nobody else uses."""
-        self._client = client
-        self._lock = threading.Lock()
-        self._moments: list[segments.Moment] = []
-        self._asked: dict[int, None] = {}
-        self._known: set[int] = set()
-        self._leases: dict[str, int] = {}
-        self._hashes: list[responses.HashKV] = []
-        self._checked = -math.inf
-        self.head = 0
-        self.auth_revision = 0
-
-    def run(self) -> None:
-        """Look each second, for ever."""
-        while True:
-            began = time.monotonic()
-            try:
-                self.look()
-            except errors.EtcdError as error:
-                log.info("%s", error)  # the stream ends as well, and says so
-            time.sleep(max(_LOOK - (time.monotonic() - began), _LOOK / 10))
-
-    def look(self) -> None:
-        """Look once.
-
-        Raises:
-            errors.EtcdError: etcd does not answer.
-        """
-        asked = time.time_ns()
-        head = self._client.revision()
-        with self._lock:
-            self._moments.append(segments.Moment(asked, head, max(time.time_ns(), asked)))
-            if len(self._moments) > 2 * _MOMENTS:  # nobody takes them while the remote is away
-                self._moments = self._moments[::2]
-        self.head = head
-        self.auth_revision = self._client.auth_revision()
-        self.find_leases(self._client)
-        if time.monotonic() - self._checked >= _CHECK:
-            follower, before = self._follower(), self._checked
-            self._checked = time.monotonic()  # one that is too slow would work on several at once
-            try:
-                hashed = self._client.hash_kv(follower, head)
-            except errors.RefusedError:
-                self._checked = before  # it is not as far yet, or compacted that meanwhile
-                raise
-            with self._lock:
-                self._hashes.append(hashed)
-
-    def _follower(self) -> str:
-        """The member whose writes nobody waits for, where there is another than the leader."""
-        answers = [probe.status for probe in self._client.statuses() if probe.status]
-        voters = [member for member in answers if not member.learner]
-        if not voters:
-            raise errors.UnreachableError("no member answers")
-        return next((m for m in voters if m.member_id != m.leader), voters[0]).endpoint
-
-    def ask(self, lease: int) -> None:
-        """Have it found out how long a lease lives that a key was put with."""
-        if not lease or lease in self._known:
-            return
-        with self._lock:
-            if len(self._known) >= _KNOWN:
-                self._known.clear()
-                self._asked.clear()  # they come faster than etcd tells of them
-            self._known.add(lease)
-            self._asked[lease] = None
-
-    def find_leases(self, client: clients.Client) -> None:
-        """Ask for the times to live of leases that were met since.
-
-        Raises:
-            errors.EtcdError: etcd does not answer.
-        """
-        with self._lock:
-            wanted = list(itertools.islice(self._asked, _LEASES))
-        for lease in wanted:
-            seconds = client.granted(lease)
-            with self._lock:
-                self._asked.pop(lease, None)
-                if seconds > 0:
-                    self._leases[f"{lease:x}"] = seconds
-
-    def late(self, received: int, since: int) -> bool:
-        """Whether a stream that could begin then has not come as far as half a minute ago."""
-        with self._lock:
-            missed = next((m for m in self._moments if m.revision > received), None)
-        return missed is not None and time.time_ns() - max(missed.answered, since) > _SLOW * 1e9
-
-    def told(self, received: int) -> Told:
-        """What is known since this was asked last: moments and hashes up to a revision, leases."""
-        with self._lock:
-            moments = tuple(m for m in self._moments if m.revision <= received)
-            self._moments = [m for m in self._moments if m.revision > received]
-            hashes = tuple(h for h in self._hashes if h.revision <= received)
-            self._hashes = [h for h in self._hashes if h.revision > received]
-            found = iter(self._leases.items())  # a header with more of them is not read again
-            leases, self._leases = dict(itertools.islice(found, _KNOWN)), dict(found)
-        return Told(moments[:: len(moments) // _MOMENTS + 1], leases, hashes)
 
 
 class Archiver:
@@ -206,7 +79,7 @@ class Archiver:
         self._spool = spools.Spool(folder, uploader)
         self._tell = tell
         self._client = cluster.client()
-        self._lookout = Lookout(cluster.client())
+        self._lookout = lookout.Lookout(cluster.client())
         self._endpoints = cluster.endpoints
         self._here = self._client.status(config.local)
         self._base, self._whole = base[:2], base[3]
@@ -386,7 +259,7 @@ class Archiver:
         Raises:
             errors.GapError: the stream is so far behind that a snapshot costs etcd less.
         """
-        if time.monotonic() - self._minded < _LOOK:
+        if time.monotonic() - self._minded < lookout.LOOK:
             return
         self._minded = time.monotonic()
         behind = self._lookout.head - received

@@ -34,6 +34,8 @@ class Archiving:
 
     Attributes:
         needed: ids of the backups that the archive begins from, as last seen.
+        since: from when on every moment can be restored, seconds since the epoch; 0 where this
+            unit has not looked.
     """
 
     def __init__(self, status: pathlib.Path = archive_status.FILE) -> None:
@@ -49,6 +51,7 @@ class Archiving:
         self._wanted = 0.0
         self._unread = thinning.Unread()
         self.needed: frozenset[str] = frozenset()
+        self.since = 0.0
 
     def follow(self, config: keeper_files.Config, base: manifests.Manifest | None) -> None:
         """Have it run exactly where this unit takes the backups, with what the charm says now.
@@ -100,6 +103,7 @@ class Archiving:
     def close(self) -> None:
         """End it: it ends when its standard input does."""
         process, self._process, self._told = self._process, None, ""
+        self.since = 0.0
         if process is None:
             return
         assert process.stdin  # noqa: S101
@@ -140,6 +144,7 @@ class Archiving:
         recorded = archive.Archive(remote, config.folder, keys=config.seals())
         found = moments.Moments(listing, recorded.read())
         self.needed, old = found.needed(found.kept_since(config.archive_retention))
+        self.since = found.unbroken_since(old)
         if old and awaited:
             log.info("old changes stay: %s has no manifest that can be read", awaited)
             return

@@ -281,6 +281,9 @@ def _archive(
         yield _gauge("etcd_archive_copy_age_seconds", words, _age(kept.changes_copied_at, now))
     words = "Age of the oldest change that the remote does not have, 0 where it has all."
     yield _gauge("etcd_archive_lag_seconds", words, status.lag(now))
+    if kept.window_since:
+        words = "How far back every moment can be restored, without a gap."
+        yield _gauge("etcd_archive_window_seconds", words, max(now - kept.window_since, 0.0))
     words = "Revisions that the remote does not have."
     yield _gauge("etcd_archive_lag_revisions", words, max(status.head - status.stored, 0))
     yield _gauge("etcd_archive_pending", "Segments that wait for the remote.", status.pending)

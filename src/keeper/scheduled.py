@@ -258,6 +258,7 @@ class Keeper:
             proof_error="" if newer else self.status.proof_error,
             hindered="" if newer else self.status.hindered,
             archive_proven_at=self._at(rolled, now) if rolled else 0.0,
+            window_since=self._archiving.since,
             archive_since=self._archive_since(now),
             problems=listing.problems,
             unsealed=len(listing.manifests) - len(listing.authentic),

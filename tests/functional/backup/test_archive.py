@@ -11,7 +11,7 @@ import os
 import random
 import re
 import time
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import backup_parts as parts
 import pytest
@@ -130,8 +130,10 @@ class Scene:
         """As many writes; the newest revision."""
         return [self.online.put(f"/{number}", "x" * 100) for number in range(count)][-1]
 
-    def restored(self, way: moments.Way) -> State:
-        """What a snapshot of a moment holds, made as a founder makes it."""
+    def restored(
+        self, way: moments.Way, ask: Callable[[clients.Client], Any] | None = None
+    ) -> Any:
+        """What a snapshot of a moment holds, or answers; it is made as a founder makes it."""
         base = way.base
         source = fetch.Moment(
             FOLDER, base.id, base.sha256, base.size, way.revision, archive.digest(way.segments)
@@ -151,7 +153,7 @@ class Scene:
             with member.client() as online:
                 member.await_healthy(online, lambda: None)
                 assert online.revision() == way.revision
-                return state(online)
+                return (ask or state)(online)
         finally:
             member.stop()
 
@@ -204,6 +206,22 @@ def test_given_an_archive_when_a_moment_is_asked_for_then_exactly_that_comes_bac
     middle, changes = chosen.preview(scene.own, revision, "", 3)
     assert middle == revision and [c.revision for c in changes[:3]][-1] == revision
     assert changes[2].key.startswith(b"/moment/") and len(changes) <= 6
+
+
+def test_given_a_lease_that_ended_since_when_a_backup_is_cut_back_then_it_lives_as_long_as_then(
+    scene,
+):
+    """The backup has no record of it, and the archive has met it in an earlier segment."""
+    (keeper, _), online = scene.units, scene.online
+    keeper.begin(scene.back_up())
+    lease = online.grant(7200)
+    first = online.put("/session", "begun", lease)
+    keeper.until(lambda s: s.stored >= first)
+    revision = online.put("/session", "goes on", lease)
+    keeper.until(lambda s: s.stored >= revision)
+    online.revoke(lease)
+    way = moments.Way(revision, scene.back_up())
+    assert scene.restored(way, lambda restored: restored.granted(lease)) == 7200
 
 
 def test_given_a_holder_that_is_killed_and_a_remote_away_when_written_then_nothing_lacks(

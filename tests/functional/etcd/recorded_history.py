@@ -121,6 +121,7 @@ class History:
         """Write, and take `states` states and `bases` snapshots on the way."""
         looks = set(self._chance.sample(range(steps), states))
         taken = {steps * (n + 1) // bases - 1 for n in range(bases)}
+        self._take()  # each state is reached from before, too
         for step in range(steps):
             if step == steps * 2 // 3:
                 self._enable_auth()

@@ -48,7 +48,7 @@ def made(history, state, forward: bool):
     auth = None
     if bases[0].auth != state.auth:
         auth = next(base.path for base in history.bases if base.auth == state.auth)
-    options = {"leases": history.leases, "auth": auth}
+    options = {"leases": lambda _: history.leases, "auth": auth}
     if forward:
         moment.roll_forward(path, history.segments, state.revision, history.cluster_id, **options)
     else:

@@ -14,7 +14,7 @@ import errors
 from backup import archive, archive_status, rclone_errors
 from etcd import responses
 from etcd import segment as segments
-from keeper import archiver, archiving, spool
+from keeper import archiving, lookout, spool
 from machine import processes
 from support import dead_process, keeper_config, memory_store
 
@@ -144,20 +144,21 @@ def test_given_a_segment_that_goes_up_while_they_are_counted_then_it_is_left_out
 
 
 def test_given_leases_of_keys_when_a_segment_ends_then_it_tells_those_that_live():
-    looks = archiver.Lookout(etcd := Etcd())  # type: ignore[arg-type]
+    looks = lookout.Lookout(etcd := Etcd())  # type: ignore[arg-type]
     for lease in (0, 7, 8, 7):
         looks.ask(lease)
     looks.find_leases(etcd)  # type: ignore[arg-type]
     assert looks.told(0).leases == {"7": 60}
     looks.ask(7)
     looks.find_leases(etcd)  # type: ignore[arg-type]
+    assert looks.told(0).leases == {"7": 60}, "each segment with such a key tells it"
     assert looks.told(0).leases == {}
 
 
 def test_given_more_leases_than_a_header_takes_when_segments_end_then_the_next_one_tells_the_rest(
     tmp_path,
 ):
-    looks, found = archiver.Lookout(Etcd()), dict[str, int]()  # type: ignore[arg-type]
+    looks, found = lookout.Lookout(Etcd()), dict[str, int]()  # type: ignore[arg-type]
     looks._leases = {f"{lease:x}": 60 for lease in range(120_000)}
     for name in ("first", "second"):
         writer = segments.Writer(tmp_path / name, 7, 1)
@@ -168,7 +169,7 @@ def test_given_more_leases_than_a_header_takes_when_segments_end_then_the_next_o
 
 
 def test_given_a_remote_that_is_away_for_hours_when_a_segment_ends_then_its_header_is_small():
-    looks = archiver.Lookout(Etcd())  # type: ignore[arg-type]
+    looks = lookout.Lookout(Etcd())  # type: ignore[arg-type]
     for _ in range(10_000):
         looks.look()
     moments, _, (hashed,) = looks.told(9_000)
@@ -190,7 +191,7 @@ def test_given_a_member_that_hashes_too_slowly_when_looked_again_then_left_alone
         raise kind("no answer")
 
     etcd.hash_kv = hash_kv  # type: ignore[method-assign]
-    looks = archiver.Lookout(etcd)  # type: ignore[arg-type]
+    looks = lookout.Lookout(etcd)  # type: ignore[arg-type]
     for _ in range(3):
         with contextlib.suppress(errors.EtcdError):
             looks.look()

@@ -5,7 +5,10 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
-from backup import archive, moments
+import pytest
+
+from backup import archive, archive_status, moments
+from keeper import metrics
 from support import keeper_config, memory_store
 
 if TYPE_CHECKING:
@@ -37,3 +40,24 @@ def test_given_a_backup_that_was_deleted_since_when_thinned_then_the_way_around_
     recorded = archive.Archive(store, "here").read()  # type: ignore[arg-type]
     found = moments.Moments(memory_store.folder(store).read(), recorded)
     assert len(found.way(30).segments) == 2
+
+
+@pytest.mark.parametrize(("second", "days"), [(21, 4), (26, 2)], ids=["whole", "gap"])
+def test_given_an_archive_when_looked_through_then_its_window_is_told(
+    store: memory_store.Store, keeper: scheduled.Keeper, tmp_path: pathlib.Path, second, days
+):
+    for each in ((4, 10), (2, 25)):
+        memory_store.add(store, *each)
+    record(store, 11, 20, 4)
+    record(store, second, 40, 2)
+    config = keeper_config.told(
+        workdir=str(tmp_path / "backup"), remote="remote", interval=60.0, archive_interval=1.0
+    )
+    keeper._config, keeper._listing = config, memory_store.folder(store).read()
+    keeper._thin(config)
+    now = time.time()
+    assert round((now - keeper.status.window_since) / DAY) == days
+    archived = archive_status.Status(at=now)
+    assert "back without a gap" in archived.words(now, keeper.status.window_since)
+    told = metrics.render(config, keeper.status, None, now, archived=archived)
+    assert "\netcd_archive_window_seconds " in told

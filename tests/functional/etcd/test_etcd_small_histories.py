@@ -1,0 +1,156 @@
+"""Small histories on a real member: files of its moments hash as it does, and altered ones not."""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+import struct
+import types
+from typing import Any
+
+import etcd_cluster
+import hypothesis
+import pytest
+import recorded_history
+from hypothesis import strategies as st
+
+import errors
+from backup import rebuild
+from etcd import bolt, grpc_calls, kv_hash, moment, protowire, segment, splice
+from etcd import snapshot as snapshots
+from support import waiting, watch_messages
+
+Write = dict[bytes, int | None]
+"""One transaction: key to the bytes of its value, None to delete it."""
+WRITES = st.dictionaries(
+    st.sampled_from([b"\0", b"a", b"b", b"\xff" * 200]),
+    st.none() | st.sampled_from([0, 1, 1300, 4000, 9000]),  # around the size of a page
+    min_size=1,
+)
+
+
+@pytest.fixture(scope="module")
+def member(etcd, tmp_path_factory):
+    with contextlib.closing(etcd_cluster.Cluster(tmp_path_factory.mktemp("small"))) as made:
+        yield made.found(1)
+
+
+class Played:
+    """Writes on an emptied store, between two snapshots, with the events of each revision."""
+
+    def __init__(self, member: etcd_cluster.Cluster, writes: list[Write]) -> None:
+        self.online = online = member.clients[0]
+        self.folder, self.path = member.folder, member.folder / "made"
+        self.cluster_id = online.members().cluster_id
+        every = grpc_calls.messages().DeleteRangeRequest(key=b"\0", range_end=b"\0")
+        online._call("kvstub", "DeleteRange", every)
+        online.compact(online.put("stays", ""), physical=True)
+        self.first = online.put("first", "")
+        online.snapshot(self.folder / "before", durable=False)
+        watch = recorded_history.Watch(online, self.first + 1)
+        watch.start()
+        self.events: list[list[bytes]] = []
+        for write in writes:
+            if self._write(write) > self.last:
+                while not (told := protowire.chunks(watch.told.get(timeout=waiting.NEVER)[1], 11)):
+                    pass
+                self.events.append(told)
+        watch.close()
+        online.snapshot(self.folder / "after", durable=False)
+
+    @property
+    def last(self) -> int:
+        return self.first + len(self.events)
+
+    def _write(self, write: Write) -> int:
+        rpc = grpc_calls.messages()
+        operations = [
+            rpc.RequestOp(request_delete_range=rpc.DeleteRangeRequest(key=key))
+            if size is None
+            else rpc.RequestOp(request_put=rpc.PutRequest(key=key, value=b"v" * size))
+            for key, size in write.items()
+        ]
+        request = rpc.TxnRequest(success=operations)
+        return self.online._call("kvstub", "Txn", request).header.revision
+
+    def cut(self, revision: int) -> None:
+        shutil.copyfile(self.folder / "after", self.path)
+        moment.cut(self.path, revision)
+
+    def roll(self, revision: int, events: list[list[bytes]] | None = None, **told: Any) -> None:
+        archived, told = self.folder / "segment", {"cluster_id": self.cluster_id, **told}
+        writer = segment.Writer(archived, told["cluster_id"], self.first)
+        try:
+            for each in events or self.events:
+                writer.add(1, watch_messages.response(*each, **told))
+            writer.finish(segment.Header(0, 1, "3", 1, "t"))
+        finally:
+            writer.drop()
+        shutil.copyfile(self.folder / "before", self.path)
+        moment.roll_forward(self.path, [archived], revision, self.cluster_id)
+
+    def hashed(self, revision: int) -> Any:
+        return self.online.hash_kv(self.online.endpoints[0], revision)
+
+
+@hypothesis.settings(max_examples=30)
+@hypothesis.given(writes=st.lists(WRITES, max_size=20))
+def test_given_any_small_history_when_each_moment_is_made_both_ways_then_it_hashes_as_etcd_does(
+    member, writes
+):
+    played = Played(member, writes)
+    for revision in range(played.first, played.last + 1):
+        told = played.hashed(revision)
+        for make in (played.cut, played.roll):
+            make(revision)
+            assert snapshots.revision(played.path) == revision
+            assert kv_hash.hash_kv(played.path, revision, told.compact_revision) == told.hash
+
+
+HASH = "not what the cluster held"
+ALTERED = {
+    "a message missing": (lambda a, b, c: [a, c], {}, "is missing"),
+    "messages swapped": (lambda a, b, c: [b, a, c], {}, "is missing"),
+    "a log that is short": (lambda a, b, c: [a, b], {}, "no segment has revision"),
+    "a message twice": (lambda a, b, c: [a, b, b, c], {}, "is missing"),
+    "an event twice": (lambda a, b, c: [a, b + b[:1], c], {}, "has a key twice"),
+    "a bit flipped": (lambda a, b, c: [a, b, [c[0][:-1] + b"w"]], {}, HASH),
+    "the last event of a transaction missing": (lambda a, b, c: [a, b[:-1], c], {}, HASH),
+    "a transaction in another order": (lambda a, b, c: [a, b[::-1], c], {}, HASH),
+    "another timeline": (lambda *all_: all_, {"cluster_id": 9}, "is of cluster 9"),
+    "a fork with the same token": (
+        lambda a, b, c: [a, b, [c[0].replace(b"ccc", b"ddd")]],
+        {},
+        HASH,
+    ),
+    "a fragment": (lambda *all_: all_, {"fragment": True}, "in fragments"),
+}
+
+
+@pytest.mark.parametrize("name", ALTERED)
+def test_given_an_archive_that_was_altered_when_rolled_forward_then_it_is_refused(member, name):
+    played = Played(member, [{b"a": 1}, {b"a": 2, b"b": 2}, {b"ccc": 3}])
+    base: Any = types.SimpleNamespace(revision=played.first, first=played.first - 1)
+
+    def restore(events: list[list[bytes]], **told: Any) -> None:
+        played.roll(played.last, events, **told)
+        rebuild._compare(played.path, base, played.last, [played.hashed(played.last)])
+
+    restore(played.events)
+    alter, told, words = ALTERED[name]
+    with pytest.raises(errors.ArchiveError, match=words):
+        restore(alter(*played.events), **told)
+
+
+def test_given_a_branch_with_one_child_when_a_file_is_checked_then_it_is_refused(member):
+    """Etcd's tools accept it, and etcd panics at its next compaction."""
+    played = Played(member, [{b"a": 4000}] * 8)
+    played.cut(played.last)
+    with bolt.File(played.path) as file:
+        branch, size = file.bucket(b"key"), file.meta.page_size
+        assert not bolt.is_leaf(branch)
+    with played.path.open("r+b") as file:
+        file.seek(bolt.PAGE.unpack_from(branch)[0] * size + 10)  # its count of children
+        file.write(struct.pack("<H", 1))
+    with pytest.raises(bolt.FormatError, match="one child"):
+        splice.check(played.path)
