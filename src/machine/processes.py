@@ -61,7 +61,7 @@ def python(
     """The command that runs a module of ours, wherever and with whatever environment it is run.
 
     Args:
-        module: its name, `backup.peer_transfer`.
+        module: its name, `backup.peer_server`.
         arguments: what it finds on its command line.
         program: the Python to run it with.
         sources: the charm's `src`.

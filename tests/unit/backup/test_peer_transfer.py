@@ -13,7 +13,7 @@ import threading
 
 import pytest
 
-from backup import peer_transfer
+from backup import peer_server, peer_transfer
 from etcd import config as etcd_config
 from tls import authority, certificate, revocation, store
 
@@ -39,12 +39,12 @@ def test_given_a_unit_that_is_gone_when_it_asks_for_the_file_then_it_is_refused(
     monkeypatch.setattr(etcd_config, "REVOKED", listed)
     (tmp_path / "snapshot.db").write_bytes(b"all keys")
     given = os.open(tmp_path / "snapshot.db", os.O_RDONLY)
-    monkeypatch.setattr(peer_transfer, "_INPUT", given)
+    monkeypatch.setattr(peer_server, "_INPUT", given)
     files = [ours / f"{each}.pem" for each in ("cert", "key", "ca")]
     share = peer_transfer.Share(tmp_path / "snapshot.db", "127.0.0.1", "127.0.0.1", 0, *files)
     context = ssl.create_default_context(cafile=str(theirs / "ca.pem"))
     context.load_cert_chain(theirs / "cert.pem", theirs / "key.pem")
-    with peer_transfer._Server(share) as server:
+    with peer_server._Server(share) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         port = server.server_address[1]
         client = http.client.HTTPSConnection("127.0.0.1", port, timeout=10, context=context)
@@ -63,11 +63,11 @@ def test_given_a_stranger_that_says_nothing_when_served_then_it_soon_makes_room(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ):
     """Some sixty of them would be all that the server may answer."""
-    monkeypatch.setattr(peer_transfer, "_STRANGER", 0.1)
+    monkeypatch.setattr(peer_server, "_STRANGER", 0.1)
     ours = folder(tmp_path, "etcd-0")
     files = [ours / f"{each}.pem" for each in ("cert", "key", "ca")]
     share = peer_transfer.Share(tmp_path / "snapshot.db", "127.0.0.1", "127.0.0.1", 0, *files)
-    with peer_transfer._Server(share) as server:
+    with peer_server._Server(share) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         with socket.create_connection(server.server_address[:2], timeout=10) as stranger:
             assert stranger.recv(1) == b""
@@ -78,12 +78,12 @@ def test_given_strangers_that_say_nothing_when_too_many_come_then_one_has_to_go_
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ):
     """Seven a second would use up all threads otherwise, and no peer got its snapshot."""
-    monkeypatch.setattr(peer_transfer, "_STRANGER", 600.0)
-    monkeypatch.setattr(peer_transfer, "_STRANGERS", 2)
+    monkeypatch.setattr(peer_server, "_STRANGER", 600.0)
+    monkeypatch.setattr(peer_server, "_STRANGERS", 2)
     ours = folder(tmp_path, "etcd-0")
     files = [ours / f"{each}.pem" for each in ("cert", "key", "ca")]
     share = peer_transfer.Share(tmp_path / "snapshot.db", "127.0.0.1", "127.0.0.1", 0, *files)
-    with peer_transfer._Server(share) as server, contextlib.ExitStack() as held:
+    with peer_server._Server(share) as server, contextlib.ExitStack() as held:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         address = server.server_address[:2]
         come = [held.enter_context(socket.create_connection(address, 10)) for _ in range(3)]
@@ -101,7 +101,7 @@ def test_given_a_dns_that_is_silent_when_a_file_is_served_then_no_name_is_looked
     ours = folder(tmp_path, "etcd-0")
     files = [ours / f"{each}.pem" for each in ("cert", "key", "ca")]
     share = peer_transfer.Share(tmp_path / "snapshot.db", "127.0.0.1", "127.0.0.1", 0, *files)
-    peer_transfer._Server(share).server_close()
+    peer_server._Server(share).server_close()
     assert not asked
 
 
