@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import concurrent.futures
+import contextlib
 import pathlib
 import tempfile
+import threading
 import time
 from typing import TYPE_CHECKING
 
@@ -11,9 +14,11 @@ import release as releases
 from cluster_under_test import eventually
 from load import Load
 
+import errors
 from benchmarks import bench, byhand
 from benchmarks.bench import Cluster, Figure, say
 from cluster import upgrading
+from etcd import client as clients
 from etcd import downgrade
 
 if TYPE_CHECKING:
@@ -48,6 +53,31 @@ def measure() -> Iterator[Figure]:
         yield Figure(f"{name} of {UNITS} members", ours[0], floor[0], 1.3)
         yield Figure(f"longest gap between writes in {name}", ours[1], floor[1], 1.2)
         yield Figure(f"writes without an answer in {name}", ours[2], floor[2], unit="writes")
+        yield Figure(f"failed writes of an ordinary client in {name}", ours[3], 0, 1, "writes")
+
+
+@contextlib.contextmanager
+def _ordinary(load: Load) -> Iterator[list[errors.EtcdError]]:
+    """What fails for a client that has all endpoints, and turns to the next where one is away."""
+    failed, ended = list[errors.EtcdError](), threading.Event()
+
+    def write(online: clients.Client) -> None:
+        while not ended.wait(0.05):
+            try:
+                online.put("ordinary", "written")
+            except errors.EtcdError as error:  # noqa: PERF203
+                failed.append(error)
+
+    with (
+        clients.Client(load.endpoints, load.tls) as online,
+        concurrent.futures.ThreadPoolExecutor(1) as pool,
+    ):
+        writes = pool.submit(write, online)
+        try:
+            yield failed
+        finally:
+            ended.set()
+            writes.result()
 
 
 def _active(cluster: Cluster) -> str:
@@ -58,13 +88,13 @@ def _active(cluster: Cluster) -> str:
 
 def _changed(
     cluster: Cluster, folder: pathlib.Path, release: pathlib.Path, action: str
-) -> tuple[float, float, int]:
-    """Seconds, gap and lost answers while the charm changes the release."""
+) -> tuple[float, float, int, int]:
+    """Seconds, gap, lost answers and failed writes while the charm changes the release."""
     before = _active(cluster)
     releases.attach(cluster, release)
     cluster.says(cluster.leader(), "is staged", timeout=300)
     (where := folder / action).mkdir()
-    with cluster.writing(where) as load:
+    with cluster.writing(where) as load, _ordinary(load) as failed:
         began = time.monotonic()
         cluster.run(action, confirm=True)
         eventually(
@@ -75,13 +105,13 @@ def _changed(
     started = cluster.everywhere(_SPAN.format("ActiveEnter")).values()
     seconds = (max(map(int, started)) - min(map(int, stopped))) / 1e6
     say(f"{action}: {seconds:.1f} s")
-    return seconds, load.longest_gap(began), load.unanswered
+    return seconds, load.longest_gap(began), load.unanswered, len(failed)
 
 
 def _observed(hand: byhand.ByHand, work: Callable[[], float]) -> tuple[float, float, int]:
     """Seconds, gap and lost answers while `work` changes the release by hand."""
     urls = [f"https://{address}:{byhand.CLIENT}" for address in hand.addresses]
-    with Load(urls, hand.tls) as load:
+    with Load(urls, hand.tls) as load, _ordinary(load):
         eventually(lambda: len(load.writes) > 100)
         began = time.monotonic()
         seconds = work()
