@@ -43,7 +43,14 @@ def go(cluster: Cluster, verb: str, programs: pathlib.Path, folder: pathlib.Path
     assert releases.versions(cluster) == before
     assert cluster.run("pre-upgrade-check").results["run"].endswith(f" {verb} confirm=true")
     cluster.run(verb, confirm=True)
-    eventually(lambda: releases.versions(cluster) == {wanted}, 300, every=5)
+
+    def done() -> bool:
+        said = cluster.units()[cluster.leader()].workload_status.message
+        assert "was taken back" not in said, said
+        return releases.versions(cluster) == {wanted}
+
+    print(f"{verb} to {wanted}")
+    eventually(done, 300, every=5)
     cluster.wait_healthy(3)
 
 
