@@ -16,7 +16,7 @@ import errors
 import frozen
 from backup import archive_status, keeper_files
 from etcd import client as clients
-from etcd import data
+from etcd import data, staging
 from hook import observe
 from machine import codec, files
 from tls import pem_files, renewal
@@ -108,7 +108,7 @@ def still() -> str:
         now = time.time()
         trouble = keeper_files.Status.read().trouble(now) or keeper_files.silence(now)
         trouble = trouble or archive_status.Status.read().trouble(now)
-        if not noted.at <= now < noted.until or trouble:
+        if not noted.at <= now < noted.until or trouble or staging.packaged_moved():
             return ""
         etcd = observe.look(place)
         disk = data.Root(pathlib.Path(place.root)).disk()

@@ -15,8 +15,9 @@ from ops import testing
 import errors
 from backup import archive_status, keeper_files
 from cluster import view as views
-from etcd import data, install
+from etcd import data, install, staging
 from hook import idle, observe
+from machine import apt
 from tls import certificate, pem_files
 
 MEMBERS = tuple(
@@ -58,6 +59,7 @@ def unit(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Unit:
     made = Unit(tmp_path)
     monkeypatch.setattr(idle, "FILE", tmp_path / "run" / "idle.json")
     monkeypatch.setattr(observe, "look", made.look)
+    monkeypatch.setattr(staging, "PACKAGED", tmp_path)
     idle.remember(made.node, MESSAGE)
     return made
 
@@ -102,6 +104,12 @@ def test_given_other_data_when_looked_at_then_it_says_nothing(unit):
     kept = unit.node.root.prepared_dir / "token"
     kept.mkdir()
     (kept / "stamp.json").touch()
+    assert idle.still() == ""
+
+
+def test_given_another_package_of_etcd_when_looked_at_then_it_says_nothing(unit, monkeypatch):
+    monkeypatch.setattr(apt, "unpacks", lambda: False)
+    (staging.PACKAGED / "etcd").touch()
     assert idle.still() == ""
 
 
