@@ -179,10 +179,6 @@ class Client(maintenance.Maintenance):
             errors.LearnerError: it is a learner: etcd before 3.5.31 and 3.6.12 would promote it.
         """
 
-        def put(which: int, urls: Sequence[str]) -> None:
-            request = grpc_calls.messages().MemberUpdateRequest(ID=which, peerURLs=tuple(urls))
-            self._call("clusterstub", "MemberUpdate", request)
-
         def attempt() -> bool:
             known = self.members()
             member = known.by_id(member_id)
@@ -197,11 +193,21 @@ class Client(maintenance.Maintenance):
                 )
             for other in known.members if vacated else ():
                 if other is not member and not other.learner and {*other.peer_urls} & {*peer_urls}:
-                    put(other.id, [_nowhere(other.id)])
-            put(member_id, peer_urls)
+                    self._put_urls(other.id, [_nowhere(other.id)])
+            self._put_urls(member_id, peer_urls)
             return True
 
         return self._patiently(attempt, deadline)
+
+    def rewrite_voters(self) -> None:
+        """Have all members write each voter into their databases anew, as it is."""
+        for member in self.members().members:
+            if not member.learner:
+                self._put_urls(member.id, member.peer_urls)
+
+    def _put_urls(self, member_id: int, urls: Sequence[str]) -> None:
+        request = grpc_calls.messages().MemberUpdateRequest(ID=member_id, peerURLs=tuple(urls))
+        self._call("clusterstub", "MemberUpdate", request)
 
     def leader(self) -> int:
         """Member ID of the raft leader.

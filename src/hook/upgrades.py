@@ -70,8 +70,7 @@ def rehearse(node: units.Node, record: upgrades.Upgrade) -> None:
 
 
 def _why_not(node: units.Node, record: upgrades.Upgrade) -> str:
-    from backup import create  # costly, and most hooks upgrade nothing
-    from etcd import rehearsal
+    from etcd import rehearsal  # costly, and most hooks upgrade nothing
     from etcd import snapshot as snapshots
 
     clear(node)
@@ -84,14 +83,13 @@ def _why_not(node: units.Node, record: upgrades.Upgrade) -> str:
                 f"trying it on a copy of the data needs {need >> 20} MiB beside the data, and "
                 f"{free >> 20} MiB are free"
             )
-        members = online.members().members
-        begins = rehearsal.raft_snapshot(node.root.etcd_dir)
-        with create.not_defragmented():
-            taken = online.snapshot(safe, node.local_url)
-        if online.members().members != members:  # the snapshot has some of before
-            raise errors.DataError("members came or went while the database was copied")
-    info = snapshots.verify(safe, sha256=taken.sha256)
-    runs, to = service.version(), service.version(program)
+        members, begins, sha256 = _take(node, online)
+        runs, to = service.version(), service.version(program)
+        if to[:2] > runs[:2] and rehearsal.misread(safe, members):
+            # A fixed etcd puts a row right when that member starts: not those that started before.
+            online.rewrite_voters()
+            members, begins, sha256 = _take(node, online)
+    info = snapshots.verify(safe, sha256=sha256)
     if info.auth_enabled and runs[:2] == (3, 4) < to[:2]:
         return (
             "authentication is on, and members of 3.4 and of 3.5 do not read each other's users: "
@@ -110,6 +108,22 @@ def _why_not(node: units.Node, record: upgrades.Upgrade) -> str:
     if not found:
         tried.note(config)
     return found
+
+
+def _take(
+    node: units.Node, online: clients.Client
+) -> tuple[tuple[views.Member, ...], tuple[str, bytes], str]:
+    """Take the snapshot `SAFE`: the members in it, raft's snapshot before it, and its sha256."""
+    from backup import create
+    from etcd import rehearsal
+
+    members = online.members().members
+    begins = rehearsal.raft_snapshot(node.root.etcd_dir)
+    with create.not_defragmented():
+        taken = online.snapshot(node.root.path / SAFE, node.local_url)
+    if online.members().members != members:  # the snapshot has some of before
+        raise errors.DataError("members came or went while the database was copied")
+    return members, begins, taken.sha256
 
 
 def _make_room(node: units.Node, need: int) -> int:

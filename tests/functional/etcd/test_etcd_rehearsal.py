@@ -106,7 +106,7 @@ def restarted(
         node.stop()
         node.config = dataclasses.replace(node.config, version=service.version())
         node.start()
-    cluster.await_healthy()
+        cluster.await_healthy()
 
 
 def test_given_promoted_learners_of_an_early_patch_when_3_6_is_tried_then_the_database_tells(
@@ -130,6 +130,13 @@ def test_given_promoted_learners_of_an_early_patch_when_3_6_is_tried_then_the_da
         restarted(monkeypatch, cluster, release((3, 5)))
         online.snapshot(tmp_path / "after.db", cluster.nodes[0].client_url)
         assert rehearsal.misread(tmp_path / "after.db", members) == []
+        last = cluster.client(cluster.nodes[2])  # it had the early patch when the others started
+        last.snapshot(tmp_path / "last.db")
+        assert rehearsal.misread(tmp_path / "last.db", members) == ["etcd-1 as a learner"]
+        last.rewrite_voters()
+        last.snapshot(tmp_path / "last.db")
+        assert rehearsal.misread(tmp_path / "last.db", members) == []
+        assert last.members().members == members
 
 
 def test_given_entries_of_3_5_in_the_log_when_3_7_is_tried_then_3_6_has_to_snapshot_first(
