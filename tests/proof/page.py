@@ -107,7 +107,7 @@ def write(docs: pathlib.Path, rows: Sequence[Row]) -> None:
         "etcd's own order of revisions. A gap is the longest time between two acknowledged "
         "writes of the clients that have all endpoints; a failed request got no answer, or an "
         "error for one.\n\n"
-        f"{len(rows)} runs in {minutes:.0f} minutes, {clear} of them clear.\n\n"
+        f"{len(rows)} runs, which add up to {minutes:.0f} minutes, {clear} of them clear.\n\n"
         "![Longest gap of each action, seconds](proof.svg)\n\n"
         f"{markdown(rows)}"
     )

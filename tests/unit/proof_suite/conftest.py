@@ -83,7 +83,7 @@ class Cluster:
             return json.dumps({"written": self.written, "refused": 0})
         assert unit in self.juju.units, unit
         self.shelled.append(command)
-        return ""
+        return command.partition(" && echo ")[2]
 
     def members(self, unit: str) -> dict[str, Any]:
         assert unit in self.juju.units
@@ -129,7 +129,7 @@ class Lab:
 
     def record(self) -> dict[str, Any]:
         self.number += 2
-        return {"number": self.number, "confirmed": True}
+        return {"number": self.number, "confirmed": True, "token": f"token-{self.number}"}
 
     def say(self, text: str) -> None:
         self.told.append(text)
