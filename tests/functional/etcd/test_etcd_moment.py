@@ -67,6 +67,7 @@ def served(cluster, path, number: int) -> tuple[etcd_cluster.Node, object]:
     return node, cluster.client(node)
 
 
+@pytest.mark.timeout(900 + 30 * MOMENTS)
 def test_given_random_writes_when_any_moment_is_restored_then_it_is_what_etcd_held(
     cluster, history
 ):
