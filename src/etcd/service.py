@@ -83,7 +83,7 @@ def ensure_unit(data_root: pathlib.Path) -> bool:
         fingerprint=_fingerprint_command(),
         stop_seconds=STOP_SECONDS,
     )
-    changed = systemd.ensure_file(UNIT_FILE, text)
+    changed = systemd.ensure_files({UNIT_FILE: text})
     # The distribution's package sees to that where it is installed anew, and a release never does.
     if not os.path.lexists(UNIT_FILE.parent / "multi-user.target.wants" / UNIT):
         _systemctl("enable", UNIT, check=False)

@@ -94,11 +94,11 @@ def ensure_services(home: pathlib.Path, unit: str) -> bool:
         home: the unit's directory among Juju's agents.
         unit: its name, `etcd/0`.
     """
-    changed = systemd.ensure_service(systemd_unit.ORPHANED_UNIT, unit_text(home, unit))
-    watch = systemd.ensure_service(systemd_unit.ORPHANED_PATH_UNIT, path_text(home))
-    if watch:
-        systemd.restart_service(systemd_unit.ORPHANED_PATH_UNIT)
-    return changed or watch
+    watch = systemd_unit.ORPHANED_PATH_UNIT
+    units = {systemd_unit.ORPHANED_UNIT: unit_text(home, unit), watch: path_text(home)}
+    if changed := systemd.ensure_services(units):
+        systemd.restart_service(watch)
+    return changed
 
 
 def path_text(home: pathlib.Path) -> str:

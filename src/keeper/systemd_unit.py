@@ -29,7 +29,7 @@ def install(charm_dir: pathlib.Path) -> None:
         charm_dir: where the charm is.
     """
     workdir = str(service.DATA_ROOT / "backup")
-    systemd.ensure_service(UNIT, unit_text(charm_dir, keeper_files.Config.memory, workdir))
+    systemd.ensure_services({UNIT: unit_text(charm_dir, keeper_files.Config.memory, workdir)})
 
 
 def ensure(
@@ -80,7 +80,7 @@ def ensure(
     )
     changed = files.write(keeper_files.CONFIG, config.to_json(), 0o644) or changed
     text = unit_text(charm_dir, config.memory, config.workdir, settings, copy)
-    renewed = systemd.ensure_service(UNIT, text)
+    renewed = systemd.ensure_services({UNIT: text})
     if renewed or not systemd.service_active(UNIT):
         systemd.restart_service(UNIT)
     return renewed or changed

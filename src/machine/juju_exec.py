@@ -95,24 +95,23 @@ def ensure_wakes(unit: str, charm_dir: pathlib.Path) -> bool:
     # What it runs is run by Juju's agent; the way there is Juju's to write on.
     juju = ["/var/lib/juju", "/var/log/juju"]
     head = "# Written by the charm; changes made here are lost.\n"
-    changed = systemd.ensure_service(
-        FAILED_UNIT,
+    units: dict[str, str] = {}
+    units[FAILED_UNIT] = (
         f"{head}[Unit]\nDescription=Tell the charm of {unit} that etcd gave up\n\n"
         f"[Service]\n{run}ExecStopPost=-+/bin/sh -c '{_UNTOLD}'\nTimeoutStopSec=120\n"
-        f"{sandbox.lines(juju)}",
+        f"{sandbox.lines(juju)}"
     )
     # A file that comes while it runs is met afterwards.
-    changed |= systemd.ensure_service(
-        WAKE_UNIT,
+    units[WAKE_UNIT] = (
         f"{head}[Unit]\nDescription=Wake the charm of {unit}\nStartLimitIntervalSec=0\n\n"
         f"[Service]\nExecStartPre=/bin/rm -f {WAKE}\n{run}"
-        f"{sandbox.lines([*juju, str(files.MEMORY)])}",
+        f"{sandbox.lines([*juju, str(files.MEMORY)])}"
     )
-    changed |= systemd.ensure_service(
-        WAKE_PATH_UNIT,
+    units[WAKE_PATH_UNIT] = (
         f"{head}[Unit]\nDescription=Watch for what wakes the charm of {unit}\n\n"
-        f"[Path]\nPathExists={WAKE}\n\n[Install]\nWantedBy=multi-user.target\n",
+        f"[Path]\nPathExists={WAKE}\n\n[Install]\nWantedBy=multi-user.target\n"
     )
+    changed = systemd.ensure_services(units)
     if changed:
         systemd.systemctl("restart", WAKE_PATH_UNIT)
     return changed

@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import pathlib
+from typing import TYPE_CHECKING
 
 from machine import files, processes
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
 
 SYSTEM_UNITS = pathlib.Path("/etc/systemd/system")
 _UNREAD, _READ = 0o444, 0o644
@@ -12,34 +16,39 @@ _UNREAD, _READ = 0o444, 0o644
 SLICE = pathlib.Path("/sys/fs/cgroup/system.slice")
 
 
-def ensure_service(name: str, text: str) -> bool:
-    """Write a systemd unit, let systemd read it, enable it; True when it changed.
+def ensure_services(units: Mapping[str, str]) -> bool:
+    """Write systemd units, enable them, let systemd read them; True when any changed.
 
     Args:
-        name: with its suffix, `etcd-keeper.service`.
-        text: the unit file.
+        units: name with its suffix, `etcd-keeper.service`, to the unit file.
     """
-    enable = [("enable", name)] if "[Install]" in text else []
-    return ensure_file(SYSTEM_UNITS / name, text, *enable)
+    enabled = [name for name, text in units.items() if "[Install]" in text]
+    return ensure_files({SYSTEM_UNITS / name: text for name, text in units.items()}, *enabled)
 
 
-def ensure_file(path: pathlib.Path, text: str, *then: tuple[str, ...]) -> bool:
-    """Write a unit file and let systemd read it; True when it changed.
+def ensure_files(texts: Mapping[pathlib.Path, str], *enabled: str) -> bool:
+    """Write unit files and let systemd read them, once: it reads all that the machine has.
 
-    It gets its mode last: where systemd did not answer, or we died in between, all of it is done
-    again. Else systemd would go by the old file until the next boot.
+    They get their mode last: where systemd did not answer, or we died in between, all of it is
+    done again. Else systemd would go by the old files until the next boot.
 
     Args:
-        path: the unit file.
-        text: what is in it.
-        then: further commands for systemd.
+        texts: what is in each file.
+        enabled: names of those units that a boot starts.
+
+    Returns:
+        Whether any changed.
     """
-    if files.holds(path, text, _READ):
+    changed = [path for path, text in texts.items() if not files.holds(path, text, _READ)]
+    if not changed:
         return False
-    files.write(path, text, _UNREAD)
-    for command in (("daemon-reload",), *then):
-        systemctl(*command)
-    path.chmod(_READ)
+    for path in changed:
+        files.write(path, texts[path], _UNREAD)
+    if enabled:
+        systemctl("enable", *enabled, "--no-reload")
+    systemctl("daemon-reload")
+    for path in changed:
+        path.chmod(_READ)
     return True
 
 

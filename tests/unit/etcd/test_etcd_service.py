@@ -211,18 +211,18 @@ def test_given_a_systemd_that_did_not_read_a_unit_when_ensured_again_then_it_is_
     monkeypatch.setattr(systemd, "SYSTEM_UNITS", machine)
     for ensure in (
         lambda: service.ensure_unit(machine / "storage"),
-        lambda: systemd.ensure_service("etcd-wake.path", "[Install]\n"),
+        lambda: systemd.ensure_services({"etcd-wake.path": "[Install]\n"}),
     ):
-        with pytest.raises(errors.ToolError, match="daemon-reload"):
+        with pytest.raises(errors.ToolError, match=r"daemon-reload|enable"):
             ensure()
     script.write_text(text)
     calls.unlink()
     assert service.ensure_unit(machine / "storage")
     assert "daemon-reload" in calls.read_text().splitlines()
     calls.unlink()
-    assert systemd.ensure_service("etcd-wake.path", "[Install]\n")
-    assert calls.read_text().splitlines() == ["daemon-reload", "enable etcd-wake.path"]
-    assert not systemd.ensure_service("etcd-wake.path", "[Install]\n")
+    assert systemd.ensure_services({"etcd-wake.path": "[Install]\n"})
+    assert calls.read_text().splitlines() == ["enable etcd-wake.path --no-reload", "daemon-reload"]
+    assert not systemd.ensure_services({"etcd-wake.path": "[Install]\n"})
 
 
 @pytest.mark.parametrize(

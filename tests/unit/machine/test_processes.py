@@ -171,12 +171,11 @@ def test_given_a_unit_of_ours_when_systemd_starts_it_then_its_environment_is_its
     """What DefaultEnvironment= says reaches no program: systemd starts each through `env -i`."""
     texts = {}
 
-    def ensure(name: str, text: str) -> bool:
-        if name.endswith(".service"):
-            texts[name] = text
+    def ensure(units: dict[str, str]) -> bool:
+        texts.update({name: text for name, text in units.items() if name.endswith(".service")})
         return False
 
-    monkeypatch.setattr(systemd, "ensure_service", ensure)
+    monkeypatch.setattr(systemd, "ensure_services", ensure)
     juju_exec.ensure_wakes("etcd/0", tmp_path)
     removal.ensure_services(tmp_path, "etcd/0")
     texts["keeper"] = systemd_unit.unit_text(tmp_path, 1 << 20, str(tmp_path / "backup"))
