@@ -27,6 +27,7 @@ class Chosen:
         later: how many revisions of its timeline come after it, and are left out.
         at: the time that was asked for, seconds since the epoch; None for a revision.
         error: seconds by which that may be off.
+        auth: etcd's count of changes of users and roles by then, 0 where that is not known.
     """
 
     way: moments.Way
@@ -34,6 +35,7 @@ class Chosen:
     later: int
     at: float | None = None
     error: float = 0.0
+    auth: int = 0
 
     @property
     def words(self) -> str:
@@ -41,9 +43,12 @@ class Chosen:
         when = ""
         if self.at is not None:
             when = f", the newest at {manifests.stamp(self.at)} (within {self.error:.1f} s)"
+        users, held = "", self.way.base.auth_revision
+        if self.auth and held not in (0, self.auth):
+            users = "; users and roles are that backup's, and were others at that moment"
         return (
             f"revision {self.way.revision}{when}; {self.later} later revisions are left out; "
-            f"made from backup {self.way.words}"
+            f"made from backup {self.way.words}{users}"
         )
 
     def authentic(self, keys: seal.Keys) -> bool:
@@ -76,7 +81,7 @@ def choose(
             auth = records.auth_revision(then)
         found = records.found
         way = found.way(then.revision, then.cluster_id, auth)
-    return Chosen(way, found, _newest(own, found, way) - way.revision, at, then.error)
+    return Chosen(way, found, _newest(own, found, way) - way.revision, at, then.error, auth)
 
 
 def preview(

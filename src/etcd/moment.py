@@ -8,9 +8,10 @@ compaction (`server/storage/mvcc/revision.go`):
 - its value is a `mvccpb.KeyValue`, as a watch tells it; of a deletion it is the key alone.
 
 So a later snapshot is *cut* back to a revision by leaving out the rows behind it, and an earlier
-one *rolls forward* by the rows that the archive has. What has no revisions is made to fit: leases,
-users and roles, alarms. Members, raft's index and the marks of compactions stay as they are in the
-snapshot: a restore replaces the former, and etcd ends a compaction that was under way.
+one *rolls forward* by the rows that the archive has. What has no revisions is made to fit: leases
+and alarms. Members, raft's index and the marks of compactions stay as they are in the snapshot: a
+restore replaces the former, and etcd ends a compaction that was under way. Users and roles stay,
+too: `backup.moments` chooses the snapshot that has them as they were then.
 """
 
 from __future__ import annotations
@@ -34,7 +35,6 @@ ROW = struct.Struct(">QcQ")
 """A row's key: revision, `_`, the change's number in it."""
 UNKNOWN_TTL = 60
 """Seconds for a lease that a key names and nobody knows any more: the key must end some time."""
-_AUTH = (b"auth", b"authRoles", b"authUsers")
 _META = {
     b"consistent_index", b"term", b"confState", b"scheduledCompactRev", b"finishedCompactRev",
     b"storageVersion",
@@ -42,13 +42,7 @@ _META = {
 _STORAGE = re.compile(rb"3\.[67]\.\d+")  # versions of the file that are known here
 
 
-def cut(
-    path: pathlib.Path,
-    revision: int,
-    *,
-    leases: Leases = lambda _: {},
-    auth: pathlib.Path | None = None,
-) -> None:
+def cut(path: pathlib.Path, revision: int, *, leases: Leases = lambda _: {}) -> None:
     """Turn a snapshot into that of an earlier revision, in place.
 
     Args:
@@ -56,7 +50,6 @@ def cut(
         revision: the last one that stays.
         leases: is given those that live keys name and the file lacks, each with a revision that
             put a key with it; answers the TTLs that it knows of them, in seconds.
-        auth: a snapshot with the users and roles of that revision; None where `path` has them.
 
     Raises:
         errors.ArchiveError: the snapshot lacks the revision, or is not understood.
@@ -72,7 +65,7 @@ def cut(
             change.edge(b"key", before=ROW.pack(revision + 1, b"_", 0))
         with bolt.File(path) as file:
             leased = _attached(file)
-        _complete(path, leased, leases, auth)
+        _complete(path, leased, leases)
 
 
 def roll_forward(
@@ -82,7 +75,6 @@ def roll_forward(
     cluster_id: int,
     *,
     leases: Leases = lambda _: {},
-    auth: pathlib.Path | None = None,
 ) -> None:
     """Turn a snapshot into that of a later revision, in place, with changes from the archive.
 
@@ -94,7 +86,6 @@ def roll_forward(
         revision: the last one to be told.
         cluster_id: whose snapshot it is.
         leases: see `cut`.
-        auth: see `cut`.
 
     Raises:
         errors.GapError: the segments do not hold all revisions.
@@ -116,7 +107,7 @@ def roll_forward(
                 key = ROW.pack(last, b"_", number)
                 rows.append(key + b"t" if told.deleted else key, told.row)
                 _attach(leased, key, told.row)
-        _complete(path, leased, leases, auth)
+        _complete(path, leased, leases)
 
 
 def _check(file: bolt.File, revision: int) -> int:
@@ -137,15 +128,12 @@ def _check(file: bolt.File, revision: int) -> int:
     return bolt.revision(file)
 
 
-def _complete(
-    path: pathlib.Path, leased: Leased, leases: Leases, auth: pathlib.Path | None
-) -> None:
+def _complete(path: pathlib.Path, leased: Leased, leases: Leases) -> None:
     """Make what has no revisions fit the rows, look at the file's form, and seal it.
 
     A key whose lease has no record would stay for ever: those that live keys name get one.
     """
-    with contextlib.ExitStack() as stack:
-        change = stack.enter_context(splice.opened(path))
+    with splice.opened(path) as change:
         granted = {
             int.from_bytes(key, "big"): protowire.number(value, 2)
             for key, value in change.file.items(change.file.bucket(b"lease"))
@@ -163,10 +151,6 @@ def _complete(
         )
         change.replace(b"lease", records)
         change.replace(b"alarm", ())
-        if auth is not None:
-            other = stack.enter_context(bolt.File(auth))
-            for name in _AUTH:
-                change.replace(name, other.items(other.bucket(name)))
     splice.check(path)
     splice.seal(path)
 

@@ -96,6 +96,7 @@ class History:
     Attributes:
         states: what was there, in the order of revisions.
         bases: snapshots on the way.
+        last_chances: snapshots from before compactions and new users: each state is in one.
         segments: the archive.
         leases: of every lease the TTL that it was granted with.
     """
@@ -104,6 +105,7 @@ class History:
         online = cluster.client()
         self.states: list[State] = []
         self.bases: list[Base] = []
+        self.last_chances: list[Base] = []
         self.segments: list[pathlib.Path] = []
         self.leases: dict[int, int] = {}
         self.cluster_id = online.members().cluster_id
@@ -124,6 +126,7 @@ class History:
         self._take()  # each state is reached from before, too
         for step in range(steps):
             if step == steps * 2 // 3:
+                self.last_chances.append(self._snapshot())
                 self._enable_auth()
                 self._take()
             if step == steps - 1:
@@ -141,10 +144,13 @@ class History:
         self._writer.drop()
 
     def _take(self) -> None:
-        path = self._folder / f"base-{len(self.bases)}"
+        self.bases.append(self._snapshot())
+
+    def _snapshot(self) -> Base:
+        path = self._folder / f"base-{len(self.bases) + len(self.last_chances)}"
         self._online.snapshot(path, durable=False)
         revision = state(self._online).revision
-        self.bases.append(Base(path, revision, self._compacted, self._auth))
+        return Base(path, revision, self._compacted, self._auth)
 
     def _open(self, after: int) -> None:
         path = self._folder / f"segment-{len(self.segments)}"
@@ -226,6 +232,7 @@ class History:
 
     def _compact(self) -> None:
         """All before a revision that is some way back."""
+        self.last_chances.append(self._snapshot())
         revision = state(self._online).revision - self._chance.randrange(5, 60)
         if revision > self._compacted:
             self._online.compact(revision, physical=self._chance.random() < 0.5)

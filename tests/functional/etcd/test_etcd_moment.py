@@ -36,19 +36,16 @@ def test_given_the_hash_of_a_member_when_computed_from_any_file_then_it_is_the_s
 
 
 def made(history, state, forward: bool):
-    """A snapshot of a state; None where no base leads there."""
+    """A snapshot of a state, from one that has its users."""
     if forward:
-        bases = [b for b in history.bases if b.revision <= state.revision][-1:]
+        bases = [b for b in reversed(history.bases) if b.revision <= state.revision]
     else:
-        bases = [b for b in history.bases if b.compacted <= state.revision <= b.revision][:1]
-    if not bases:
-        return None
-    path = bases[0].path.with_name("made")
-    shutil.copyfile(bases[0].path, path)
-    auth = None
-    if bases[0].auth != state.auth:
-        auth = next(base.path for base in history.bases if base.auth == state.auth)
-    options = {"leases": lambda _: history.leases, "auth": auth}
+        bases = [*history.bases, *history.last_chances]
+        bases = [b for b in bases if b.compacted <= state.revision <= b.revision]
+    base = next(base for base in bases if base.auth == state.auth)
+    path = base.path.with_name("made")
+    shutil.copyfile(base.path, path)
+    options = {"leases": lambda _: history.leases}
     if forward:
         moment.roll_forward(path, history.segments, state.revision, history.cluster_id, **options)
     else:
@@ -76,8 +73,6 @@ def test_given_random_writes_when_any_moment_is_restored_then_it_is_what_etcd_he
     for state in history.states:
         for forward in (False, True):
             path = made(history, state, forward)
-            if path is None:
-                continue
             count += 1
             info = snapshots.verify(path)
             assert (info.revision, info.auth_enabled) == (state.revision, state.auth)
@@ -89,7 +84,7 @@ def test_given_random_writes_when_any_moment_is_restored_then_it_is_what_etcd_he
                 node.stop()
             shutil.rmtree(node.folder)
         older = state
-    assert count >= len(history.states)
+    assert count == 2 * MOMENTS
 
 
 def check(cluster, online, node, history, state, older) -> None:

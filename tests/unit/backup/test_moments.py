@@ -333,6 +333,8 @@ def test_given_users_that_changed_when_a_way_is_chosen_then_the_backup_that_has_
         after,
         after,
     ]
+    told = [chosen.Chosen(found.way(70, auth=n), found, 0, auth=n).words for n in (0, 3, 4, 5)]
+    assert ["users and roles" in words for words in told] == [False, False, False, True]
 
 
 def test_given_a_retention_of_few_backups_when_thinned_for_long_then_the_archive_does_not_grow(
