@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     import jubilant
 
 UNITS = 3
-ROUNDS = 2
+ROUNDS = 3  # one stall of the disk decides the p99 of its minute: the median counts
 LOAD = "m"  # etcdctl's name for a thousand writes a second, for a minute
 LAG = 2.0  # seconds that a change may be late, where it goes up each second
 SHARE = 0.15  # of one core
@@ -55,7 +55,7 @@ def measure() -> Iterator[Figure]:
     ):
         cluster.juju.ssh(machine, "sudo renice --priority -10 --pid $(pidof rclone)")
         writes = watching.Writes(cluster, pathlib.Path(folder))
-        latency: dict[bool, list[watching.Write]] = {True: [], False: []}
+        latency: dict[bool, list[float]] = {True: [], False: []}
         lags: list[float] = []
         shares: list[float] = []
         for _ in range(ROUNDS):
@@ -64,7 +64,8 @@ def measure() -> Iterator[Figure]:
                 say(f"a minute {'with' if archived else 'without'} the archive")
                 written: list[watching.Write] = []
                 share, seen = _minute(cluster, machine, writes, written)
-                taken += written
+                taken.append(watching.p99(written))
+                say(f"a write: {taken[-1]:.0f} ms at p99")
                 if archived:
                     late = _lags(written, seen)
                     say(f"{share:.2f} cores for the archive; its lag: {_p99(late):.1f} s at p99")
@@ -72,7 +73,7 @@ def measure() -> Iterator[Figure]:
                     lags += late
         yield Figure("p99 of the archive's lag", _p99(lags), LAG, 1)
         yield Figure("the archiver's share of a core", max(shares), SHARE, 1, "cores")
-        on, off = (watching.p99(latency[archived]) for archived in (True, False))
+        on, off = (bench.median(latency[archived]) for archived in (True, False))
         yield Figure("p99 of a write with the archive, against without", on, off, 1.1, "ms")
 
 

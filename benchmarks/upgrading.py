@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import concurrent.futures
 import contextlib
+import itertools
 import pathlib
 import tempfile
 import threading
@@ -105,6 +106,7 @@ def _changed(
     started = cluster.everywhere(_SPAN.format("ActiveEnter")).values()
     seconds = (max(map(int, started)) - min(map(int, stopped))) / 1e6
     say(f"{action}: {seconds:.1f} s")
+    _say_gaps(load, began, "the first stop", min(map(int, stopped)) / 1e6)
     return seconds, load.longest_gap(began), load.unanswered, len(failed)
 
 
@@ -117,7 +119,16 @@ def _observed(hand: byhand.ByHand, work: Callable[[], float]) -> tuple[float, fl
         seconds = work()
         last = len(load.writes)
         eventually(lambda: len(load.writes) > last + 100)
+    _say_gaps(load, began, "the first step by hand", began)
     return seconds, load.longest_gap(began), load.unanswered
+
+
+def _say_gaps(load: Load, began: float, event: str, at: float) -> None:
+    """When the longest gaps were; times are monotonic seconds, the same on all machines."""
+    times = sorted(each for each in load.times if each >= began)
+    gaps = sorted(((b - a, a - at) for a, b in itertools.pairwise(times)), reverse=True)
+    told = ", ".join(f"{gap:.2f} s at {when:+.1f} s" for gap, when in gaps[:6])
+    say(f"gaps, counted from {event}: {told}")
 
 
 def _by_hand(hand: byhand.ByHand, program: str, *, lower: bool = False) -> float:
