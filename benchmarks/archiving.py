@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import concurrent.futures
+import contextlib
+import os
 import pathlib
 import shlex
 import statistics
@@ -12,7 +14,6 @@ from typing import TYPE_CHECKING
 
 import archives
 import bucket
-from cluster_under_test import eventually
 
 from backup import archive
 from benchmarks import bench, watching
@@ -40,54 +41,59 @@ while time.monotonic() < end:
             print(time.monotonic(), "/".join(path.parts[-2:]))
     time.sleep(0.05)
 """
-_LOOKS = 90  # seconds: the minute, and what comes late
+_LOOKS = 75  # seconds: the minute, and what comes late
 
 
 def measure() -> Iterator[Figure]:
     """With the archive and without in turn, while etcd's own check writes.
 
-    The bucket's server shares the processors, which a store elsewhere does not: it goes first, or
-    its waiting would be the archive's lag.
+    Each minute has a new cluster: an archive that is turned on again has a gap, and would be
+    measured together with the backup that closes it.
     """
-    with (
-        bench.backed_up(UNITS, {"archive-interval": "1s"}) as (cluster, machine, _),
-        tempfile.TemporaryDirectory() as folder,
-    ):
-        cluster.juju.ssh(machine, "sudo renice --priority -10 --pid $(pidof rclone)")
-        writes = watching.Writes(cluster, pathlib.Path(folder))
-        latency: dict[bool, list[float]] = {True: [], False: []}
-        lags: list[float] = []
-        shares: list[float] = []
-        for _ in range(ROUNDS):
-            for archived, taken in latency.items():
-                _switch(cluster, archived)
+    latency: dict[bool, list[float]] = {True: [], False: []}
+    lags: list[float] = []
+    shares: list[float] = []
+    for _ in range(ROUNDS):
+        for archived, taken in latency.items():
+            written: list[watching.Write] = []
+            with _deployed(archived) as (cluster, machine, writes):
                 say(f"a minute {'with' if archived else 'without'} the archive")
-                written: list[watching.Write] = []
                 share, seen = _minute(cluster, machine, writes, written)
-                taken.append(watching.p99(written))
-                say(f"a write: {taken[-1]:.0f} ms at p99")
-                if archived:
-                    late = _lags(written, seen)
-                    say(f"{share:.2f} cores for the archive; its lag: {_p99(late):.1f} s at p99")
-                    shares.append(share)
-                    lags += late
-        yield Figure("p99 of the archive's lag", _p99(lags), LAG, 1)
-        yield Figure("the archiver's share of a core", max(shares), SHARE, 1, "cores")
-        on, off = (bench.median(latency[archived]) for archived in (True, False))
-        yield Figure("p99 of a write with the archive, against without", on, off, 1.1, "ms")
+            taken.append(watching.p99(written))
+            say(f"a write: {taken[-1]:.0f} ms at p99")
+            if archived:
+                late = _lags(written, seen)
+                say(f"{share:.2f} cores for the archive; its lag: {_p99(late):.1f} s at p99")
+                shares.append(share)
+                lags += late
+    yield Figure("p99 of the archive's lag", _p99(lags), LAG, 1)
+    yield Figure("the archiver's share of a core", max(shares), SHARE, 1, "cores")
+    on, off = (bench.median(latency[archived]) for archived in (True, False))
+    yield Figure("p99 of a write with the archive, against without", on, off, 1.1, "ms")
 
 
 def _p99(seconds: Sequence[float]) -> float:
     return statistics.quantiles(seconds, n=100)[98]
 
 
-def _switch(cluster: Cluster, on: bool) -> None:
-    """Have every change archived or none, and wait until that is so."""
-    cluster.juju.config(cluster.app, {"archive": on})
-    if on:
-        archives.goes_on(cluster)
-    else:
-        eventually(lambda: not watching.family(_PROGRAM)[0], timeout=300)
+@contextlib.contextmanager
+def _deployed(archived: bool) -> Iterator[tuple[Cluster, str, watching.Writes]]:
+    """A cluster at rest, the machine of its bucket, and a client.
+
+    The bucket's server shares the processors, which a store elsewhere does not: it goes first, or
+    its waiting would be the archive's lag.
+    """
+    config = {"archive-interval": "1s", "archive": archived}
+    with (
+        bench.backed_up(UNITS, config) as (cluster, machine, _),
+        tempfile.TemporaryDirectory() as folder,
+    ):
+        cluster.juju.ssh(machine, "sudo renice --priority -10 --pid $(pidof rclone)")
+        writes = watching.Writes(cluster, pathlib.Path(folder))
+        if archived:
+            archives.goes_on(cluster)
+        os.sync()  # what was deployed goes to the disk now, and not in the minute
+        yield cluster, machine, writes
 
 
 def _minute(

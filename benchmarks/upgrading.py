@@ -5,11 +5,12 @@ from __future__ import annotations
 import concurrent.futures
 import contextlib
 import itertools
+import os
 import pathlib
 import tempfile
 import threading
 import time
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import release as releases
 from cluster_under_test import eventually
@@ -26,9 +27,19 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
 UNITS = 3
+ROUNDS = 3  # all members share one disk, and one stall of it is the longest gap of its round
 OLD, NEW = "3.5", "3.6"
 _LINK = "/usr/local/lib/etcd"
 _SPAN = "systemctl show etcd --property={}TimestampMonotonic --value"
+
+
+class _Run(NamedTuple):
+    """One change of the release: its seconds, those of its longest gap, and counts of writes."""
+
+    seconds: float
+    gap: float
+    unanswered: int
+    failed: int
 
 
 def measure() -> Iterator[Figure]:
@@ -36,6 +47,7 @@ def measure() -> Iterator[Figure]:
 
     Both ways see a member stay up for as long before the next one restarts.
     """
+    up, down, floor_up, floor_down = (list[_Run]() for _ in range(4))
     with tempfile.TemporaryDirectory() as name:
         folder = pathlib.Path(name)
         packed = {
@@ -43,18 +55,32 @@ def measure() -> Iterator[Figure]:
             for minor in (OLD, NEW)
         }
         with bench.deployed(UNITS, resources={"etcd": str(packed[OLD])}) as cluster:
-            before = _active(cluster)
-            up = _changed(cluster, folder, packed[NEW], "upgrade")
-            after = _active(cluster)
-            down = _changed(cluster, folder, packed[OLD], "downgrade")
+            before = after = _active(cluster)
+            for _ in range(ROUNDS):
+                up.append(_changed(cluster, folder, packed[NEW], "upgrade"))
+                after = _active(cluster)
+                down.append(_changed(cluster, folder, packed[OLD], "downgrade"))
             with byhand.founded(cluster, before) as hand:
-                floor_up = _observed(hand, lambda: _by_hand(hand, after))
-                floor_down = _observed(hand, lambda: _by_hand(hand, before, lower=True))
-    for name, ours, floor in (("an upgrade", up, floor_up), ("a downgrade", down, floor_down)):
-        yield Figure(f"{name} of {UNITS} members", ours[0], floor[0], 1.3)
-        yield Figure(f"longest gap between writes in {name}", ours[1], floor[1], 1.2)
-        yield Figure(f"writes without an answer in {name}", ours[2], floor[2], unit="writes")
-        yield Figure(f"failed writes of an ordinary client in {name}", ours[3], 0, 1, "writes")
+                for _ in range(ROUNDS):
+                    floor_up.append(_observed(hand, lambda: _by_hand(hand, after)))
+                    floor_down.append(_observed(hand, lambda: _by_hand(hand, before, lower=True)))
+    yield from _figures("an upgrade", _summed(up), _summed(floor_up))
+    yield from _figures("a downgrade", _summed(down), _summed(floor_down))
+
+
+def _summed(runs: list[_Run]) -> _Run:
+    """The median of the times, and all writes that went wrong."""
+    seconds, gaps, unanswered, failed = zip(*runs, strict=True)
+    return _Run(bench.median(seconds), bench.median(gaps), sum(unanswered), sum(failed))
+
+
+def _figures(name: str, ours: _Run, floor: _Run) -> Iterator[Figure]:
+    yield Figure(f"{name} of {UNITS} members", ours.seconds, floor.seconds, 1.3)
+    yield Figure(f"longest gap between writes in {name}", ours.gap, floor.gap, 1.2)
+    yield Figure(
+        f"writes without an answer in {name}", ours.unanswered, floor.unanswered, unit="writes"
+    )
+    yield Figure(f"failed writes of an ordinary client in {name}", ours.failed, 0, 1, "writes")
 
 
 @contextlib.contextmanager
@@ -87,14 +113,13 @@ def _active(cluster: Cluster) -> str:
     return folder
 
 
-def _changed(
-    cluster: Cluster, folder: pathlib.Path, release: pathlib.Path, action: str
-) -> tuple[float, float, int, int]:
-    """Seconds, gap, lost answers and failed writes while the charm changes the release."""
+def _changed(cluster: Cluster, folder: pathlib.Path, release: pathlib.Path, action: str) -> _Run:
+    """What clients meet while the charm changes the release."""
     before = _active(cluster)
     releases.attach(cluster, release)
     cluster.says(cluster.leader(), "is staged", timeout=300)
-    (where := folder / action).mkdir()
+    where = pathlib.Path(tempfile.mkdtemp(dir=folder))
+    os.sync()  # what was deployed and attached goes to the disk now, and not in the middle
     with cluster.writing(where) as load, _ordinary(load) as failed:
         began = time.monotonic()
         cluster.run(action, confirm=True)
@@ -107,20 +132,21 @@ def _changed(
     seconds = (max(map(int, started)) - min(map(int, stopped))) / 1e6
     say(f"{action}: {seconds:.1f} s")
     _say_gaps(load, began, "the first stop", min(map(int, stopped)) / 1e6)
-    return seconds, load.longest_gap(began), load.unanswered, len(failed)
+    return _Run(seconds, load.longest_gap(began), load.unanswered, len(failed))
 
 
-def _observed(hand: byhand.ByHand, work: Callable[[], float]) -> tuple[float, float, int]:
-    """Seconds, gap and lost answers while `work` changes the release by hand."""
+def _observed(hand: byhand.ByHand, work: Callable[[], float]) -> _Run:
+    """What clients meet while `work` changes the release by hand."""
     urls = [f"https://{address}:{byhand.CLIENT}" for address in hand.addresses]
-    with Load(urls, hand.tls) as load, _ordinary(load):
+    os.sync()
+    with Load(urls, hand.tls) as load, _ordinary(load) as failed:
         eventually(lambda: len(load.writes) > 100)
         began = time.monotonic()
         seconds = work()
         last = len(load.writes)
         eventually(lambda: len(load.writes) > last + 100)
     _say_gaps(load, began, "the first step by hand", began)
-    return seconds, load.longest_gap(began), load.unanswered
+    return _Run(seconds, load.longest_gap(began), load.unanswered, len(failed))
 
 
 def _say_gaps(load: Load, began: float, event: str, at: float) -> None:
