@@ -16,7 +16,7 @@ import pytest
 import errors
 from cluster import generation as generations
 from cluster import revisions
-from etcd import bolt, data, disk_facts, grpc_calls, offline, service
+from etcd import bolt, data, disk_facts, etcdutl, grpc_calls, offline, service
 from etcd import config as etcd_config
 from etcd import failure as failures
 from etcd import salvage as salvages
@@ -517,7 +517,7 @@ def test_given_a_tool_that_cannot_bump_when_restored_then_the_result_is_as_if_it
     for attempt, able in enumerate((False, True)):
         if able and (service.version() < (3, 5, 10) or keys == 0):
             continue  # on an empty store the tool counts from 0, etcd from 1
-        monkeypatch.setattr(snapshots, "_can_bump", lambda able=able: able)
+        monkeypatch.setattr(etcdutl, "can_bump", lambda able=able: able)
         node = etcd_cluster.Node("etcd-0", cluster.folder / f"r{attempt}", cluster.tls)
         cluster.nodes.append(node)
         listed = f"etcd-0={node.peer_url}"
