@@ -97,13 +97,18 @@ def _unwell(view: views.View) -> str:
     return f"not well: {', '.join(names)}" if names else "the cluster does not answer as it should"
 
 
-def busy(view: views.View) -> str:
-    """What else changes the cluster now, one sentence; "" for nothing."""
+def busy(view: views.View, *, newcomers: bool = True) -> str:
+    """What else changes the cluster now, one sentence; "" for nothing.
+
+    Args:
+        view: what is known.
+        newcomers: units that have yet to join count; not where they wait for a downgrade's end.
+    """
     if view.proposal is not None or (view.generation and not view.generation.confirmed):
         return "a restore or a recovery is under way: wait for its end"
     if queries.somebody_leaves(view):
         return "a unit is being removed: wait for its end"
-    if len(units_of(view)) < len(queries.alive(view)):
+    if newcomers and len(units_of(view)) < len(queries.alive(view)):
         return "a unit has yet to join: wait for it"
     if rotation.under_way(view):
         return "one of the cluster's authorities is being replaced: wait for its end"

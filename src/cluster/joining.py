@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster import local, queries, steps, switching
+from cluster import local, queries, steps, switching, upgrading
 from cluster import view as views
 
 if TYPE_CHECKING:
@@ -17,6 +17,15 @@ IN_SYNC = 0.9
 
 
 def may_join(view: views.View) -> bool:
+    """Whether this unit has to come into the running cluster, and etcd can take it now."""
+    return (
+        _is_out(view)
+        and not upgrading.admits_nobody(view)
+        and switching.may_join(view, view.releases.active)
+    )
+
+
+def _is_out(view: views.View) -> bool:
     """Whether this unit has to come into the running cluster through its membership.
 
     Not while the others can read that no quorum answers it: together with that word, data that
@@ -32,14 +41,26 @@ def may_join(view: views.View) -> bool:
         and queries.me(view).peer_url is not None
         and not queries.restoring(view)
         and not local.founds(view, generation)
-        and switching.may_join(view, view.releases.active)
     )
 
 
+def held_up(view: views.View) -> str:
+    """What releases have to do with it that this unit does not join now, "" for nothing."""
+    if upgrading.admits_nobody(view):
+        return "waiting for the downgrade to end: etcd takes no new member before"
+    return "" if switching.may_join(view, view.releases.active) else switching.cannot_join(view)
+
+
 def make_room(view: views.View) -> Steps | None:
-    """Remove the member that this unit was before it lost its data."""
-    member = queries.mine(view) if may_join(view) else None
-    if member is None or (member.learner and not queries.has_started(member)):
+    """Remove the member that this unit was before it lost its data.
+
+    Also in a downgrade, which waits for all members, while this unit waits for its end.
+    """
+    if not _is_out(view):
+        return None
+    waits = upgrading.admits_nobody(view)
+    member = queries.mine(view) if waits or may_join(view) else None
+    if member is None or (member.learner and not queries.has_started(member) and not waits):
         return None
     if exhausted(view) or not queries.may_remove(view, member):
         return None

@@ -119,6 +119,7 @@ MEMBERSHIP: tuple[Rule, ...] = (
     leaving.remove_gone,
     joining.remove_stuck,
     corruption.compare,
+    upgrading.cancel,
 )
 # This unit's part in it.
 OWN: tuple[Rule, ...] = (

@@ -66,6 +66,7 @@ REASONS: Mapping[str, Reason] = {
             "joining the cluster",
             "catching up as a learner",
             "waiting for … to join first",
+            "waiting for the downgrade to end: etcd takes no new member before",
             "etcd … cannot join members of …: …",
             "waiting for a quorum of members to answer",
         ),

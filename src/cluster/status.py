@@ -406,8 +406,8 @@ def _joining(view: views.View) -> Status | None:
         return State.JOINING, "catching up as a learner"
     if joining.exhausted(view):
         return _stuck(view)
-    if not switching.may_join(view, view.releases.active):
-        return State.JOINING, switching.cannot_join(view)
+    if waits := joining.held_up(view):
+        return State.JOINING, waits
     busy = queries.learner(view)
     if busy is not None and busy is not member:
         return State.JOINING, f"waiting for {busy.name or 'another unit'} to join first"

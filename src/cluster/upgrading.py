@@ -218,11 +218,7 @@ def advance(view: views.View) -> Steps | None:
         return None
     paused = record.paused and phase is not Phase.RETURNING  # what fails does not stay
     after = dataclasses.replace(record, phase=phase, reason=reason, paused=paused)
-    found = steps.RecordUpgrade(after)
-    cancels = phase is Phase.FAILED and record.down and record.phase is not Phase.CHECKING
-    if cancels and view.etcd.members is None:
-        return None  # nobody hears it: what brings a quorum back comes first
-    return (steps.CancelLower(), found) if cancels else (found,)
+    return (steps.RecordUpgrade(after),)
 
 
 def lower(view: views.View) -> Steps | None:
@@ -234,9 +230,32 @@ def lower(view: views.View) -> Steps | None:
     record = record_of(view)
     if record is None or record.phase is not Phase.LOWERING or record.paused:
         return None
-    if not gates.all_well(view) or gates.busy(view):
+    if not gates.all_well(view) or gates.busy(view, newcomers=False):
         return None
     return (steps.Lower(f"{versions.dotted(versions.minor_of(record.to))}.0"),)
+
+
+def cancel(view: views.View) -> Steps | None:
+    """End a downgrade in etcd that no record wants: it failed, or came with restored data.
+
+    A snapshot carries it, and etcd ends it by itself only when all members have gone down.
+    """
+    if not any(member.downgrading for member in view.etcd.members or ()) or _goes_down(view):
+        return None
+    return (steps.CancelLower(),)
+
+
+def _goes_down(view: views.View) -> bool:
+    """Whether the record wants a downgrade to be enabled in etcd."""
+    record = record_of(view)
+    if record is None or not record.phase.open:
+        return False
+    return record.down and record.phase is not Phase.CHECKING
+
+
+def admits_nobody(view: views.View) -> bool:
+    """Whether a downgrade is enabled: a new member of either version ends as incompatible then."""
+    return _goes_down(view) or any(member.downgrading for member in view.etcd.members or ())
 
 
 def _next(view: views.View, record: upgrades.Upgrade) -> tuple[Phase, str]:
@@ -266,8 +285,8 @@ def _prepared(
     """What comes after a phase in which nobody restarts."""
     if any(record.to not in (u.staged, u.release) for u in units):
         return Phase.FAILED, "another release was attached meanwhile"
-    well = gates.all_well(view) and not gates.busy(view)
     checks = record.phase is Phase.CHECKING
+    well = gates.all_well(view) and not gates.busy(view, newcomers=checks)
     late = [u.name for u in units if u.fit != record.number and u.release != record.to]
     if checks and well and not late:
         return (Phase.LOWERING if record.down else Phase.ROLLING), ""

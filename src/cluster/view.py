@@ -194,6 +194,7 @@ class Member:
         corrupt: it has a CORRUPT alarm.
         version: of the etcd that it runs, `3.5.16`, "" when it did not answer.
         storage_version: the first minor version that reads its store, `3.6.0`; "" before 3.6.
+        downgrading: it says that a downgrade is enabled; none does before 3.6.
         size: bytes of its database, 0 when it did not answer; each write may change it.
     """
 
@@ -207,6 +208,7 @@ class Member:
     corrupt: bool = False
     version: str = ""
     storage_version: str = ""
+    downgrading: bool = False
     size: int = dataclasses.field(default=0, compare=False, repr=False)
 
 

@@ -88,6 +88,7 @@ class Client(maintenance.Maintenance):
                     raft_index=status.raft_index,
                     version=status.version,
                     storage_version=status.storage_version,
+                    downgrading=status.downgrading,
                     size=status.db_size,
                 )
             members.append(seen)

@@ -38,6 +38,7 @@ class EndpointStatus:
         errors: what it reports against itself, alarms for the most part.
         latency: seconds the answer took.
         storage_version: of its store, `3.6.0`; "" before etcd 3.6.
+        downgrading: a downgrade is enabled; none says so before etcd 3.6.
     """
 
     endpoint: str
@@ -54,6 +55,7 @@ class EndpointStatus:
     errors: tuple[str, ...]
     latency: float
     storage_version: str = ""
+    downgrading: bool = False
 
 
 @frozen.dataclass
@@ -168,6 +170,7 @@ def status_facts(response: Any) -> dict[str, Any]:
         "raftAppliedIndex": protowire.number(raw, 7),
         "errors": [text.decode(errors="replace") for text in protowire.chunks(raw, 8)],
         "storageVersion": protowire.chunk(raw, 11).decode(errors="replace"),
+        "downgradeInfo": {"enabled": protowire.number(protowire.chunk(raw, 13), 1)},
     }
 
 
@@ -240,6 +243,7 @@ def status(endpoint: str, facts: dict[str, Any], latency: float) -> EndpointStat
         errors=tuple(str(text) for text in facts.get("errors", ())),
         latency=latency,
         storage_version=str(facts.get("storageVersion", "")),
+        downgrading=bool(facts.get("downgradeInfo", {}).get("enabled")),
     )
 
 

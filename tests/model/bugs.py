@@ -382,6 +382,8 @@ FOCUS = {
     "switches the next one at once": check.UPGRADES,
     "never takes a release back": check.UPGRADES,
     "skips a minor version": check.UPGRADES,
+    "joins in a downgrade": ("downgrade", "add", "wipe", "wait"),
+    "leaves a downgrade enabled": ("downgrade", "restore", "wait"),
     "goes back to what cannot read the data": check.UPGRADES,
     "goes down before the data is written for it": ("downgrade", "wait", "leader", "heal"),
 }
@@ -531,6 +533,8 @@ BUGS: dict[str, tuple[Callable[[], Any], Any]] = {
         plans.plan,
     ),
     "never patches a member that fails": (lambda: _without(switching.patch), plans.plan),
+    "joins in a downgrade": (lambda: _patch(upgrading, "admits_nobody", _no), plans.plan),
+    "leaves a downgrade enabled": (lambda: _without(upgrading.cancel), plans.plan),
     "drops an authority whose certificates are shown": (
         lambda: _taken_for_done(stages.Stage.SHOW),
         plans.plan,

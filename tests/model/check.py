@@ -587,6 +587,8 @@ class History:
             return False
         if world.machines and world.generation and world.alarms.get(world.generation.token):
             return False
+        if world.machines and world.generation and world.generation.token in world.lowered:
+            return False
         if world.machines and simulator.rotations(world.authorities):
             return False
         if any(m.current and m.current.closed for m in world.machines.values()):

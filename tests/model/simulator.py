@@ -523,7 +523,7 @@ class World:
                     self.versions[token] = max(lowest, self.versions.get(token, lowest))
                 for machine in machines:
                     if machine.current:
-                        machine.current.store = self.versions[token]
+                        machine.current.store = self.versions.get(token, ())
 
     def tick(self) -> None:
         """What etcd does by itself: learn, publish names, catch up, notice a removal."""
@@ -766,7 +766,8 @@ class World:
                 members.append(_member(r, r.id in alarms))
                 continue
             well, data = not (self.flaky and self.random.random() < 0.02), at.current
-            members.append(_member(r, r.id in alarms, well, data.index, at.ran, data.store))
+            told = data.index, at.ran, data.store, generation.token in self.lowered
+            members.append(_member(r, r.id in alarms, well, *told))
         led, first = self.led.get(generation.token), present[0].current
         if led is None or not any(m.current and m.current.member == led for m in present):
             led = first.member if first else None
@@ -1145,6 +1146,9 @@ class World:
         data.name = generations.member_name(machine.name)
         data.closed, data.base = True, base
         machine.prepared[g.token] = data
+        old = self.generation.token if self.generation else ""
+        if old in self.lowered and g.token not in self.recorded:  # a snapshot carries it
+            self.lowered[g.token] = self.lowered[old]
 
     def do_Discard(self, machine: Machine, hook: Hook, step: steps.Discard) -> None:  # noqa: N802
         g = self.generation
@@ -1267,7 +1271,7 @@ class World:
     def do_CancelLower(  # noqa: N802
         self, machine: Machine, hook: Hook, step: steps.CancelLower
     ) -> None:
-        self.lowered.pop(machine.current.token if machine.current else "", None)
+        self.lowered.pop(self.change(machine)[0], None)
 
     def do_Rehearse(self, machine: Machine, hook: Hook, step: steps.Rehearse) -> None:  # noqa: N802
         number = step.record.number
@@ -1292,6 +1296,8 @@ class World:
         record = next((r for r in best.members if r.url == machine.url), None)
         if record is None or machine.current is not None:
             raise Refused("not a member")
+        if token in self.lowered:
+            raise Refused("incompatible with current running cluster")
         machine.current = Data(token, record.id, 0, best.members, 0)
         machine.current.closed, machine.current.base = step.generation.closed, best.base
         machine.current.name = generations.member_name(machine.name)
@@ -1326,6 +1332,8 @@ class World:
 
     def do_AddLearner(self, machine: Machine, hook: Hook, step: steps.AddLearner) -> None:  # noqa: N802
         token, best, present = self.change(machine)
+        if token in self.lowered and hook.upgrade == self.upgrade:
+            raise Violation(f"{machine.name} is added in a downgrade, which it holds up")
         if any(r.learner for r in best.members):
             raise Refused("too many learner members in cluster")
         if any(r.url == step.peer_url for r in best.members):
@@ -1479,9 +1487,10 @@ def _member(
     index: int = 0,
     ran: str = "",
     store: tuple[int, ...] = (),
+    lowered: bool = False,
 ) -> views.Member:
     urls = (r.url,), (r.url,) if r.started else ()
-    shown = upgrades.shown(ran), versions.dotted(store)
+    shown = upgrades.shown(ran), versions.dotted(store), lowered and ran >= "3.6"
     return views.Member(r.id, r.name, *urls, r.learner, well, index, corrupt, *shown)
 
 

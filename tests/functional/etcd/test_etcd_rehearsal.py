@@ -12,7 +12,7 @@ import etcd_cluster
 import pytest
 
 from etcd import config as etcd_config
-from etcd import downgrade, gateway, rehearsal, service
+from etcd import downgrade, gateway, grpc_calls, rehearsal, responses, service
 from support import waiting
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
@@ -176,7 +176,11 @@ def test_given_a_quiet_cluster_when_its_stores_are_lowered_then_the_earlier_vers
         assert not rehearsal.why_not(program, config, taken, tmp_path / "rehearsal", node.config)
 
         lowered = f"{to[0]}.{to[1]}.0"
+        assert not any(member.downgrading for member in online.observe().members)
         assert downgrade.lower(cluster.client, lowered, 120)
+        assert all(member.downgrading for member in online.observe().members)
+        by_grpc = online._call("maintenancestub", "Status", grpc_calls.messages().StatusRequest())
+        assert responses.status_facts(by_grpc)["downgradeInfo"]["enabled"]
         downgrade.cancel(online)
         downgrade.cancel(online)
         until = time.monotonic() + 30

@@ -360,20 +360,17 @@ def test_given_the_way_down_when_all_have_tried_it_then_every_store_is_written_f
         seen = dataclasses.replace(view, etcd=dataclasses.replace(view.etcd, members=told))
         assert plans.plan(seen).steps == (wanted,)
     late = ((upgrading.tried_key(step.record), view.now - upgrading.TRIED - 1),)
-    found = plans.plan(dataclasses.replace(view, since=late)).steps
-    assert found[0] == steps.CancelLower()
-    assert isinstance(found[1], steps.RecordUpgrade) and found[1].record.phase is Phase.FAILED
+    (step,) = plans.plan(dataclasses.replace(view, since=late)).steps
+    assert isinstance(step, steps.RecordUpgrade) and step.record.phase is Phase.FAILED
 
 
-@pytest.mark.parametrize("waited", [0, upgrading.TRIED + 1])
+@pytest.mark.parametrize("phase", [Phase.LOWERING, Phase.FAILED])
 def test_given_the_way_down_when_no_quorum_answers_then_the_leader_starts_its_etcd_first(
-    waited: float,
+    phase: Phase,
 ) -> None:
-    view = under_way(cluster(to="3.4.45-d"), Phase.LOWERING)
-    assert view.upgrade is not None
-    since = ((upgrading.tried_key(view.upgrade), view.now - waited),)
+    view = under_way(cluster(to="3.4.45-d"), phase)
     stopped = small.silent(views.Service.STOPPED)
-    assert small.do(dataclasses.replace(view, etcd=stopped, since=since)) == ["Start"]
+    assert small.do(dataclasses.replace(view, etcd=stopped)) == ["Start"]
 
 
 def test_given_the_way_down_when_something_else_changes_the_cluster_then_that_comes_first() -> (
@@ -495,6 +492,38 @@ def test_given_a_way_down_when_a_unit_with_a_newer_release_comes_then_it_does_no
     view = on_the_way_down(Phase.LOWERING, "3.6.0")
     known = {each: switching.may_join(view, each) for each in ("3.5.36-b", "3.6.16-a", "3.7.3-c")}
     assert known == {"3.5.36-b": False, "3.6.16-a": True, "3.7.3-c": False}
+
+
+def enabled(view: views.View) -> views.View:
+    """The same, with members that tell of a downgrade."""
+    members = tuple(dataclasses.replace(m, downgrading=True) for m in view.etcd.members or ())
+    return dataclasses.replace(view, etcd=dataclasses.replace(view.etcd, members=members))
+
+
+@pytest.mark.parametrize(
+    ("phase", "generation", "cancels"),
+    [(Phase.LOWERING, 1, False), (Phase.FAILED, 1, True), (Phase.ROLLING, 0, True)],
+)
+def test_given_a_downgrade_in_etcd_when_it_failed_or_was_restored_then_it_is_cancelled(
+    phase: Phase, generation: int, cancels: bool
+) -> None:
+    view = enabled(on_the_way_down(phase, "3.5.0"))
+    assert view.upgrade
+    record = dataclasses.replace(view.upgrade, generation=generation)
+    planned = upgrading.cancel(dataclasses.replace(view, upgrade=record))
+    assert planned == ((steps.CancelLower(),) if cancels else None)
+
+
+def test_given_a_downgrade_in_etcd_when_a_unit_comes_then_it_waits_and_says_for_what() -> None:
+    plan = plans.plan(enabled(small.TestJoining().joiner()))
+    assert [type(step) for step in plan.steps] == [steps.Wake]
+    assert plan.message.startswith("waiting for the downgrade to end")
+
+
+def test_given_a_unit_that_waits_for_a_downgrade_when_the_leader_looks_then_that_goes_on() -> None:
+    view = on_the_way_down(Phase.LOWERING, "3.6.0")
+    view = dataclasses.replace(view, units=(*view.units, views.Unit("etcd/3")))
+    assert small.do(view) == ["Lower"]
 
 
 def test_given_a_unit_that_went_back_and_has_yet_to_say_so_when_another_comes_then_it_waits():
