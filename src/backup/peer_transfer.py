@@ -1,4 +1,4 @@
-"""The short way between units: one file, served over mutual TLS for as long as a restore needs it.
+"""The short way between units: one file, served over mutual TLS for as long as others need it.
 
 Whoever holds a certificate of the cluster's own peer authority may read the file, and nothing
 else. The server is `peer_server`.
@@ -23,7 +23,8 @@ if TYPE_CHECKING:
     import pathlib
 
 SHARE_UNIT = "etcd-share.service"
-NAME = "snapshot.db"
+LOAN_UNIT = "etcd-loan.service"
+NAME = "snapshot.db"  # of whatever file: units of earlier revisions ask for no other
 _SYSTEMD = 30.0  # seconds that systemd may take
 PORTS = range(20000, 30000)  # below those that Linux gives to connections that it makes
 
@@ -41,6 +42,7 @@ class Share:
         cert: this unit's peer certificate.
         key: its key.
         ca: the peer authority: whoever holds a certificate of it may read the file.
+        unit: the systemd service that serves it.
     """
 
     file: pathlib.Path
@@ -50,6 +52,7 @@ class Share:
     cert: pathlib.Path
     key: pathlib.Path
     ca: pathlib.Path
+    unit: str = SHARE_UNIT
 
     @property
     def url(self) -> str:
@@ -76,8 +79,8 @@ class Share:
         Raises:
             rclone_errors.RemoteError: of kind TOOL.
         """
-        self.stop()
-        command = ["systemd-run", "--quiet", "--collect", f"--unit={SHARE_UNIT}"]
+        self.stop(self.unit)
+        command = ["systemd-run", "--quiet", "--collect", f"--unit={self.unit}"]
         limits = {
             **sandbox.STRICT,
             "DynamicUser": "yes",
@@ -100,10 +103,10 @@ class Share:
             )
 
     @staticmethod
-    def stop() -> None:
+    def stop(unit: str = SHARE_UNIT) -> None:
         """Stop serving; nothing to stop is fine."""
         with contextlib.suppress(OSError, subprocess.SubprocessError):
-            processes.run(["systemctl", "stop", "--quiet", SHARE_UNIT], _SYSTEMD)
+            processes.run(["systemctl", "stop", "--quiet", unit], _SYSTEMD)
 
 
 def free_port(address: str) -> int:

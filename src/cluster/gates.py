@@ -60,18 +60,18 @@ def _not_staged(view: views.View) -> str:
 
 def _no_way(view: views.View) -> str:
     """Why the staged release cannot follow the one that runs; names the stop-over."""
-    to, runs = versions.parse(offered(view)), versions.parse(lowest(view))
-    if to is None or runs is None or to[:2] == runs[:2]:
+    to, before = versions.parse(offered(view)), versions.parse(lowest(view))
+    if to is None or before is None or to[:2] == before[:2]:
         return ""
-    name, now = versions.dotted(to), versions.dotted(runs)
-    if to < runs:
+    name, now = versions.dotted(to), versions.dotted(before)
+    if to < before:
         highest = max((unit.release for unit in units_of(view)), key=versions.minor_of)
         return _no_way_down(name, upgrades.shown(highest) or now)
     if to[:2] not in versions.MINORS:
         return f"this charm knows no way from etcd {now} to {name}: refresh the charm"
-    if len(versions.stops(runs, to[:2])) == 1:
+    if len(versions.stops(before, to[:2])) == 1:
         return ""
-    return f"etcd {now} cannot go to {name} at once: {versions.road(runs, to[:2])}"
+    return f"etcd {now} cannot go to {name} at once: {versions.road(before, to[:2])}"
 
 
 def _no_way_down(to: str, runs: str) -> str:
@@ -138,9 +138,10 @@ def all_well(view: views.View) -> bool:
         and view.etcd.leader is not None
         and not view.etcd.alarms
         and all(queries.keeps_up(view, member) for member in members)
-        and all(unit is not None and _runs(member, unit) for member, unit in units)
+        and all(unit is not None and runs(member, unit) for member, unit in units)
     )
 
 
-def _runs(member: views.Member, unit: views.Unit) -> bool:
+def runs(member: views.Member, unit: views.Unit) -> bool:
+    """Whether a member answers with the version that its unit tells, if that tells any."""
     return not unit.release or versions.parse(member.version) == versions.parse(unit.release)

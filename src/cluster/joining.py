@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster import local, queries, steps, switching, upgrading
+from cluster import lending, local, queries, steps, switching, upgrading
+from cluster import upgrade as upgrades
 from cluster import view as views
 
 if TYPE_CHECKING:
@@ -21,6 +22,7 @@ def may_join(view: views.View) -> bool:
     return (
         _is_out(view)
         and not upgrading.admits_nobody(view)
+        and lending.fits(view, view.releases.active)
         and switching.may_join(view, view.releases.active)
     )
 
@@ -48,7 +50,18 @@ def held_up(view: views.View) -> str:
     """What releases have to do with it that this unit does not join now, "" for nothing."""
     if upgrading.admits_nobody(view):
         return "waiting for the downgrade to end: etcd takes no new member before"
-    return "" if switching.may_join(view, view.releases.active) else switching.cannot_join(view)
+    own = view.releases.active
+    if lending.fits(view, own):
+        return "" if switching.may_join(view, own) else switching.cannot_join(view)
+    theirs = upgrades.shown(lending.wanted(view))
+    return f"fetching etcd {theirs} from the members" if theirs else switching.cannot_join(view)
+
+
+def borrow(view: views.View) -> Steps | None:
+    """Get the release to join with; not beside data that may be started again with its own."""
+    if not _is_out(view) or upgrading.admits_nobody(view) or switching.has_aside(view):
+        return None
+    return lending.borrow(view)
 
 
 def make_room(view: views.View) -> Steps | None:

@@ -14,6 +14,7 @@ from cluster import (
     founding,
     joining,
     leaving,
+    lending,
     local,
     problems,
     queries,
@@ -125,12 +126,15 @@ MEMBERSHIP: tuple[Rule, ...] = (
 OWN: tuple[Rule, ...] = (
     corruption.disarm,
     joining.promote,
+    joining.borrow,
     joining.make_room,
     joining.join,
     upgrading.try_,
     restarting.restart,
     local.start_again,
-    restoring.finish,  # last: it fails for as long as there is no room where the data is to go
+    # Last: these fail for as long as there is no room.
+    restoring.finish,
+    lending.lend,
 )
 
 

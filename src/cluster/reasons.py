@@ -67,11 +67,13 @@ REASONS: Mapping[str, Reason] = {
             "catching up as a learner",
             "waiting for … to join first",
             "waiting for the downgrade to end: etcd takes no new member before",
+            "fetching etcd … from the members",
             "etcd … cannot join members of …: …",
             "waiting for a quorum of members to answer",
         ),
         "The unit is new, or its data was replaced.",
-        "It adds one learner at a time, and makes it a voter once it has caught up.",
+        "It adds one learner at a time, with the release of etcd that the members run, and makes "
+        "it a voter once it has caught up.",
     ),
     "healthy": Reason(
         "active",

@@ -333,3 +333,29 @@ class Switch(Step):
     """Have etcd's next start run another release: it does not run, and has no data here."""
 
     release: str
+
+
+@frozen.dataclass
+class AskFor(Step):
+    """Publish that this unit needs a release from the members that run it."""
+
+    release: str
+
+
+@frozen.dataclass
+class Borrow(Step):
+    """Fetch one release from any of these, and have etcd's next start run it; no data is here."""
+
+    loans: tuple[views.Loan, ...]
+
+
+@frozen.dataclass
+class Lend(Step):
+    """Serve the release that runs here to the other units, and publish where."""
+
+    release: str
+
+
+@frozen.dataclass
+class EndLoan(Step):
+    """Serve no release any more."""

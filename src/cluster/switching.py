@@ -1,13 +1,14 @@
 """Rules of releases outside of turns: for a unit without data, and for an etcd that fails.
 
-Juju hands a new unit what is attached and nothing else, which may be far from what members run.
+Founders have only what Juju hands them, which may be far from what the others run. A unit that
+joins gets the members' release by `lending`.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster import gates, losses, queries, steps, upgrading, versions
+from cluster import gates, lending, losses, queries, steps, upgrading, versions
 from cluster import upgrade as upgrades
 from cluster import view as views
 
@@ -27,13 +28,16 @@ def follow(view: views.View) -> Steps | None:
         return None
     if view.etcd.service is views.Service.RUNNING or not may_join(view, here.offered):
         return None
+    if not lending.fits(view, here.offered):
+        return None
     common = here.offered in {unit.release for unit in view.units} or _begins_anew(view)
-    if (common and _is_free(view) and not _has_aside(view)) or not may_join(view, here.active):
+    free = common and lending.is_proven(view, here.offered) and not has_aside(view)
+    if free or not may_join(view, here.active):
         return (steps.Switch(here.offered),)
     return None
 
 
-def _has_aside(view: views.View) -> bool:
+def has_aside(view: views.View) -> bool:
     """Whether this unit may yet start data that it has: no other release was tried on that."""
     record, proposal, disk = view.generation, view.proposal, view.disk
     if proposal is not None and proposal.token in disk.prepared:
@@ -60,18 +64,11 @@ def patch(view: views.View) -> Steps | None:
         return None
     record, here = upgrading.record_of(view), view.releases
     holds_up = record is not None and record.phase.open and record.to == here.active
-    stuck = (view.etcd.members is None or holds_up) and not _has_aside(view)
-    if stuck and _is_free(view) and versions.patches(here.offered, here.active):
+    stuck = (view.etcd.members is None or holds_up) and not has_aside(view)
+    later = versions.patches(here.offered, here.active)
+    if stuck and later and lending.is_proven(view, here.offered):
         return (steps.Switch(here.offered), steps.Start())
     return None
-
-
-def _is_free(view: views.View) -> bool:
-    """Whether what is attached is neither on trial, nor has failed."""
-    record = upgrading.record_of(view)
-    if record is None or record.phase is upgrades.Phase.FINISHED:
-        return True
-    return record.to != view.releases.offered
 
 
 def may_join(view: views.View, release: str) -> bool:

@@ -85,6 +85,8 @@ def describe_unit(
         "staged": here.offered if here.offered != here.active else "",
         "before": here.before,
         "shows": known.shows,
+        "borrows": me.borrows if disk.token is None else "",
+        "lends": me.lends if known.releases.lent else None,
     }
     of_etcd = {
         "peer_url": known.peer_url or me.peer_url,

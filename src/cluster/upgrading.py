@@ -272,7 +272,9 @@ def _next(view: views.View, record: upgrades.Upgrade) -> tuple[Phase, str]:
             return Phase.RETURNING, refusal
         if gates.all_well(view) and _is_raised(view, record):
             return Phase.RETURNING, "etcd writes its data for the newer release again"
-        if _settled(view) and not any(target(view, u) or _may_follow(record, u) for u in units):
+        left = any(target(view, u) or _may_follow(record, u) for u in units)
+        # One that has just joined runs the release of before, and tells so later.
+        if _settled(view) and not left and len(units) >= len(view.etcd.members or ()):
             return Phase.FINISHED, ""
     elif _settled(view) and not any(target(view, u) for u in units):
         return Phase.FAILED, record.reason

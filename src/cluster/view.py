@@ -88,6 +88,23 @@ class Fenced:
 
 
 @frozen.dataclass
+class Loan:
+    """A release of etcd that a unit serves to those that join, as a tarball.
+
+    Attributes:
+        release: its name, see `Releases`.
+        url: where, for whoever has a certificate of the peer authority.
+        size: bytes of the tarball.
+        sha256: of the tarball.
+    """
+
+    release: str
+    url: str
+    size: int
+    sha256: str
+
+
+@frozen.dataclass
 class Unit:
     """One unit of the application, as Juju and its databag tell.
 
@@ -126,6 +143,8 @@ class Unit:
         before: what it may go back to.
         fit: number of the last upgrade whose release ran on a copy of its data.
         unfit: the number of one whose release did not run there, or could not, and why.
+        borrows: the members' release, which it asks them for before it joins; "" for none.
+        lends: what it serves to those that ask.
         believes: marks of the authorities in rotation that its running etcd believes.
         shows: marks of those that signed what it shows.
     """
@@ -160,6 +179,8 @@ class Unit:
     before: str = ""
     fit: int = 0
     unfit: Failure | None = None
+    borrows: str = ""
+    lends: Loan | None = None
     believes: tuple[str, ...] = ()
     shows: tuple[str, ...] = ()
 
@@ -327,6 +348,7 @@ class Releases:
         before: what ran before `active`, as long as it is kept.
         data: version of the cluster by this unit's data, `3.5`; looked at in an upgrade only.
         size: bytes of this unit's database, likewise.
+        lent: one of them is served to other units now.
     """
 
     active: str = ""
@@ -334,6 +356,7 @@ class Releases:
     before: str = ""
     data: str = ""
     size: int = 0
+    lent: bool = False
 
 
 @frozen.dataclass

@@ -14,7 +14,7 @@ from typing import IO, cast
 
 import errors
 from cluster import versions
-from machine import processes
+from machine import files, processes
 
 _PROGRAMS = ("etcd", "etcdctl", "etcdutl")
 _REQUIRED = ("etcd", "etcdctl")
@@ -87,6 +87,22 @@ def unpack(tarball: pathlib.Path, folder: pathlib.Path) -> None:
             "damage could not be seen; nothing was changed"
         )
     _compare(found, sums)
+
+
+def pack(folder: pathlib.Path, tarball: pathlib.Path) -> None:
+    """Write the programs of a folder, and their checksums, as a release that `unpack` takes.
+
+    Raises:
+        OSError: they cannot be read, or it cannot be written.
+    """
+    programs = [folder / name for name in _PROGRAMS if (folder / name).exists()]
+    sums = "".join(f"{files.sha256(path)}  {path.name}\n" for path in programs).encode()
+    with tarfile.open(tarball, "w", dereference=True) as archive:
+        for path in programs:
+            archive.add(path, path.name)
+        entry = tarfile.TarInfo(_SUMS)
+        entry.size = len(sums)
+        archive.addfile(entry, io.BytesIO(sums))
 
 
 def check(folder: pathlib.Path) -> tuple[int, int, int]:

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import hashlib
 import os
 import pathlib
 import re
@@ -106,22 +105,41 @@ def stage(tarball: pathlib.Path) -> str:
     Raises:
         errors.InstallError: it cannot be used; nothing was changed.
     """
-    digest = _sha256(tarball)
+    digest = files.sha256(tarball)
     for known in _folders():
         with contextlib.suppress(OSError):
             if (known / _MARK).read_text().strip() == digest:
                 files.switch(_offered(), known)
                 return _named(_offered())
+    release = unpack(tarball, digest)
+    files.switch(_offered(), folder(release))
+    return release
+
+
+def unpack(tarball: pathlib.Path, digest: str = "") -> str:
+    """Give a release its folder once it is proven to run here; answers with its name.
+
+    Args:
+        tarball: of the release.
+        digest: its sha256, where it is the resource.
+
+    Raises:
+        errors.InstallError: it cannot be used; nothing was changed.
+    """
     from etcd import release as releases  # costly, and most hooks install nothing
 
     with _working() as working:
         releases.unpack(tarball, working)
         version = releases.check(working)
-        (working / _MARK).write_text(f"{digest}\n")
+        if digest:
+            (working / _MARK).write_text(f"{digest}\n")
         files.fsync_tree(working)
-        release = _put(working, version)
-    files.switch(_offered(), folder(release))
-    return release
+        return _put(working, version)
+
+
+def lent() -> pathlib.Path:
+    """Where the tarball of a release lies while other units fetch it."""
+    return service.INSTALLED.with_name("etcd.lent")
 
 
 def switch(release: str) -> None:
@@ -239,7 +257,7 @@ def _set_aside(programs: pathlib.Path) -> str:
 
 def _put(working: pathlib.Path, version: tuple[int, ...]) -> str:
     """Put a complete release in its place, where it is not there already."""
-    digest = _sha256(working / "etcd")[:_DIGEST]
+    digest = files.sha256(working / "etcd")[:_DIGEST]
     release = f"{versions.dotted(version)}-{digest}"
     target = folder(release)
     if not target.exists():
@@ -288,11 +306,3 @@ def _working() -> Generator[pathlib.Path]:
     finally:
         if working is not None:
             shutil.rmtree(working, ignore_errors=True)
-
-
-def _sha256(path: pathlib.Path) -> str:
-    digest = hashlib.sha256()
-    with path.open("rb") as file:
-        while block := file.read(1024 * 1024):
-            digest.update(block)
-    return digest.hexdigest()

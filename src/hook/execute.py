@@ -194,6 +194,28 @@ class Actor:
         upgrades.switch(step.release)
 
     @do.register
+    def _(self, step: steps.AskFor) -> None:
+        self._node.me = dataclasses.replace(self._node.me, borrows=step.release)
+
+    @do.register
+    def _(self, step: steps.Borrow) -> None:
+        from hook import loans  # costly, and few units join with another release
+
+        loans.borrow(self._node, step.loans)
+
+    @do.register
+    def _(self, step: steps.Lend) -> None:
+        from hook import loans
+
+        loans.lend(self._node, step.release)
+
+    @do.register
+    def _(self, step: steps.EndLoan) -> None:
+        from hook import loans
+
+        loans.end()
+
+    @do.register
     def _(self, step: steps.Rehearse) -> None:
         upgrades.rehearse(self._node, step.record)
 

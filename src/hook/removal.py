@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 import errors
 from backup import keeper_files, peer_transfer
 from etcd import config as etcd_config
-from etcd import install, service
+from etcd import install, service, staging
 from hook import launcher, owner
 from keeper import fence, systemd_unit
 from machine import files, juju_exec, processes, sandbox, systemd
@@ -56,6 +56,7 @@ def paths() -> tuple[pathlib.Path, ...]:
         launcher.PLACE,
         launcher.COMMAND,
         client_archive.PATH,
+        staging.lent(),
         keeper_files.STATUS.parent,
         service.STARTED.parent,
         *(systemd.SYSTEM_UNITS / name for name in _UNITS),
@@ -72,7 +73,8 @@ def commands() -> Iterator[list[str]]:
         yield ["systemctl", "disable", "--now", unit]
     yield ["systemctl", "disable", systemd_unit.ORPHANED_UNIT]
     yield ["systemctl", "disable", "--now", systemd_unit.ORPHANED_PATH_UNIT]
-    yield ["systemctl", "stop", peer_transfer.SHARE_UNIT, juju_exec.WAKE_UNIT, "etcd-wake-*.timer"]
+    served = (peer_transfer.SHARE_UNIT, peer_transfer.LOAN_UNIT)
+    yield ["systemctl", "stop", *served, juju_exec.WAKE_UNIT, "etcd-wake-*.timer"]
     yield ["rm", "-rf", *map(str, paths())]
     # The state of a hook that runs lies there, too.
     yield ["find", str(files.MEMORY), "-mindepth", "1", "!", "-name", "*.db", "-delete"]

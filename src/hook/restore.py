@@ -210,9 +210,8 @@ def _copied(node: units.Node, path: pathlib.Path) -> Generator[pathlib.Path]:
 
 
 def _share(node: units.Node, path: pathlib.Path, port: int) -> peer_transfer.Share:
-    peer = node.certificates.path("peer")
-    tls = (peer / "cert.pem", peer / "key.pem", peer / "ca.pem")
-    return peer_transfer.Share(path, node.addresses.peer, node.addresses.peer_bind, port, *tls)
+    at = node.addresses
+    return peer_transfer.Share(path, at.peer, at.peer_bind, port, *node.peer_files())
 
 
 def serve(node: units.Node, proposal: generations.Generation) -> None:
@@ -430,7 +429,6 @@ def _opened(node: units.Node, proposal: generations.Generation) -> Generator[Sou
             shutil.rmtree(directory, ignore_errors=True)
         return
     bump = revisions.high(proposal) - detail.revision
-    peer = node.certificates.path("peer")
     try:
         _refuse_full(node, detail.size * 2 + MARGIN)
         remotes = node.remote(detail) if detail.folder and node.remote else (None, None)
@@ -438,7 +436,7 @@ def _opened(node: units.Node, proposal: generations.Generation) -> Generator[Sou
             _source(node, detail),
             directory,
             remote=remotes[0],
-            tls=(peer / "cert.pem", peer / "key.pem", peer / "ca.pem"),
+            tls=node.peer_files(),
             other=remotes[1],
             keys=node.peers.ensure_backup_keys(keeper_files.keys()),
         )

@@ -179,6 +179,11 @@ class Node:
         stamp = self.root.stamp()
         return stamp is not None and stamp.token == token and not self.root.is_closed()
 
+    def peer_files(self) -> tuple[pathlib.Path, pathlib.Path, pathlib.Path]:
+        """The peer certificate, its key and its authority."""
+        tls = self._tls("peer")
+        return tls.cert, tls.key, tls.ca
+
     def _tls(self, name: str) -> pem_files.TLSFiles:
         path = self.certificates.path(name)
         return pem_files.TLSFiles(path / "ca.pem", path / "cert.pem", path / "key.pem")

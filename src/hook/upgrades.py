@@ -9,6 +9,7 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
+from backup import peer_transfer
 from cluster import queries, versions
 from cluster import upgrade as upgrades
 from cluster import view as views
@@ -17,7 +18,7 @@ from etcd import config as etcd_config
 from etcd import disk_facts, service, staging
 from hook import tried
 from hook import unit as units
-from machine import files
+from machine import files, systemd
 
 if TYPE_CHECKING:
     from cluster import steps
@@ -39,7 +40,8 @@ def releases(node: units.Node) -> views.Releases:
     switched = record is not None and goes_on and active == record.to
     data = _cluster_version(node) if switched else ""
     size = disk_facts.database_size(node.root.etcd_dir) if goes_on else 0
-    return views.Releases(active, staging.offered(), staging.before(), data, size)
+    lent = systemd.service_runs(peer_transfer.LOAN_UNIT)
+    return views.Releases(active, staging.offered(), staging.before(), data, size, lent)
 
 
 def is_empty(node: units.Node) -> bool:
@@ -208,6 +210,8 @@ def tidy(node: units.Node) -> None:
     The release of before, and its snapshot, go after a day.
     """
     node.root.sweep()
+    if node.me.lends is None:  # its service has ended by itself, or with a boot
+        staging.lent().unlink(missing_ok=True)
     record = node.peers.upgrade()
     if record is not None and record.phase.open:
         return

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import hashlib
 import os
 import pathlib
 import pwd
@@ -150,6 +151,15 @@ def read(path: pathlib.Path) -> str:
         if os.fstat(descriptor).st_size > _SMALL:
             raise OSError(errno.EFBIG, "too large", str(path))
         return os.read(descriptor, _SMALL).decode()
+
+
+def sha256(path: pathlib.Path) -> str:
+    """The digest of a file of any size, hexadecimal."""
+    digest = hashlib.sha256()
+    with path.open("rb") as file:
+        while block := file.read(_CHUNK):
+            digest.update(block)
+    return digest.hexdigest()
 
 
 def is_folder(path: pathlib.Path) -> bool:

@@ -124,9 +124,8 @@ def read_upgrade(text: str) -> upgrades.Upgrade | None:
 
 
 _LARGEST = 64 * 1024  # characters of what a unit says of itself
-_URL = codec.Form(
-    re.compile(r"https://(\[[0-9A-Fa-f:.]{2,45}\]|[A-Za-z0-9._-]{1,253}):[0-9]{1,5}")
-)
+_ADDRESS = r"https://(\[[0-9A-Fa-f:.]{2,45}\]|[A-Za-z0-9._-]{1,253}):[0-9]{1,5}"
+_URL = codec.Form(re.compile(_ADDRESS))
 _TOKEN = codec.Form(re.compile(r"[A-Za-z0-9_.-]{1,64}"))
 _UNIT_NAME = codec.Form(re.compile(r"[a-z0-9-]{1,100}/[0-9]{1,9}"))
 
@@ -160,6 +159,9 @@ _UNIT = codec.Codec(
         "failure": _FAILED,
         "refused": _FAILED,
         "unfit": _FAILED,
+        "borrows": _maybe(_TOKEN),
+        "url": codec.Form(re.compile(rf"{_ADDRESS}/[a-z.]{{1,20}}")),
+        "sha256": codec.Form(re.compile(r"[0-9a-f]{64}")),
         **_RELEASES,
     },
     names={"registered_peer_url": "listed", "last_started": "begun"},  # earlier revisions read it

@@ -290,6 +290,7 @@ class History:
     def kill(self, machine: simulator.Machine) -> None:
         machine.up = machine.running = machine.paused = machine.stands = False
         machine.since = {}
+        machine.end_loan()
         self.world.crash(machine.name)
         if self.world.leader == machine.name:
             self.world.elect()

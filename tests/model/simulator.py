@@ -220,6 +220,7 @@ class Machine:
         self.releases = views.Releases(RELEASE, RELEASE)
         self.ran = RELEASE  # what its etcd ran last
         self.may_run = ""  # the release that a step has switched to
+        self.loan: views.Loan | None = None  # what it serves
         self.began = self.dies_at = 0.0  # of its etcd; 0 for one that does not die by itself
         self.trusts: frozenset[str] = frozenset()  # authorities, on its disk
         self.believes: frozenset[str] = frozenset()  # those that its etcd read at its start
@@ -230,6 +231,9 @@ class Machine:
         """Whether the record still lets it start what it prepared."""
         named = generations.Founder(self.name, self.url) in record.founders
         return named and self.last_started < record.number
+
+    def end_loan(self) -> None:
+        self.loan, self.releases = None, dataclasses.replace(self.releases, lent=False)
 
     @property
     def connected(self) -> bool:
@@ -702,7 +706,8 @@ class World:
         here = machine.releases
         if version is None:
             return here
-        return _releases(here.active, here.offered, here.before, versions.dotted(version))
+        data = versions.dotted(version)
+        return _releases(here.active, here.offered, here.before, data, 0, here.lent)
 
     def disk(self, machine: Machine, facts: bool) -> views.Disk:
         data = machine.current
@@ -1248,6 +1253,24 @@ class World:
             raise Violation("switched beside a running etcd")
         self.switch(machine, step.release)
 
+    def do_AskFor(self, machine: Machine, hook: Hook, step: steps.AskFor) -> None:  # noqa: N802
+        hook.me = dataclasses.replace(hook.me, borrows=step.release)
+
+    def do_Lend(self, machine: Machine, hook: Hook, step: steps.Lend) -> None:  # noqa: N802
+        machine.releases = dataclasses.replace(machine.releases, lent=True)
+        machine.loan = views.Loan(step.release, machine.url, 1, str(self.acts))
+        hook.me = dataclasses.replace(hook.me, lends=machine.loan)
+
+    def do_EndLoan(self, machine: Machine, hook: Hook, step: steps.EndLoan) -> None:  # noqa: N802
+        machine.end_loan()
+
+    def do_Borrow(self, machine: Machine, hook: Hook, step: steps.Borrow) -> None:  # noqa: N802
+        if not any(
+            m.loan in step.loans and self.reach(m, machine) for m in self.machines.values()
+        ):
+            raise Refused("nobody serves it")
+        self.do_Switch(machine, hook, steps.Switch(step.loans[0].release))
+
     def do_SwitchBack(self, machine: Machine, hook: Hook, step: steps.SwitchBack) -> None:  # noqa: N802
         hook.me = dataclasses.replace(
             hook.me, unfit=views.Failure(str(step.number), step.reason), fit=0
@@ -1298,6 +1321,7 @@ class World:
             raise Refused("not a member")
         if token in self.lowered:
             raise Refused("incompatible with current running cluster")
+        self.check_joiner(machine, hook)
         machine.current = Data(token, record.id, 0, best.members, 0)
         machine.current.closed, machine.current.base = step.generation.closed, best.base
         machine.current.name = generations.member_name(machine.name)
@@ -1305,6 +1329,17 @@ class World:
         machine.serves = step.generation.number
         machine.caught_up_at = self.now + machine.slow
         self.run(machine)
+
+    def check_joiner(self, machine: Machine, hook: Hook) -> None:
+        """A unit begins with the lowest minor version that it saw, and nothing that failed."""
+        release = machine.releases.active
+        saw = [m.version for m in hook.view.etcd.members or () if m.version]
+        if versions.minor_of(release) != min(map(versions.minor_of, saw)):
+            raise Violation(f"{machine.name} joins with {release} beside {', '.join(saw)}")
+        record, told = hook.upgrade, {unit.release for unit in hook.view.units} - {""}
+        failed = record and record.phase is upgrades.Phase.FAILED and record.to == release
+        if failed and told and release not in told:
+            raise Violation(f"{machine.name} joins with {release}, which was taken back")
 
     def do_CatchUp(self, machine: Machine, hook: Hook, step: steps.CatchUp) -> None:  # noqa: N802
         data = machine.current

@@ -9,11 +9,11 @@ import pathlib
 import tarfile
 from typing import Any
 
-import programs
 import pytest
 
 import errors
 from etcd import release
+from support import programs
 
 ROOT = pathlib.Path(__file__).parents[3]
 

@@ -15,7 +15,6 @@ import subprocess
 import tarfile
 import time
 
-import programs
 import pytest
 
 import errors
@@ -23,6 +22,7 @@ from etcd import config as etcd_config
 from etcd import install, service, staging
 from etcd import release as releases
 from machine import apt, files, juju_exec, processes, systemd, users
+from support import programs
 
 PROGRAM = programs.program()
 

@@ -40,6 +40,8 @@ KINDS = {
     bool: st.booleans(),
     tuple[str, ...]: st.lists(NAMES, max_size=3).map(tuple),
     views.Failure | None: st.none() | st.builds(views.Failure, TOKENS, PRINTABLE),
+    views.Loan | None: st.none()
+    | st.builds(views.Loan, TOKENS, URLS.map("{}/snapshot.db".format), NUMBERS, st.just("0" * 64)),
     views.DiskFacts | None: st.none() | st.builds(views.DiskFacts, NUMBERS, NUMBERS, NUMBERS),
 }
 TEXTS = {
@@ -53,7 +55,7 @@ TEXTS = {
     "heard": st.just("") | TOKENS,
     "member": st.just("") | TOKENS,
     "options": st.just("") | TOKENS,
-    **dict.fromkeys(("release", "staged", "before"), st.just("") | TOKENS),
+    **dict.fromkeys(("release", "staged", "before", "borrows"), st.just("") | TOKENS),
     "name": st.just("etcd/0"),
 }
 # Of whatever fields a unit has: a new one that is not written or read fails here.
