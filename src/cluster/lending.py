@@ -1,8 +1,8 @@
 """Rules by which a unit that joins gets the release that the members run.
 
 Juju hands a new unit what is attached and nothing else. That may be another minor version than the
-members', on trial, or what has failed: it was never tried on their data, and a unit that began with
-it has nothing to go back to. So the unit asks for theirs, and takes the attached one in its turn.
+members', be on trial, or have failed, and a unit that began with it has nothing to go back to. So
+the unit asks for theirs, and takes the attached one in its turn.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import errors
 from commands import answering, backup_actions, certificate_actions, operations, recover
-from hook import idle, launcher, observe, packages
+from hook import idle, launcher, packages
 from hook import restore as restores
 from tls import client_archive
 
@@ -218,10 +218,12 @@ class Actions(answering.Actions):
         return self._change_release("pre-upgrade-check", event.params)
 
     def _change_release(self, action: str, params: dict[str, Any]) -> dict[str, Any]:
+        from hook import reconcile  # costly, and most actions plan nothing
+
         self.refuse_without_lead(action, params)
         node = self._charm.node()
         node.ready = True  # else nobody would be asked
-        view = observe.observe(node, leader=True)
+        view = reconcile.look(node, leader=True)
         if not params.get("confirm"):
             return operations.check_release(view).as_results()
         node.peers.set_upgrade(operations.other_release(view, action))

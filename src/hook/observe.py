@@ -6,14 +6,14 @@ import dataclasses
 import logging
 import secrets
 import time
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 import errors
 from cluster import generation as generations
-from cluster import queries, telling, versions
+from cluster import versions
 from cluster import view as views
-from etcd import connected, service
 from etcd import failure as failures
+from etcd import service
 from hook import authorities, upgrades
 
 if TYPE_CHECKING:
@@ -27,27 +27,36 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-DIAL_WAIT = 10.0  # seconds that an etcd has to dial its peers after a restart
+
+class Seen(NamedTuple):
+    """What one look found on this machine and in the cluster."""
+
+    etcd: views.Etcd
+    disk: views.Disk
+    releases: views.Releases
 
 
-def observe(node: units.Node, *, leader: bool, recover: str | None = None) -> views.View:
-    """Look at everything that policy may know, and tell the other units of our part.
-
-    Args:
-        node: this unit.
-        leader: this unit is Juju's leader.
-        recover: an operator's confirmed order to found anew from this unit's disk.
-    """
+def observe(node: units.Node) -> Seen:
+    """Look at etcd and at this unit's disk; what Juju says is read anew after that."""
     etcd = look(node)
     # After etcd: a member that was seen has its unit in Juju, or that unit is gone for good.
     node.peers.look_again()
     failure = _failure(node, etcd) if etcd.service is views.Service.FAILED else None
     if failure is not None and not failure.data_broken:
         etcd = dataclasses.replace(etcd, failure=failure.sentence)
-    disk = _disk(node, etcd, failure)
-    here = upgrades.releases(node)
-    _tell(node, etcd, disk, here)
-    node.seen = (etcd, disk)
+    return Seen(etcd, _disk(node, etcd, failure), upgrades.releases(node))
+
+
+def view(node: units.Node, seen: Seen, *, leader: bool, recover: str | None = None) -> views.View:
+    """Everything that policy may know.
+
+    Args:
+        node: this unit.
+        seen: by the last look, of which it has told.
+        leader: this unit is Juju's leader.
+        recover: an operator's confirmed order to found anew from this unit's disk.
+    """
+    etcd, disk, here = seen
     units = node.peers.units()
     lost = disk.token is None and not any(unit.token for unit in units)
     beside = _beside(node, etcd) if leader else ()
@@ -209,74 +218,3 @@ def _disk(node: units.Node, etcd: views.Etcd, failure: failures.Failure | None) 
     disk = node.root.disk(broken, facts=etcd.members is None)
     differs = failure.differs if failure is not None else 0
     return dataclasses.replace(disk, differs=differs, finished=node.finished())
-
-
-def _tell(node: units.Node, etcd: views.Etcd, disk: views.Disk, here: views.Releases) -> None:
-    """Publish this unit's part of the picture."""
-    proposal, committed = node.peers.proposal(), node.peers.generation()
-    voters = telling.seen(etcd, committed, node.peers.units(), node.notes.known_voters())
-    node.notes.keep_known_voters(voters)
-    began = node.notes.since().get(queries.silent_key(committed)) if committed else None
-    rotations = node.peers.rotations()
-    node.me = telling.describe_unit(
-        node.me,
-        etcd,
-        disk,
-        telling.Known(
-            voters,
-            peer_url=node.peer_url if node.ready else None,
-            client_url=node.client_url if node.ready else None,
-            joins=node.notes.joins(),
-            options=_running_options(node, etcd),
-            cut_off=_cut_off(node, etcd),
-            waited=0.0 if began is None else time.time() - began,
-            releases=here,
-            believes=authorities.believed(node.certificates, rotations),
-            shows=authorities.shown(node.certificates, rotations),
-        ),
-        committed=committed,
-        proposal=proposal,
-        patience=node.settings.policy.answer_wait,
-    )
-    node.peers.publish(node.me)
-
-
-def _running_options(node: units.Node, etcd: views.Etcd) -> str:
-    """Fingerprint of the options that the running etcd was started with."""
-    if etcd.local_id is None or etcd.stale or node.configured != node.settings.fingerprint:
-        return node.me.options
-    return node.settings.fingerprint
-
-
-def _restarted(node: units.Node) -> bool:
-    """Whether this unit has the turn to restart, and its etcd was restarted in it.
-
-    One that ran on may count a peer as inactive whose address went and came back, and reach it.
-    """
-    turn = node.peers.turn()
-    return turn.unit == node.unit and node.restarted_in == turn.number
-
-
-def _cut_off(node: units.Node, etcd: views.Etcd) -> bool:
-    """Whether the local etcd cannot dial a member that answers; looked at after its turn.
-
-    A turn is over only then: each member looks well for as long as the others dial it. One that
-    has moved cannot be dialled before its own turn.
-    """
-    if not (node.me.cut_off or _restarted(node)):
-        return False
-    if etcd.members is None or etcd.local_id is None:
-        return node.me.cut_off
-    units = {unit.member_id: unit for unit in node.peers.units()}
-    moved = {m.id for m in etcd.members if m.id in units and queries.moved(m, units[m.id])}
-    answering = {m.id for m in etcd.members if m.healthy} - {etcd.local_id} - moved
-    until = time.monotonic() + (0 if node.me.cut_off else DIAL_WAIT)
-    while True:
-        try:
-            missing = answering - connected.dialled(node.local_url, node.tls_now())
-        except OSError as error:
-            log.info("whom etcd has dialled is not known: %s", error)
-            return node.me.cut_off
-        if not missing or time.monotonic() > until:
-            return bool(missing)
-        time.sleep(0.2)

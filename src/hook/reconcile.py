@@ -13,7 +13,7 @@ from cluster import loop
 from cluster import plan as plans
 from cluster import view as views
 from etcd import install
-from hook import observe, options
+from hook import observe, options, tell
 from machine import systemd
 
 if TYPE_CHECKING:
@@ -60,6 +60,13 @@ def reconcile(node: units.Node, *, leader: bool, recover: str | None = None) -> 
     return ended.plan
 
 
+def look(node: units.Node, *, leader: bool, recover: str | None = None) -> views.View:
+    """Observe, tell the others of this unit's part, and answer what policy may know."""
+    seen = observe.observe(node)
+    tell.tell(node, seen)
+    return observe.view(node, seen, leader=leader, recover=recover)
+
+
 def _drive(node: units.Node, *, leader: bool, recover: str | None) -> loop.Ended:
     """Give the loop what it asks for until it has ended."""
     read_at = node.peers.read_at
@@ -71,7 +78,7 @@ def _drive(node: units.Node, *, leader: bool, recover: str | None) -> loop.Ended
             return end.value
         if isinstance(request, loop.Look):
             leads = leader and node.peers.leads()
-            answer = observe.observe(node, leader=leads, recover=recover)
+            answer = look(node, leader=leads, recover=recover)
         else:
             answer = _answer(node, request)
 

@@ -54,7 +54,7 @@ class Node:
         settings: the configuration.
         certificates: where its certificates are.
         charm_dir: where the charm is unpacked.
-        me: this unit's part as the databag has it, changed by steps, published by `observe`.
+        me: this unit's part as the databag has it, changed by steps, published by `tell`.
         storage: attached storage that the data has yet to move to, None when it is there.
         remote: gives the remote that a backup comes from, and the other one where there are two;
             raises when there is none.

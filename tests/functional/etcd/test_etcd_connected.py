@@ -14,7 +14,7 @@ import errors
 from cluster import view as views
 from etcd import config as etcd_config
 from etcd import connected, service
-from hook import observe
+from hook import tell
 from support import waiting
 
 NAME = socket.gethostname()  # Go sends what goes to loopback by address past any proxy
@@ -59,7 +59,7 @@ def look(members, unit: Unit) -> bool:
     local = online.status(members.nodes[2].client_url)
     seen = online.observe(local)
     etcd = views.Etcd(members=seen.members, local_id=local.member_id)
-    return observe._cut_off(unit, etcd)  # type: ignore[arg-type]
+    return tell._cut_off(unit, etcd)  # type: ignore[arg-type]
 
 
 def test_given_a_proxy_around_a_member_when_it_restarts_then_its_turn_is_not_over(
@@ -67,7 +67,7 @@ def test_given_a_proxy_around_a_member_when_it_restarts_then_its_turn_is_not_ove
 ):
     node, unit = members.nodes[2], Unit(members.nodes[2], members.tls)
     assert not look(members, unit)
-    monkeypatch.setattr(observe, "DIAL_WAIT", 5.0)
+    monkeypatch.setattr(tell, "DIAL_WAIT", 5.0)
     node.stop()
     with monkeypatch.context() as poisoned:
         poisoned.setattr(service, "environment", lambda: {"HTTPS_PROXY": "http://127.0.0.1:9"})

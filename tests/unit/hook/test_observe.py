@@ -15,7 +15,7 @@ from cluster import queries
 from cluster import view as views
 from etcd import data, offline, responses, service
 from etcd import failure as failures
-from hook import notes, observe
+from hook import notes, observe, reconcile, tell
 from support import fake_unit
 
 FOUNDERS = (generations.Founder("etcd/0", "https://a:2380"),)
@@ -41,9 +41,17 @@ def test_given_a_unit_that_told_of_no_quorum_when_one_answers_then_its_word_hold
     unit, monkeypatch
 ):
     answered(monkeypatch, MEMBERS)
-    seen = [observe.observe(unit, leader=False) for _ in range(2)]
+    seen = [reconcile.look(unit, leader=False) for _ in range(2)]
     assert [each.said_unanswered for each in seen] == [True, True]
     assert not unit.peers.told.unanswered, "what the others read when the hook has ended"
+
+
+def test_given_news_when_only_observed_then_nothing_is_written(unit, monkeypatch, tmp_path):
+    answered(monkeypatch, MEMBERS)
+    before = unit.me
+    observe.view(unit, observe.observe(unit), leader=False)
+    assert (unit.me, unit.peers.told, unit.seen) == (before, before, None)
+    assert not list(tmp_path.iterdir())
 
 
 def test_given_alarms_that_come_at_the_second_asking_when_looked_then_a_corrupt_member_is_one(
@@ -72,10 +80,10 @@ def test_given_silence_for_a_minute_when_looked_then_the_unit_tells_that_it_asks
 ):
     answered(monkeypatch, None)
     unit.notes.remember((queries.silent_key(RECORD),), time.time() - 59)
-    observe.observe(unit, leader=False)
+    reconcile.look(unit, leader=False)
     assert not unit.peers.told.unanswered
     unit.notes.remember((queries.silent_key(RECORD),), time.time() - 61)
-    observe.observe(unit, leader=False)
+    reconcile.look(unit, leader=False)
     assert unit.peers.told.unanswered
 
 
@@ -88,7 +96,7 @@ def test_given_a_clock_that_is_set_after_the_boot_when_looked_then_only_what_has
     real = time.time
     unit.notes.remember((queries.silent_key(RECORD),), real() - 30)
     monkeypatch.setattr(time, "time", lambda: real() + ahead)
-    observe.observe(unit, leader=False)
+    reconcile.look(unit, leader=False)
     assert not unit.peers.told.unanswered
     assert unit.notes.since()[queries.silent_key(RECORD)] == pytest.approx(
         real() + ahead - 30, abs=5
@@ -135,7 +143,7 @@ def test_given_data_that_a_restore_put_aside_when_it_is_taken_back_then_told_as_
     record = generations.Generation(3, "one", source, FOUNDERS)
     unit.peers.record = record
     monkeypatch.setattr(data.Root, "disk", lambda *_, **__: views.Disk(kept=("one",)))
-    observe.observe(unit, leader=False)
+    reconcile.look(unit, leader=False)
     back = source is generations.Source.PREVIOUS
     assert unit.peers.told.prepared == ("one" if back else None)
 
@@ -151,4 +159,4 @@ def test_given_a_turn_when_etcd_ran_on_in_it_then_nobody_looks_whom_it_dials(
     if restarts:
         unit.restarts_in(restarts)
     unit.use_turn(7)
-    assert observe._restarted(unit) is looks
+    assert tell._restarted(unit) is looks

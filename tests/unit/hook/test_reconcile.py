@@ -13,7 +13,7 @@ import errors
 from cluster import loop, steps
 from cluster import plan as plans
 from cluster import view as views
-from hook import execute, observe, reconcile
+from hook import execute, reconcile
 
 TOKEN = "0" * 32
 
@@ -51,7 +51,7 @@ def reconciled(monkeypatch: pytest.MonkeyPatch):
 
     def run(unit: Unit, plan: plans.Plan, do: Any = lambda *_: None) -> plans.Plan:
         monkeypatch.setattr(plans, "plan", lambda _: plan)
-        monkeypatch.setattr(observe, "observe", lambda *_, **__: types.SimpleNamespace(now=5.0))
+        monkeypatch.setattr(reconcile, "look", lambda *_, **__: types.SimpleNamespace(now=5.0))
         monkeypatch.setattr(reconcile.install, "await_install", lambda: None)
         monkeypatch.setattr(reconcile.options, "agree", lambda *_, **__: None)
         monkeypatch.setattr(execute, "Actor", lambda _: types.SimpleNamespace(do=do))
