@@ -9,7 +9,7 @@ import secrets
 
 import frozen
 from backup import schedule, seal
-from cluster import revisions
+from cluster import revisions, versions
 from machine import codec, outside
 
 FORMAT = 1
@@ -101,6 +101,10 @@ class Manifest:
         if self.compacted:
             return self.compacted
         return max(self.hash_compacted, 1) if self.hash else self.revision
+
+    def is_of(self, version: str) -> bool:
+        """Whether an etcd of the same minor version as `3.5.16` has written it."""
+        return versions.minor_of(self.etcd_version) == versions.minor_of(version)
 
     def to_json(self, keys: seal.Keys | None = None, now: float = 0.0) -> str:
         """The manifest as the remote holds it.

@@ -78,7 +78,7 @@ class Keeper:
         self._listing = listings.Listing(())
         self._listed = 0.0
         self._swept = 0.0
-        self._cluster = 0
+        self._cluster, self._version = 0, ""  # as this unit's member has them
         self._proving = proving.Proving()
         self._fewest = 0  # backups that retention does not keep, since some went last
         self._failed = 0.0
@@ -163,7 +163,7 @@ class Keeper:
         client = self._holder.connect(config, now)
         here = client.status(config.local)
         voters = [m for m in client.members(linearizable=False).members if not m.learner]
-        self._cluster = here.cluster_id
+        self._cluster, self._version = here.cluster_id, here.version
         held, full = self._holder.elected(voters, here, now)
         if usurper := self._holder.usurper():
             self._say(now, usurper=usurper, usurped_at=now)
@@ -330,7 +330,8 @@ class Keeper:
                 return 0.1
         newest = self._newest()
         taken = self._at(newest, now) if newest else 0.0
-        if self._same(now) and not self._archiving.wants(taken):
+        enough = newest and newest.is_of(self._version) and self._same(now)
+        if enough and not self._archiving.wants(taken):
             log.info("nothing changed since %s", newest.id if newest else "")
             self._succeed(now, unchanged_at=now)
             if self.status.overdue:  # retention is another one now, or left off at many
@@ -409,6 +410,8 @@ class Keeper:
         ours = [m for m in mine if self._is_ours(m)]
         if ours and self._holder.place and ours[0].taken_by != config.unit:
             return  # who took it proves it
+        if ours and not ours[0].is_of(self._version):
+            return  # another minor version may refuse a good one: the next is of this one
         if self._proving.due(config, ours, proven=bool(self.status.proven)):
             self._proving.begin(config, self._listing, ours[0])
 

@@ -35,7 +35,7 @@ def keeper(keeper: scheduled.Keeper, tmp_path: pathlib.Path) -> scheduled.Keeper
     keeper._config = keeper_config.told(
         folder=tmp_path, interval=3600.0, keys=str(tmp_path / "keys")
     )
-    keeper._sealed, keeper._cluster = True, 7
+    keeper._sealed, keeper._cluster, keeper._version = True, 7, "3.5.16"
     return keeper
 
 

@@ -36,6 +36,7 @@ class Etcd:
 
     def __init__(self) -> None:
         self.written = 100
+        self.version = "3.5.16"
         self.silent = False
         self.held = True
         self.holds = False  # also while something takes long
@@ -43,7 +44,7 @@ class Etcd:
     def status(self, _: str) -> types.SimpleNamespace:
         if self.silent:
             raise errors.UnreachableError("nobody leads")
-        return types.SimpleNamespace(cluster_id=7)
+        return types.SimpleNamespace(cluster_id=7, version=self.version)
 
     def members(self, **_: bool) -> types.SimpleNamespace:
         return types.SimpleNamespace(members=())
@@ -111,7 +112,8 @@ class Unit:
 
     def take(self) -> manifests.Manifest:
         """A backup, by the keeper or by hand."""
-        return memory_store.add(self.store, 0, self.etcd.written, proven_at=None)
+        told = {"proven_at": None, "etcd_version": self.etcd.version}
+        return memory_store.add(self.store, 0, self.etcd.written, **told)
 
     def prove(
         self, _: object, manifest: manifests.Manifest, *given: Callable[[Child], None]
@@ -165,6 +167,20 @@ def test_given_an_etcd_that_was_silent_for_a_moment_when_it_answers_then_no_back
     assert len(unit.backups) == 1
     unit.go_on(6 * HOUR)
     assert len(unit.backups) == 2
+
+
+@pytest.mark.parametrize("other", ["3.4.45", "3.6.16"])
+def test_given_a_backup_of_another_minor_version_when_it_is_the_newest_then_ours_is_proven(
+    unit, other: str
+):
+    """In an upgrade the key goes from one version to the other, and 3.5 refuses what 3.6 wrote."""
+    unit.etcd.written, unit.etcd.version = 101, other
+    theirs = unit.take()
+    unit.etcd.version = "3.5.35"
+    assert not unit.go_on(HOUR).proof_error
+    assert unit.proofs == [100]
+    assert unit.go_on(6 * HOUR).proven not in ("", theirs.id)
+    assert unit.proofs == [100, 101], "taken although nothing was written"
 
 
 def test_given_a_backup_that_fails_when_it_is_due_then_it_is_tried_again_and_slower(

@@ -25,6 +25,7 @@ class Follower:
 
     place = 0
     cluster_id = 7
+    version = "3.5.16"
 
     def connect(self, *_: object) -> Follower:
         return self
