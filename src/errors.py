@@ -1,10 +1,14 @@
-"""What can go wrong with etcd: each error's text is the sentence an operator reads."""
+"""The root of all errors whose text an operator reads, and what can go wrong with etcd."""
 
 from __future__ import annotations
 
 
-class EtcdError(Exception):
-    """Base of all errors of this package; `str()` of it is one sentence."""
+class Error(Exception):
+    """What an action or `etcd-admin` answers with; `str()` of it is one sentence."""
+
+
+class EtcdError(Error):
+    """Something is wrong with etcd, its data or its machine."""
 
 
 class UnfinishedError(EtcdError):

@@ -31,7 +31,7 @@ _THINNING = 600.0  # seconds that retention may take after a backup
 _PATIENCE = 600  # seconds that a member may be defragmented before a backup gives up
 
 
-class BackupError(Exception):
+class BackupError(errors.Error):
     """Nothing was done; the text is one sentence."""
 
 

@@ -8,6 +8,7 @@ import logging
 import re
 from typing import TYPE_CHECKING, Any, cast
 
+import errors
 from machine import outside
 
 if TYPE_CHECKING:
@@ -36,7 +37,7 @@ class Kind(enum.Enum):
     OTHER = "other"
 
 
-class RemoteError(Exception):
+class RemoteError(errors.Error):
     """A remote did not do what was asked; `str()` is the sentence that an operator reads.
 
     Attributes:

@@ -12,13 +12,8 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypeVar, cast
 import ops
 
 import errors
-from backup import operations as backups
-from backup import rclone_errors
-from hook import config as configs
 from hook import course
 from machine import outside
-from relations import databag
-from tls import certificate, client_archive
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -33,21 +28,11 @@ _TEXT = re.compile(rf"(?!(?i:{_WORDS})\Z)([0-9]{{8}}T|[A-Za-z/])[A-Za-z0-9_./-]+
 """What YAML reads as this very text: paths, names, and ids of backups."""
 
 
-class RefusedError(Exception):
+class RefusedError(errors.Error):
     """The action does nothing; the text says why and what to do."""
 
 
-REFUSALS = (
-    RefusedError,
-    client_archive.BundleError,
-    errors.EtcdError,
-    backups.BackupError,
-    databag.PeerError,
-    rclone_errors.RemoteError,
-    configs.SettingsError,
-    certificate.CertificateError,
-    OSError,
-)
+REFUSALS = (errors.Error, OSError)
 """Their text is one sentence for the operator."""
 _LONGEST = 130_000
 """Bytes of one result: `action-set` takes each as an argument, and Linux none of 128 KiB."""

@@ -13,7 +13,7 @@ import sys
 from typing import TYPE_CHECKING, Any
 
 import errors
-from backup import create, keeper_files, rclone_errors, worker
+from backup import create, keeper_files, worker
 from backup import operations as backups
 from cluster import queries
 from commands import operations
@@ -21,7 +21,7 @@ from commands.operations import Answer
 from etcd import data, report, service
 from hook import launcher
 from machine import juju_exec, outside
-from tls import certificate, store
+from tls import store
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -328,13 +328,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     asked = parser().parse_args(argv)
     try:
         answer = _answer(asked)
-    except (
-        errors.EtcdError,
-        backups.BackupError,
-        rclone_errors.RemoteError,
-        certificate.CertificateError,
-        OSError,
-    ) as error:
+    except (errors.Error, OSError) as error:
         sys.stderr.write(f"etcd-admin: {outside.printable(str(error))}\n")
         return 1
     except KeyboardInterrupt:

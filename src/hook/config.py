@@ -12,6 +12,7 @@ import re
 import shlex
 from typing import TYPE_CHECKING, TypeAlias, TypeVar
 
+import errors
 import frozen
 from backup import catalog as catalogs
 from backup import remote_settings, schedule
@@ -69,7 +70,7 @@ _WHOLE = re.compile("[0-9]{1,18}")
 _DURATION = re.compile(r"(?:[0-9]{1,9}[hms]){1,3}")
 
 
-class SettingsError(Exception):
+class SettingsError(errors.Error):
     """A value that cannot be used; the text is the sentence for `juju status`."""
 
 

@@ -7,6 +7,7 @@ import functools
 import re
 from typing import TYPE_CHECKING
 
+import errors
 from cluster import generation as generations
 from cluster import upgrade as upgrades
 from cluster import view as views
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
 GOALS = 4 << 20  # bytes: of some ten thousand units
 
 
-class PeerError(Exception):
+class PeerError(errors.Error):
     """What another unit or the leader wrote cannot be read; the text is one sentence."""
 
 

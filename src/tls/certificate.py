@@ -14,6 +14,7 @@ import re
 import time
 from typing import TYPE_CHECKING
 
+import errors
 import frozen
 
 if TYPE_CHECKING:
@@ -31,7 +32,7 @@ DAY = 86400.0
 _LONGEST_CHAIN = 8
 
 
-class CertificateError(Exception):
+class CertificateError(errors.Error):
     """A certificate, key or authority cannot be used; the text is one sentence."""
 
 

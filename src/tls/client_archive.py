@@ -13,6 +13,8 @@ import time
 import urllib.parse
 from typing import TYPE_CHECKING
 
+import errors
+
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
@@ -56,7 +58,7 @@ Without the settings, in a shell that has not read env:
 """
 
 
-class BundleError(Exception):
+class BundleError(errors.Error):
     """The bundle cannot be made as asked; the text is one sentence, nothing was changed."""
 
 
