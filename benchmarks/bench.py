@@ -27,6 +27,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
 MIB = 1024**2
+RATE = 40.0
+"""Writes a second of each client, where gaps between them are measured."""
 
 
 @dataclasses.dataclass

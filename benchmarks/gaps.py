@@ -45,7 +45,7 @@ def measure() -> Iterator[Figure]:
 
 def _gap(urls: Sequence[str], tls: pem_files.TLSFiles, work: Callable[[], object]) -> float:
     """Longest time between two acknowledged writes of any client while `work` is done."""
-    with Load(urls, tls) as load:
+    with Load(urls, tls, rate=bench.RATE) as load:
         eventually(lambda: load.times)
         time.sleep(SETTLE)
         began = time.monotonic()

@@ -50,7 +50,7 @@ def _noticed(
 
 
 def _peers(cluster: Cluster, folder: pathlib.Path) -> list[Load]:
-    with cluster.writing(folder) as load:
+    with cluster.writing(folder, rate=bench.RATE) as load:
         cluster.run("rotate-ca", domain="peer", confirm=True)
         cluster.await_rotation("peer")
     return [load]
@@ -59,10 +59,10 @@ def _peers(cluster: Cluster, folder: pathlib.Path) -> list[Load]:
 def _clients(cluster: Cluster, folder: pathlib.Path) -> list[Load]:
     """With a certificate of before until members believe the new authority, then with its own."""
     (later := folder / "later").mkdir()
-    with cluster.writing(folder) as before:
+    with cluster.writing(folder, rate=bench.RATE) as before:
         cluster.run("rotate-ca", domain="client", confirm=True)
         eventually(lambda: _has_come_to(cluster, "finish-rotation"), timeout=600)
-    with cluster.writing(later) as after:
+    with cluster.writing(later, rate=bench.RATE) as after:
         cluster.run("finish-rotation")
         cluster.await_rotation("client")
     return [before, after]

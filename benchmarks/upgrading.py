@@ -120,7 +120,7 @@ def _changed(cluster: Cluster, folder: pathlib.Path, release: pathlib.Path, acti
     cluster.says(cluster.leader(), "is staged", timeout=300)
     where = pathlib.Path(tempfile.mkdtemp(dir=folder))
     os.sync()  # what was deployed and attached goes to the disk now, and not in the middle
-    with cluster.writing(where) as load, _ordinary(load) as failed:
+    with cluster.writing(where, rate=bench.RATE) as load, _ordinary(load) as failed:
         began = time.monotonic()
         cluster.run(action, confirm=True)
         eventually(
@@ -139,7 +139,7 @@ def _observed(hand: byhand.ByHand, work: Callable[[], float]) -> _Run:
     """What clients meet while `work` changes the release by hand."""
     urls = [f"https://{address}:{byhand.CLIENT}" for address in hand.addresses]
     os.sync()
-    with Load(urls, hand.tls) as load, _ordinary(load) as failed:
+    with Load(urls, hand.tls, rate=bench.RATE) as load, _ordinary(load) as failed:
         eventually(lambda: len(load.writes) > 100)
         began = time.monotonic()
         seconds = work()

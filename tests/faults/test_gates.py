@@ -34,7 +34,7 @@ def cluster(juju, etcd_charm: pathlib.Path) -> Cluster:
 
 @pytest.fixture(autouse=True)
 def _load(cluster: Cluster, tmp_path: pathlib.Path) -> Iterator[None]:
-    with cluster.writing(tmp_path, rate=10.0) as load:
+    with cluster.writing(tmp_path) as load:
         yield
     cluster.check(3, load)
     assert load.longest_gap() < 5

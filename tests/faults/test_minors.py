@@ -60,7 +60,7 @@ def test_given_each_minor_version_when_changed_under_load_then_nobody_waits_long
     with juju_model() as juju:
         juju.deploy(etcd_charm, "etcd", num_units=3, resources=first)
         cluster = Cluster(juju).wait_healthy(3)
-        with cluster.writing(tmp_path, rate=20.0) as load:
+        with cluster.writing(tmp_path) as load:
             for verb, minor in ROAD:
                 began, before = time.monotonic(), load.unanswered
                 go(cluster, verb, releases.built(minor), tmp_path)

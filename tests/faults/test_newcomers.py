@@ -52,7 +52,7 @@ def add(cluster: Cluster) -> str:
 def test_given_an_upgrade_in_the_middle_when_a_unit_joins_then_with_the_lowest_version(
     cluster: Cluster, tmp_path: pathlib.Path
 ):
-    with cluster.writing(tmp_path, rate=10.0) as load:
+    with cluster.writing(tmp_path) as load:
         pause_in_the_middle(cluster, "upgrade")
         unit = add(cluster)
         cluster.says(unit, "of 4 units run it, paused")
@@ -68,7 +68,7 @@ def test_given_an_upgrade_in_the_middle_when_a_unit_joins_then_with_the_lowest_v
 def test_given_a_downgrade_in_the_middle_when_a_unit_comes_then_it_joins_at_the_end(
     cluster: Cluster, tmp_path: pathlib.Path
 ):
-    with cluster.writing(tmp_path, rate=10.0) as load:
+    with cluster.writing(tmp_path) as load:
         pause_in_the_middle(cluster, "downgrade")
         cluster.says(add(cluster), "waiting for the downgrade to end")
         assert len(cluster.members(cluster.leader())["members"]) == 3

@@ -61,7 +61,7 @@ def test_given_a_holder_that_dies_twice_when_writes_go_on_then_backups_have_no_g
     folder = cluster.credentials(tmp_path)
     units = cluster.units()
     addresses = [unit.public_address for unit in units.values()]
-    with running(addresses, folder, rate=10.0) as load:
+    with running(addresses, folder) as load:
         eventually(lambda: listed(cluster))
         began = time.time()
         killed = []

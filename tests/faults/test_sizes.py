@@ -29,7 +29,7 @@ def test_given_one_unit_when_it_grows_to_nine_and_back_to_none_then_nothing_is_l
         juju.deploy(etcd_charm, "etcd")
         cluster = Cluster(juju)
         cluster.wait_healthy(1)
-        with cluster.writing(tmp_path, rate=20) as load:
+        with cluster.writing(tmp_path) as load:
             for size in (3, 5, 9, 3, 1, 4):
                 _resize(cluster, size)
         cluster.check(4, load)

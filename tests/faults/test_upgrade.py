@@ -121,7 +121,7 @@ def by_order(cluster: Cluster, folder: pathlib.Path) -> Iterator[None]:
     before = set(releases.running(cluster).values())
     releases.stage(cluster, releases.rebuilt(cluster, folder))
     (folder / "client").mkdir()
-    with cluster.writing(folder / "client", rate=10.0) as load:
+    with cluster.writing(folder / "client") as load:
         yield
         eventually(lambda: not {"", *before} & set(releases.running(cluster).values()), 600, 3)
     cluster.check(3, load)

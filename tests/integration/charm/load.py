@@ -24,6 +24,8 @@ KEYS = 200
 """Keys of one client at a time: it comes back to each of them with another kind of write."""
 SYNC = 2.0
 """Seconds between two looks at the member list, as etcd's own clients take them."""
+RATE = 10.0
+"""Writes a second of each client. All machines share the host's processors with their hooks."""
 ANSWER = 3.0
 """Seconds that a client waits for an answer."""
 
@@ -59,7 +61,7 @@ class Load:
         endpoints: Sequence[str],
         tls: pem_files.TLSFiles,
         clients: int = 3,
-        rate: float = 40.0,
+        rate: float = RATE,
         limit: int = 40_000,
     ) -> None:
         """Get ready to write.

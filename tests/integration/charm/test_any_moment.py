@@ -60,7 +60,7 @@ def test_given_a_prefix_deleted_by_mistake_under_load_when_its_time_is_restored_
     first = time.time()
     time.sleep(2)  # the time of the first ending lies between two writes
     cluster.put("story/ending", "second")
-    with cluster.writing(tmp_path, rate=10.0):
+    with cluster.writing(tmp_path):
         time.sleep(2)
         mistake = time.time()
         cluster.etcdctl(cluster.leader(), "del --prefix story/")
