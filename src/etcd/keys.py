@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 _PAGE = 100  # keys in one answer: each may have a value of 1.5 MiB
+_WIDE = 50 * _PAGE  # keys in a range, above which a narrower one is asked for
 
 
 class Keys(transport.Transport):
@@ -35,12 +36,17 @@ class Keys(transport.Transport):
     def each(self, prefix: str | bytes, revision: int = 0) -> Iterator[responses.KeyValue]:
         """All keys that begin with `prefix`, in order, a page at a time.
 
+        For each page etcd counts all keys up to the range's end. So a range with many ends where
+        the keys that begin like the last one do, and widens again when those are read.
+
         Args:
             prefix: what they begin with.
             revision: as of which they are, 0 for the newest one when the first page is read.
         """
-        start, end = _bytes(prefix) or b"\0", _prefix_end(_bytes(prefix))
+        whole = alike = _bytes(prefix)
+        start = whole or b"\0"
         while True:
+            end = _prefix_end(alike)
             request = grpc_calls.messages().RangeRequest(
                 key=start, range_end=end, limit=_PAGE, revision=revision
             )
@@ -48,9 +54,14 @@ class Keys(transport.Transport):
             revision = revision or int(response.header.revision)
             for facts in responses.range_facts(response)["kvs"]:
                 yield responses.key_value(facts)
-            if not response.more:
+            if response.more:
+                last = response.kvs[-1].key
+                start = last + b"\0"
+                alike = last[: len(alike) + (response.count > _WIDE)]
+            elif end == _prefix_end(whole):
                 return
-            start = response.kvs[-1].key + b"\0"
+            else:
+                start, alike = end, alike.rstrip(b"\xff")[:-1]
 
     def count(self, revision: int = 0) -> int:
         """How many keys there were at a revision, 0 for now; etcd reads its whole index for it."""
