@@ -396,11 +396,14 @@ class Host:
     def popen(
         self, argv: list[str], *, env: Mapping[str, str], cwd: str
     ) -> subprocess.Popen[bytes]:
-        """Start a script with its output in pipes."""
+        """Start a script with its output in pipes, in a session of its own.
+
+        Linux shares processors out by sessions (autogroup). In the controller's, the hooks of all
+        machines together would get what one service of one machine gets.
+        """
+        pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
         try:
-            return self.machine.popen(
-                argv, env=env, cwd=cwd, stdout=subprocess.PIPE, stderr=subprocess.PIPE
-            )
+            return self.machine.popen(argv, env=env, cwd=cwd, start_new_session=True, **pipes)
         except Exception as error:
             if self._stopped():
                 raise ports.Gone(self.id) from error
