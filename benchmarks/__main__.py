@@ -47,6 +47,7 @@ BENCHES: dict[str, Callable[[], Iterator[bench.Figure]]] = {
     "n": rotating.measure,
     "o": upgrading.measure,
     "p": archiving.measure,
+    "q": archiving.measure_unsaturated,
 }
 
 

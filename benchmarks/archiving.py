@@ -1,4 +1,4 @@
-"""p: what an archive of every change costs: its lag, a processor's time, the latency of writes."""
+"""p, q: what an archive of every change costs: lag, a processor's time, the latency of writes."""
 
 from __future__ import annotations
 
@@ -41,6 +41,7 @@ while time.monotonic() < end:
             print(time.monotonic(), "/".join(path.parts[-2:]))
     time.sleep(0.05)
 """
+_ALONE = 30  # seconds in which one client writes
 _LOOKS = 75  # seconds: the minute, and what comes late
 
 
@@ -70,6 +71,25 @@ def measure() -> Iterator[Figure]:
     yield Figure("the archiver's share of a core", max(shares), SHARE, 1, "cores")
     on, off = (bench.median(latency[archived]) for archived in (True, False))
     yield Figure("p99 of a write with the archive, against without", on, off, 1.1, "ms")
+
+
+def measure_unsaturated() -> Iterator[Figure]:
+    """The latency once more, while one client writes as fast as it is answered, and pauses 5 ms.
+
+    Etcd's check takes all of two processors that members, clients and store share. A write waits
+    for one then, and a few percent more work for them double that.
+    """
+    latency: dict[bool, list[float]] = {True: [], False: []}
+    for _ in range(ROUNDS):
+        for archived, taken in latency.items():
+            written: list[watching.Write] = []
+            with _deployed(archived) as (_, _, writes), writes.timed(written):
+                time.sleep(_ALONE)
+            taken.append(watching.p99(written))
+            rate, way = len(written) / _ALONE, "with" if archived else "without"
+            say(f"{rate:.0f} writes a second {way} the archive: {taken[-1]:.1f} ms at p99")
+    on, off = (bench.median(latency[archived]) for archived in (True, False))
+    yield Figure("p99 of one client's write with the archive, against without", on, off, 1.1, "ms")
 
 
 def _p99(seconds: Sequence[float]) -> float:
