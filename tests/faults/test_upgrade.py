@@ -45,7 +45,7 @@ def taken_back(cluster: Cluster, folder: pathlib.Path, mark: bytes) -> None:
         assert releases.running(cluster) == before
     cluster.check(len(before), load)
     assert load.longest_gap() < 5
-    nothing = folder / "none.tar.gz"  # as the operator does then: units that come would get it
+    nothing = folder / "none.tar.gz"  # as the operator does then
     nothing.touch()
     releases.attach(cluster, nothing)
     eventually(
