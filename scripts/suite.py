@@ -24,6 +24,7 @@ ROOT = pathlib.Path(__file__).resolve().parent.parent
 REPORTS = ROOT / "build" / "reports"
 HOME = ROOT / "build" / "home"
 """The controller of the tests that `make` runs; nothing of it is left afterwards."""
+LONGEST_FAULTS = ("upgrade", "crash", "fuzz", "changeovers", "total_loss", "gates", "minors")
 MODULES = {
     "unit": ["tests/unit", "minijuju/tests/unit"],
     "functional": ["tests/functional", "minijuju/tests/functional"],
@@ -39,16 +40,23 @@ MODULES = {
         "minijuju/tests/conformance",
         *(f"tests/integration/charm/test_{each}.py" for each in ("cluster", "membership")),
     ],
-    "faults": ["tests/faults"],
+    "faults": [
+        *(f"tests/faults/test_{each}.py" for each in LONGEST_FAULTS),
+        *sorted(
+            str(file.relative_to(ROOT))
+            for file in ROOT.glob("tests/faults/test_*.py")
+            if file.stem.removeprefix("test_") not in LONGEST_FAULTS
+        ),
+    ],
 }
-"""Suite to the directories it collects."""
+"""Suite to the files and directories it collects, in the order in which they begin."""
 QUICK = ("unit", "functional", "releases")
 """Suites without a model of Juju's: they leave alone what others have deployed."""
 ON_MACHINES = ("core", "integration", "juju-four")
 LIMITS = dict.fromkeys(QUICK, 900) | dict.fromkeys(ON_MACHINES, 2400) | {"faults": 3600}
 """Suite to the seconds that one of its tests may take."""
-WORKERS = dict.fromkeys(QUICK, 2) | dict.fromkeys(ON_MACHINES, 3) | {"faults": 2}
-"""Suite to the files that run at the same time; integration mostly waits, and has one more."""
+WORKERS = dict.fromkeys(QUICK, 2) | dict.fromkeys(ON_MACHINES, 3) | {"faults": 4}
+"""Suite to the files that run at the same time: the more a suite waits, the more of them."""
 
 
 def modules(name: str, arguments: list[str]) -> list[str]:
@@ -67,7 +75,7 @@ def run(name: str, arguments: list[str]) -> int:
     command = [sys.executable, *tracer, "-m", "pytest", *modules(name, arguments)]
     command += [f"--junit-xml={report}"]
     command += [f"--timeout={LIMITS[name]}", "-q", "--durations=5", "--dist=loadfile"]
-    # In the order of their names: long files come before short ones.
+    # In the order given, so that long files come before short ones.
     command += [f"--numprocesses={WORKERS[name]}", "--no-loadscope-reorder", *arguments]
     env = dict(os.environ)
     venv = pathlib.Path(sys.executable).parent
