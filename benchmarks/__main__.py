@@ -48,6 +48,7 @@ BENCHES: dict[str, Callable[[], Iterator[bench.Figure]]] = {
     "o": upgrading.measure,
     "p": archiving.measure,
     "q": archiving.measure_unsaturated,
+    "r": archiving.measure_one_member,
 }
 
 

@@ -1,4 +1,4 @@
-"""p, q: what an archive of every change costs: lag, a processor's time, the latency of writes."""
+"""p, q, r: what an archive of changes costs: lag, a processor's time, the latency of writes."""
 
 from __future__ import annotations
 
@@ -46,6 +46,19 @@ _LOOKS = 75  # seconds: the minute, and what comes late
 
 
 def measure() -> Iterator[Figure]:
+    """Three members under etcd's check: with it and the store they want more than two cores."""
+    return _checked(UNITS, "three members")
+
+
+def measure_one_member() -> Iterator[Figure]:
+    """The same load on one member, which has two processors as each has on a machine of its own.
+
+    The member that is watched for the archive takes every write as well.
+    """
+    return _checked(1, "one member")
+
+
+def _checked(units: int, members: str) -> Iterator[Figure]:
     """With the archive and without in turn, while etcd's own check writes.
 
     Each minute has a new cluster: an archive that is turned on again has a gap, and would be
@@ -57,7 +70,7 @@ def measure() -> Iterator[Figure]:
     for _ in range(ROUNDS):
         for archived, taken in latency.items():
             written: list[watching.Write] = []
-            with _deployed(archived) as (cluster, machine, writes):
+            with _deployed(units, archived) as (cluster, machine, writes):
                 say(f"a minute {'with' if archived else 'without'} the archive")
                 share, seen = _minute(cluster, machine, writes, written)
             taken.append(watching.p99(written))
@@ -67,10 +80,10 @@ def measure() -> Iterator[Figure]:
                 say(f"{share:.2f} cores for the archive; its lag: {_p99(late):.1f} s at p99")
                 shares.append(share)
                 lags += late
-    yield Figure("p99 of the archive's lag", _p99(lags), LAG, 1)
-    yield Figure("the archiver's share of a core", max(shares), SHARE, 1, "cores")
+    yield Figure(f"p99 of the archive's lag, {members}", _p99(lags), LAG, 1)
+    yield Figure(f"the archiver's share of a core, {members}", max(shares), SHARE, 1, "cores")
     on, off = (bench.median(latency[archived]) for archived in (True, False))
-    yield Figure("p99 of a write with the archive, against without", on, off, 1.1, "ms")
+    yield Figure(f"p99 of a write with the archive against none, {members}", on, off, 1.1, "ms")
 
 
 def measure_unsaturated() -> Iterator[Figure]:
@@ -83,7 +96,7 @@ def measure_unsaturated() -> Iterator[Figure]:
     for _ in range(ROUNDS):
         for archived, taken in latency.items():
             written: list[watching.Write] = []
-            with _deployed(archived) as (_, _, writes), writes.timed(written):
+            with _deployed(UNITS, archived) as (_, _, writes), writes.timed(written):
                 time.sleep(_ALONE)
             taken.append(watching.p99(written))
             rate, way = len(written) / _ALONE, "with" if archived else "without"
@@ -97,7 +110,7 @@ def _p99(seconds: Sequence[float]) -> float:
 
 
 @contextlib.contextmanager
-def _deployed(archived: bool) -> Iterator[tuple[Cluster, str, watching.Writes]]:
+def _deployed(units: int, archived: bool) -> Iterator[tuple[Cluster, str, watching.Writes]]:
     """A cluster at rest, the machine of its bucket, and a client.
 
     The bucket's server shares the processors, which a store elsewhere does not: it goes first, or
@@ -105,7 +118,7 @@ def _deployed(archived: bool) -> Iterator[tuple[Cluster, str, watching.Writes]]:
     """
     config = {"archive-interval": "1s", "archive": archived}
     with (
-        bench.backed_up(UNITS, config) as (cluster, machine, _),
+        bench.backed_up(units, config) as (cluster, machine, _),
         tempfile.TemporaryDirectory() as folder,
     ):
         cluster.juju.ssh(machine, "sudo renice --priority -10 --pid $(pidof rclone)")
