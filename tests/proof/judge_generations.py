@@ -14,7 +14,7 @@ import math
 from proof import records
 from proof.judge_clusters import Cluster, Facts, announced
 from proof.judge_contents import Spans, Unseen
-from proof.judge_verdicts import Bounds, Finding, Verdict, shorten
+from proof.judge_verdicts import Bounds, Finding, Verdict, Windows, shorten
 
 CHANGES = frozenset(records.Kind) - {
     records.Kind.GET,
@@ -24,10 +24,6 @@ CHANGES = frozenset(records.Kind) - {
     records.Kind.ROLE_LIST,
 }
 """Operations that change something."""
-
-
-Windows = collections.abc.Sequence[tuple[float, float]]
-"""From when and until when, seconds."""
 
 
 def final(facts: Facts) -> int:
@@ -114,11 +110,7 @@ def _got(
 def split(facts: Facts, undone: dict[int, Cluster], bounds: Bounds) -> list[Finding]:
     """Acknowledgements of two clusters that overlap in time."""
     found: list[Finding] = []
-    back = [
-        (a.at, a.at + bounds.fence)
-        for a in facts.history.announcements
-        if a.action == records.BACK
-    ]
+    back = bounds.fencing(facts.history)
     with_acks = [c for c in facts.clusters if c.acks]
     for place, one in enumerate(with_acks):
         for other in with_acks[place + 1 :]:

@@ -6,6 +6,11 @@ import collections.abc
 import dataclasses
 import enum
 
+from proof import records
+
+Windows = collections.abc.Sequence[tuple[float, float]]
+"""From when and until when, seconds."""
+
 
 class Verdict(enum.Enum):
     """A broken promise, by its kind."""
@@ -77,6 +82,11 @@ class Bounds:
     advice: float = 120.0
     quiet: float = 5.0
     fence: float = 15.0
+
+    def fencing(self, history: records.History) -> Windows:
+        """The times in which machines of an older generation may still answer."""
+        back = (a.at for a in history.announcements if a.action == records.BACK)
+        return [(at, at + self.fence) for at in back]
 
 
 MOST_EVIDENCE = 8

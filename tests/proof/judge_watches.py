@@ -12,7 +12,7 @@ import dataclasses
 
 from proof import records
 from proof.judge_clusters import Cluster, Facts
-from proof.judge_verdicts import Bounds, Finding, Verdict, shorten
+from proof.judge_verdicts import Bounds, Finding, Verdict, Windows, shorten
 
 
 @dataclasses.dataclass
@@ -35,6 +35,7 @@ class Stream:
         bookmark: the highest revision promised to be complete.
         keys: revision to the keys of its events.
         heard: times and revisions of what came after `created`.
+        fenced: it waited in vain at an older generation, which was stopped in time.
     """
 
     watcher: str
@@ -52,20 +53,29 @@ class Stream:
     bookmark: int = 0
     keys: dict[int, set[str]] = dataclasses.field(default_factory=dict)
     heard: list[tuple[float, int]] = dataclasses.field(default_factory=list)
+    fenced: bool = False
 
     @property
     def span(self) -> tuple[int, int]:
         """First and last revision delivered in full; the last is below the first for none."""
         return self.first, self.next - 1
 
+    def waited_within(self, windows: Windows) -> bool:
+        """Whether all of it fell into one window, at a store that never came to what it asked."""
+        ahead = not self.keys and all(revision < self.asked for _, revision in self.heard)
+        return ahead and any(begin <= self.opened and self.closed <= end for begin, end in windows)
+
 
 class _Watcher:
     """Follows one watcher through its connections."""
 
-    def __init__(self, name: str, lists: list[records.Operation], history: records.History):
+    def __init__(
+        self, name: str, lists: list[records.Operation], history: records.History, back: Windows
+    ):
         self.name = name
         self.lists = lists
         self.history = history
+        self.back = back
         self.home: int | None = None
         self.streams: list[Stream] = []
         self.findings: list[Finding] = []
@@ -167,7 +177,8 @@ class _Watcher:
     def _close(self, at: float) -> None:
         if self._now is not None:
             self._now.closed = at
-            if self._now.heard:
+            self._now.fenced = self._now.waited_within(self.back)
+            if self._now.heard and not self._now.fenced:
                 self.home = self._now.cluster_id
             self._now = None
 
@@ -176,7 +187,7 @@ class _Watcher:
         self.findings.append(Finding(Verdict.FOOLED, sentence, response.at))
 
 
-def follow(history: records.History) -> tuple[list[Stream], list[Finding]]:
+def follow(history: records.History, bounds: Bounds) -> tuple[list[Stream], list[Finding]]:
     """All streams of all watchers, and what is wrong with them by themselves."""
     responses: dict[str, list[records.WatchResponse]] = collections.defaultdict(list)
     for response in history.responses:
@@ -190,7 +201,7 @@ def follow(history: records.History) -> tuple[list[Stream], list[Finding]]:
     findings: list[Finding] = []
     for name, its in responses.items():
         listed = sorted(lists[name], key=lambda o: o.answered or 0)
-        watcher = _Watcher(name, listed, history)
+        watcher = _Watcher(name, listed, history, bounds.fencing(history))
         watcher.run(its)
         streams += watcher.streams
         findings += watcher.findings
@@ -234,7 +245,7 @@ def fooled(streams: list[Stream], facts: Facts, bounds: Bounds) -> list[Finding]
     """Streams that another cluster than the revision's own accepted, and goes on with."""
     found: list[Finding] = []
     for stream in streams:
-        if stream.home is None or stream.cluster_id in (None, stream.home):
+        if stream.home is None or stream.cluster_id in (None, stream.home) or stream.fenced:
             continue
         lasted = stream.closed - stream.opened
         if not stream.heard and lasted < bounds.accepted:

@@ -361,6 +361,24 @@ def test_given_a_watcher_that_goes_on_from_a_list_when_another_cluster_accepts_t
     assert verdicts(*its, *new, canceled, unlisted) == set()  # it was told
 
 
+def test_given_old_members_that_come_back_when_a_watcher_waits_there_then_only_until_fenced():
+    new = *BEFORE, said(10.0), read(20.0, 1000, SECOND, cluster=B, client="w")
+    back = records.Announcement(30.0, records.BACK)
+
+    def strays(until: float, heard: int = 4) -> tuple[records.WatchResponse, ...]:
+        return (
+            watch(31.0, 1001, 4, A, created=True),
+            watch(31.1, 1001, heard, A, progress=True),
+            watch(until, 1001, broken=True),
+            watch(until + 1, 1001, 1000, B, connection=2, created=True),
+        )
+
+    assert verdicts(*new, back, *strays(44.9)) == set()
+    assert Verdict.FOOLED in verdicts(*new, back, *strays(45.1))
+    assert Verdict.FOOLED in verdicts(*new, *strays(32.0))
+    assert Verdict.FOOLED in verdicts(*new, back, *strays(32.0, heard=1001))
+
+
 def test_given_a_watcher_that_waits_for_revisions_of_another_cluster_then_it_is_deaf_as_well() -> (
     None
 ):
