@@ -24,7 +24,7 @@ ROOT = pathlib.Path(__file__).resolve().parent.parent
 REPORTS = ROOT / "build" / "reports"
 HOME = ROOT / "build" / "home"
 """The controller of the tests that `make` runs; nothing of it is left afterwards."""
-LONGEST_FAULTS = ("upgrade", "crash", "fuzz", "changeovers", "total_loss", "gates", "minors")
+LONGEST_FAULTS = ("upgrade", "restore_killed", "minors", "scheduled_backups", "changeovers")
 MODULES = {
     "unit": ["tests/unit", "minijuju/tests/unit"],
     "functional": ["tests/functional", "minijuju/tests/functional"],
