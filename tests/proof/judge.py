@@ -64,7 +64,7 @@ def judge(history: records.History, bounds: Bounds | None = None) -> Judgement:
     """Judge a history."""
     bounds = bounds or Bounds()
     facts = judge_clusters.gather(history)
-    streams, findings = judge_watches.follow(history, bounds)
+    streams, findings = judge_watches.follow(facts, bounds)
     findings += facts.findings
     undone = judge_generations.rolled_back(facts)
     findings += _contents(facts, streams, undone)

@@ -69,12 +69,10 @@ class Stream:
 class _Watcher:
     """Follows one watcher through its connections."""
 
-    def __init__(
-        self, name: str, lists: list[records.Operation], history: records.History, back: Windows
-    ):
+    def __init__(self, name: str, lists: list[records.Operation], facts: Facts, back: Windows):
         self.name = name
         self.lists = lists
-        self.history = history
+        self.facts = facts
         self.back = back
         self.home: int | None = None
         self.streams: list[Stream] = []
@@ -99,7 +97,7 @@ class _Watcher:
                 self._now.cluster_id = response.header.cluster_id
             self._take(self._now, response, response.header)
             self._end(response)
-        self._close(self.history.ended)
+        self._close(self.facts.history.ended)
 
     def _listed(self, at: float) -> None:
         """What the watcher listed until `at` is what it goes on from."""
@@ -177,18 +175,25 @@ class _Watcher:
     def _close(self, at: float) -> None:
         if self._now is not None:
             self._now.closed = at
-            self._now.fenced = self._now.waited_within(self.back)
+            self._now.fenced = self._went_back(self._now) and self._now.waited_within(self.back)
             if self._now.heard and not self._now.fenced:
                 self.home = self._now.cluster_id
             self._now = None
+
+    def _went_back(self, stream: Stream) -> bool:
+        """Whether an older cluster accepted it than the one that its revision is of."""
+        if stream.home is None or stream.cluster_id is None:
+            return False
+        return self.facts.cluster(stream.cluster_id).place < self.facts.cluster(stream.home).place
 
     def _fooled(self, response: records.WatchResponse, id_: int, how: str) -> None:
         sentence = f"watcher {self.name} is led over to cluster {id_:x} {how}"
         self.findings.append(Finding(Verdict.FOOLED, sentence, response.at))
 
 
-def follow(history: records.History, bounds: Bounds) -> tuple[list[Stream], list[Finding]]:
+def follow(facts: Facts, bounds: Bounds) -> tuple[list[Stream], list[Finding]]:
     """All streams of all watchers, and what is wrong with them by themselves."""
+    history, back = facts.history, bounds.fencing(facts.history)
     responses: dict[str, list[records.WatchResponse]] = collections.defaultdict(list)
     for response in history.responses:
         responses[response.watcher].append(response)
@@ -201,7 +206,7 @@ def follow(history: records.History, bounds: Bounds) -> tuple[list[Stream], list
     findings: list[Finding] = []
     for name, its in responses.items():
         listed = sorted(lists[name], key=lambda o: o.answered or 0)
-        watcher = _Watcher(name, listed, history, bounds.fencing(history))
+        watcher = _Watcher(name, listed, facts, back)
         watcher.run(its)
         streams += watcher.streams
         findings += watcher.findings

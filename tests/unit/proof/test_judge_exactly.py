@@ -379,6 +379,14 @@ def test_given_old_members_that_come_back_when_a_watcher_waits_there_then_only_u
     assert Verdict.FOOLED in verdicts(*new, back, *strays(32.0, heard=1001))
 
 
+def test_given_old_members_that_come_back_when_the_new_cluster_takes_an_old_watch_then_found():
+    its = watch(0.0, created=True), *BEFORE, watch(11.0, broken=True)
+    new = said(10.0), read(20.0, 1000, SECOND, cluster=B), records.Announcement(30.0, records.BACK)
+    silent = watch(31.0, 2, 1000, B, connection=2, created=True)
+    ends = watch(40.0, 2, connection=2, broken=True)
+    assert verdicts(*its, *new, silent, ends) == {Verdict.FOOLED}
+
+
 def test_given_a_watcher_that_waits_for_revisions_of_another_cluster_then_it_is_deaf_as_well() -> (
     None
 ):
