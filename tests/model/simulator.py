@@ -517,8 +517,6 @@ class World:
             if machine.running and machine.current:
                 running.setdefault(machine.current.token, []).append(machine)
         for token, machines in running.items():
-            if self.has_version(token, machines):
-                continue
             minors = {versions.minor_of(m.ran) for m in machines}
             there = {m.current.member for m in machines if m.current and m.connected}
             if _by_id(_newest(machines).members).keys() <= there:
@@ -531,32 +529,21 @@ class World:
                     if machine.current:
                         machine.current.store = self.versions.get(token, ())
 
-    def has_version(self, token: str, machines: list[Machine]) -> bool:
-        """Whether the cluster and the stores of these members have the version that they run."""
-        version = self.versions.get(token)
-        for m in machines:
-            if not m.current or m.current.store != version or versions.minor_of(m.ran) != version:
-                return False
-        return token not in self.lowered
-
     def tick(self) -> None:
         """What etcd does by itself: learn, publish names, catch up, notice a removal."""
         self.die()
         self.raise_version()
-        found = None
         for machine in list(self.machines.values()):
             data = machine.current
             if not machine.running or data is None:
                 continue
-            if found is None or machine not in found[1] or self.rotated:
-                found = self.quorum(machine, data.token)  # else it is that of the one before
+            found = self.quorum(machine, data.token)
             if found is None:
                 continue
             best, _ = found
             record = _by_id(best.members).get(data.member)
             if record is None:
                 machine.running, machine.failed, machine.broken = False, True, "removed"
-                found = None
                 continue
             if self.now >= machine.caught_up_at:
                 data.index, data.members, data.content = best.index, best.members, best.content
@@ -568,7 +555,6 @@ class World:
                     data.token,
                     tuple(new if r is record else r for r in best.members),
                 )
-                found = None
         for machine in list(self.machines.values()):
             data = machine.current
             if machine.running and data and self.random.random() < 0.3:
