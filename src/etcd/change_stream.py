@@ -1,52 +1,69 @@
-"""All changes of all keys as a member streams them: its watch responses, byte for byte."""
+"""All changes of all keys as a member streams them: its watch responses, byte for byte.
+
+The call is gRPC's (its PROTOCOL-HTTP2.md), made without gRPC's library: that one wakes threads for
+each response, which costs three times what all else does that is done with it. Here responses wait
+in the socket until their reader comes, and are taken from there many at once.
+"""
 
 from __future__ import annotations
 
-import threading
+import contextlib
+import socket
+import ssl
+import struct
 import time
-from typing import TYPE_CHECKING, Any
+import urllib.parse
+from typing import TYPE_CHECKING
+
+import h2.config
+import h2.connection
+import h2.events
+import h2.exceptions
+import h2.settings
 
 import errors
-from etcd import error_map, grpc_calls, protowire
+from etcd import error_map, gateway, grpc_calls, protowire
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from tls import pem_files
+
 _ASK = 1.0  # seconds between two questions how far the stream is
 _SILENCE = 10.0  # seconds without a word after which the member is given up
+_WINDOW = 16 << 20  # bytes that the member may send ahead: the kernel holds what it can of them
+_BURST = 256 << 10  # bytes that are taken from the socket at once
+_RECORD = 16 << 10  # bytes of a TLS record at most: one read takes no more
+_CALL = 1  # the ID of a connection's first stream
+_PREFIX = struct.Struct(">BI")  # of a message: whether it is compressed, and its length
 # WatchRequest: create_request = 1 (key 1, range_end 2, start_revision 3, progress_notify 4),
 # progress_request = 3. Fragments stay off: etcd sizes their whole message anew for each event.
 _PROGRESS = b"\x1a\x00"
 
 
 class Stream:
-    """One watch of all keys, on one member, to be read by one thread.
+    """One watch of all keys, on one member, to be read once and by one thread.
 
     A member that is silent, or sees no leader, ends it: `hasleader` is asked for, and how far the
-    stream is, since gRPC's own pings are answered by a member that stands still.
+    stream is, since HTTP/2's own pings are answered by a member that stands still.
 
     Attributes:
-        waited: seconds, for the last response.
+        waited: seconds, for the last response; 0 where it had come already.
     """
 
-    def __init__(self, connection: Any, source: str, start: int) -> None:
-        """Ask for the changes.
+    def __init__(self, source: str, tls: pem_files.TLSFiles, start: int) -> None:
+        """Send nothing yet.
 
         Args:
-            connection: to the member, etcd3's.
-            source: its client URL, for errors.
+            source: the member's client URL.
+            tls: authorities to believe, client certificate and its key.
             start: the first revision wanted.
         """
         self.waited = 0.0
-        self._source = source
-        self._heard = time.monotonic()
-        self._over = threading.Event()
-        watch = connection.channel.stream_stream(
-            "/etcdserverpb.Watch/Watch",
-            request_serializer=grpc_calls.same,
-            response_deserializer=grpc_calls.same,
-        )
-        self._call = watch(self._asks(start), metadata=grpc_calls.HAS_LEADER)
+        self._source, self._tls, self._start = source, tls, start
+        self._http = h2.connection.H2Connection(h2.config.H2Configuration())
+        self._open = contextlib.ExitStack()
+        self._asked = 0.0  # how far the stream is; monotonic
 
     def __iter__(self) -> Iterator[bytes]:
         """Each response, serialized, from the first change on.
@@ -54,26 +71,139 @@ class Stream:
         Raises:
             errors.EtcdError: the stream is over, and why.
         """
-        with error_map.translated(self._source, _SILENCE):
-            asked = time.monotonic()
-            for response in self._call:
-                self._heard = time.monotonic()
-                self.waited = self._heard - asked
-                yield response
-                asked = time.monotonic()
-        raise errors.UnreachableError(f"{self._source} ended the stream of changes")
+        come = bytearray()
+        try:
+            for part in self._parts(self._connect()):
+                come += part
+                for response in _whole(come):
+                    yield response
+                    self.waited = 0.0
+        except TimeoutError as error:
+            raise self._error("DEADLINE_EXCEEDED", "") from error
+        except (OSError, gateway.UnusableError, h2.exceptions.H2Error) as error:
+            raise self._error("UNAVAILABLE", str(error)) from error
 
     def close(self) -> None:
         """End it."""
-        self._over.set()
-        self._call.cancel()
+        self._open.close()
 
-    def _asks(self, start: int) -> Iterator[bytes]:
-        """The requests, sent by gRPC's own thread; it looks after a silent member as well."""
-        body = b"\x0a\x01\x00\x12\x01\x00\x18" + protowire.encoded(start) + b"\x20\x01"
-        yield b"\x0a" + protowire.encoded(len(body)) + body
-        while not self._over.wait(_ASK):
-            if time.monotonic() - self._heard > _SILENCE:
-                self._call.cancel()
-                return
-            yield _PROGRESS
+    def _connect(self) -> ssl.SSLSocket:
+        """A connection, for which the call is ready to be sent."""
+        url = urllib.parse.urlsplit(self._source)
+        context = gateway.context(self._tls.ca, self._tls.cert, self._tls.key)
+        context.set_alpn_protocols(["h2"])
+        with socket.create_connection((url.hostname, url.port or 2379), _SILENCE) as plain:
+            line = context.wrap_socket(plain, server_hostname=url.hostname)
+        self._open.enter_context(line)
+        self._http.initiate_connection()
+        self._http.update_settings({h2.settings.SettingCodes.INITIAL_WINDOW_SIZE: _WINDOW})
+        self._http.increment_flow_control_window(_WINDOW)
+        headers = {
+            ":method": "POST",
+            ":scheme": "https",
+            ":authority": url.netloc,
+            ":path": "/etcdserverpb.Watch/Watch",
+            "content-type": "application/grpc",
+            "te": "trailers",
+        }
+        self._http.send_headers(_CALL, [*headers.items(), *grpc_calls.HAS_LEADER])
+        body = b"\x0a\x01\x00\x12\x01\x00\x18" + protowire.encoded(self._start) + b"\x20\x01"
+        self._ask(b"\x0a" + protowire.encoded(len(body)) + body)
+        return line
+
+    def _ask(self, request: bytes) -> None:
+        self._asked = time.monotonic()
+        self._http.send_data(_CALL, _PREFIX.pack(False, len(request)) + request)
+
+    def _parts(self, line: ssl.SSLSocket) -> Iterator[bytes]:
+        """The call's answer as it comes.
+
+        Silence is time that was waited here: a reader that stays away is not the member's fault.
+
+        Raises:
+            errors.EtcdError: the member ended the call.
+            OSError: the connection failed; TimeoutError where the member is silent.
+        """
+        silent = 0.0
+        while silent < _SILENCE:
+            if time.monotonic() - self._asked >= _ASK:
+                self._ask(_PROGRESS)
+            if due := self._http.data_to_send():
+                line.settimeout(_SILENCE)
+                line.sendall(due)
+            come, waited = _read(line, self._asked + _ASK)
+            self.waited += waited
+            silent += waited
+            taken = 0
+            for event in self._http.receive_data(come):
+                if isinstance(event, h2.events.DataReceived):
+                    silent, taken = 0.0, taken + event.flow_controlled_length
+                    yield event.data
+                else:
+                    self._refuse_end(event)
+            self._http.acknowledge_received_data(taken, _CALL)
+        raise TimeoutError
+
+    def _refuse_end(self, event: h2.events.Event) -> None:
+        """Raise where this ends the call, with etcd's words where it has some."""
+        if isinstance(event, h2.events.ResponseReceived | h2.events.TrailersReceived):
+            told = {name: value.decode(errors="replace") for name, value in event.headers}
+            status = told.get(b"grpc-status", "0")
+            if status != "0":
+                code = gateway.CODES.get(int(status) if status.isdecimal() else 0, "UNKNOWN")
+                raise self._error(code, urllib.parse.unquote(told.get(b"grpc-message", "")))
+            if told.get(b":status", "200") != "200":
+                raise self._error("UNAVAILABLE", f"HTTP status {told[b':status']}")
+        ends = h2.events.StreamEnded | h2.events.StreamReset | h2.events.ConnectionTerminated
+        if isinstance(event, ends):
+            raise errors.UnreachableError(f"{self._source} ended the stream of changes")
+
+    def _error(self, code: str, details: str) -> errors.EtcdError:
+        return error_map.translate(self._source, code, details, _SILENCE)
+
+
+def _read(line: ssl.SSLSocket, until: float) -> tuple[bytes, float]:
+    """What has come, else what comes next; and the seconds that were waited for it.
+
+    Args:
+        line: the connection.
+        until: when b"" is answered, monotonic seconds.
+
+    Raises:
+        OSError: the connection is over.
+    """
+    come = bytearray()
+    line.settimeout(0)
+    try:
+        while len(come) < _BURST:
+            come += _record(line)
+    except ssl.SSLWantReadError:
+        pass
+    except OSError:
+        if not come:  # else what came before is good, and may tell why
+            raise
+    if come:
+        return bytes(come), 0.0
+    began = time.monotonic()
+    line.settimeout(max(until - began, _ASK / 100))
+    with contextlib.suppress(TimeoutError):
+        come += _record(line)
+    return bytes(come), time.monotonic() - began
+
+
+def _record(line: ssl.SSLSocket) -> bytes:
+    if not (record := line.recv(_RECORD)):
+        raise ConnectionError("it closed the connection")
+    return record
+
+
+def _whole(come: bytearray) -> Iterator[bytes]:
+    """Take the messages that are whole from the beginning of what has come."""
+    while len(come) >= _PREFIX.size:
+        end = _PREFIX.size + _PREFIX.unpack_from(come)[1]  # compression was not asked for
+        if len(come) < end:
+            return
+        with memoryview(come) as view:
+            message = bytes(view[_PREFIX.size : end])
+        del come[:end]
+        yield message

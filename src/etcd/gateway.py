@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     import pathlib
 
 # gRPC's numbers and names of the statuses that etcd uses.
-_CODES = {
+CODES = {
     1: "CANCELLED", 2: "UNKNOWN", 3: "INVALID_ARGUMENT", 4: "DEADLINE_EXCEEDED", 5: "NOT_FOUND",
     8: "RESOURCE_EXHAUSTED", 9: "FAILED_PRECONDITION", 11: "OUT_OF_RANGE", 13: "INTERNAL",
     14: "UNAVAILABLE", 15: "DATA_LOSS",
@@ -158,7 +158,7 @@ class Gateway:
         if isinstance(answer.get("error"), dict):  # of a stream, such as a lease's renewal
             answer = answer["error"]
         details = str(answer.get("message") or answer.get("error") or "")
-        code = _CODES.get(int(answer.get("code") or answer.get("grpc_code") or 0))
+        code = CODES.get(int(answer.get("code") or answer.get("grpc_code") or 0))
         if code is None or "etcdserver:" not in details or any(w in details for w in _IDENTITY):
             raise UnusableError(f"HTTP status {status}")
         raise StatusError(code, details)

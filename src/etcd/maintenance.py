@@ -7,7 +7,7 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
-from etcd import change_stream, grpc_calls, keys, protowire, responses, snapshot_stream, transport
+from etcd import grpc_calls, keys, protowire, responses, snapshot_stream, transport
 from machine import files, outside
 
 if TYPE_CHECKING:
@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from cluster import view as views
+    from etcd import change_stream
 
 _ARM, _DISARM = 1, 2  # AlarmRequest.AlarmAction
 
@@ -199,8 +200,10 @@ class Maintenance(keys.Keys):
 
     def changes(self, endpoint: str, start: int) -> change_stream.Stream:
         """All changes from a revision on, as one member streams them."""
-        source = transport.normal(endpoint)
-        return change_stream.Stream(self._connect(source), source, start)
+        from etcd import change_stream  # costly, and only the archiver needs it
+
+        self._check_files()
+        return change_stream.Stream(transport.normal(endpoint), self._tls, start)
 
     # Snapshot
 

@@ -1,0 +1,114 @@
+"""The watch of all keys against real members: what it brings, and each way in which it ends."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import os
+import signal
+import time
+
+import pytest
+
+import errors
+from etcd import change_stream, changes
+from etcd import client as clients
+from functional import signing
+from tls import pem_files
+
+
+@contextlib.contextmanager
+def watched(online: clients.Client, node):
+    """The responses of a member, from the first change on."""
+    with contextlib.closing(online.changes(node.client_url, 2)) as stream:
+        yield iter(stream)
+
+
+def drain(responses) -> None:
+    """Read until it ends; it answers a question each second, so that this is a minute at most."""
+    for _ in itertools.islice(responses, 60):
+        pass
+
+
+@pytest.mark.parametrize("begun", ["before", "after"])
+def test_given_more_than_the_window_holds_when_read_late_then_each_change_comes_whole(
+    cluster, monkeypatch, begun
+):
+    monkeypatch.setattr(change_stream, "_WINDOW", 256 << 10)
+    (node,) = cluster.found(1).nodes
+    online = cluster.client()
+    values = [os.urandom(size) for size in (0, 1, 16 << 10, 1 << 20, *[100] * 50) * 3]
+    chain, rows = changes.Chain(online.members().cluster_id, 1), []
+    with watched(online, node) as responses:
+        if begun == "before":
+            next(responses)
+        for value in values:
+            online.put("key", value)
+        while len(rows) < len(values):
+            rows += [change.row for change in chain.follow(next(responses))]
+    assert chain.last == online.revision()
+    assert all(row.endswith(value) for row, value in zip(rows, values, strict=True))
+
+
+def test_given_no_writes_and_a_reader_that_stays_away_when_it_reads_on_then_it_goes_on(
+    cluster, monkeypatch
+):
+    (node,) = cluster.found(1).nodes
+    online = cluster.client()
+    chain = changes.Chain(online.members().cluster_id, 1)
+    online.put("first", "x")
+    with watched(online, node) as responses:
+        next(filter(None, map(chain.follow, responses)))
+        monkeypatch.setattr(change_stream, "_SILENCE", 4.0)
+        time.sleep(4.5)
+        assert [chain.follow(each) for each in itertools.islice(responses, 2)] == [[], []]
+        online.put("second", "x")
+        assert next(filter(None, map(chain.follow, responses)))[0].key == b"second"
+
+
+def test_given_a_member_that_stands_still_when_read_then_it_is_given_up(cluster, monkeypatch):
+    (node,) = cluster.found(1).nodes
+    with watched(cluster.client(), node) as responses:
+        next(responses)
+        monkeypatch.setattr(change_stream, "_SILENCE", 2.0)
+        node.process.send_signal(signal.SIGSTOP)
+        with pytest.raises(errors.UnreachableError, match=r"did not answer within 2\.0 s"):
+            drain(responses)
+
+
+def test_given_a_member_that_is_killed_when_read_then_it_ends_and_no_other_begins(cluster):
+    (node,) = cluster.found(1).nodes
+    online = cluster.client()
+    with watched(online, node) as responses:
+        next(responses)
+        node.stop(signal.SIGKILL)
+        with pytest.raises(errors.UnreachableError, match="cannot be reached"):
+            drain(responses)
+    with watched(online, node) as again, pytest.raises(errors.UnreachableError, match="refused"):
+        next(again)
+
+
+def test_given_a_member_that_loses_its_leader_when_read_then_etcds_words_end_it(cluster):
+    node, other = cluster.found(2).nodes
+    online = cluster.client(node)
+    with watched(online, node) as responses:
+        next(responses)
+        other.stop(signal.SIGKILL)
+        with pytest.raises(errors.NoQuorumError, match="no leader"):
+            drain(responses)
+    with watched(online, node) as again, pytest.raises(errors.NoQuorumError, match="no leader"):
+        next(again)
+
+
+def test_given_another_authority_on_either_side_when_read_then_nothing_comes(cluster, tmp_path):
+    (node,) = cluster.found(1).nodes
+    ours, theirs = cluster.tls, signing.Authority(tmp_path / "theirs").issue("root")
+    for tls, words in (
+        (pem_files.TLSFiles(theirs.ca, ours.cert, ours.key), "its certificate is not trusted"),
+        (pem_files.TLSFiles(ours.ca, theirs.cert, theirs.key), "cannot be reached"),
+    ):
+        with (
+            watched(clients.Client([node.client_url], tls), node) as responses,
+            pytest.raises(errors.UnreachableError, match=words),
+        ):
+            next(responses)
