@@ -20,7 +20,7 @@ import functools
 import itertools
 import random
 import zlib
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from cluster import generation as generations
 from cluster import (
@@ -74,6 +74,14 @@ _MOVING = (
     steps.Finish,
 )
 """Steps that put data somewhere else, or away."""
+
+
+# Of more than 30 attributes Python reads each from a dictionary, unless they are slots.
+_changing = dataclasses.dataclass(slots=True, eq=False, repr=False)
+
+
+def _new(factory: Callable[[], Any]) -> Any:
+    return dataclasses.field(default_factory=factory)
 
 
 class Violation(AssertionError):
@@ -181,51 +189,53 @@ class Authority:
         return Authority(record.new, believed, record.new, after)
 
 
+@_changing
 class Machine:
     """A unit, its machine and its disk."""
 
-    def __init__(self, name: str, url: str):
-        self.name, self.url = name, url
-        self.up = True
-        self.cut = False
-        self.side = 0  # of a network that is split: it reaches those of its own
-        self.installed = False
-        self.alive = True
-        self.enabled = False
-        self.running = False
-        self.failed = False
-        self.current: Data | None = None
-        self.prepared: dict[str, Data] = {}
-        self.kept: dict[str, list[Data]] = {}
-        self.lost: Data | None = None
-        self.broken = ""
-        self.finished = 0
-        self.stale = False
-        self.last_started = 0
-        self.joins: list[float] = []
-        self.turn_done = 0
-        self.seen = views.KnownVoters()
-        self.since: dict[str, float] = {}
-        self.unable = False
-        self.slow = 0
-        self.corrupt = False
-        self.caught_up_at = 0.0
-        self.skew = 0.0
-        self.mute = False  # Juju does not reach it: no hook runs, and what it told stays
-        self.serves = 0  # number of the generation by which its etcd was started last
-        self.stays = False  # its unit is gone, and Juju cannot tell the machine so
-        self.paused = False  # it stands still, in the middle of whatever it did
-        self.stands = False  # its hook does, and all else goes on
-        self.between = False  # the next hook of its removal is a look that the charm asked for
-        self.releases = views.Releases(RELEASE, RELEASE)
-        self.ran = RELEASE  # what its etcd ran last
-        self.may_run = ""  # the release that a step has switched to
-        self.loan: views.Loan | None = None  # what it serves
-        self.began = self.dies_at = 0.0  # of its etcd; 0 for one that does not die by itself
-        self.trusts: frozenset[str] = frozenset()  # authorities, on its disk
-        self.believes: frozenset[str] = frozenset()  # those that its etcd read at its start
-        self.shows: frozenset[str] = frozenset()  # those that signed its certificates
-        self.authorities: dict[str, Authority] = {}  # what those are made of
+    name: str
+    url: str
+    up: bool = True
+    cut: bool = False
+    side: int = 0  # of a network that is split: it reaches those of its own
+    installed: bool = False
+    alive: bool = True
+    enabled: bool = False
+    running: bool = False
+    failed: bool = False
+    current: Data | None = None
+    prepared: dict[str, Data] = _new(dict)
+    kept: dict[str, list[Data]] = _new(dict)
+    lost: Data | None = None
+    broken: str = ""
+    finished: int = 0
+    stale: bool = False
+    last_started: int = 0
+    joins: list[float] = _new(list)
+    turn_done: int = 0
+    seen: views.KnownVoters = _new(views.KnownVoters)
+    since: dict[str, float] = _new(dict)
+    unable: bool = False
+    slow: int = 0
+    corrupt: bool = False
+    caught_up_at: float = 0.0
+    skew: float = 0.0
+    mute: bool = False  # Juju does not reach it: no hook runs, and what it told stays
+    serves: int = 0  # number of the generation by which its etcd was started last
+    stays: bool = False  # its unit is gone, and Juju cannot tell the machine so
+    paused: bool = False  # it stands still, in the middle of whatever it did
+    stands: bool = False  # its hook does, and all else goes on
+    between: bool = False  # the next hook of its removal is a look that the charm asked for
+    releases: views.Releases = _new(lambda: views.Releases(RELEASE, RELEASE))
+    ran: str = RELEASE  # what its etcd ran last
+    may_run: str = ""  # the release that a step has switched to
+    loan: views.Loan | None = None  # what it serves
+    began: float = 0.0  # when its etcd did
+    dies_at: float = 0.0  # 0 for an etcd that does not die by itself
+    trusts: frozenset[str] = frozenset()  # authorities, on its disk
+    believes: frozenset[str] = frozenset()  # those that its etcd read at its start
+    shows: frozenset[str] = frozenset()  # those that signed its certificates
+    authorities: dict[str, Authority] = _new(dict)  # what those are made of
 
     def may_begin(self, record: generations.Generation) -> bool:
         """Whether the record still lets it start what it prepared."""
@@ -241,65 +251,66 @@ class Machine:
         return self.up and not self.cut and not self.paused
 
 
+@_changing
 class World:
     """The whole: see the module's docstring."""
 
-    def __init__(
-        self,
-        seed: int | random.Random = 0,
-        units: int = 3,
-        planned: int | None = None,
-        decide: Callable[[views.View], plans.Plan] = plans.plan,
-        policy: views.Policy = views.Policy(),  # noqa: B008
-    ):
-        self.random = seed if isinstance(seed, random.Random) else random.Random(seed)
-        self.decide = decide
-        self.policy = policy
-        self.now = 1000.0
-        self.machines: dict[str, Machine] = {}
-        self.gone: list[Machine] = []
-        self.count = 0
-        self.tokens = 0
-        self.ids = 100
-        self.generation: generations.Generation | None = None
-        self.proposal: generations.Generation | None = None
-        self.turn = views.Turn()
-        self.bags: dict[str, views.Unit] = {}
-        self.older: dict[str, views.Unit] = {}
-        self.flaky = True
-        self.recover: str | None = None
-        self.acked: dict[str, int] = {}
-        self.contents = 0
-        self.changed_at = -100.0
-        self.epoch = 0
-        self.hooks: dict[str, Iterator[None]] = {}
-        self.hook_count = 0
-        self.acts = 0  # steps that were tried, wake-ups apart
-        self.ended: dict[str, plans.Plan] = {}
-        self.trace: list[str] | None = None
-        self.backup = FILE
-        self.served: dict[str, tuple[int, int]] = {}  # token to its first and newest revision
-        self.recorded: set[str] = set()
-        self.confirmed: set[int] = set()
-        self.led: dict[str, int] = {}  # token to the member that raft leadership was moved to
-        self.alarms: dict[str, set[int]] = {}  # token to members with a CORRUPT alarm, 0: unnamed
-        self.opened: set[str] = set()
-        self.strict = True  # etcd before 3.5.30 and 3.6.11: one member down, and none is added
-        self.fences = True
-        self.juju_once = False  # a seeded bug: hooks ask Juju once, and etcd anew in each round
+    seed: dataclasses.InitVar[int | random.Random] = 0
+    units: dataclasses.InitVar[int] = 3
+    planned: int = 0  # units that Juju plans before the founding; 0 for those that there are
+    decide: Callable[[views.View], plans.Plan] = plans.plan
+    policy: views.Policy = _new(views.Policy)
+    chance: random.Random = dataclasses.field(init=False)
+    now: float = 1000.0
+    machines: dict[str, Machine] = _new(dict)
+    gone: list[Machine] = _new(list)
+    leader: str = ""
+    leased: float = 0.0  # until when Juju's leader leads, whatever comes
+    count: int = 0
+    tokens: int = 0
+    ids: int = 100
+    generation: generations.Generation | None = None
+    proposal: generations.Generation | None = None
+    turn: views.Turn = _new(views.Turn)
+    bags: dict[str, views.Unit] = _new(dict)
+    older: dict[str, views.Unit] = _new(dict)
+    flaky: bool = True
+    recover: str | None = None
+    acked: dict[str, int] = _new(dict)
+    contents: int = 0
+    changed_at: float = -100.0
+    epoch: int = 0
+    hooks: dict[str, Iterator[None]] = _new(dict)
+    last: dict[str, Hook] = _new(dict)  # each unit's newest
+    hook_count: int = 0
+    acts: int = 0  # steps that were tried, wake-ups apart
+    ended: dict[str, plans.Plan] = _new(dict)
+    trace: list[str] | None = None
+    backup: generations.Detail = FILE
+    served: dict[str, tuple[int, int]] = _new(dict)  # token to its first and newest revision
+    recorded: set[str] = _new(set)
+    confirmed: set[int] = _new(set)
+    led: dict[str, int] = _new(dict)  # token to the member that raft leadership was moved to
+    alarms: dict[str, set[int]] = _new(dict)  # token to members with a CORRUPT alarm, 0: unnamed
+    opened: set[str] = _new(set)
+    strict: bool = True  # etcd before 3.5.30 and 3.6.11: one member down, and none is added
+    fences: bool = True
+    juju_once: bool = False  # a seeded bug: hooks ask Juju once, and etcd anew in each round
+    upgrade: upgrades.Upgrade | None = None
+    faulty: dict[str, str] = _new(dict)  # release to how it fails on data of another one
+    versions: dict[str, tuple[int, ...]] = _new(dict)  # token to the cluster's version
+    lowered: dict[str, tuple[int, ...]] = _new(dict)  # token to what its cluster goes down to
+    activates: bool = False  # a seeded bug: what is attached is what the next start runs
+    authorities: dict[str, Authority] = _new(dict)
+    rotated: bool = False  # before the first rotation all believe all
+
+    def __post_init__(self, seed: int | random.Random, units: int) -> None:
+        self.chance = seed if isinstance(seed, random.Random) else random.Random(seed)
+        self.authorities = {d: Authority.single(f"{d}-0") for d in stages.DOMAINS}
         for _ in range(units):
             self.add_unit()
-        self.planned = planned or units
+        self.planned = self.planned or units
         self.leader = next(iter(self.machines), "")
-        self.last: dict[str, Hook] = {}  # each unit's newest
-        self.upgrade: upgrades.Upgrade | None = None
-        self.faulty: dict[str, str] = {}  # release to how it fails on data of another one
-        self.versions: dict[str, tuple[int, ...]] = {}  # token to the cluster's version
-        self.lowered: dict[str, tuple[int, ...]] = {}  # token to what its cluster goes down to
-        self.activates = False  # a seeded bug: what is attached is what the next start runs
-        self.leased = 0.0  # until when Juju's leader leads, whatever comes
-        self.authorities = {d: Authority.single(f"{d}-0") for d in stages.DOMAINS}
-        self.rotated = False  # before the first rotation all believe all
 
     # Juju
 
@@ -335,7 +346,7 @@ class World:
         able = (m for m in self.machines.values() if m.up and not m.mute and not m.paused)
         names = [m.name for m in able if m.alive]
         names = names or list(self.machines)
-        before, self.leader = self.leader, self.random.choice(names) if names else ""
+        before, self.leader = self.leader, self.chance.choice(names) if names else ""
         if before in self.machines and self.leader != before:
             self.now = max(self.now, self.leased)  # Juju's lease runs out first
 
@@ -384,12 +395,14 @@ class World:
         """The same, of machines that reach each other and run members of the cluster `token`."""
         if not machines:
             return None
-        best = _newest(machines)
-        voters = _voters(best.members)
-        present = [m for m in machines if m.current and m.current.member in voters]
-        if len(present) < queries.quorum(len(voters)):
+        best, present = _newest(machines), machines
+        voters, needed = _voters(best.members)
+        for machine in machines:
+            if not machine.current or machine.current.member not in voters:
+                present = [m for m in present if m is not machine]
+        if len(present) < needed:
             return None
-        if len(present) < len(machines):
+        if present is not machines:
             best = _newest(present)
         if best.index < self.acked.get(token, 0):
             raise Violation(f"a quorum of {token} without an acknowledged entry")
@@ -405,15 +418,15 @@ class World:
         index = best.index + 1
         members = members if members is not None else best.members
         self.contents += 1
-        ids = {r.id for r in best.members}
-        learners = {r.id for r in best.members if r.learner}
+        records = _by_id(best.members)
         for machine in machines:
             data = machine.current
-            if data is None or data.member not in ids:
+            if data is None or data.member not in records:
                 continue
-            if data.member in learners and self.now < machine.caught_up_at:
+            learner = records[data.member].learner
+            if learner and self.now < machine.caught_up_at:
                 continue
-            if machine in present or data.member in learners:
+            if learner or machine in present:
                 data.index, data.members, data.content = index, members, self.contents
         self.acked[token] = index
         self.check_revisions(best, index)
@@ -557,7 +570,7 @@ class World:
                 )
         for machine in list(self.machines.values()):
             data = machine.current
-            if machine.running and data and self.random.random() < 0.3:
+            if machine.running and data and self.chance.random() < 0.3:
                 with contextlib.suppress(Refused):
                     self.commit(machine, data.token)
                 break
@@ -683,7 +696,9 @@ class World:
         if etcd.members is not None:
             others = [bag for name, bag in hook.bags.items() if name in hook.names]
             machine.seen = telling.seen(etcd, generation, [*others, hook.me], machine.seen)
-        began = machine.since.get(queries.silent_key(generation)) if generation else None
+        began = None
+        if generation and machine.since:
+            began = machine.since.get(queries.silent_key(generation))
         waited = 0.0 if began is None else self.now + machine.skew - began
         url = machine.url if machine.installed else None
         joins = len(machine.joins) - bisect.bisect(machine.joins, self.now - 3600)
@@ -763,16 +778,15 @@ class World:
             return views.Etcd(service, None, None, None, local, machine.stale and machine.running)
         best, present = found
         by_id = {m.current.member: m for m in told if m.current}
-        alarms = self.alarms.get(generation.token, ())
+        alarms, down = self.alarms.get(generation.token, ()), generation.token in self.lowered
         members = []
         for r in best.members:
             at = by_id.get(r.id)
             if at is None or at.current is None:
                 members.append(_member(r, r.id in alarms))
                 continue
-            well, data = not (self.flaky and self.random.random() < 0.02), at.current
-            told = data.index, at.ran, data.store, generation.token in self.lowered
-            members.append(_member(r, r.id in alarms, well, *told))
+            well, data = not (self.flaky and self.chance.random() < 0.02), at.current
+            members.append(_member(r, r.id in alarms, well, data.index, at.ran, data.store, down))
         led, first = self.led.get(generation.token), present[0].current
         if led is None or not any(m.current and m.current.member == led for m in present):
             led = first.member if first else None
@@ -825,11 +839,8 @@ class World:
         bag = self.bags.get(machine.name, hook.me)
         hook.me = bag
         if bag.last_started < machine.last_started or bag.turn_done < machine.turn_done:
-            hook.me = dataclasses.replace(
-                bag,
-                last_started=max(bag.last_started, machine.last_started),
-                turn_done=max(bag.turn_done, machine.turn_done),
-            )
+            started = max(bag.last_started, machine.last_started)
+            hook.me = _having_done(bag, started, max(bag.turn_done, machine.turn_done))
         hook.said_unanswered = bag.unanswered
         if self.rotated:
             yield  # what it has read of the authorities may be old by now
@@ -911,10 +922,7 @@ class World:
             yield
             self.run(machine)
             machine.turn_done = hook.turn.number
-        if (hook.me.last_started, hook.me.turn_done) != (machine.last_started, machine.turn_done):
-            hook.me = dataclasses.replace(
-                hook.me, last_started=machine.last_started, turn_done=machine.turn_done
-            )
+        hook.me = _having_done(hook.me, machine.last_started, machine.turn_done)
         if isinstance(step, steps.Wake) and hook.leaves:
             self.now += WAIT
         return ""
@@ -1040,12 +1048,9 @@ class World:
         copies = self.copies() if isinstance(step, _MOVING) else {}
         getattr(self, f"do_{type(step).__name__}")(machine, hook, step)
         self.check_copies(copies, step)
-        if before and hook.epoch == self.epoch and not ordered:
-            others = [
-                m for m in self.machines.values() if m is not machine and self.reach(m, machine)
-            ]
-            watch = [machine, *others]
-            if not any(self.quorum(m, token) for m in watch) and self.generation.token == token:
+        if before and hook.epoch == self.epoch and not ordered and not self.quorum(machine, token):
+            near = [m for m in self.machines.values() if self.reach(m, machine)]
+            if not any(self.quorum(m, token) for m in near) and self.generation.token == token:
                 records = machine.current.members if machine.current else ()
                 alone = sum(not r.learner for r in records) <= 2 and isinstance(
                     step, steps.Restart
@@ -1288,7 +1293,7 @@ class World:
         self.commit(machine, token)
         to = self.lowered[token] = self.versions[token] = versions.minor_of(step.version)
         for other in self.peers(machine, token):
-            if other.current and self.random.random() < 0.7:  # the others take longer
+            if other.current and self.chance.random() < 0.7:  # the others take longer
                 other.current.store = to
 
     def do_CancelLower(  # noqa: N802
@@ -1494,6 +1499,13 @@ _once = functools.lru_cache(4096)
 _unit, _facts, _releases = _once(views.Unit), _once(views.DiskFacts), _once(views.Releases)
 
 
+def _having_done(unit: views.Unit, last_started: int, turn_done: int) -> views.Unit:
+    if unit.last_started == last_started and unit.turn_done == turn_done:
+        return unit
+    changed = {**vars(unit), "last_started": last_started, "turn_done": turn_done}
+    return views.Unit(*changed.values())  # `dataclasses.replace` asks each field what it is
+
+
 @_once
 def _dying(unit: views.Unit) -> views.Unit:
     return dataclasses.replace(unit, alive=False)
@@ -1510,11 +1522,13 @@ def _by_id(members: tuple[Record, ...]) -> dict[int, Record]:
 
 
 @functools.lru_cache
-def _voters(members: tuple[Record, ...]) -> frozenset[int]:
-    return frozenset(r.id for r in members if not r.learner)
+def _voters(members: tuple[Record, ...]) -> tuple[frozenset[int], int]:
+    """Their IDs, and how many of them are a quorum."""
+    voters = frozenset(r.id for r in members if not r.learner)
+    return voters, queries.quorum(len(voters))
 
 
-@functools.lru_cache
+@_once
 def _member(
     r: Record,
     corrupt: bool,
@@ -1574,7 +1588,7 @@ class Hook:
         if world.flaky:
             # Juju's agent hands out the databag of a unit as it was at its last `changed`.
             for name, bag in world.older.items():
-                if name in self.bags and world.random.random() < 0.2:
+                if name in self.bags and world.chance.random() < 0.2:
                     self.bags[name] = bag
         self.names: dict[str, bool] = {}  # units by Juju's goal state, and whether they live
         self.writes: dict[str, object] = {}

@@ -499,11 +499,11 @@ def test_given_every_disk_lost_when_a_unit_has_no_room_then_the_backup_is_fetche
         events.seen.pop(machine.name)
     tried: list[str] = []
 
-    def refuse(machine: simulator.Machine, _: simulator.Hook, step: steps.Prepare) -> None:
+    def refuse(_: simulator.World, machine: simulator.Machine, *__: object) -> None:
         tried.append(machine.name)
         raise simulator.Refused("no space left")
 
-    monkeypatch.setattr(world, "do_Prepare", refuse)
+    monkeypatch.setattr(simulator.World, "do_Prepare", refuse)
     events.run(300, settle=False)
     assert len(tried) <= 3
     monkeypatch.undo()
