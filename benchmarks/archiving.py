@@ -89,8 +89,7 @@ def _checked(units: int, members: str) -> Iterator[Figure]:
 def measure_unsaturated() -> Iterator[Figure]:
     """The latency once more, while one client writes as fast as it is answered, and pauses 5 ms.
 
-    Etcd's check takes all of two processors that members, clients and store share. A write waits
-    for one then, and a few percent more work for them double that.
+    Etcd's check takes all of two processors that members, clients and store share.
     """
     latency: dict[bool, list[float]] = {True: [], False: []}
     for _ in range(ROUNDS):
