@@ -104,7 +104,7 @@ class Stream:
             ":authority": url.netloc,
             ":path": "/etcdserverpb.Watch/Watch",
             "content-type": "application/grpc",
-            "te": "trailers",
+            "te": "trailers",  # codespell:ignore
         }
         self._http.send_headers(_CALL, [*headers.items(), *grpc_calls.HAS_LEADER])
         body = b"\x0a\x01\x00\x12\x01\x00\x18" + protowire.encoded(self._start) + b"\x20\x01"
