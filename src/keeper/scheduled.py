@@ -87,6 +87,7 @@ class Keeper:
         self._sealed = False
         self._told = ""
         self._written = 0.0
+        self._lasting: keeper_files.Status | None = None  # what was written, but for what moves
         self.status = keeper_files.Status.read(status)
 
     def step(self) -> float:
@@ -439,14 +440,12 @@ class Keeper:
     def _say(self, now: float, **changes: Any) -> None:
         """Write the status, and wake the charm when it is another one for `juju status`."""
         unit = self._config.unit if self._config else self.status.unit
-        before = self.status
-        self.status = dataclasses.replace(before, at=now, unit=unit, **changes)
-        moved = {"at": 0.0, "revision": 0, "next_at": 0.0}
-        same = dataclasses.replace(before, **moved) == dataclasses.replace(self.status, **moved)
+        self.status = dataclasses.replace(self.status, at=now, unit=unit, **changes)
+        lasting = dataclasses.replace(self.status, at=0.0, revision=0, next_at=0.0)
         trouble = self.status.trouble(now) or self._archiving.trouble(now)
         news = bool(trouble) != bool(self._told)
-        if news or not same or now - self._written > _WRITE:  # whoever is woken reads it
-            self._written = now
+        if news or lasting != self._lasting or now - self._written > _WRITE:
+            self._written, self._lasting = now, lasting  # whoever is woken reads it
             try:
                 keeper_files.write(self._status_file, self.status.to_json())
             except OSError as error:  # a full disk: the data, and backups, may have another

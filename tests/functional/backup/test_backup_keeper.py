@@ -242,6 +242,7 @@ def test_given_a_backup_from_the_future_when_looking_then_backups_go_on_and_it_i
     unit, etcd, remote
 ):
     first = unit.until(lambda s: s.newest)
+    assert not unit.keeper._proving.reads, "a proof would write the manifest anew"
     backups = catalogs.Catalog(remote, "here")
     (manifest,) = backups.read().manifests
     late = time.time() + 30 * 86400

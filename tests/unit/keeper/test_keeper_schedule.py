@@ -438,3 +438,10 @@ def test_given_an_archive_that_falls_behind_when_looked_at_then_the_charm_wakes_
         (tmp_path / archive_status.FILE.name).write_text(told.to_json())
         unit.keeper._say(unit.now)
     assert len(woken) == 2
+
+
+def test_given_a_backup_when_it_is_stored_then_the_status_tells_of_it_at_once(unit):
+    unit.etcd.written += 1
+    while len(unit.backups) < 2:
+        unit.go_on(1, every=600)
+    assert keeper_files.Status.read(unit.keeper._status_file).newest == unit.backups[0].id
