@@ -318,6 +318,7 @@ def main() -> int:
         sys.stdout.flush()
 
     processes.PATH = os.environ["PATH"]  # the keeper's, which started this
+    processes.give_way()
     try:
         say(_work(json.load(sys.stdin), say))
     except rclone_errors.RemoteError as error:

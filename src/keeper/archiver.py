@@ -296,6 +296,7 @@ def main() -> int:
     """Archive as standard input says, until that is closed."""
     logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s", stream=sys.stderr)
     outside.guard_logs()
+    processes.give_way()  # to etcd, as all of the keeper's service does
     with contextlib.suppress(PermissionError):  # in a container
         os.setpriority(os.PRIO_PROCESS, 0, 0)  # a change waits for no backup beside it
     threading.excepthook = _end_with_thread

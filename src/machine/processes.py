@@ -14,6 +14,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import time
 from typing import TYPE_CHECKING
 
 import errors
@@ -29,6 +30,8 @@ WORKER = "etcd-worker"
 """A user without any rights, who works on bytes from outside."""
 DEVNULL, PIPE, STDOUT = subprocess.DEVNULL, subprocess.PIPE, subprocess.STDOUT
 _SETPRIV = ("/usr/bin/setpriv", "--clear-groups", "--no-new-privs")
+_AUTOGROUP = pathlib.Path("/proc/self/autogroup")
+_TRIES = 10
 _UMASK = 0o077
 _SHOWN = 0o022  # of another user, whose files we read without being allowed more than anyone
 _SOURCES = pathlib.Path(__file__).resolve().parents[1]
@@ -188,6 +191,23 @@ def start(
         pass_fds=descriptors,
         start_new_session=session,
     )
+
+
+def give_way() -> None:
+    """Have the session that this process leads be as nice as the process is.
+
+    Where systemd cannot weigh services, as in some containers, Linux may weigh sessions, all
+    alike: a process's own niceness then counts within its session alone (sched(7), autogroup).
+    """
+    nice = os.getpriority(os.PRIO_PROCESS, 0)
+    if nice <= 0 or os.getsid(0) != os.getpid():
+        return
+    with contextlib.suppress(OSError):  # a kernel that weighs none
+        for _ in range(_TRIES):
+            with contextlib.suppress(BlockingIOError):  # it takes one such word in 0.1 s
+                _AUTOGROUP.write_text(str(nice))
+                return
+            time.sleep(0.1)
 
 
 def end(process: subprocess.Popen[bytes], patience: float = 0.5) -> None:

@@ -6,6 +6,7 @@ import json
 import pathlib
 import time
 
+import archives
 import bucket
 import pytest
 from cluster_under_test import Cluster, eventually
@@ -50,6 +51,16 @@ def restore(cluster: Cluster, expected: str, **moment: str) -> str:
     cluster.wait_healthy(UNITS)
     assert len(cluster.hashes()) == 1
     return told
+
+
+def test_given_a_kernel_that_weighs_sessions_when_a_unit_archives_then_etcd_goes_first(
+    cluster: Cluster,
+):
+    unit = archives.goes_on(cluster)
+    if not cluster.shell(unit, "ls /proc/self/autogroup", ok=False).strip():
+        pytest.skip("this kernel weighs no sessions")
+    told = cluster.shell(unit, "cat /proc/$(pgrep -of '[k]eeper.archiver')/autogroup")
+    assert told.split()[-1] == "10"
 
 
 def test_given_a_prefix_deleted_by_mistake_under_load_when_its_time_is_restored_then_it_is_back(
