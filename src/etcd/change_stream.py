@@ -35,6 +35,8 @@ _WINDOW = 16 << 20  # bytes that the member may send ahead: the kernel holds wha
 _BURST = 256 << 10  # bytes that are taken from the socket at once
 _RECORD = 16 << 10  # bytes of a TLS record at most: one read takes no more
 _CALL = 1  # the ID of a connection's first stream
+_FRAME = struct.Struct(">IBI")  # of HTTP/2: length and type in one, flags, stream
+_PAYLOAD = 16 << 10  # bytes of a frame at most
 _PREFIX = struct.Struct(">BI")  # of a message: whether it is compressed, and its length
 # WatchRequest: create_request = 1 (key 1, range_end 2, start_revision 3, progress_notify 4),
 # progress_request = 3. Fragments stay off: etcd sizes their whole message anew for each event.
@@ -63,7 +65,7 @@ class Stream:
         self._source, self._tls, self._start = source, tls, start
         self._http = h2.connection.H2Connection(h2.config.H2Configuration())
         self._open = contextlib.ExitStack()
-        self._asked = 0.0  # how far the stream is; monotonic
+        self._asked = self._asks = 0.0  # how far the stream is, last and next; monotonic
 
     def __iter__(self) -> Iterator[bytes]:
         """Each response, serialized, from the first change on.
@@ -82,6 +84,11 @@ class Stream:
             raise self._error("DEADLINE_EXCEEDED", "") from error
         except (OSError, gateway.UnusableError, h2.exceptions.H2Error) as error:
             raise self._error("UNAVAILABLE", str(error)) from error
+
+    def answer_by(self, then: float) -> None:
+        """Have a response come then, monotonic seconds, also where nothing is written."""
+        if self._asked < then < self._asks:
+            self._asks = then
 
     def close(self) -> None:
         """End it."""
@@ -113,6 +120,7 @@ class Stream:
 
     def _ask(self, request: bytes) -> None:
         self._asked = time.monotonic()
+        self._asks = self._asked + _ASK
         self._http.send_data(_CALL, _PREFIX.pack(False, len(request)) + request)
 
     def _parts(self, line: ssl.SSLSocket) -> Iterator[bytes]:
@@ -124,18 +132,19 @@ class Stream:
             errors.EtcdError: the member ended the call.
             OSError: the connection failed; TimeoutError where the member is silent.
         """
-        silent = 0.0
+        silent, frames = 0.0, bytearray()
         while silent < _SILENCE:
-            if time.monotonic() - self._asked >= _ASK:
+            if time.monotonic() >= self._asks:
                 self._ask(_PROGRESS)
             if due := self._http.data_to_send():
                 line.settimeout(_SILENCE)
                 line.sendall(due)
-            come, waited = _read(line, self._asked + _ASK)
+            come, waited = _read(line, self._asks)
             self.waited += waited
             silent += waited
+            frames += come
             taken = 0
-            for event in self._http.receive_data(come):
+            for event in self._http.receive_data(b"".join(joined(frames))):
                 if isinstance(event, h2.events.DataReceived):
                     silent, taken = 0.0, taken + event.flow_controlled_length
                     yield event.data
@@ -195,6 +204,33 @@ def _record(line: ssl.SSLSocket) -> bytes:
     if not (record := line.recv(_RECORD)):
         raise ConnectionError("it closed the connection")
     return record
+
+
+def joined(come: bytearray) -> Iterator[bytes]:
+    """Take the frames that are whole from the beginning of what has come, as few as they can be.
+
+    Each response has one of its own, and h2 takes longer for a frame than anybody else does for a
+    response. DATA without flags says the same in one frame as in several that follow each other.
+    """
+    at, data = 0, bytearray()
+    while len(come) - at >= _FRAME.size:
+        first, flags, stream = _FRAME.unpack_from(come, at)
+        size, kind = divmod(first, 256)
+        end = at + _FRAME.size + size
+        if end > len(come):
+            break
+        plain = (kind, flags, stream) == (0, 0, _CALL)
+        if data and (not plain or len(data) + size > _PAYLOAD):
+            yield _FRAME.pack(len(data) << 8, 0, _CALL) + data
+            data.clear()
+        if plain:
+            data += come[end - size : end]
+        else:
+            yield bytes(come[at:end])
+        at = end
+    del come[:at]
+    if data:
+        yield _FRAME.pack(len(data) << 8, 0, _CALL) + data
 
 
 def _whole(come: bytearray) -> Iterator[bytes]:

@@ -180,11 +180,8 @@ class Archiver:
         whole = False
         try:
             for message in stream:
-                changes = writer.add(time.time_ns(), message)
-                if changes:
-                    self._came.setdefault(0, time.time())
-                for change in changes:
-                    self._lookout.ask(change.lease)
+                if self._take(writer, message):  # no other change may come for long
+                    stream.answer_by(self._began + self._config.archive_interval)
                 if not whole and writer.last >= self._head:
                     # etcd may leave out deletions of a revision that it compacts meanwhile.
                     if not self._client.holds(after):
@@ -212,6 +209,15 @@ class Archiver:
         self._came.pop(0, None)
         self._until = min(self._until, time.time())  # by a clock that was ahead
         return segments.Writer(self._spool.folder / "next", self._here.cluster_id, after)
+
+    def _take(self, writer: segments.Writer, message: bytes) -> bool:
+        """Add a response to the segment; whether it tells of changes."""
+        changes = writer.add(time.time_ns(), message)
+        if changes:
+            self._came.setdefault(0, time.time())
+        for change in changes:
+            self._lookout.ask(change.lease)
+        return bool(changes)
 
     def _due(self, writer: segments.Writer) -> bool:
         """Whether a segment ends here: where the remote is slow, they become larger, not more."""

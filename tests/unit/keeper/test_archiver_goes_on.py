@@ -56,6 +56,10 @@ class Stream:
 
     def __init__(self, messages: list[bytes]) -> None:
         self._messages = messages
+        self.wanted: set[float] = set()
+
+    def answer_by(self, then: float) -> None:
+        self.wanted.add(then)
 
     def __iter__(self) -> Iterator[bytes]:
         yield from self._messages
@@ -81,6 +85,17 @@ def test_given_a_remote_that_was_away_when_it_is_back_then_no_revision_is_given_
         archiving._follow(archiving._start(), "here")
     assert [(s.first, s.last) for s in archiving._spool.waiting()] == [(11, 15)]
     assert archiving.status.gap == ""
+
+
+@pytest.mark.parametrize("written", [True, False])
+def test_given_changes_when_no_more_may_come_then_a_response_is_wanted_for_their_segments_end(
+    archiving, monkeypatch, written
+):
+    stream = Stream([response(), *[response(put(11, b"k"))] * written])
+    monkeypatch.setattr(Etcd, "changes", lambda *_: stream)
+    with pytest.raises(errors.UnreachableError):
+        archiving._follow(archiving._start(), "here")
+    assert stream.wanted == ({archiving._began + 1.0} if written else set())
 
 
 def test_given_a_stream_that_never_gets_further_when_tried_for_long_then_a_backup_is_wanted(
