@@ -1,12 +1,16 @@
-"""p, q, r: what an archive of changes costs: lag, a processor's time, the latency of writes."""
+"""p, q, r: what an archive of changes costs: lag, a processor's time, the latency of writes.
+
+Two clusters stand side by side, one with the archive and one without, and are written to in short
+turns. A host's speed moves by more within a minute than the archive may cost: it is the same for
+two turns that follow each other.
+"""
 
 from __future__ import annotations
 
-import concurrent.futures
 import contextlib
+import dataclasses
 import os
 import pathlib
-import shlex
 import statistics
 import tempfile
 import time
@@ -16,7 +20,7 @@ import archives
 import bucket
 
 from backup import archive
-from benchmarks import bench, watching
+from benchmarks import bench, steady, watching
 from benchmarks.bench import Cluster, Figure, say
 
 if TYPE_CHECKING:
@@ -24,145 +28,118 @@ if TYPE_CHECKING:
 
     import jubilant
 
-UNITS = 3
-ROUNDS = 3  # one stall of the disk decides the p99 of its minute: the median counts
-LOAD = "m"  # etcdctl's name for a thousand writes a second, for a minute
+PAIRS = 61  # of turns
+_SURE = 23  # of so many, the ranks from each end between which their median lies (sign test)
+TURN = 3.0  # seconds of writes
+REST = 1.5  # seconds after a turn: what the archive still does for it is none of the next one's
 LAG = 2.0  # seconds that a change may be late, where it goes up each second
 SHARE = 0.15  # of one core
+_GIVES_WAY = "echo 10 | sudo tee /proc/$(pidof rclone)/autogroup || true"
 _PROGRAM = b"keeper.archiver"
-# Tells when each segment was first there: all machines have one monotonic clock.
-_SEEN = """\
-import pathlib, sys, time
-seen, end = set(), time.monotonic() + float(sys.argv[2])
-while time.monotonic() < end:
-    for path in pathlib.Path(sys.argv[1]).rglob("*.seg"):
-        if path not in seen:
-            seen.add(path)
-            print(time.monotonic(), "/".join(path.parts[-2:]))
-    time.sleep(0.05)
-"""
-_ALONE = 30  # seconds in which one client writes
-_LOOKS = 75  # seconds: the minute, and what comes late
 
 
 def measure() -> Iterator[Figure]:
-    """Three members under etcd's check: with it and the store they want more than two cores."""
-    return _checked(UNITS, "three members")
-
-
-def measure_one_member() -> Iterator[Figure]:
-    """The same load on one member, which has two processors as each has on a machine of its own.
-
-    The member that is watched for the archive takes every write as well.
-    """
-    return _checked(1, "one member")
-
-
-def _checked(units: int, members: str) -> Iterator[Figure]:
-    """With the archive and without in turn, while etcd's own check writes.
-
-    Each minute has a new cluster: an archive that is turned on again has a gap, and would be
-    measured together with the backup that closes it.
-    """
-    latency: dict[bool, list[float]] = {True: [], False: []}
-    lags: list[float] = []
-    shares: list[float] = []
-    for _ in range(ROUNDS):
-        for archived, taken in latency.items():
-            written: list[watching.Write] = []
-            with _deployed(units, archived) as (cluster, machine, writes):
-                say(f"a minute {'with' if archived else 'without'} the archive")
-                share, seen = _minute(cluster, machine, writes, written)
-            taken.append(watching.p99(written))
-            say(f"a write: {taken[-1]:.0f} ms at p99")
-            if archived:
-                late = _lags(written, seen)
-                say(f"{share:.2f} cores for the archive; its lag: {_p99(late):.1f} s at p99")
-                shares.append(share)
-                lags += late
-    yield Figure(f"p99 of the archive's lag, {members}", _p99(lags), LAG, 1)
-    yield Figure(f"the archiver's share of a core, {members}", max(shares), SHARE, 1, "cores")
-    on, off = (bench.median(latency[archived]) for archived in (True, False))
-    yield Figure(f"p99 of a write with the archive against none, {members}", on, off, 1.1, "ms")
+    """Three members at a thousand writes a second, which takes two cores whole."""
+    return _compared(3, 1000)
 
 
 def measure_unsaturated() -> Iterator[Figure]:
-    """The latency once more, while one client writes as fast as it is answered, and pauses 5 ms.
-
-    Etcd's check takes all of two processors that members, clients and store share.
-    """
-    latency: dict[bool, list[float]] = {True: [], False: []}
-    for _ in range(ROUNDS):
-        for archived, taken in latency.items():
-            written: list[watching.Write] = []
-            with _deployed(UNITS, archived) as (_, _, writes), writes.timed(written):
-                time.sleep(_ALONE)
-            taken.append(watching.p99(written))
-            rate, way = len(written) / _ALONE, "with" if archived else "without"
-            say(f"{rate:.0f} writes a second {way} the archive: {taken[-1]:.1f} ms at p99")
-    on, off = (bench.median(latency[archived]) for archived in (True, False))
-    yield Figure("p99 of one client's write with the archive, against without", on, off, 1.1, "ms")
+    """The same at a tenth of that."""
+    return _compared(3, 100)
 
 
-def _p99(seconds: Sequence[float]) -> float:
-    return statistics.quantiles(seconds, n=100)[98]
+def measure_one_member() -> Iterator[Figure]:
+    """One member: the one that is watched for the archive takes every write as well."""
+    return _compared(1, 1000)
+
+
+@dataclasses.dataclass
+class _Side:
+    """One of the two clusters, and what was written to it in each turn."""
+
+    clients: steady.Clients
+    turns: list[list[watching.Write]] = dataclasses.field(default_factory=list)
+
+    @property
+    def written(self) -> list[watching.Write]:
+        return [write for turn in self.turns for write in turn]
+
+    @property
+    def p99(self) -> list[float]:
+        return [watching.p99(turn) for turn in self.turns]
+
+
+def _compared(units: int, rate: int) -> Iterator[Figure]:
+    case = f"{units} member{'s' * (units > 1)} at {rate} writes a second"
+    with _side_by_side(units) as (juju, machine, on, off):
+        for side in (on, off):
+            side.clients.write(rate, TURN)  # connections, and etcd's memory
+            time.sleep(REST)
+        say(f"{PAIRS} turns with the archive, and as many without")
+        computed = watching.processor(_PROGRAM)
+        for pair in range(PAIRS):
+            for side in (off, on) if pair % 2 else (on, off):
+                side.turns.append(side.clients.write(rate, TURN))
+                time.sleep(REST)
+        share = (watching.processor(_PROGRAM) - computed) / (PAIRS * TURN)
+        late = _lags(on.written, _stored(juju, machine))
+    yield Figure(f"p99 of the lag, {case}", statistics.quantiles(late, n=100)[98], LAG, 1)
+    yield Figure(f"the archiver's share of a core, {case}", share, SHARE, 1, "cores")
+    pairs = sorted(zip(on.p99, off.p99, strict=True), key=lambda pair: pair[0] / pair[1])
+    low, high = (pairs[rank][0] / pairs[rank][1] for rank in (_SURE - 1, -_SURE))
+    say(f"the median of such pairs lies between {low:.2f}x and {high:.2f}x, with 96 % confidence")
+    name = f"p99 of a write with the archive against none, {case}"
+    yield Figure(f"{name}, median pair of turns", *pairs[PAIRS // 2], 1.1, "ms")
+    # No goal: the few turns in which the host stood still decide this one.
+    whole = [watching.p99(side.written) for side in (on, off)]
+    yield Figure(f"{name}, all turns together", whole[0], whole[1], unit="ms")
 
 
 @contextlib.contextmanager
-def _deployed(units: int, archived: bool) -> Iterator[tuple[Cluster, str, watching.Writes]]:
-    """A cluster at rest, the machine of its bucket, and a client.
+def _side_by_side(units: int) -> Iterator[tuple[jubilant.Juju, str, _Side, _Side]]:
+    """A model, the machine of its bucket, and the clusters with the archive and without, at rest.
 
-    The bucket's server shares the processors, which a store elsewhere does not: it goes first, or
-    its waiting would be the archive's lag.
+    The bucket's server shares the processors, which a store elsewhere does not: it gives way as
+    the archiver does, and what it waits counts as the archive's lag.
     """
-    config = {"archive-interval": "1s", "archive": archived}
-    with (
-        bench.backed_up(units, config) as (cluster, machine, _),
-        tempfile.TemporaryDirectory() as folder,
-    ):
-        cluster.juju.ssh(machine, "sudo renice --priority -10 --pid $(pidof rclone)")
-        writes = watching.Writes(cluster, pathlib.Path(folder))
-        if archived:
-            archives.goes_on(cluster)
-        os.sync()  # what was deployed goes to the disk now, and not in the minute
-        yield cluster, machine, writes
+    config = {"archive-interval": "1s", "archive": True}
+    with contextlib.ExitStack() as stack:
+        archived, machine, address = stack.enter_context(bench.backed_up(units, config))
+        juju = archived.juju
+        juju.deploy(bench.charm(), "plain", num_units=units)
+        bucket.use(juju, address, "plain")
+        plain = Cluster(juju, "plain").wait_healthy(units, timeout=600)
+        juju.ssh(machine, _GIVES_WAY)
+        sides = []
+        for cluster in (archived, plain):
+            folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
+            clients = stack.enter_context(contextlib.closing(steady.Clients(cluster, folder)))
+            sides.append(_Side(clients))
+        archives.goes_on(archived)
+        os.sync()  # what was deployed goes to the disk now, and not in a turn
+        yield juju, machine, sides[0], sides[1]
 
 
-def _minute(
-    cluster: Cluster, machine: str, writes: watching.Writes, written: list[watching.Write]
-) -> tuple[float, dict[archive.Segment, float]]:
-    """The archiver's share of a core while etcd's check writes, and when segments came."""
-    endpoints = ",".join(
-        f"https://{unit.public_address}:2379" for unit in cluster.units().values()
-    )
-    with concurrent.futures.ThreadPoolExecutor(1) as pool:
-        looks = pool.submit(_segments, cluster.juju, machine)
-        computed = watching.processor(_PROGRAM)
-        with writes.timed(written), bench.stopwatch() as seconds:
-            lines = "tr '\\r' '\\n' | grep -E '^(PASS|FAIL)'"  # and none of its progress
-            check = f"check perf --load={LOAD} 2>&1 | {lines}"
-            told = cluster.etcdctl(cluster.leader(), check, endpoints=endpoints)
-            share = (watching.processor(_PROGRAM) - computed) / seconds()
-        say("; ".join(told.split("\n")).strip("; "))
-        return share, looks.result()
+def _stored(juju: jubilant.Juju, machine: str) -> dict[archive.Segment, float]:
+    """When each segment was whole in the bucket, monotonic seconds.
+
+    That is when its file changed last: all machines have one clock.
+    """
+    found = juju.ssh(machine, f"sudo find {bucket.FOLDER} -name '*.seg' -printf '%C@ %p\\n'")
+    ahead = time.time() - time.monotonic()
+    stored: dict[archive.Segment, float] = {}
+    for line in found.splitlines():
+        at, path = line.split()
+        if segment := archive.Segment.read("/".join(path.split("/")[-2:])):
+            stored[segment] = float(at) - ahead
+    return stored
 
 
-def _segments(juju: jubilant.Juju, machine: str) -> dict[archive.Segment, float]:
-    """When each segment was in the bucket first, monotonic seconds."""
-    look = f"sudo python3 -c {shlex.quote(_SEEN)} {bucket.FOLDER} {_LOOKS}"
-    seen: dict[archive.Segment, float] = {}
-    for line in juju.ssh(machine, look).splitlines():
-        at, name = line.split()
-        if segment := archive.Segment.read(name):
-            seen[segment] = float(at)
-    return seen
-
-
-def _lags(written: Sequence[watching.Write], seen: dict[archive.Segment, float]) -> list[float]:
+def _lags(written: Sequence[watching.Write], stored: dict[archive.Segment, float]) -> list[float]:
     """Seconds after which each write was in the bucket; what never came counts for all of them."""
     end = time.monotonic()
     return [
-        min((at for s, at in seen.items() if s.first <= write.revision <= s.last), default=end)
+        min((at for s, at in stored.items() if s.first <= write.revision <= s.last), default=end)
         - write.at
         for write in written
     ]

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
 MIB = 1024**2
+_TOLD = 40  # lines of the log before a hook failed
 RATE = 40.0
 """Writes a second of each client, where gaps between them are measured."""
 
@@ -91,10 +92,16 @@ _named: list[pathlib.Path] = []
 
 @contextlib.contextmanager
 def model() -> Iterator[jubilant.Juju]:
-    """A model of its own, destroyed at the end."""
+    """A model of its own, destroyed at the end with its log: a hook's failure is told before."""
     with jubilant.temp_model() as juju:
         juju.wait_timeout = 600
         yield juju
+        lines = juju.debug_log().splitlines()
+    for number, line in enumerate(lines):
+        if 'hook "' in line and "failed" in line:
+            unit = line.partition(" ")[0]
+            own = [each for each in lines[: number + 1] if each.startswith(unit)]
+            say("\n".join(["a hook failed:", *own[-_TOLD:]]))
 
 
 @contextlib.contextmanager
