@@ -65,7 +65,8 @@ class Stream:
         self._source, self._tls, self._start = source, tls, start
         self._http = h2.connection.H2Connection(h2.config.H2Configuration())
         self._open = contextlib.ExitStack()
-        self._asked = self._asks = 0.0  # how far the stream is, last and next; monotonic
+        self._asked = 0.0  # how far the stream is; monotonic
+        self._wanted = 0.0
 
     def __iter__(self) -> Iterator[bytes]:
         """Each response, serialized, from the first change on.
@@ -87,8 +88,7 @@ class Stream:
 
     def answer_by(self, then: float) -> None:
         """Have a response come then, monotonic seconds, also where nothing is written."""
-        if self._asked < then < self._asks:
-            self._asks = then
+        self._wanted = then
 
     def close(self) -> None:
         """End it."""
@@ -120,8 +120,13 @@ class Stream:
 
     def _ask(self, request: bytes) -> None:
         self._asked = time.monotonic()
-        self._asks = self._asked + _ASK
         self._http.send_data(_CALL, _PREFIX.pack(False, len(request)) + request)
+
+    @property
+    def _asks(self) -> float:
+        """When the member is asked next, monotonic seconds."""
+        usual = self._asked + _ASK
+        return self._wanted if self._asked < self._wanted < usual else usual
 
     def _parts(self, line: ssl.SSLSocket) -> Iterator[bytes]:
         """The call's answer as it comes.

@@ -66,19 +66,21 @@ def test_given_no_writes_and_a_reader_that_stays_away_when_it_reads_on_then_it_g
         assert next(filter(None, map(chain.follow, responses)))[0].key == b"second"
 
 
-def test_given_no_writes_when_a_response_is_wanted_by_a_time_then_it_comes_then(
-    cluster, monkeypatch
+@pytest.mark.parametrize("wanted", [0.3, 2.3])
+def test_given_no_writes_when_a_response_is_wanted_by_a_time_then_the_member_is_asked_for_it(
+    cluster, monkeypatch, wanted
 ):
-    """Else none would come before the stream is given up."""
+    """Also where it is asked once more before that, as it always is."""
     (node,) = cluster.found(1).nodes
-    monkeypatch.setattr(change_stream, "_ASK", 30.0)
+    monkeypatch.setattr(change_stream, "_ASK", 2.0)
     with contextlib.closing(cluster.client().changes(node.client_url, 2)) as stream:
         responses = iter(stream)
         next(responses)
-        for _ in range(2):
-            stream.answer_by(then := time.monotonic() + 0.3)
+        stream.answer_by(then := stream._asked + wanted)
+        while stream._asked < then:
+            assert stream._asks <= then
             next(responses)
-            assert then <= time.monotonic() < then + 20
+        assert stream._asks == stream._asked + 2.0
 
 
 def test_given_a_member_that_stands_still_when_read_then_it_is_given_up(cluster, monkeypatch):
