@@ -231,23 +231,24 @@ def test_given_a_process_that_was_killed_when_ended_then_what_it_started_ends_to
 @pytest.mark.skipif(not processes._AUTOGROUP.exists(), reason="this kernel weighs no sessions")
 @pytest.mark.parametrize("leads", [True, False])
 def test_given_nice_processes_when_they_give_way_at_once_then_their_own_sessions_do(leads):
+    """Each has a new session: whoever runs the tests may be in a nice one, or in none."""
     nice = min(os.getpriority(os.PRIO_PROCESS, 0) + 3, 19)
-    before = processes._AUTOGROUP.read_text().split()[-1]
     script = (
         "import os, sys; from machine import processes as p; os.nice(3); sys.stdin.read(); "
         "p.give_way(); print(p._AUTOGROUP.read_text())"
     )
     without_rights = ["setpriv", "--bounding-set=-sys_admin"] * (os.geteuid() == 0)
+    leader = [] if leads else ["sh", "-c", '"$@"; exit', "sh"]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-    command = [*without_rights, sys.executable, "-c", script]
+    command = [*leader, *without_rights, sys.executable, "-c", script]
     with contextlib.ExitStack() as stack:
         all_of_them = [
             stack.enter_context(
-                subprocess.Popen(command, cwd=ROOT / "src", start_new_session=leads, **pipes)
+                subprocess.Popen(command, cwd=ROOT / "src", start_new_session=True, **pipes)
             )
             for _ in range(3)
         ]
         for each in all_of_them:
             each.stdin.close()
         told = {each.stdout.read().split()[-1] for each in all_of_them}
-    assert told == {str(nice) if leads else before}
+    assert told == {str(nice if leads else 0)}
