@@ -61,8 +61,11 @@ class Daemon(rclone_process.Process):
             os.fchmod(source, 0o755)
             self._source = rclone_process.through(source)
             believed, shown, kept = map(rclone_process.through, (ca, cert, key))
-            self._tls = ssl.create_default_context(cadata=signer.ca.decode())
-            self._tls.load_cert_chain(shown, kept)
+            tls = ssl.create_default_context(cadata=signer.ca.decode())
+            tls.load_cert_chain(shown, kept)
+            self._online = http.client.HTTPSConnection(
+                _LOOPBACK, self._port, timeout=rclone_process.STALL, context=tls
+            )
             arguments = ["rcd", "--rc-addr", f"{_LOOPBACK}:{self._port}", *rclone.UPLOADS]
             arguments += ["--rc-no-auth", "--rc-client-ca", believed]  # the key is its password
             arguments += ["--rc-cert", shown, "--rc-key", kept]
@@ -108,17 +111,29 @@ class Daemon(rclone_process.Process):
             return False
 
     def _done(self, what: str, **parameters: str) -> bool:
-        """Ask for something; whether it was done."""
-        timeout = rclone_process.STALL
-        online = http.client.HTTPSConnection(
-            _LOOPBACK, self._port, timeout=timeout, context=self._tls
-        )
-        with contextlib.closing(online):
-            online.request("POST", f"/{what}", json.dumps(parameters), _JSON)
-            return online.getresponse().status == http.client.OK
+        """Ask for something that may be done twice; whether it was done.
+
+        The connection stays, since a handshake costs both sides more than the question does.
+        The daemon ends one that has been idle for a minute.
+        """
+        if self._online.sock:
+            with contextlib.suppress(ConnectionError, ssl.SSLError):
+                return self._asked(what, parameters)
+        return self._asked(what, parameters)
+
+    def _asked(self, what: str, parameters: dict[str, str]) -> bool:
+        try:
+            self._online.request("POST", f"/{what}", json.dumps(parameters), _JSON)
+            answer = self._online.getresponse()
+            answer.read()
+        except (OSError, http.client.HTTPException):
+            self._online.close()
+            raise
+        return answer.status == http.client.OK
 
     def close(self) -> None:
         """End it."""
+        self._online.close()
         rclone_process.end(self._process)
 
 

@@ -70,6 +70,17 @@ def test_given_any_remote_when_files_go_up_then_one_process_sends_all_but_the_fi
     assert spooled.stored() == ["1", "2", "3", "4"]
 
 
+def test_given_a_daemon_when_files_go_up_then_one_connection_serves_until_it_is_ended(proxied):
+    stays = proxied.send("1", "2")
+    line = proxied.uploader._daemon._online.sock
+    proxied.send("3")
+    assert line and proxied.uploader._daemon._online.sock is line
+    with socket.socket(fileno=os.dup(line.fileno())) as below_tls:
+        below_tls.shutdown(socket.SHUT_RDWR)
+    assert proxied.send("4", "5") == stays
+    assert proxied.stored() == ["1", "2", "3", "4", "5"]
+
+
 def test_given_a_daemon_that_was_killed_when_a_file_comes_then_it_goes_up_all_the_same(proxied):
     os.kill(proxied.send("1", "2"), signal.SIGKILL)
     assert proxied.send("3", "4") == 0  # not so soon again
