@@ -22,6 +22,7 @@ import bucket
 from backup import archive
 from benchmarks import bench, steady, watching
 from benchmarks.bench import Cluster, Figure, say
+from machine import processes
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -34,7 +35,6 @@ TURN = 3.0  # seconds of writes
 REST = 1.5  # seconds after a turn: what the archive still does for it is none of the next one's
 LAG = 2.0  # seconds that a change may be late, where it goes up each second
 SHARE = 0.15  # of one core
-_GIVES_WAY = "echo 10 | sudo tee /proc/$(pidof rclone)/autogroup || true"
 _PROGRAM = b"keeper.archiver"
 
 
@@ -109,7 +109,7 @@ def _side_by_side(units: int) -> Iterator[tuple[jubilant.Juju, str, _Side, _Side
         juju.deploy(bench.charm(), "plain", num_units=units)
         bucket.use(juju, address, "plain")
         plain = Cluster(juju, "plain").wait_healthy(units, timeout=600)
-        juju.ssh(machine, _GIVES_WAY)
+        _lower_store(juju, machine)
         sides = []
         for cluster in (archived, plain):
             folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
@@ -118,6 +118,17 @@ def _side_by_side(units: int) -> Iterator[tuple[jubilant.Juju, str, _Side, _Side
         archives.goes_on(archived)
         os.sync()  # what was deployed goes to the disk now, and not in a turn
         yield juju, machine, sides[0], sides[1]
+
+
+def _lower_store(juju: jubilant.Juju, machine: str) -> None:
+    """Do for the bucket's server what `processes.give_way` does for the archiver."""
+    juju.ssh(machine, "echo 10 | sudo tee /proc/$(pidof rclone)/autogroup || true")
+    there = juju.ssh(machine, "readlink /proc/self/ns/pid").strip()
+    for thread in pathlib.Path("/proc").glob("[0-9]*/task/*"):
+        with contextlib.suppress(OSError):  # it has ended
+            serves = (thread / "comm").read_text() == "rclone\n"
+            if serves and os.readlink(thread / "ns/pid") == there:
+                processes.lengthen_slice(int(thread.name))
 
 
 def _stored(juju: jubilant.Juju, machine: str) -> dict[archive.Segment, float]:

@@ -12,6 +12,7 @@ import pathlib
 import pwd
 import shutil
 import signal
+import struct
 import subprocess
 import sys
 import time
@@ -32,6 +33,10 @@ DEVNULL, PIPE, STDOUT = subprocess.DEVNULL, subprocess.PIPE, subprocess.STDOUT
 _SETPRIV = ("/usr/bin/setpriv", "--clear-groups", "--no-new-privs")
 _AUTOGROUP = pathlib.Path("/proc/self/autogroup")
 _TRIES = 10
+_SLICE = 5_000_000  # nanoseconds: Linux gives 3 ms at most to a thread that asks for none
+_SCHED_SETATTR = {"x86_64": 314, "aarch64": 274}  # system calls: glibc before 2.41 lacks it
+_SCHED_ATTR = struct.Struct("=IIQiIQQQ")  # size, policy, flags, nice, priority, three times
+_KEEP_POLICY = 8  # of the flags
 _UMASK = 0o077
 _SHOWN = 0o022  # of another user, whose files we read without being allowed more than anyone
 _SOURCES = pathlib.Path(__file__).resolve().parents[1]
@@ -194,13 +199,17 @@ def start(
 
 
 def give_way() -> None:
-    """Have the session that this process leads be as nice as the process is.
+    """Have a nice process, and what it starts from now on, hold up no other one.
 
+    It asks for a long slice, and the session that it leads becomes as nice as it is.
     Where systemd cannot weigh services, as in some containers, Linux may weigh sessions, all
     alike: a process's own niceness then counts within its session alone (sched(7), autogroup).
     """
     nice = os.getpriority(os.PRIO_PROCESS, 0)
-    if nice <= 0 or os.getsid(0) != os.getpid():
+    if nice <= 0:
+        return
+    lengthen_slice()
+    if os.getsid(0) != os.getpid():
         return
     with contextlib.suppress(OSError):  # a kernel that weighs none
         for _ in range(_TRIES):
@@ -208,6 +217,21 @@ def give_way() -> None:
                 _AUTOGROUP.write_text(str(nice))
                 return
             time.sleep(0.1)
+
+
+def lengthen_slice(thread: int = 0) -> None:
+    """Let whoever wakes up interrupt a thread, this one by default, and those that it starts.
+
+    However nice a thread is, it may keep its processor until the next tick, which is longer than
+    a write to etcd takes. Only one with a shorter slice goes first at once; their shares stay as
+    they are (sched_setattr(2), `sched_runtime`). Linux before 6.12 ignores the wish.
+    """
+    import ctypes  # no hook needs it
+
+    if call := _SCHED_SETATTR.get(os.uname().machine):
+        nice = os.getpriority(os.PRIO_PROCESS, thread)
+        wish = _SCHED_ATTR.pack(_SCHED_ATTR.size, 0, _KEEP_POLICY, nice, 0, _SLICE, 0, 0)
+        ctypes.CDLL(None).syscall(call, thread, wish, 0)
 
 
 def end(process: subprocess.Popen[bytes], patience: float = 0.5) -> None:

@@ -63,6 +63,21 @@ def test_given_a_kernel_that_weighs_sessions_when_a_unit_archives_then_etcd_goes
     assert told.split()[-1] == "10"
 
 
+def test_given_a_kernel_with_slices_when_a_unit_archives_then_etcd_interrupts_each_thread(
+    cluster: Cluster,
+):
+    unit = archives.goes_on(cluster)
+    release = tuple(map(int, cluster.shell(unit, "uname -r").split(".")[:2]))
+    if release < (6, 12):
+        pytest.skip("this kernel gives all threads the same slice")
+
+    def slices(pid: str) -> list[int]:
+        told = cluster.shell(unit, f"grep -h se.slice /proc/$({pid})/task/*/sched")
+        return [int(line.split()[-1]) for line in told.splitlines()]
+
+    assert min(slices("pgrep -of '[k]eeper.archiver'")) > max(slices("pgrep -ox etcd"))
+
+
 def test_given_a_prefix_deleted_by_mistake_under_load_when_its_time_is_restored_then_it_is_back(
     cluster: Cluster, tmp_path: pathlib.Path
 ):

@@ -252,3 +252,22 @@ def test_given_nice_processes_when_they_give_way_at_once_then_their_own_sessions
             each.stdin.close()
         told = {each.stdout.read().split()[-1] for each in all_of_them}
     assert told == {str(nice if leads else 0)}
+
+
+def _slices() -> bool:
+    """Whether threads can ask this kernel for a slice, and it shows what they have."""
+    shown = pathlib.Path("/proc/self/sched")
+    release = tuple(map(int, os.uname().release.split(".")[:2]))
+    return release >= (6, 12) and shown.exists() and "se.slice" in shown.read_text()
+
+
+@pytest.mark.skipif(not _slices(), reason="this kernel gives all threads the same slice")
+def test_given_a_nice_process_when_it_gives_way_then_what_it_starts_has_a_longer_slice():
+    script = (
+        "import os; from machine import processes as p; os.nice(3); "
+        "show = 'grep se.slice /proc/self/sched; nice'; "
+        "os.system(show); p.give_way(); os.system(show)"
+    )
+    told = subprocess.check_output([sys.executable, "-c", script], cwd=ROOT / "src", text=True)
+    before, nice, after, as_nice = (int(line.split()[-1]) for line in told.splitlines())
+    assert after > before and as_nice == nice
