@@ -129,3 +129,18 @@ def test_given_another_authority_on_either_side_when_read_then_nothing_comes(clu
             pytest.raises(errors.UnreachableError, match=words),
         ):
             next(responses)
+
+
+def test_given_authentication_when_read_then_root_gets_the_changes_and_nobody_else(cluster):
+    (node,) = cluster.found(1).nodes
+    online = cluster.client()
+    chain = changes.Chain(online.members().cluster_id, 1)
+    cluster.etcdctl("user", "add", "root", "--interactive=false", "--new-user-password=x")
+    cluster.etcdctl("user", "grant-role", "root", "root")
+    cluster.etcdctl("auth", "enable")
+    online.put("key", "x")
+    with watched(online, node) as responses:
+        assert next(filter(None, map(chain.follow, responses)))[0].key == b"key"
+    stranger = clients.Client([node.client_url], cluster.authority.issue("stranger"))
+    with watched(stranger, node) as responses, pytest.raises(errors.GapError, match="ended"):
+        chain.follow(next(responses))
