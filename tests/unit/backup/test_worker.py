@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import concurrent.futures
 import contextlib
 import dataclasses
+import os
+import pathlib
 import time
 import types
 
 import pytest
 
 from backup import proof, worker
+from machine import processes
 from support import memory_store
+from tls import pem_files
 
 
 @pytest.fixture
@@ -63,3 +68,23 @@ def test_given_a_large_store_when_its_backup_is_compared_then_the_member_has_tim
     request |= {"endpoints": (), "directory": "", "manifest": manifest.to_json()}
     worker._work({**request, "limits": dataclasses.asdict(proof.Limits())}, lambda _: None)
     assert asked[0] > 400
+
+
+@pytest.mark.skipif(not processes._AUTOGROUP.exists(), reason="this kernel weighs no sessions")
+def test_given_a_nice_keeper_when_its_child_begins_then_the_session_of_that_is_as_nice(tmp_path):
+    """A thread stands for the keeper: Linux keeps a niceness for each, and its children get it."""
+    seen: list[int] = []
+
+    def look(child) -> None:
+        """It waits for its request meanwhile."""
+        session, deadline = pathlib.Path(f"/proc/{child.pid}/autogroup"), time.monotonic() + 60
+        while session.read_text().endswith(" 0\n") and time.monotonic() < deadline:
+            time.sleep(0.02)
+        seen.append(int(session.read_text().split()[-1]))
+        child.kill()
+
+    nowhere = worker.Cluster((), "", pem_files.TLSFiles(tmp_path, tmp_path, tmp_path))
+    with concurrent.futures.ThreadPoolExecutor(1) as keeper:
+        nice = keeper.submit(os.nice, 3).result()
+        keeper.submit(worker._child, {}, nowhere, 60.0, started=look).result()
+    assert seen == [nice]
