@@ -9,7 +9,7 @@ import pytest
 
 from minijuju.agent import actions, ports
 from minijuju.controller import deployment
-from minijuju.model import errors, records, relations
+from minijuju.model import errors, records, relations, store
 
 if TYPE_CHECKING:
     import pathlib
@@ -364,6 +364,25 @@ def test_given_a_refresh_when_units_see_it_then_upgrade_and_config_but_no_start(
     assert world.state.units["probe/0"].charm_url == "local:probe-1"
 
 
+def test_given_a_charm_of_many_files_when_refreshed_then_they_go_and_no_record_lists_them(
+    world: worlds.World,
+) -> None:
+    """Each change in any model writes out the record of every unit, to compare it."""
+    world.deploy("probe")
+    large = world.charm("probe")
+    for number in range(500):
+        (large / f"module_{number}.py").touch()
+    for path, files in ((large, 500), (world.charm("probe"), 0)):
+        uploaded = deployment.upload_charm(world.state, world.home, str(path))
+        with world.store.transaction():
+            record = world.state.applications["probe"]
+            deployment.refresh(world.state, world.home, record, uploaded, {})
+        world.run()
+        there = world.agent("probe/0").host.charm_dir("probe/0")
+        assert len(list(there.glob("module_*.py"))) == files
+        assert len(store.encode(world.state.units["probe/0"])) < 2000
+
+
 def test_given_a_lost_leadership_when_a_hook_has_app_writes_then_its_flush_fails(
     world: worlds.World,
 ) -> None:
@@ -409,3 +428,18 @@ def test_given_a_broken_transaction_when_it_raises_then_all_is_as_before(
         raise errors.JujuError("no")
     assert world.state.units["probe/0"].workload.message == "waiting for machine"
     assert "0" in world.state.machines
+
+
+def test_given_finished_transactions_when_one_breaks_then_what_they_did_stays(
+    world: worlds.World,
+) -> None:
+    world.deploy("probe", 2)
+    with world.store.transaction():
+        world.state.units["probe/0"].workload.message = "whole"
+        world.state.units.remove("probe/1")
+    with pytest.raises(errors.JujuError), world.store.transaction():
+        world.state.units["probe/0"].workload.message = "half"
+        world.state.units.add("probe/1", world.state.units["probe/0"])
+        raise errors.JujuError("no")
+    assert world.state.units["probe/0"].workload.message == "whole"
+    assert world.state.units.names() == ["probe/0"]

@@ -280,13 +280,12 @@ class Agent(threading.Thread):
             unit = self.unit
             application = self.state.applications[unit.application]
             url, version = application.charm_url, application.charm_modified_version
-            previous = list(unit.state.manifest)
-            source = charm.load(relations.meta(self.state, unit.application).directory)
-        manifest = charm.deploy(source.directory, self.host.charm_dir(unit.name), url, previous)
+            previous = relations.running(self.state, unit) if unit.state.deployed else None
+            source = relations.meta(self.state, unit.application)
+        charm.deploy(source, self.host.charm_dir(unit.name), url, previous)
         with self.store.transaction():
             unit = self.unit
             state = unit.state
-            state.manifest = manifest
             state.deployed = True
             unit.charm_url, unit.charm_modified_version = url, version
             if upgrade and state.hook is None:

@@ -346,7 +346,7 @@ def _mentions(value: Any, key: str) -> bool:
     return isinstance(value, list) and any(_mentions(item, key) for item in value)
 
 
-def files(directory: pathlib.Path) -> list[str]:
+def _files(directory: pathlib.Path) -> list[str]:
     """The manifest: every path of an unpacked charm, relative, directories last."""
     plain: list[str] = []
     folders: list[str] = []
@@ -359,13 +359,14 @@ def files(directory: pathlib.Path) -> list[str]:
     return sorted(plain) + sorted(folders, reverse=True)
 
 
-def deploy(source: pathlib.Path, target: pathlib.Path, url: str, previous: list[str]) -> list[str]:
-    """Lay a charm's files over `target`; returns the new manifest.
+def deploy(charm: Meta, target: pathlib.Path, url: str, previous: Meta | None) -> None:
+    """Lay a charm's files over `target`.
 
-    Files of the `previous` manifest that the new one lacks are deleted; all else that lies there
+    Files of the `previous` revision that this one lacks are deleted; all else that lies there
     (made at run time) stays.
     """
-    manifest = files(source)
+    source = charm.directory
+    manifest = _files(source)
     target.mkdir(parents=True, exist_ok=True)
     for name in manifest:  # a file may take the place of a directory, or the other way round
         there = target / name
@@ -385,7 +386,7 @@ def deploy(source: pathlib.Path, target: pathlib.Path, url: str, previous: list[
         timeout=300,
     )
     kept = set(manifest)
-    for name in previous:
+    for name in _files(previous.directory) if previous else ():
         if name in kept:
             continue
         there = target / name
@@ -395,4 +396,3 @@ def deploy(source: pathlib.Path, target: pathlib.Path, url: str, previous: list[
         else:
             there.unlink(missing_ok=True)
     (target / ".juju-charm").write_text(url + "\n")
-    return manifest

@@ -170,7 +170,6 @@ class AgentState:
     """Latest revision for which `secret-changed` was run, by secret id."""
     secrets_obsolete: dict[str, list[int]] = dataclasses.field(default_factory=dict)
     """Revisions for which `secret-remove` was run, by secret id."""
-    manifest: list[str] = dataclasses.field(default_factory=list)
     charm_state: dict[str, str] = dataclasses.field(default_factory=dict)
     """`state-set` values."""
 

@@ -24,6 +24,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
 T = TypeVar("T")
+Change = tuple[str, str, str, str | None]
+"""Scope, table and key of a row, and its body or None when it is removed."""
 
 
 def decode(hint: Any, value: Any) -> Any:
@@ -112,22 +114,22 @@ class Table(Generic[T]):
         self._rows[key] = decode(self._kind, json.loads(body))
         self._saved[key] = body
 
-    def collect(self) -> list[tuple[str, str, str, str | None]]:
-        """Rows that differ from what is stored: (scope, table, key, body or None when removed)."""
-        changes: list[tuple[str, str, str, str | None]] = []
+    def collect(self) -> list[Change]:
+        """Rows that differ from what is stored."""
+        changes: list[Change] = []
         for key in self._touched:
             body = encode(self._rows[key]) if key in self._rows else None
             if body != self._saved.get(key):
                 changes.append((self._scope, self._name, key, body))
         return changes
 
-    def settle(self) -> None:
-        """Take the present content as stored."""
-        for key in self._touched:
-            if key in self._rows:
-                self._saved[key] = encode(self._rows[key])
+    def settle(self, changes: list[Change]) -> None:
+        """Take what `collect` answered as stored."""
+        for _, _, key, body in changes:
+            if body is None:
+                del self._saved[key]
             else:
-                self._saved.pop(key, None)
+                self._saved[key] = body
         self._touched.clear()
 
     def rollback(self) -> None:
@@ -313,7 +315,8 @@ class Store:
         self._quiet = True
 
     def _commit(self) -> set[str]:
-        changes = [change for table in self._tables() for change in table.collect()]
+        collected = {table: table.collect() for table in self._tables()}
+        changes = [change for each in collected.values() for change in each]
         if changes or self._history:
             self._database.execute("BEGIN IMMEDIATE")
             try:
@@ -326,8 +329,8 @@ class Store:
             except BaseException:
                 self._database.execute("ROLLBACK")
                 raise
-        for table in self._tables():
-            table.settle()
+        for table, each in collected.items():
+            table.settle(each)
         self._history.clear()
         quiet, self._quiet = self._quiet, True
         return set() if quiet else {scope or key for scope, _, key, _ in changes}
