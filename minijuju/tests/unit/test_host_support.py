@@ -293,3 +293,15 @@ def test_given_a_unit_that_is_gone_when_its_machine_stays_then_only_its_own_dire
     for folder in places:
         assert {p.name for p in folder.iterdir()} == {"unit-other-3", "machine-0"}
     assert data.is_dir()
+
+
+def test_given_a_unit_that_is_gone_when_its_directory_cannot_go_then_that_is_raised(
+    tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The machine's thread looks again after an error, and else not before something changes."""
+    (tmp_path / hookcontext.AGENTS.lstrip("/") / "unit-etcd-0").mkdir(parents=True)
+    (tmp_path / "rm").write_text("#!/bin/sh\necho Directory not empty >&2\nexit 1\n")
+    (tmp_path / "rm").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    with pytest.raises(system.CommandError, match="not empty"):
+        juju_files.recall(tmp_path, set())

@@ -91,11 +91,14 @@ def recall(root: pathlib.Path, wanted: set[str]) -> None:
     """Remove the directories of units that are not on the machine any more.
 
     As the deployer does; what such a unit has installed or runs is left as it is.
+
+    Raises:
+        system.CommandError: one is still there, as where something wrote into it meanwhile.
     """
     for place in _inside(root, hookcontext.AGENTS).glob("unit-*"):
         if place.name not in wanted:
-            shutil.rmtree(place, ignore_errors=True)
-            shutil.rmtree(_inside(root, hookcontext.TOOLS) / place.name, ignore_errors=True)
+            # Not `shutil.rmtree`: for each file it waits for the controller's other threads.
+            system.run("rm", "-rf", "--", _inside(root, hookcontext.TOOLS) / place.name, place)
 
 
 def _inside(root: pathlib.Path, path: str) -> pathlib.Path:
