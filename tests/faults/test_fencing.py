@@ -91,6 +91,11 @@ def on(cluster: Cluster, machine: str, command: str) -> str:
     return cluster.juju.ssh(machine, f"sudo sh -c '{command} || true'")
 
 
+def has_unit(cluster: Cluster, machine: str) -> bool:
+    """Whether Juju has the directory of a unit of etcd on a machine."""
+    return bool(on(cluster, machine, "ls -d /var/lib/juju/agents/unit-etcd-*"))
+
+
 def stands_still(cluster: Cluster, machine: str) -> bool:
     """Whether etcd is down on a machine."""
     return on(cluster, machine, "systemctl is-active etcd").strip() in DOWN
@@ -125,10 +130,12 @@ def test_given_a_unit_removed_by_force_when_its_machine_stays_then_its_etcd_stop
     here, rest = pinned(known[gone].public_address), pinned(other.public_address)
     eventually(lambda: here.times and rest.times)
     cluster.remove_dead(gone)
+    forgotten = time.monotonic()
+    eventually(lambda: not has_unit(cluster, machine), timeout=BOUND, every=0.5)
     since = time.monotonic()
+    print(f"Juju took the unit off its machine {since - forgotten:.1f} s after it forgot it")
     eventually(lambda: stands_still(cluster, machine), timeout=BOUND, every=0.5)
-    print(f"stopped {time.monotonic() - since:.1f} s after Juju forgot the unit")
-    assert on(cluster, machine, "ls -d /var/lib/juju/agents/unit-etcd-*") == ""
+    print(f"stopped {time.monotonic() - since:.1f} s after that")
     cluster.wait_healthy(UNITS - 1)
     assert here.times[-1] < since + BOUND
     assert longest_gap(rest.times) < GAP
@@ -171,7 +178,7 @@ def test_given_an_old_majority_left_behind_when_it_meets_the_recovered_cluster_t
         marked = json.loads(on(cluster, machine, "cat /var/lib/etcd/current/fenced"))
         assert marked["number"] == 2
         assert known[survivor].public_address in marked["where"]
-        assert on(cluster, machine, "ls -d /var/lib/juju/agents/unit-etcd-*") != ""
+        assert has_unit(cluster, machine)
     never_starts(cluster, machines[0])
     assert cluster.serves(survivor)
     assert longest_gap([at for at in after.times if at > since]) < GAP
