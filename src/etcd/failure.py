@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import enum
 import json
 import re
@@ -40,17 +41,20 @@ class Failure:
         differs: how many members etcd found to hold other keys, which says nothing of whose are
             wrong: it gives up for one.
         last_index: the last one of its log by etcd's words, where it was told of later ones.
+        retrying: systemd has started etcd again since. That one has the data open and may come
+            up on it, so this is told to people and is no verdict on the data.
     """
 
     kind: FailureKind
     sentence: str
     differs: int = 0
     last_index: int | None = None
+    retrying: bool = False
 
     @property
     def data_broken(self) -> bool:
         """No etcd can use the data any more, if the disk says the same (`offline.confirms`)."""
-        return not self.differs and self.kind in (
+        return not (self.differs or self.retrying) and self.kind in (
             FailureKind.REMOVED,
             FailureKind.CORRUPT,
             FailureKind.BAD_WAL,
@@ -103,6 +107,8 @@ _COMPARED = re.compile(r"data inconsistency|checkInitialHashKV failed")
 _BEHIND = re.compile(r"tocommit\(\d+\) is out of range \[lastIndex\((\d{1,20})\)\]")
 _DYING = ("panic: ", "fatal error: ", "unexpected fault address", "[signal ")
 _KILLED = re.compile(r"etcd\.service: .*(oom-kill|killed by the OOM killer)")
+_STARTING = ("Starting etcd", f"Starting {service.UNIT}")
+_ENDED = (f"{service.UNIT}: Main process exited", f"{service.UNIT}: Failed with result")
 
 
 def lines(log: str) -> list[str]:
@@ -205,10 +211,15 @@ def why_failed() -> Failure | None:
         completed = processes.completed([*command, "--lines", "300"], timeout=20)
     except errors.ToolError:
         return None
-    told = lines(completed.stdout)
-    # Only what belongs to the last attempt counts.
-    for position in range(len(told) - 1, -1, -1):
-        if told[position].startswith(("Starting etcd", f"Starting {service.UNIT}")):
-            told = told[position:]
-            break
-    return reason(told)
+    before, last = _last_start(lines(completed.stdout))
+    found = reason(last)
+    if found is not None or any(line.startswith(_ENDED) for line in last):
+        return found
+    found = reason(_last_start(before)[1])  # the last is under way, and has yet to say anything
+    return found and dataclasses.replace(found, differs=0, retrying=True)
+
+
+def _last_start(told: Sequence[str]) -> tuple[Sequence[str], Sequence[str]]:
+    """The journal's lines before etcd's last start, and those from there on."""
+    begun = max((at for at, line in enumerate(told) if line.startswith(_STARTING)), default=0)
+    return told[:begun], told[begun:]

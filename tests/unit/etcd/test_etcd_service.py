@@ -540,18 +540,67 @@ def test_given_etcds_words_on_other_members_keys_when_reduced_then_they_are_coun
     assert found is not None and found.differs == 2 and not found.data_broken
 
 
+STARTING = "Starting etcd.service - etcd, the cluster's key-value store..."
+ENDED = [
+    "etcd.service: Main process exited, code=exited, status=2/INVALIDARGUMENT",
+    "etcd.service: Failed with result 'exit-code'.",
+    "Failed to start etcd.service - etcd, the cluster's key-value store.",
+]
+AGAIN = ["etcd.service: Scheduled restart job, restart counter is at 5.", STARTING]
+
+
+def told_by(machine, *lines: str) -> failures.Failure | None:
+    (machine / "journalctl.says").write_text("\n".join(lines))
+    return failures.why_failed()
+
+
 def test_given_two_starts_in_the_journal_when_asked_then_only_the_last_counts(machine):
-    (machine / "journalctl.says").write_text(
-        "\n".join(
-            [
-                zap("fatal", "x", error="no space left on device"),
-                "Starting etcd.service - etcd, the cluster's key-value store...",
-                zap("fatal", "listen", error="bind: address already in use"),
-            ]
-        )
-    )
-    found = failures.why_failed()
+    full = zap("fatal", "x", error="no space left on device")
+    taken = zap("fatal", "listen", error="bind: address already in use")
+    found = told_by(machine, full, STARTING, taken)
     assert found is not None and found.kind is failures.FailureKind.ADDRESS
+
+
+@pytest.mark.parametrize("since", [[], [zap("info", "opened backend db")]])
+def test_given_a_start_under_way_when_asked_then_the_one_before_says_why(machine, since):
+    """systemd starts it every few seconds, and an upgrade keeps the reason of one look."""
+    words = "panic: this release cannot read the data"
+    found = told_by(machine, STARTING, words, *ENDED, *AGAIN, *since)
+    assert found is not None and found.sentence == words
+
+
+def test_given_a_start_under_way_when_a_port_was_in_use_then_options_may_be_why(machine):
+    words = zap("fatal", "listen", error="bind: address already in use")
+    found = told_by(machine, STARTING, words, *ENDED, *AGAIN)
+    assert found is not None and found.kind is failures.FailureKind.ADDRESS
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        [zap("fatal", "failed to open WAL")],
+        [zap("warn", "server error", error=failures._REMOVED)],
+        [
+            zap("warn", "found different hash values from remote peer"),
+            zap("fatal", "checkInitialHashKV failed"),
+        ],
+    ],
+)
+def test_given_a_start_under_way_when_the_one_before_blamed_the_data_then_it_is_only_told(
+    machine, words
+):
+    """An etcd has the data open, and may come up on it: nobody reads it or gives it up now."""
+    ended = told_by(machine, STARTING, *words, *ENDED)
+    assert ended is not None and (ended.data_broken or ended.differs)
+    found = told_by(machine, STARTING, *words, *ENDED, *AGAIN)
+    assert found is not None and found.sentence == ended.sentence
+    assert not found.data_broken and not found.differs
+
+
+def test_given_a_start_that_ended_without_a_word_when_asked_then_no_earlier_one_is_blamed(machine):
+    words = zap("fatal", "x", error="no space left on device")
+    assert told_by(machine, STARTING, words, *ENDED, *AGAIN, *ENDED) is None
+    assert told_by(machine, STARTING, words, *ENDED, *AGAIN, *ENDED, *AGAIN) is None
 
 
 def test_given_a_journal_that_does_not_answer_when_asked_then_etcd_is_seen_to_all_the_same(
