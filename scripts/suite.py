@@ -8,6 +8,7 @@ anything failed or never ran.
 from __future__ import annotations
 
 import argparse
+import contextlib
 import json
 import os
 import pathlib
@@ -18,7 +19,7 @@ import xml.etree.ElementTree as ElementTree
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Generator, Mapping
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 REPORTS = ROOT / "build" / "reports"
@@ -57,6 +58,9 @@ LIMITS = dict.fromkeys(QUICK, 900) | dict.fromkeys(ON_MACHINES, 2400) | {"faults
 """Suite to the seconds that one of its tests may take."""
 WORKERS = dict.fromkeys(QUICK, 2) | dict.fromkeys(ON_MACHINES, 3) | {"faults": 4}
 """Suite to the files that run at the same time: the more a suite waits, the more of them."""
+AUTOGROUP = pathlib.Path("/proc/self/autogroup")
+FAVOURED = -10
+"""Niceness of the tests' session beside machines: it weighs as much as nine of theirs."""
 
 
 def modules(name: str, arguments: list[str]) -> list[str]:
@@ -90,7 +94,8 @@ def run(name: str, arguments: list[str]) -> int:
     env |= past_proxies(env)
     begun = time.monotonic()
     try:
-        code = subprocess.run(command, cwd=ROOT, env=env, check=False).returncode
+        with contextlib.nullcontext() if name in QUICK else favoured():
+            code = subprocess.run(command, cwd=ROOT, env=env, check=False).returncode
     finally:
         if name not in QUICK and env["MINIJUJU_HOME"] == str(HOME) and HOME.exists():
             down = [str(venv / "minijuju"), "down"]
@@ -99,6 +104,25 @@ def run(name: str, arguments: list[str]) -> int:
     if measured and not code:
         _show_coverage(env)
     return code
+
+
+@contextlib.contextmanager
+def favoured() -> Generator[None]:
+    """Have the tests' clients run when they wake, so that a gap in their writes is etcd's.
+
+    Linux may share processors out by sessions (sched(7), autogroup). Each etcd and each hook has
+    one, and all tests together have this one: among thirty, they would wait for seconds.
+    """
+    try:
+        before = AUTOGROUP.read_text().rpartition(" ")[2]
+        AUTOGROUP.write_text(str(FAVOURED))
+    except OSError:  # no such kernel, no session, or not root
+        before = ""
+    try:
+        yield
+    finally:
+        if before:
+            AUTOGROUP.write_text(before)
 
 
 def past_proxies(env: Mapping[str, str]) -> dict[str, str]:

@@ -25,6 +25,7 @@ def test_given_hostile_inputs_when_read_then_only_our_errors_within_bounds(name:
         check=False,
         timeout=SECONDS * 3 + 120,
         cwd=ROOT,
+        start_new_session=True,  # that of the tests is favoured, for their clients
         env={**os.environ, "PYTHONPATH": "src:tests:lib"},
     )
     assert done.returncode == 0, done.stderr[-4000:]

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import importlib.util
+import os
 import pathlib
+import subprocess
+import sys
 from typing import Any
 
 import pytest
@@ -37,6 +40,31 @@ def test_given_a_proxy_when_tests_run_then_their_machines_are_reached_past_it():
     assert suite().past_proxies({"PATH": "/bin"}) == {}
     env = {"https_proxy": "http://proxy:3128", "no_proxy": "example"}
     assert suite().past_proxies(env) == {"NO_PROXY": here, "no_proxy": f"example,{here}"}
+
+
+FAVOUR = """
+import suite
+suite.AUTOGROUP.write_text("3")
+with suite.favoured():
+    print(suite.AUTOGROUP.read_text().split()[-1])
+print(suite.AUTOGROUP.read_text().split()[-1])
+"""
+
+
+def test_given_a_session_when_tests_run_on_machines_then_it_is_favoured_until_they_end():
+    if os.geteuid() or not suite().AUTOGROUP.exists():
+        pytest.skip("needs root, and a Linux that weighs sessions")
+    told = subprocess.check_output(
+        [sys.executable, "-c", FAVOUR], cwd=ROOT / "scripts", start_new_session=True, timeout=60
+    )
+    assert told.split() == [b"-10", b"3"]
+
+
+def test_given_a_linux_that_weighs_no_sessions_when_tests_run_then_they_run_as_they_are(tmp_path):
+    made = suite()
+    made.AUTOGROUP = tmp_path / "autogroup"
+    with made.favoured():
+        assert not made.AUTOGROUP.exists()
 
 
 def suite() -> Any:
