@@ -26,7 +26,7 @@ from backup import pins, rclone, rclone_errors, seal
 from machine import files
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Collection, Iterable, Sequence
 
 _ID = "????????T??????Z-g*-r*-??????"  # as rclone writes a pattern
 _NAMED = f"{{{owners.FILE},{_ID}.json,{_ID}{pins.SUFFIX}}}"
@@ -262,6 +262,45 @@ class Catalog:
             )
         self._snapshots.delete(f"{manifest.id}.json")
         self._snapshots.delete(manifest.file)
+
+    def delete_all(
+        self, doomed: Sequence[manifests.Manifest], authentic: Collection[str]
+    ) -> set[str]:
+        """Remove backups with four starts of rclone for all of them; the ids of those that went.
+
+        One that is pinned stays, also where that happens meanwhile, and so does one whose manifest
+        the store does not let go: `delete` says why. A file that it keeps is a leftover.
+
+        Args:
+            doomed: the backups.
+            authentic: as `Listing.authentic`: a manifest that is put back is sealed if it was.
+
+        Raises:
+            rclone_errors.RemoteError: some are still there, or their files are left over.
+        """
+        there = {entry.name for entry in self._snapshots.list()}
+        loose = [m for m in doomed if f"{m.id}{pins.SUFFIX}" not in there]
+        try:
+            with rclone_errors.held():
+                self._snapshots.delete_all([f"{m.id}.json" for m in loose])
+        finally:  # some may have gone before it failed
+            gone = self._delete_files(loose, authentic)
+        return gone
+
+    def _delete_files(
+        self, doomed: Sequence[manifests.Manifest], authentic: Collection[str]
+    ) -> set[str]:
+        """Remove the files of those whose manifests are gone; their ids."""
+        there = {entry.name for entry in self._snapshots.list()}
+        gone: dict[str, str] = {}
+        for manifest in (m for m in doomed if f"{m.id}.json" not in there):
+            if f"{manifest.id}{pins.SUFFIX}" in there:  # who pinned it may have been told it stays
+                self.describe(manifest, ours=manifest.id in authentic)
+            else:
+                gone[manifest.id] = manifest.file
+        with rclone_errors.held():
+            self._snapshots.delete_all(list(gone.values()))
+        return set(gone)
 
     def sweep(self, names: Iterable[str]) -> None:
         """Remove leftovers by their names in `Listing.leftovers`, and those that no listing shows.

@@ -25,6 +25,8 @@ _RESTORE = 6 * 3600.0  # seconds that units may take to prepare the largest data
 _LEAST = 10.0  # seconds that a round may take, however often backups are taken
 _UNREAD = 86400.0  # seconds that segments wait for a backup whose manifest cannot be read
 _LOCKED = 3  # objects in a row that the store holds locked, after which the rest are left alone
+_ALONE = 2  # backups that go one by one: where a store locks them, one comes free in each round
+_TOGETHER = 50  # backups that go at once after those: the next backup may wait for that
 
 
 class Unread:
@@ -69,15 +71,16 @@ def remove(
         listing: what is there.
         doomed: ids of those to remove, the oldest first.
         every: seconds between two backups, 0 where none waits for this: there may be those of
-            years, and after a quarter of that the rest stays until the next time.
+            years, and what was not begun after a quarter of that stays until the next time.
 
     Raises:
         rclone_errors.RemoteError: the remote fails otherwise.
     """
     removed: set[str] = set()
     locked, until = 0, time.monotonic() + (max(every / 4, _LEAST) if every else math.inf)
-    for manifest in listing.manifests[::-1]:
-        if manifest.id not in doomed:
+    waiting, together = [m for m in listing.manifests[::-1] if m.id in doomed], True
+    for behind, manifest in enumerate(waiting, 1):
+        if manifest.id in removed:
             continue
         if time.monotonic() > until:
             log.info("%d more go after the next backup", len(doomed) - len(removed))
@@ -94,7 +97,12 @@ def remove(
             if error.stays:
                 return removed, str(error)
             raise
-        locked = 0
-        removed.add(manifest.id)
-        log.info("%s removed by backup-retention", manifest.id)
+        locked, gone = 0, {manifest.id}
+        others = waiting[behind : behind + _TOGETHER]
+        if together and len(removed) + 1 >= _ALONE and len(others) > 1:
+            gone |= catalog.delete_all(others, listing.authentic)
+            together = len(gone) > len(others)  # of one that stays, it tells why alone
+        removed |= gone
+        for each in sorted(gone):
+            log.info("%s removed by backup-retention", each)
     return removed, ""

@@ -4,12 +4,17 @@ from __future__ import annotations
 
 import os
 from typing import TYPE_CHECKING
+from unittest import mock
 
 import backup_parts as parts
 import pytest
 import store_proxy
 
+from backup import catalog as catalogs
 from backup import rclone, rclone_errors, remote_settings
+from keeper import thinning
+from machine import processes
+from support import memory_store
 
 if TYPE_CHECKING:
     import pathlib
@@ -132,3 +137,44 @@ def test_given_a_store_that_finds_our_clock_wrong_when_tried_then_the_clock_is_n
     with pytest.raises(rclone_errors.RemoteError, match="clock of this unit is wrong") as caught:
         reach(odd, bucket).check()
     assert caught.value.kind is rclone_errors.Kind.CLOCK
+
+
+def old_backups(far: rclone.Remote, folder: pathlib.Path, count: int) -> list[str]:
+    """Store so many below `here`; their ids, the oldest first."""
+    made = [memory_store.manifest(1e9 + 3600 * n, n + 1) for n in range(count)]
+    for manifest in made:
+        (folder / manifest.file).write_bytes(memory_store.SNAPSHOT)
+        (folder / f"{manifest.id}.json").write_text(manifest.to_json())
+    folder.chmod(0o755)  # rclone runs as nobody
+    far.child("here/snapshots").put_all([path.name for path in folder.glob("*Z-g*")], folder)
+    return [manifest.id for manifest in made]
+
+
+def test_given_many_backups_when_retention_removes_them_then_rclone_starts_a_few_times(
+    odd, bucket, tmp_path: pathlib.Path, monkeypatch
+):
+    far = reach(odd, bucket)
+    there = old_backups(far, tmp_path, 40)
+    catalog = catalogs.Catalog(far, "here")
+    listing, start = catalog.read(), mock.Mock(wraps=processes.start)
+    monkeypatch.setattr(processes, "start", start)
+    assert thinning.remove(catalog, listing, there[:-1]) == (set(there[:-1]), "")
+    assert 0 < start.call_count <= 10
+    assert {entry.name.partition(".")[0] for entry in far.list("here/snapshots")} == {there[-1]}
+
+
+@pytest.mark.parametrize(
+    ("message", "told"), [("protected by object lock", False), ("Access Denied", True)]
+)
+def test_given_one_manifest_that_may_not_go_when_many_do_then_that_backup_stays_whole(
+    odd, bucket, tmp_path: pathlib.Path, message, told
+):
+    far = reach(odd, bucket)
+    there = old_backups(far, tmp_path, 8)
+    catalog = catalogs.Catalog(far, "here")
+    listing, kept = catalog.read(), f"{there[4]}.json"
+    odd.refusals = [store_proxy.Refusal("DELETE", 403, "AccessDenied", message, kept)]
+    removed, stays = thinning.remove(catalog, listing, there)
+    assert (removed, bool(stays)) == (set(there) - {there[4]}, told)
+    left = catalog.read()
+    assert ([manifest.id for manifest in left.manifests], left.problems) == ([there[4]], ())

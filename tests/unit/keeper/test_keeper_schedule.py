@@ -355,12 +355,12 @@ def test_given_an_action_that_was_killed_when_an_hour_is_over_then_its_files_are
 def test_given_the_backups_of_years_when_retention_is_set_then_the_next_one_does_not_wait(
     store, keeper, tmp_path, monkeypatch
 ):
-    for days in range(10):
-        memory_store.add(store, days, 100 - days)
+    for days in range(200):
+        memory_store.add(store, days, 1000 - days)
     clock, delete = [0.0], memory_store.Store.delete
 
     def slowly(there: memory_store.Store, name: str) -> bool:
-        clock[0] += 100
+        clock[0] += 5
         return delete(there, name)
 
     monkeypatch.setattr(memory_store.Store, "delete", slowly)
@@ -373,7 +373,7 @@ def test_given_the_backups_of_years_when_retention_is_set_then_the_next_one_does
         keeper._thin(config)
         assert clock[0] - began < HOUR / 3
         left.append(len(memory_store.ids(store)))
-    assert left == [5, 1, 1], "the rest goes after the next backup"
+    assert left == [97, 1, 1], "the rest goes after the next backup"
 
 
 def test_given_a_remote_with_the_backups_of_years_when_first_read_then_the_keeper_is_not_silent(
