@@ -7,6 +7,7 @@ import io
 import itertools
 import json
 import pathlib
+import re
 import tarfile
 import time
 
@@ -56,7 +57,7 @@ def holder(cluster: Cluster) -> str:
 
 
 def test_given_a_holder_that_dies_twice_when_writes_go_on_then_backups_have_no_gap(
-    cluster: Cluster, tmp_path: pathlib.Path
+    cluster: Cluster, machine: str, tmp_path: pathlib.Path
 ):
     folder = cluster.credentials(tmp_path)
     units = cluster.units()
@@ -67,20 +68,41 @@ def test_given_a_holder_that_dies_twice_when_writes_go_on_then_backups_have_no_g
         killed = []
         for _ in range(2):
             dead = eventually(lambda: holder(cluster))
-            machine = units[dead].machine
-            cluster.juju.cli("chaos", "kill", machine)
+            cluster.juju.cli("chaos", "kill", units[dead].machine)
             killed.append(dead)
             count = len(alive(cluster))
             eventually(lambda count=count: len(alive(cluster)) >= count + 2, timeout=180, every=3)
-            cluster.juju.cli("chaos", "start", machine)
+            cluster.juju.cli("chaos", "start", units[dead].machine)
             cluster.wait_healthy(UNITS)
     assert load.missing() == []
-    taken = sorted(seconds(each["taken-at"]) for each in listed(cluster))
-    taken = [at for at in taken if at >= began - INTERVAL]
-    gaps = [b - a for a, b in itertools.pairwise(taken)]
-    print(f"holders {killed}, gaps {gaps}")
-    # The interval, the lease of a dead holder, and what a loaded machine takes to notice.
-    assert max(gaps) <= INTERVAL + 60
+    taken = in_bucket(cluster, machine)
+    taken = taken[max(sum(each.taken_at < began for each in taken) - 1, 0) :]
+    late = lateness(taken)
+    print(f"holders {killed}, took {[each.duration for each in taken]}, late {late}")
+    assert len({each.taken_by for each in taken}) > 1
+    assert max(late) <= 60  # the lease of a dead holder, and what a loaded machine takes to notice
+
+
+def in_bucket(cluster: Cluster, machine: str) -> list[manifests.Manifest]:
+    """The manifests of the backups that are listed, as the store has them; the oldest first."""
+    files = (f"{bucket.FOLDER}/*/etcd/snapshots/{each['id']}.json" for each in listed(cluster))
+    texts = cluster.juju.ssh(machine, f"cat {' '.join(files)}")
+    found = map(manifests.Manifest.from_json, re.findall(r"(?ms)^\{.*?^\}", texts))
+    return sorted(found, key=lambda manifest: manifest.taken_at)
+
+
+def lateness(taken: list[manifests.Manifest]) -> list[float]:
+    """Seconds by which each backup but the first began after it was due.
+
+    One gives way to all else on the host, so it may outlast the interval: the next is due at its
+    end then. A holder that dies may take one with it that was nearly stored.
+    """
+    longest = max(each.duration for each in taken)
+    late = []
+    for before, after in itertools.pairwise(taken):
+        lost = longest if before.taken_by != after.taken_by else 0.0
+        late.append(after.taken_at - before.taken_at - max(INTERVAL, before.duration) - lost)
+    return late
 
 
 def alive(cluster: Cluster) -> list[dict]:
