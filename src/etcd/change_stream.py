@@ -41,6 +41,9 @@ _PREFIX = struct.Struct(">BI")  # of a message: whether it is compressed, and it
 # WatchRequest: create_request = 1 (key 1, range_end 2, start_revision 3, progress_notify 4),
 # progress_request = 3. Fragments stay off: etcd sizes their whole message anew for each event.
 _PROGRESS = b"\x1a\x00"
+_NO_KEYS = b"\x0a\x06\x0a\x01a\x12\x01a"  # a watch from "a" up to "a", which etcd refuses
+_HEADER, _CREATED = 1, 3  # fields of WatchResponse
+_REVISION = 3  # field of its header
 
 
 class Stream:
@@ -48,6 +51,9 @@ class Stream:
 
     A member that is silent, or sees no leader, ends it: `hasleader` is asked for, and how far the
     stream is, since HTTP/2's own pings are answered by a member that stands still.
+
+    Recent releases leave that unanswered while the first revision is still to come (etcd's
+    `progressIfSync`). Until then a watch of no keys is asked for: its refusal tells the revision.
 
     Attributes:
         waited: seconds, for the last response; 0 where it had come already.
@@ -67,20 +73,24 @@ class Stream:
         self._open = contextlib.ExitStack()
         self._asked = 0.0  # how far the stream is; monotonic
         self._wanted = 0.0
+        self._ahead = True  # of the member, as far as is known
+        self._watches = self._answers = 0  # that were asked for, and the answers to that
 
     def __iter__(self) -> Iterator[bytes]:
         """Each response, serialized, from the first change on.
 
         Raises:
             errors.EtcdError: the stream is over, and why.
+            errors.ArchiveError: the member sends what is no response.
         """
         come = bytearray()
         try:
             for part in self._parts(self._connect()):
                 come += part
                 for response in _whole(come):
-                    yield response
-                    self.waited = 0.0
+                    if (told := self._sifted(response)) is not None:
+                        yield told
+                        self.waited = 0.0
         except TimeoutError as error:
             raise self._error("DEADLINE_EXCEEDED", "") from error
         except (OSError, gateway.UnusableError, h2.exceptions.H2Error) as error:
@@ -93,6 +103,26 @@ class Stream:
     def close(self) -> None:
         """End it."""
         self._open.close()
+
+    def _sifted(self, response: bytes) -> bytes | None:
+        """A response of the watch as it is; for a refusal, a progress mark or None.
+
+        Raises:
+            errors.ArchiveError: it is no response.
+        """
+        if not self._ahead and self._answers == self._watches:
+            return response
+        try:
+            header = protowire.chunk(response, _HEADER)
+            self._ahead = self._ahead and protowire.number(header, _REVISION) < self._start
+            created = protowire.number(response, _CREATED)
+        except (ValueError, IndexError) as error:
+            raise errors.ArchiveError(f"{self._source} streams garbled changes") from error
+        self._answers += bool(created)
+        if not created or self._answers == 1:
+            return response
+        # Once something is written, a refusal may overtake its changes.
+        return b"\x0a" + protowire.encoded(len(header)) + header if self._ahead else None
 
     def _connect(self) -> ssl.SSLSocket:
         """A connection, for which the call is ready to be sent."""
@@ -120,6 +150,7 @@ class Stream:
 
     def _ask(self, request: bytes) -> None:
         self._asked = time.monotonic()
+        self._watches += request != _PROGRESS
         self._http.send_data(_CALL, _PREFIX.pack(False, len(request)) + request)
 
     @property
@@ -140,7 +171,7 @@ class Stream:
         silent, frames = 0.0, bytearray()
         while silent < _SILENCE:
             if time.monotonic() >= self._asks:
-                self._ask(_PROGRESS)
+                self._ask(_NO_KEYS if self._ahead else _PROGRESS)
             if due := self._http.data_to_send():
                 line.settimeout(_SILENCE)
                 line.sendall(due)

@@ -254,6 +254,14 @@ def test_given_a_holder_that_is_killed_and_a_remote_away_when_written_then_nothi
         scene.close()
 
 
+def test_given_no_write_since_the_backup_when_the_archiver_begins_then_it_hears_from_etcd(scene):
+    unit, base = scene.units[0], scene.back_up()
+    unit.begin(base)
+    first = unit.until(lambda s: s.received)
+    later = unit.until(lambda s: s.at > first.at + 2)
+    assert (later.error, later.received) == ("", base.revision)
+
+
 def test_given_a_compaction_that_overtakes_when_going_on_then_a_gap_is_told_and_a_backup_wanted(
     scene, monkeypatch
 ):

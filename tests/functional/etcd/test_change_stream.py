@@ -66,6 +66,21 @@ def test_given_no_writes_and_a_reader_that_stays_away_when_it_reads_on_then_it_g
         assert next(filter(None, map(chain.follow, responses)))[0].key == b"second"
 
 
+def test_given_a_first_revision_that_is_still_to_come_when_read_then_it_is_waited_for(
+    cluster, monkeypatch
+):
+    """Questions follow each other closely, so that some are open when it is written."""
+    (node,) = cluster.found(1).nodes
+    online = cluster.client()
+    chain = changes.Chain(online.members().cluster_id, 1)
+    monkeypatch.setattr(change_stream, "_ASK", 0.001)
+    with watched(online, node) as responses:
+        assert [chain.follow(each) for each in itertools.islice(responses, 20)] == [[]] * 20
+        online.put("first", "x")
+        assert next(filter(None, map(chain.follow, responses)))[0].key == b"first"
+        assert [chain.follow(each) for each in itertools.islice(responses, 20)] == [[]] * 20
+
+
 @pytest.mark.parametrize("wanted", [0.3, 2.3])
 def test_given_no_writes_when_a_response_is_wanted_by_a_time_then_the_member_is_asked_for_it(
     cluster, monkeypatch, wanted

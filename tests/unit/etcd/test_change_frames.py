@@ -16,7 +16,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import errors
-from etcd import change_stream
+from etcd import change_stream, protowire
 from tls import pem_files
 
 if TYPE_CHECKING:
@@ -82,6 +82,20 @@ def message(response: bytes) -> bytes:
     return struct.pack(">BI", False, len(response)) + response
 
 
+def mark(revision: int) -> bytes:
+    """A response that is a header alone."""
+    header = protowire.fields(7, 8, revision)
+    return b"\x0a" + protowire.encoded(len(header)) + header
+
+
+def created(revision: int) -> bytes:
+    return mark(revision) + b"\x18\x01"
+
+
+def refused(revision: int) -> bytes:
+    return created(revision) + b"\x20\x01"
+
+
 @given(
     sizes=st.lists(st.integers(0, 9000), max_size=12),
     cuts=st.lists(st.tuples(st.integers(0, 16000), st.sampled_from(["", "", "pad", "ping"]))),
@@ -90,7 +104,7 @@ def message(response: bytes) -> bytes:
 def test_given_responses_in_any_frames_when_read_in_any_parts_then_each_comes_whole(
     sizes, cuts, most
 ):
-    sent = [bytes([number]) * size for number, size in enumerate(sizes)]
+    sent = [created(2), *(bytes([number]) * size for number, size in enumerate(sizes))]
 
     def answer(http: h2.connection.H2Connection) -> None:
         http.send_headers(1, [(":status", "200")])
@@ -125,10 +139,34 @@ def test_given_many_small_frames_when_joined_then_few_and_what_is_not_whole_stay
 def test_given_a_member_that_ends_the_call_when_read_then_what_came_before_and_a_sentence(end):
     def answer(http: h2.connection.H2Connection) -> None:
         http.send_headers(1, [(":status", "200")])
-        http.send_data(1, message(b"before"))
+        http.send_data(1, message(created(1)))
         end(http)
 
-    assert read(answer) == ([b"before"], "https://member:2379 ended the stream of changes")
+    assert read(answer) == ([created(1)], "https://member:2379 ended the stream of changes")
+
+
+def sending(*responses: bytes) -> Callable[[h2.connection.H2Connection], None]:
+    def answer(http: h2.connection.H2Connection) -> None:
+        http.send_headers(1, [(":status", "200")])
+        http.send_data(1, b"".join(map(message, responses)))
+
+    return answer
+
+
+def test_given_no_write_yet_when_a_watch_of_no_keys_is_refused_then_that_is_a_progress_mark():
+    assert read(sending(created(1), refused(1)))[0] == [created(1), mark(1)]
+
+
+def test_given_a_write_when_a_refusal_overtakes_its_changes_then_it_is_no_progress_mark():
+    assert read(sending(created(1), refused(2)))[0] == [created(1)]
+
+
+def test_given_that_the_watch_itself_is_refused_when_read_then_the_refusal_is_passed_on():
+    assert read(sending(refused(1)))[0] == [refused(1)]
+
+
+def test_given_a_first_response_that_is_garbled_when_read_then_a_sentence():
+    assert read(sending(b"\x0a\x7f")) == ([], "https://member:2379 streams garbled changes")
 
 
 def test_given_something_else_on_the_port_when_read_then_its_page_is_no_response():
