@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import concurrent.futures
+import re
 import time
 from typing import TYPE_CHECKING
 
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
     from etcd import change_stream
 
 _ARM, _DISARM = 1, 2  # AlarmRequest.AlarmAction
+_AUTH_REVISION = re.compile(r"^etcd_debugging_auth_revision (\d+(?:\.\d+e\+\d\d)?)$", re.MULTILINE)
 
 
 class Maintenance(keys.Keys):
@@ -188,6 +190,11 @@ class Maintenance(keys.Keys):
     def auth_revision(self) -> int:
         """Moves with every change of users and roles; 0 where etcd cannot tell (before 3.5)."""
         return protowire.number(self._auth_status() or b"", 3)
+
+    def auth_revision_of_metrics(self) -> int:
+        """The same from a member's metrics, which cost it more; 0 where they lack it."""
+        page = self._failover(lambda chosen, timeout: self._page(chosen, "/metrics", timeout))
+        return int(float(found[1])) if (found := _AUTH_REVISION.search(page)) else 0
 
     def _auth_status(self) -> bytes | None:
         """AuthStatusResponse: enabled = 2, authRevision = 3; its request has no fields."""

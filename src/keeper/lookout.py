@@ -20,6 +20,7 @@ log = logging.getLogger("etcd-archiver")
 
 _SLOW = 30.0  # seconds behind, above which a watch costs etcd more than a snapshot
 LOOK = 1.0  # seconds between two linearizable reads
+_METRICS = 5.0  # seconds between two pages of metrics, where only they tell of users and roles
 _CHECK = 3600.0  # seconds between two hashes of the store, for which a member's writes wait
 _LEASES = 200  # whose time to live is asked for at once
 _KNOWN = 100_000  # leases that are not asked for again, and that a segment's header takes
@@ -53,7 +54,7 @@ class Lookout:
         self._known: dict[int, int] = {}  # to its time to live, 0 where that is not known
         self._leases: dict[str, int] = {}
         self._hashes: list[responses.HashKV] = []
-        self._checked = -math.inf
+        self._checked = self._scraped = -math.inf
         self.head = 0
         self.auth_revision = 0
 
@@ -80,7 +81,7 @@ class Lookout:
             if len(self._moments) > 2 * _MOMENTS:  # nobody takes them while the remote is away
                 self._moments = self._moments[::2]
         self.head = head
-        self.auth_revision = self._client.auth_revision()
+        self.auth_revision = self._client.auth_revision() or self._of_metrics()
         self.find_leases(self._client)
         if time.monotonic() - self._checked >= _CHECK:
             follower, before = self._follower(), self._checked
@@ -92,6 +93,13 @@ class Lookout:
                 raise
             with self._lock:
                 self._hashes.append(hashed)
+
+    def _of_metrics(self) -> int:
+        """The revision of users and roles as etcd 3.4 tells it: a few seconds old at most."""
+        if time.monotonic() - self._scraped < _METRICS:
+            return self.auth_revision
+        self._scraped = time.monotonic()
+        return self._client.auth_revision_of_metrics()
 
     def _follower(self) -> str:
         """The member whose writes nobody waits for, where there is another than the leader."""

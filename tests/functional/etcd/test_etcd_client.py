@@ -8,7 +8,7 @@ import etcd_cluster
 import pytest
 
 import errors
-from etcd import changes, cluster_health, election, grpc_calls, report, service
+from etcd import bolt, changes, cluster_health, election, grpc_calls, report, service
 from etcd import client as clients
 from etcd import salvage as salvages
 from etcd import snapshot as snapshots
@@ -263,6 +263,8 @@ def test_given_authentication_when_on_then_root_sees_all_and_others_are_told_why
     online.put("a", "1")
     assert online.observe().members[0].healthy
     assert snapshots.verify(online.snapshot(cluster.folder / "s.db").path).auth_enabled
+    with bolt.File(cluster.folder / "s.db") as file:
+        assert online.auth_revision_of_metrics() == bolt.auth_revision(file) > 1
     other = clients.Client(online.endpoints, cluster.authority.issue("nobody"), 3)
     with other, pytest.raises(errors.RefusedError, match="authentication is on"):
         other.put("a", "2")

@@ -168,6 +168,20 @@ def test_given_more_leases_than_a_header_takes_when_segments_end_then_the_next_o
     assert len(found) == 120_000
 
 
+def test_given_an_etcd_that_tells_of_users_in_metrics_alone_when_looked_then_read_now_and_then(
+    monkeypatch,
+):
+    etcd, pages = Etcd(), iter([4, 5])
+    monkeypatch.setattr(etcd, "auth_revision", lambda: 0)
+    monkeypatch.setattr(etcd, "auth_revision_of_metrics", lambda: next(pages), raising=False)
+    looks, seen = lookout.Lookout(etcd), []  # type: ignore[arg-type]
+    for pause in (3600.0, 3600.0, 0.0):
+        monkeypatch.setattr(lookout, "_METRICS", pause)
+        looks.look()
+        seen.append(looks.auth_revision)
+    assert seen == [4, 4, 5]
+
+
 def test_given_a_remote_that_is_away_for_hours_when_a_segment_ends_then_its_header_is_small():
     looks = lookout.Lookout(Etcd())  # type: ignore[arg-type]
     for _ in range(10_000):
