@@ -43,7 +43,7 @@ histories: setup ## Play 100,000 random histories against the planner (CHECK="--
 functional: machines ## Tests against real etcd and rclone, without Juju
 	@$(AS_ROOT) $(PYTHON) scripts/suite.py run functional $(PYTEST)
 
-releases: machines ## The tests against real etcd, on a release of every minor from 3.4 to 3.7
+releases: machines ## The tests against real etcd and of the archive, on a release of every minor from 3.4 to 3.7
 	@$(AS_ROOT) $(PYTHON) scripts/releases.py
 	@$(AS_ROOT) $(PYTHON) scripts/suite.py run releases $(PYTEST)
 

@@ -29,7 +29,7 @@ LONGEST_FAULTS = ("upgrade", "restore_killed", "minors", "scheduled_backups", "c
 MODULES = {
     "unit": ["tests/unit", "minijuju/tests/unit"],
     "functional": ["tests/functional", "minijuju/tests/functional"],
-    "releases": ["tests/functional/etcd"],
+    "releases": ["tests/functional/backup/test_archive.py", "tests/functional/etcd"],
     "integration": ["tests/integration", "minijuju/tests/conformance"],
     "core": [  # the longest first: what is left at the end is short
         *(f"tests/integration/charm/test_{each}.py" for each in ("cluster", "backups")),

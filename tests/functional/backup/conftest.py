@@ -12,8 +12,8 @@ import backup_parts as parts
 import pytest
 
 from backup import rclone, remote_settings
-from etcd import scratch
-from functional import signing
+from etcd import scratch, service
+from functional import minors, signing
 from machine import processes
 
 if TYPE_CHECKING:
@@ -156,11 +156,16 @@ def etcd(
     started.stop()
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module", params=minors.ASKED or None, ids=lambda folder: folder.name)
 def three(
-    tmp_path_factory: pytest.TempPathFactory, authority: signing.Authority
+    request: pytest.FixtureRequest,
+    tmp_path_factory: pytest.TempPathFactory,
+    authority: signing.Authority,
 ) -> Iterator[list[scratch.Member]]:
-    started = parts.cluster(tmp_path_factory.mktemp("three"), authority, members=3)
-    yield started
-    for each in started:
-        each.stop()
+    """A cluster of the installed etcd, or of each release that is asked for as if it were."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(service, "INSTALLED", getattr(request, "param", service.INSTALLED))
+        started = parts.cluster(tmp_path_factory.mktemp("three"), authority, members=3)
+        yield started
+        for each in started:
+            each.stop()

@@ -2,25 +2,21 @@
 
 from __future__ import annotations
 
-import os
 import pathlib
 
 import etcd_cluster
 import pytest
 
 from etcd import service
+from functional import minors
 from machine import processes
-
-ROOT = pathlib.Path(__file__).resolve().parents[3]
 
 
 def _found() -> dict[str, pathlib.Path]:
-    """One etcd for each version that is at hand: with ETCD_RELEASES those that were built."""
-    folders = [ROOT / "build" / "etcd-3.4", ROOT / "build" / "etcd-3.5", pathlib.Path("/usr/bin")]
-    if os.environ.get("ETCD_RELEASES"):
-        folders = sorted((ROOT / "build" / "etcd-releases").iterdir())
+    """One etcd for each version that is asked for, else for each that is at hand."""
+    at_hand = [minors.BUILD / "etcd-3.4", minors.BUILD / "etcd-3.5", pathlib.Path("/usr/bin")]
     found: dict[str, pathlib.Path] = {}
-    for folder in folders:
+    for folder in minors.ASKED or at_hand:
         if (folder / "etcd").exists():
             version = service.version(folder / "etcd")
             found.setdefault(".".join(str(part) for part in version), folder)
