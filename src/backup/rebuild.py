@@ -147,7 +147,7 @@ def _compare(
     if not known:
         return
     nearest = max(known, key=lambda hashed: hashed.revision)
-    if kv_hash.hash_kv(path, nearest.revision, nearest.compact_revision) != nearest.hash:
+    if not kv_hash.agrees(path, nearest.revision, nearest.compact_revision, nearest.hash):
         raise errors.ArchiveError(
             f"the archive is not what the cluster held at revision {nearest.revision}: restore a "
             "backup, or a moment before"

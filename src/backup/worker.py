@@ -272,7 +272,7 @@ def _roll_forward(request: dict[str, Any], directory: pathlib.Path) -> dict[str,
     source = fetch.Moment(*place, target.revision, request["segments"])
     remote = config.root().paced(schedule.pace(base.size, config.interval).moved)
     path = fetch.fetch(source, directory, remote, keys=config.seals()).path
-    if kv_hash.hash_kv(path, target.revision, target.hash_compacted) != target.hash:
+    if not kv_hash.agrees(path, target.revision, target.hash_compacted, target.hash):
         raise proof.ProofError(
             f"the archive does not lead from {base.id} to what {target.id} holds: restore one of "
             "them, and not a moment between"

@@ -3,6 +3,9 @@
 A revision is one write: a put, a range delete, a transaction, the end of a lease with its keys. A
 watch of all keys that does not ask for fragments tells each in one `WatchResponse`, its changes in
 the order in which the database has them (etcd 3.4 to 3.7, `server/storage/mvcc/watcher_group.go`).
+
+One transaction may put a key and delete it: etcd's check against that sees neither a range without
+an end, nor a deletion in a later nested transaction (`v3rpc/key.go`, `checkIntervals`).
 """
 
 from __future__ import annotations
@@ -91,19 +94,19 @@ class Chain:
             elif field == _CANCELED and value:
                 raise errors.GapError(f"etcd ended the watch after revision {self.last}")
         found: list[Change] = []
-        last, keys = self.last, set[bytes]()
+        last, rows = self.last, dict[bytes, bytes]()
         for event in events:
             change = _change(event)
-            if change.revision != last or not keys:
+            if change.revision != last or not rows:
                 if change.revision != last + 1:
                     raise errors.GapError(
                         f"revision {last + 1} is missing: {change.revision} follows {last}"
                     )
                 last += 1
-                keys.clear()
-            if change.key in keys:  # one write changes a key once at most
-                raise errors.ArchiveError(f"revision {last} has a key twice")
-            keys.add(change.key)
+                rows.clear()
+            if rows.get(change.key) == change.row:
+                raise errors.ArchiveError(f"revision {last} has a change twice")
+            rows[change.key] = change.row
             found.append(change)
         self.last = last
         return found

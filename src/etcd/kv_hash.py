@@ -4,6 +4,7 @@ It is the CRC-32C of the bucket's name and of the rows up to a revision, keys an
 (`server/storage/mvcc/hash.go`). Members may have compacted more or less of what they were told to
 remove; so rows at or before the compaction count only where a compaction keeps them: as the newest
 of their keys, and never a deletion. Where no key is left, all that a compaction keeps counts.
+Recent releases see none left, too, where the last write deleted them all and put some again.
 """
 
 from __future__ import annotations
@@ -17,8 +18,8 @@ if TYPE_CHECKING:
     import pathlib
 
 
-def hash_kv(path: pathlib.Path, revision: int, compact_revision: int) -> int:
-    """What a member answers to HashKV for this revision and compaction.
+def agrees(path: pathlib.Path, revision: int, compact_revision: int, told: int) -> bool:
+    """Whether a member that held this store can have answered HashKV so.
 
     Takes a second for 1 GiB, and where there was a compaction the memory of a number for each key.
 
@@ -27,19 +28,28 @@ def hash_kv(path: pathlib.Path, revision: int, compact_revision: int) -> int:
             compaction is at `compact_revision` or before.
         revision: up to which rows count.
         compact_revision: of the same answer; -1 where nothing was ever compacted.
+        told: its hash.
 
     Raises:
         bolt.FormatError: the file is damaged.
     """
     with bolt.File(path) as file:
         end, kept = _key(revision + 1), _key(compact_revision + 1)
-        newest = (_newest(file, end) or _newest(file, kept)) if compact_revision > 0 else {}
-        result = wals.crc32c(0, b"key")
-        for key, value in file.items(file.bucket(b"key")):
-            if key >= end:
-                break
-            if key >= kept or newest.get(hash(changes.key_of(value))) == hash(key):
-                result = wals.crc32c(result, key + value)
+        if compact_revision <= 0:
+            return _hash(file, end, kept, {}) == told
+        if (left := _newest(file, end)) and _hash(file, end, kept, left) == told:
+            return True
+        return _hash(file, end, kept, _newest(file, kept)) == told
+
+
+def _hash(file: bolt.File, end: bytes, kept: bytes, newest: dict[int, int]) -> int:
+    """Of the rows before `end`; those before `kept` count where they are among the `newest`."""
+    result = wals.crc32c(0, b"key")
+    for key, value in file.items(file.bucket(b"key")):
+        if key >= end:
+            break
+        if key >= kept or newest.get(hash(changes.key_of(value))) == hash(key):
+            result = wals.crc32c(result, key + value)
     return result
 
 

@@ -32,7 +32,7 @@ def test_given_the_hash_of_a_member_when_computed_from_any_file_then_it_is_the_s
     newest = history.bases[-1]
     for revision in {newest.revision, (newest.revision + newest.compacted) // 2}:
         told = online.hash_kv(cluster.nodes[0].client_url, revision)
-        assert kv_hash.hash_kv(newest.path, told.revision, told.compact_revision) == told.hash
+        assert kv_hash.agrees(newest.path, told.revision, told.compact_revision, told.hash)
 
 
 def made(history, state, forward: bool):
@@ -127,4 +127,4 @@ def test_given_a_store_whose_keys_are_all_deleted_when_hashed_offline_then_as_et
     for revision in gone:
         told = online.hash_kv(cluster.nodes[0].client_url, revision)
         assert told.compact_revision == kept
-        assert kv_hash.hash_kv(path, revision, kept) == told.hash
+        assert kv_hash.agrees(path, revision, kept, told.hash)

@@ -22,8 +22,10 @@ from support import waiting, watch_messages
 
 Write = dict[bytes, int | None]
 """One transaction: key to the bytes of its value, None to delete it."""
+ALL = b""
+"""In place of a key: all are deleted, which etcd lets stand beside puts."""
 WRITES = st.dictionaries(
-    st.sampled_from([b"\0", b"a", b"b", b"\xff" * 200]),
+    st.sampled_from([b"\0", b"a", b"b", b"\xff" * 200, ALL]),
     st.none() | st.sampled_from([0, 1, 1300, 4000, 9000]),  # around the size of a page
     min_size=1,
 )
@@ -42,8 +44,7 @@ class Played:
         self.online = online = member.clients[0]
         self.folder, self.path = member.folder, member.folder / "made"
         self.cluster_id = online.members().cluster_id
-        every = grpc_calls.messages().DeleteRangeRequest(key=b"\0", range_end=b"\0")
-        online._call("kvstub", "DeleteRange", every)
+        self._write({ALL: None})
         online.compact(online.put("stays", ""), physical=True)
         self.first = online.put("first", "")
         online.snapshot(self.folder / "before", durable=False)
@@ -64,9 +65,10 @@ class Played:
 
     def _write(self, write: Write) -> int:
         rpc = grpc_calls.messages()
+        every = rpc.DeleteRangeRequest(key=b"\0", range_end=b"\0")
         operations = [
-            rpc.RequestOp(request_delete_range=rpc.DeleteRangeRequest(key=key))
-            if size is None
+            rpc.RequestOp(request_delete_range=rpc.DeleteRangeRequest(key=key) if key else every)
+            if size is None or key == ALL
             else rpc.RequestOp(request_put=rpc.PutRequest(key=key, value=b"v" * size))
             for key, size in write.items()
         ]
@@ -94,6 +96,7 @@ class Played:
 
 
 @hypothesis.settings(max_examples=30)
+@hypothesis.example(writes=[{b"a": 1}, {b"b": 1, ALL: None, b"a": 0}, {b"b": 1}])
 @hypothesis.given(writes=st.lists(WRITES, max_size=20))
 def test_given_any_small_history_when_each_moment_is_made_both_ways_then_it_hashes_as_etcd_does(
     member, writes
@@ -104,7 +107,7 @@ def test_given_any_small_history_when_each_moment_is_made_both_ways_then_it_hash
         for make in (played.cut, played.roll):
             make(revision)
             assert snapshots.revision(played.path) == revision
-            assert kv_hash.hash_kv(played.path, revision, told.compact_revision) == told.hash
+            assert kv_hash.agrees(played.path, revision, told.compact_revision, told.hash)
 
 
 HASH = "not what the cluster held"
@@ -113,7 +116,7 @@ ALTERED = {
     "messages swapped": (lambda a, b, c: [b, a, c], {}, "is missing"),
     "a log that is short": (lambda a, b, c: [a, b], {}, "no segment has revision"),
     "a message twice": (lambda a, b, c: [a, b, b, c], {}, "is missing"),
-    "an event twice": (lambda a, b, c: [a, b + b[:1], c], {}, "has a key twice"),
+    "an event twice": (lambda a, b, c: [a, b + b[:1], c], {}, "has a change twice"),
     "a bit flipped": (lambda a, b, c: [a, b, [c[0][:-1] + b"w"]], {}, HASH),
     "the last event of a transaction missing": (lambda a, b, c: [a, b[:-1], c], {}, HASH),
     "a transaction in another order": (lambda a, b, c: [a, b[::-1], c], {}, HASH),

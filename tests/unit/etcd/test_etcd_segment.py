@@ -53,13 +53,21 @@ def test_given_a_quiet_time_when_archived_then_the_segment_is_empty_and_says_unt
     assert list(segment.read(tmp_path / "s")) == []
 
 
+def test_given_a_write_that_deletes_and_puts_one_key_when_archived_then_each_change_is(tmp_path):
+    writer = segment.Writer(tmp_path / "s", 7, 1)
+    told = writer.add(1, response(deletion(2, b"a"), put(2, b"a"), deletion(2, b"a")))
+    assert [change.deleted for change in told] == [True, False, True]
+    writer.drop()
+
+
 @pytest.mark.parametrize(
     ("message", "kind", "words"),
     [
         (response(put(3, b"a")), errors.GapError, "revision 2 is missing"),
         (response(put(2, b"a"), put(4, b"a")), errors.GapError, "revision 3 is missing"),
         (response(put(1, b"a")), errors.GapError, "revision 2 is missing"),
-        (response(put(2, b"a"), put(2, b"a")), errors.ArchiveError, "has a key twice"),
+        (response(put(2, b"a"), put(2, b"a")), errors.ArchiveError, "has a change twice"),
+        (response(*[deletion(2, b"a")] * 2), errors.ArchiveError, "has a change twice"),
         (response(put(2, b"a"), fragment=True), errors.GapError, "in fragments"),
         (response(put(2, b"a"), cluster_id=8), errors.ArchiveError, "of cluster 8, not of 7"),
         (response(put(2, b"a"))[:-3], errors.ArchiveError, "garbled"),
