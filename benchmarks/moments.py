@@ -100,12 +100,13 @@ def _empty(folder: pathlib.Path) -> tuple[pathlib.Path, int, int]:
 def _segments(
     folder: pathlib.Path, cluster_id: int, after: int, revisions: int
 ) -> list[pathlib.Path]:
-    """The archive of as many puts."""
+    """The archive of as many puts; values end differently, as some ends take longer to read."""
     found: list[pathlib.Path] = []
-    value = os.urandom(VALUE // 2).hex().encode()
+    start = os.urandom(VALUE // 2 - 4).hex().encode()
     for first in range(after + 1, after + 1 + revisions, PART):
         writer = segment.Writer(folder / f"{first}", cluster_id, first - 1)
         for revision in range(first, min(first + PART, after + 1 + revisions)):
+            value = start + b"%08x" % revision
             event = watch_messages.put(revision, b"/registry/%08d" % revision, value)
             writer.add(time.time_ns(), watch_messages.response(event, cluster_id=cluster_id))
         writer.finish(segment.Header(cluster_id, 1, "3.5.16", 1, "bench"))
