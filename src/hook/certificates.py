@@ -195,6 +195,8 @@ class Keyring:
         This unit's own stay believed, whatever it is told. etcd reads the list at its next
         handshake.
         """
+        if not self._disk.path("peer").exists():  # the authorities may have come only just now
+            return Trust(True)
         told = self._peers.revoked()
         listed, noted = (self._disk.path("server").with_name(n) for n in ("revoked.crl", "heeded"))
         with contextlib.suppress(OSError):

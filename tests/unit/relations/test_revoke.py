@@ -200,6 +200,18 @@ def test_given_what_the_leader_revoked_when_a_unit_hears_then_etcd_reads_it_but_
     assert listed(disk) == {"abc", "def"}
 
 
+def test_given_a_leader_that_makes_the_authorities_meanwhile_when_a_first_hook_runs_then_it_waits(
+    juju, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
+):
+    """Juju answers each question for a secret anew: the first finds none, the next ones do."""
+    disk, answers = store.Store(tmp_path / "tls", owner=None), iter([None])
+    monkeypatch.setattr(peers.Peers, "authorities", lambda _: next(answers, own()))
+    heed(juju, disk, "")
+    assert disk.load("peer") is None
+    heed(juju, disk, text("abc"))
+    assert listed(disk) == {"abc"}
+
+
 def test_given_a_list_that_is_gone_when_a_hook_runs_then_etcd_has_one_again(
     juju, tmp_path: pathlib.Path
 ):
