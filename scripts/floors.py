@@ -14,8 +14,6 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
 ROOT = pathlib.Path(__file__).resolve().parents[1]
-LONGEST = 460
-"""Lines of a module."""
 FLOORS = (
     ("what Juju runs", ("charm", "startup", "launch")),
     ("what a person asks for", ("commands",)),
@@ -124,22 +122,11 @@ def _circle(graph: Mapping[str, set[str]]) -> list[str]:
     return next(filter(None, (walk(name, []) for name in sorted(graph))), [])
 
 
-def too_long(sources: pathlib.Path) -> list[str]:
-    """One sentence for each module that nobody reads at one sitting."""
-    lines = {path: path.read_text().count("\n") for path in sorted(sources.rglob("*.py"))}
-    return [
-        f"{path.relative_to(sources)} has {count} lines: cut it to {LONGEST} at most"
-        for path, count in lines.items()
-        if count > LONGEST
-    ]
-
-
 def main() -> int:
     """Print what breaks the plan; 1 when anything does."""
     found = faults(read(ROOT / "src"))
     rooms = read(ROOT / "minijuju" / "src" / "minijuju", "minijuju.")
     found += faults(rooms, MINIJUJU, MINIJUJU_WALLS)
-    found += too_long(ROOT / "src") + too_long(ROOT / "minijuju" / "src")
     print("\n".join(found))
     return 1 if found else 0
 

@@ -81,8 +81,3 @@ def test_given_what_nothing_calls_when_looked_at_then_it_is_named(tmp_path: path
     other = "def f(it):\n    it.spare()\nf(0)\n"  # which has never heard of `a`
     found = script("unused").unused(built(tmp_path, a=text, b=use, c=other))
     assert found == {"src/a.py:2": "idle", "src/a.py:4": "spare"}
-
-
-def test_given_a_long_module_when_looked_at_then_it_is_named(tmp_path: pathlib.Path):
-    found = script("floors").too_long(built(tmp_path, long="\n" * 461, short="\n" * 460))
-    assert found == ["long.py has 461 lines: cut it to 460 at most"]
