@@ -20,7 +20,7 @@ def leave(view: views.View) -> Steps | None:
     And it takes part: the others count on its etcd after a restore, and where one is undone.
     Where nobody stays, membership and data are kept as they are: storage may bring them back.
     """
-    stop: Steps = (steps.Stop(),) if view.etcd.service is views.Service.RUNNING else ()
+    stop: Steps = (steps.Stop(last=True),) if view.etcd.service is views.Service.RUNNING else ()
     if not queries.alive(view):
         return stop
     if opened := restoring.open_(view):

@@ -117,7 +117,7 @@ def freeze(view: views.View) -> Steps | None:
     if not losses.frozen(view) or not queries.committed(view, queries.me(view)):
         return None
     if view.etcd.service is views.Service.RUNNING:
-        return (steps.Stop(), steps.Wake(1.0))
+        return (steps.Stop(last=True), steps.Wake(1.0))
     return None
 
 

@@ -206,7 +206,7 @@ def prepare(view: views.View) -> Steps | None:
     if proposal.source is generations.Source.SURVIVOR:
         if view.etcd.members is not None:
             return (steps.Fail(proposal.token, "a quorum of members answers it"),)
-        return (steps.Stop(), steps.Prepare(proposal))
+        return (steps.Stop(last=True), steps.Prepare(proposal))
     if switching.is_left_out(view):
         return (steps.Fail(proposal.token, switching.cannot_join(view)),)
     return (steps.Prepare(proposal),)

@@ -79,7 +79,8 @@ class Stop(Step):
     """Stop the local etcd and keep it stopped.
 
     Attributes:
-        last: its cluster ends with it, nobody is to take its leadership over.
+        last: no other member can take over, because the cluster ends or has lost its quorum.
+            etcd is then killed after a second: without quorum it may never finish shutting down.
     """
 
     last: bool = False

@@ -811,7 +811,7 @@ class TestLeaving:
         assert "`juju run etcd/leader recover` uses the data of another unit" in message
         for disk in (views.Disk(), views.Disk(token="old"), views.Disk("one", broken="bad WAL")):
             v = self.leaving(etcd=silent(), disk=disk)
-            assert plans.plan(v).steps == (steps.Stop(),)
+            assert plans.plan(v).steps == (steps.Stop(last=True),)
 
     @pytest.mark.parametrize("confirmed", [False, True])
     def test_given_a_first_cluster_that_nobody_saw_when_its_last_founder_dies_then_it_goes(
@@ -827,7 +827,7 @@ class TestLeaving:
         for listed in (silent(), etcd(0, 0), etcd(0, 0, 1, member(2, healthy=False))):
             v = self.leaving(etcd=listed)
             v = changed(changed(v, 1, alive=False), 2, alive=False)
-            assert plans.plan(v).steps == (steps.Stop(),)
+            assert plans.plan(v).steps == (steps.Stop(last=True),)
         v = dataclasses.replace(v, etcd=silent(STOPPED))
         assert plans.plan(v).steps == ()
 
@@ -1035,6 +1035,12 @@ class TestQuorumLost:
         assert propose.proposal is not None
         assert propose.proposal.source is generations.Source.SURVIVOR
         assert propose.proposal.founders == founders(0)
+
+    def test_survivor_stops_without_waiting_for_a_successor(self) -> None:
+        assert steps.Stop(last=True) in plans.plan(self.lost()).steps
+        proposal = record(0, number=2, token="two", source=generations.Source.SURVIVOR)
+        proposed = self.lost(proposal=proposal, leader=False)
+        assert plans.plan(proposed).steps[0] == steps.Stop(last=True)
 
     def test_given_units_removed_when_just_silent_then_waits_for_an_answer(self) -> None:
         assert do(self.lost(since=(("silent:1", 10_000.0 - 59),))) == []
