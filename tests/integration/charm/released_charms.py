@@ -1,0 +1,113 @@
+"""Charms packed from released commits, and the checks to run after a refresh from one of them."""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import os
+import pathlib
+import subprocess
+import tarfile
+import zipfile
+from typing import TYPE_CHECKING
+
+import pytest
+from cluster_under_test import eventually
+
+if TYPE_CHECKING:
+    from cluster_under_test import Cluster
+    from load import Load
+
+ROOT = pathlib.Path(__file__).parents[3]
+CACHE = ROOT / "build" / "released-charms"
+RELEASED = ("1175b61", "efea249")
+"""The released commits, oldest first. `juju refresh` from each must need no manual step."""
+_FROM_COMMIT = ("src", "lib", "actions.yaml", "config.yaml", "metadata.yaml")
+_UNIT_IS_CURRENT = (
+    "grep -q launch.py /etc/systemd/system/etcd-keeper.service"
+    " && systemctl is-active --quiet etcd-keeper"
+    " && test -s /run/etcd/listening && echo current || true"
+)
+
+
+def pack(commit: str, current: pathlib.Path) -> pathlib.Path:
+    """Return a charm with the sources and metadata of `commit`, cached under build/.
+
+    The Python packages and `dispatch` are taken from the current charm, which saves a run of
+    charmcraft. Skip the calling test if this clone does not have the commit.
+
+    Args:
+        commit: a commit of this repository, usually one of `RELEASED`.
+        current: the packed charm of the working tree.
+    """
+    git = ["git", "-c", f"safe.directory={ROOT}", "-C", str(ROOT)]
+    found = subprocess.run([*git, "cat-file", "-e", commit], check=False, capture_output=True)
+    if found.returncode:
+        pytest.skip(f"the history of this clone does not include {commit}")
+    with zipfile.ZipFile(current) as base:
+        shared = [e for e in base.infolist() if e.filename.split("/")[0] not in _FROM_COMMIT]
+        # manifest.yaml holds the time of packing, so it would defeat the cache.
+        contents = sorted((e.filename, e.CRC) for e in shared if e.filename != "manifest.yaml")
+        digest = hashlib.sha256(repr(contents).encode()).hexdigest()[:12]
+        target = CACHE / f"etcd-{commit}-{digest}.charm"
+        if target.exists():
+            return target
+        command = [*git, "archive", commit, *_FROM_COMMIT]
+        sources = subprocess.run(command, check=True, capture_output=True).stdout
+        CACHE.mkdir(parents=True, exist_ok=True)
+        partial = target.with_suffix(f".{os.getpid()}.part")
+        with zipfile.ZipFile(partial, "w", zipfile.ZIP_DEFLATED) as charm:
+            for entry in shared:
+                charm.writestr(entry, base.read(entry), compresslevel=1)
+            _add_sources(charm, sources)
+    partial.replace(target)
+    for outdated in set(CACHE.glob(f"etcd-{commit}-*.charm")) - {target}:
+        outdated.unlink(missing_ok=True)
+    return target
+
+
+def _add_sources(charm: zipfile.ZipFile, sources: bytes) -> None:
+    """Copy the files of a tar archive into the charm, keeping their executable bits."""
+    with tarfile.open(fileobj=io.BytesIO(sources)) as archive:
+        for member in filter(tarfile.TarInfo.isfile, archive):
+            entry = zipfile.ZipInfo(member.name, date_time=(2024, 1, 1, 0, 0, 0))
+            entry.external_attr = (0o100755 if member.mode & 0o100 else 0o100644) << 16
+            content = archive.extractfile(member)
+            assert content
+            charm.writestr(entry, content.read())
+
+
+def refresh(cluster: Cluster, charm: pathlib.Path, timeout: float = 300) -> None:
+    """Refresh to `charm`, and wait until every unit runs its code and reports healthy."""
+    count = len(cluster.units())
+    with zipfile.ZipFile(charm) as packed:
+        # Each packing has another manifest, so this file identifies the revision on a unit.
+        wanted = packed.read("manifest.yaml") + packed.read("src/charm.py")
+    digest = hashlib.sha256(wanted).hexdigest()
+    cluster.juju.refresh(cluster.app, path=charm)
+
+    def unpacked(unit: str) -> bool:
+        folder = f"/var/lib/juju/agents/unit-{unit.replace('/', '-')}/charm"
+        command = f"cat {folder}/manifest.yaml {folder}/src/charm.py | sha256sum"
+        return digest in cluster.shell(unit, command, ok=False)
+
+    eventually(lambda: all(map(unpacked, cluster.units())), timeout)
+    eventually(lambda: set(cluster.everywhere(_UNIT_IS_CURRENT).values()) == {"current"}, timeout)
+    cluster.wait_healthy(count, timeout)
+
+
+def check_refreshed(cluster: Cluster, load: Load | None = None) -> None:
+    """Assert that the cluster is healthy, that no hook failed and that no write was lost.
+
+    Args:
+        cluster: a cluster that `refresh` has returned for.
+        load: a client that wrote during the refresh; it is stopped here.
+    """
+    units = cluster.units()
+    if load is not None:
+        cluster.check(len(units), load)
+        assert load.longest_gap() < 30, "the refresh kept clients out"
+    assert cluster.failed_hooks() == []
+    assert cluster.run("health").results["healthy"] == "true"
+    for unit in units:
+        assert "is healthy" in cluster.shell(unit, "etcd-admin health")
