@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import errors
 from backup import archive, moments, rclone_errors
-from etcd import kv_hash, moment, segment
+from etcd import auth, kv_hash, moment, segment
 
 if TYPE_CHECKING:
     import pathlib
@@ -29,6 +29,8 @@ def rebuild(
     digest: str,
     recorded: archive.Archive,
     keys: seal.Keys | None = None,
+    *,
+    enable_auth: bool = False,
 ) -> None:
     """Cut a backup back to a revision, or roll it forward to one, in place.
 
@@ -39,6 +41,7 @@ def rebuild(
         digest: of the segments to roll it forward through (`archive.digest`), "" for a cut.
         recorded: where they are, read without keys.
         keys: the application's, by which they were chosen.
+        enable_auth: enable authentication in the result, even if the backup has it disabled.
 
     Raises:
         rclone_errors.RemoteError: that cannot be done, in one sentence; `path` is of no use then.
@@ -60,10 +63,19 @@ def rebuild(
                 path, files, revision, base.cluster_id, leases=lambda _: _ttls(told)
             )
             _compare(path, base, revision, [hashed for each in told for hashed in each.hashes])
+        if enable_auth:
+            _enable_auth(path)
     except errors.ArchiveError as error:
         raise rclone_errors.RemoteError(rclone_errors.Kind.CORRUPT, str(error)) from error
     finally:
         shutil.rmtree(place, ignore_errors=True)
+
+
+def _enable_auth(path: pathlib.Path) -> None:
+    try:
+        auth.enable(path)
+    except ValueError as error:
+        raise errors.ArchiveError(f"{path.name} is damaged: {error}") from error
 
 
 def _chosen(
