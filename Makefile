@@ -12,7 +12,7 @@ BENCH :=
 PROOF :=
 
 .DEFAULT_GOAL := help
-.PHONY: help demo demo-down test lint format unit histories functional releases core integration juju-four faults proof bench pack lock clean setup machines
+.PHONY: help demo demo-down test lint format unit histories functional releases core integration juju-four faults proof bench docs pack lock clean setup machines
 
 help: ## Say what there is
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -66,6 +66,9 @@ proof: pack ## Actions under faults with clients on every member, judged (PROOF=
 bench: pack ## Measure, against the same done by hand (BENCH="e f" measures some)
 	@$(AS_ROOT) $(PYTHON) scripts/releases.py
 	@$(AS_ROOT) env "PATH=$(CURDIR)/build/bin:$$PATH:$(CURDIR)/build/etcd-3.5" $(PYTHON) -m benchmarks $(BENCH)
+
+docs: setup ## Build the manual in build/docs; warnings and broken links are errors
+	@$(AS_OWNER) $(PYTHON) -m mkdocs build --strict --site-dir build/docs
 
 lock: setup ## Pin the Python packages of the charm and of each group (LOCK=--upgrade)
 	@PATH="$$PATH:$(CURDIR)/build/tools/bin" $(PYTHON) scripts/lock.py $(LOCK)
