@@ -108,6 +108,7 @@ class Keyring:
         extra_sans: names and addresses of the server certificate that Juju does not know.
         overlap: the option `authority-overlap`, seconds.
         applications: there are some on `db` or `cos-agent`.
+        key_type: `rsa` or `ec`, for signing requests on the `certificates` relation.
     """
 
     def __init__(
@@ -123,7 +124,9 @@ class Keyring:
         extra_sans: Iterable[str] = (),
         overlap: float = 86400.0,
         applications: bool = False,
+        key_type: str = "rsa",
     ):
+        self._key_type = authority.KeyType(key_type)
         self._disk = disk
         self._checked = disk.path("server").with_name("checked.json")
         self._peers = cluster
@@ -376,7 +379,8 @@ class Keyring:
         due = served and facts and renewal.ends_soon(facts, time.time())
         spent = served[1] if due and served and not spent else spent
         requests = csr.Requests(self._disk.path("server").with_name("request.json"))
-        return requests.ensure(self._common_name, sans, spent)
+        is_signed = self._relation.has_signed
+        return requests.ensure(self._common_name, sans, spent, self._key_type, is_signed)
 
     def _without(self, answer: certificates.Answer, ours: authority.Authority) -> Trust:
         """What served goes on serving while another certificate is waited for.

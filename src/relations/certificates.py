@@ -103,6 +103,12 @@ class Certificates:
         return self._relation is not None
 
     @property
+    def relation_id(self) -> int | None:
+        """Return Juju's ID of the relation, or None without one."""
+        relation = self._relation
+        return relation.id if relation else None
+
+    @property
     def _remote(self) -> str:
         """The authority's name; Juju may tell none of a relation that is half removed."""
         relation = self._relation
@@ -174,6 +180,11 @@ class Certificates:
         if request is not None and (found is None or found.state is State.WAITING):
             found = self._denied(self._told("request_errors"), request, sans) or found
         return found or Answer(State.WAITING, f"Waiting for a certificate from {self._remote}")
+
+    def has_signed(self, request: csr.Request) -> bool:
+        """Return whether the CA has published a certificate for this signing request."""
+        answer = self._signed(self._told("certificates"), request)
+        return answer is not None and answer.state is State.READY
 
     def client_ca(self) -> bytes:
         """PEM of all authorities that it answers any of our units with; b"" without one."""

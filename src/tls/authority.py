@@ -37,7 +37,7 @@ class KeyType(enum.Enum):
     """What kind of private key a certificate is made for."""
 
     EC = "ec"  # P-256
-    RSA = "rsa"  # 3072 bits, for clients that know nothing else
+    RSA = "rsa"
 
 
 class Usage(enum.Enum):
@@ -188,7 +188,7 @@ class Authority:
         signer = serialization.load_pem_private_key(self.key, password=None)
         if not isinstance(signer, ec.EllipticCurvePrivateKey):
             raise ValueError("the authority's key is not an elliptic curve key")
-        key = _new_key(key_type)
+        key = new_key(key_type)
         # A machine's clock may be years off: what it needs is signed all the same.
         now = min(max(_now(), ours.not_valid_before_utc), ours.not_valid_after_utc)
         until = min(now + datetime.timedelta(days=days), ours.not_valid_after_utc)
@@ -394,11 +394,14 @@ def _pem(cert: x509.Certificate) -> bytes:
     return cert.public_bytes(serialization.Encoding.PEM)
 
 
-def _new_key(key_type: KeyType) -> ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey:
+def new_key(
+    key_type: KeyType, rsa_bits: int = 3072
+) -> ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey:
+    """Generate a private key."""
     from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
     if key_type is KeyType.RSA:
-        return rsa.generate_private_key(public_exponent=65537, key_size=3072)
+        return rsa.generate_private_key(public_exponent=65537, key_size=rsa_bits)
     return ec.generate_private_key(ec.SECP256R1())
 
 

@@ -12,17 +12,37 @@ from tls import authority, certificate, store
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
 PATH = store.ROOT / "request.json"
+RSA_BITS = 2048
+"""The size that the interface's own library requests, so every provider accepts it.
+
+etcd signs with this key in every client handshake, and larger keys are several times slower.
+"""
 
 
 @frozen.dataclass
 class Request:
-    """A PEM signing request and its PEM private key (EC P-256)."""
+    """A PEM signing request and its PEM private key."""
 
     csr: bytes
     key: bytes = dataclasses.field(repr=False)
+
+
+@frozen.dataclass
+class _Stored:
+    """The contents of the request file.
+
+    Attributes:
+        names: the common name and the list of SANs.
+        request: the request and its key.
+        key_type: `rsa` or `ec`; "" if an earlier revision, which always used `ec`, wrote the file.
+    """
+
+    names: Any
+    request: Request
+    key_type: str
 
 
 class Requests:
@@ -35,21 +55,41 @@ class Requests:
     def __init__(self, path: pathlib.Path = PATH):
         self._path = path
 
-    def ensure(self, common_name: str, sans: Iterable[str], spent: bytes = b"") -> Request:
-        """The request for these names; a new key and request when the names are others.
+    def ensure(
+        self,
+        common_name: str,
+        sans: Iterable[str],
+        spent: bytes = b"",
+        key_type: authority.KeyType = authority.KeyType.RSA,
+        is_signed: Callable[[Request], bool] = lambda _: False,
+    ) -> Request:
+        """Return the stored request, or a new one if the names or the key type have changed.
 
         Args:
             common_name: CN, at most 64 characters.
             sans: addresses and host names.
             spent: PEM of the key of a certificate that is due for renewal: a request of this key
                 was answered and is made anew. (An authority answers each request once.)
+            key_type: the type of a new key.
+            is_signed: returns whether the CA has signed a request. A signed request from an
+                earlier revision is kept until its renewal, so a refresh replaces no certificate.
         """
         wanted = [common_name, list(certificate.normal_sans(sans))]
         present = self._read()
-        if present is not None and present[0] == wanted and present[1].key != spent:
-            return present[1]
-        made = make(common_name, sans)
-        text = json.dumps({"for": wanted, "csr": made.csr.decode(), "key": made.key.decode()})
+        if present is not None and present.names == wanted and present.request.key != spent:
+            if (present.key_type or authority.KeyType.EC.value) == key_type.value:
+                return present.request
+            if not present.key_type and is_signed(present.request):
+                return present.request
+        made = make(common_name, sans, key_type)
+        text = json.dumps(
+            {
+                "for": wanted,
+                "csr": made.csr.decode(),
+                "key": made.key.decode(),
+                "key_type": key_type.value,
+            }
+        )
         self._path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
         temporary = self._path.with_suffix(".new")
         temporary.unlink(missing_ok=True)
@@ -61,21 +101,23 @@ class Requests:
         temporary.replace(self._path)
         return made
 
-    def _read(self) -> tuple[Any, Request] | None:
+    def _read(self) -> _Stored | None:
         try:
             raw: dict[str, Any] = json.loads(self._path.read_text())
-            return raw["for"], Request(raw["csr"].encode(), raw["key"].encode())
+            request = Request(raw["csr"].encode(), raw["key"].encode())
+            return _Stored(raw["for"], request, str(raw.get("key_type", "")))
         except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):
             return None
 
 
-def make(common_name: str, sans: Iterable[str]) -> Request:
-    """A new key and a request for it."""
+def make(
+    common_name: str, sans: Iterable[str], key_type: authority.KeyType = authority.KeyType.RSA
+) -> Request:
+    """Generate a key and a signing request for it."""
     from cryptography import x509
     from cryptography.hazmat.primitives import hashes, serialization
-    from cryptography.hazmat.primitives.asymmetric import ec
 
-    key = ec.generate_private_key(ec.SECP256R1())
+    key = authority.new_key(key_type, RSA_BITS)
     builder = x509.CertificateSigningRequestBuilder().subject_name(authority.subject(common_name))
     names = [authority.general_name(san) for san in certificate.normal_sans(sans)]
     if names:

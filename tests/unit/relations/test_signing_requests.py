@@ -10,13 +10,13 @@ import pathlib
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from ops import testing
 
 from relations import certificates
-from tls import certificate, csr, store
+from tls import authority, certificate, csr, store
 
 NAME = "etcd-0-1a2b3c4d"
 SANS = ["198.18.0.10", "2001:db8::10", "etcd-0"]
@@ -243,3 +243,33 @@ def test_given_a_damaged_file_when_ensured_then_made_anew(tmp_path, text):
     path.write_text(text)
     ours = csr.Requests(path)
     assert ours.ensure(NAME, SANS) == ours.ensure(NAME, SANS)
+
+
+def key_type(request: csr.Request) -> authority.KeyType:
+    key = x509.load_pem_x509_csr(request.csr).public_key()
+    return authority.KeyType.RSA if isinstance(key, rsa.RSAPublicKey) else authority.KeyType.EC
+
+
+def test_request_is_rsa_until_another_type_is_chosen(tmp_path):
+    requests = csr.Requests(tmp_path / "request.json")
+    assert key_type(requests.ensure(NAME, SANS)) is authority.KeyType.RSA
+    for wanted in (authority.KeyType.EC, authority.KeyType.RSA):
+        request = requests.ensure(NAME, SANS, key_type=wanted, is_signed=lambda _: True)
+        assert key_type(request) is wanted
+        assert requests.ensure(NAME, SANS, key_type=wanted) == request
+
+
+@pytest.mark.parametrize("signed", [True, False])
+def test_request_of_earlier_revision_is_kept_only_if_signed(juju, tmp_path, signed):
+    old = csr.make(NAME, SANS, authority.KeyType.EC)
+    names = [NAME, list(certificate.normal_sans(SANS))]
+    path = tmp_path / "request.json"
+    path.write_text(json.dumps({"for": names, "csr": old.csr.decode(), "key": old.key.decode()}))
+    answers = {"certificates": json.dumps([AUTHORITY.answer(old.csr)] if signed else [])}
+    state = testing.State(relations=[testing.Relation("certificates", remote_app_data=answers)])
+    with juju.hook(state) as charm:
+        is_signed = certificates.Certificates(charm).has_signed
+        request = csr.Requests(path).ensure(NAME, SANS, is_signed=is_signed)
+        renewed = csr.Requests(path).ensure(NAME, SANS, old.key, is_signed=is_signed)
+    assert (request == old) is signed
+    assert key_type(renewed) is authority.KeyType.RSA
