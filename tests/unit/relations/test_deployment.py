@@ -1,0 +1,121 @@
+"""Defaults that a cluster keeps from the revision that it was deployed with."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import time
+
+import pytest
+from ops import testing
+
+from hook import deployment, options
+from relations import databag, peers
+from tls import authority, handed_out
+
+RELATION = 7
+OPTION = deployment.TRUST_OPTION
+# The first release gave both CA names one suffix. Later releases draw one for each.
+FIRST_RELEASE_CAS = authority.Authorities(
+    authority.Authority.create("etcd peer CA 0a1b2c3d"),
+    authority.Authority.create("etcd client CA 0a1b2c3d"),
+)
+LATER_CAS = authority.Authorities.create("etcd")
+AGREED = {options.AGREED: json.dumps({OPTION: False})}
+
+
+class Application:
+    """The peer relation and the CA secret, carried from one hook to the next."""
+
+    def __init__(self, juju, cas, state=None, issued=()):
+        self._juju = juju
+        self.cas = cas
+        now = int(time.time())
+        records = [handed_out.Handed("ab", name, now, now + 9999, "etcd/0") for name in issued]
+        mark = {"authorities-mark": cas.mark} if cas else {}
+        bag = {"state": json.dumps({**mark, **(state or {})})}
+        bag |= {"handed-out": handed_out.to_text(records)} if records else {}
+        self._peers = testing.PeerRelation("cluster", local_app_data=bag)
+
+    def hook(self, config=None, relation=RELATION, leader=True):
+        """Run one hook; return whether external clients are trusted, and the default name."""
+        secrets = []
+        if self.cas:
+            secrets = [testing.Secret(self.cas.to_secret(), owner="app", label="authorities")]
+        state = testing.State(leader=leader, relations=[self._peers], secrets=secrets)
+        with self._juju.hook(state) as charm:
+            cluster = peers.Peers(charm)
+            effective = deployment.effective_config(config or {}, cluster, relation)
+            name = deployment.default_common_name(cluster)
+        self._peers = self._juju.out.get_relation(self._peers.id)
+        return effective.get(OPTION, False), name
+
+    def set_state(self, values):
+        bag = dict(self._peers.local_app_data)
+        bag["state"] = json.dumps({**json.loads(bag["state"]), **values})
+        self._peers = dataclasses.replace(self._peers, local_app_data=bag)
+
+
+@pytest.mark.parametrize(
+    ("cas", "state", "issued", "expected"),
+    [
+        pytest.param(None, {}, (), (False, "operator"), id="new"),
+        pytest.param(FIRST_RELEASE_CAS, {}, (), (True, "client"), id="first"),
+        pytest.param(LATER_CAS, AGREED, (), (False, "operator"), id="second"),
+        pytest.param(LATER_CAS, {}, (), (False, "operator"), id="second, never healthy"),
+        pytest.param(FIRST_RELEASE_CAS, AGREED, ("alice",), (False, "client"), id="both"),
+        pytest.param(
+            FIRST_RELEASE_CAS, AGREED, ("operator",), (False, "operator"), id="both, name in use"
+        ),
+        pytest.param(
+            FIRST_RELEASE_CAS, {"backup-keys-mark": "x"}, (), (True, "client"), id="both, stalled"
+        ),
+    ],
+)
+def test_defaults_follow_history_on_every_unit(juju, cas, state, issued, expected):
+    application = Application(juju, cas, state, issued)
+    for leader in (False, True, False, True):
+        assert application.hook(leader=leader) == expected
+
+
+def test_defaults_survive_rotation_and_agreed_options(juju):
+    application = Application(juju, FIRST_RELEASE_CAS)
+    application.hook()
+    application.cas = LATER_CAS
+    application.set_state(AGREED)
+    assert application.hook(leader=False) == (True, "client")
+    assert application.hook() == (True, "client")
+
+
+@pytest.mark.parametrize("value", [False, True])
+def test_setting_option_ends_inherited_trust_permanently(juju, value):
+    application = Application(juju, FIRST_RELEASE_CAS)
+    application.hook()
+    assert application.hook({OPTION: value}, leader=False) == (value, "client")
+    assert application.hook({OPTION: value}) == (value, "client")
+    assert application.hook() == (False, "client")
+
+
+@pytest.mark.parametrize("at_refresh", [None, RELATION])
+def test_ca_related_after_refresh_is_not_trusted(juju, at_refresh):
+    application = Application(juju, FIRST_RELEASE_CAS)
+    application.hook(relation=at_refresh)
+    assert application.hook(relation=RELATION + 1, leader=False) == (False, "client")
+    assert application.hook(relation=RELATION + 1) == (False, "client")
+
+
+def test_departing_leader_does_not_end_trust(juju):
+    application = Application(juju, FIRST_RELEASE_CAS)
+    application.hook()
+    juju.goals = {"etcd/0": "dying"}
+    application.hook(relation=None)
+    assert application.hook(leader=False) == (True, "client")
+
+
+def test_missing_secret_records_nothing(juju):
+    application = Application(juju, FIRST_RELEASE_CAS)
+    relation = testing.PeerRelation("cluster", local_app_data=application._peers.local_app_data)
+    state = testing.State(leader=True, relations=[relation])
+    with juju.hook(state) as charm, pytest.raises(databag.PeerError):
+        deployment.effective_config({}, peers.Peers(charm), None)
+    assert juju.bag(relation, "local_app_data") == relation.local_app_data
