@@ -9,18 +9,22 @@ import errors
 from commands import answering, operations, rotate_ca
 from etcd import report
 from hook import certificates as unit_certificates
-from hook import client_access, idle
+from hook import client_access, deployment, idle
 from tls import client_archive, inventory
 
 if TYPE_CHECKING:
+    import pathlib
+
     import ops
 
     from hook import unit as units
+    from tls import handed_out
 
 _ROOT_WARNING = (
     "authentication is on, or cannot be asked about: whoever holds this certificate is root, and "
     "may read, write and change everything; give people users of their own"
 )
+_CLASSIC_COMMON_NAME = "client"  # the classic charm packs EasyRSA's global client certificate
 
 
 class CertificateActions(answering.Actions):
@@ -43,18 +47,34 @@ class CertificateActions(answering.Actions):
     def _on_generate_client_certificates(self, event: ops.ActionEvent) -> dict[str, Any]:
         params = event.params
         node = self._charm.node()
-        path = client_access.hand_out(
-            node, params["common-name"], params["validity-days"], params["key-type"]
+        name = params.get("common-name")
+        if name is None:
+            name = deployment.default_common_name(node.peers)
+        path, issued = client_access.hand_out(
+            node, name, params["validity-days"], params["key-type"]
         )
-        found: dict[str, Any] = {"copy": {"cmd": client_archive.copy_command(node.unit, path)}}
-        if params["common-name"] == unit_certificates.ADMIN and _authenticates(node):
-            found["warning"] = _ROOT_WARNING
-        return found
+        return _credential_results(node, path, issued)
+
+    @answering.answers
+    def _on_package_client_credentials(self, event: ops.ActionEvent) -> dict[str, Any]:
+        node = self._charm.node()
+        path, issued = client_access.hand_out(
+            node, _CLASSIC_COMMON_NAME, event.params["validity-days"], "rsa", classic=True
+        )
+        return _credential_results(node, path, issued)
 
     @answering.answers
     def _on_certificates(self, event: ops.ActionEvent) -> dict[str, Any]:
         found = operations.certificates(self._charm.node().certificates)
-        return found.as_results(event.params["format"])
+        results = found.as_results(event.params["format"])
+        relation_id = self._charm.certificates.relation_id
+        if deployment.inherits_client_trust(self._etcd.config, self._charm.peers, relation_id):
+            results["client-trust"] = (
+                "Clients of the CA on the certificates relation are trusted, as they were before "
+                f"the refresh. To end that, run `juju config {self._charm.app.name} "
+                f"{deployment.TRUST_OPTION}=false`"
+            )
+        return results
 
     @answering.answers
     def _on_list_client_certificates(self, event: ops.ActionEvent) -> dict[str, Any]:
@@ -109,6 +129,20 @@ class CertificateActions(answering.Actions):
         idle.forget()
         node.wake_in(0)  # no event tells of it
         return {"message": "authorities that were replaced are dropped now: juju status tells"}
+
+
+def _credential_results(
+    node: units.Node, path: pathlib.Path, issued: handed_out.Handed
+) -> dict[str, Any]:
+    results: dict[str, Any] = {
+        "common-name": issued.name,
+        "serial": issued.serial,
+        "expires": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(issued.until)),
+        "copy": {"cmd": client_archive.copy_command(node.unit, path)},
+    }
+    if issued.name == unit_certificates.ADMIN and _authenticates(node):
+        results["warning"] = _ROOT_WARNING
+    return results
 
 
 def _authenticates(node: units.Node) -> bool:

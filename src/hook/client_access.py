@@ -16,15 +16,21 @@ if TYPE_CHECKING:
 
 
 def hand_out(
-    node: units.Node, common_name: object, days: object, key_type: str = "ec"
-) -> pathlib.Path:
-    """Sign a client certificate and pack it for a person; answers with the tar's path.
+    node: units.Node,
+    common_name: object,
+    days: object,
+    key_type: str = "ec",
+    *,
+    classic: bool = False,
+) -> tuple[pathlib.Path, handed_out.Handed]:
+    """Issue a client certificate and pack it; return the tarball's path and the certificate.
 
     Args:
         node: this unit.
         common_name: etcd's user, with authentication on.
         days: how long it is valid.
         key_type: `ec` or `rsa`.
+        classic: use the path and the layout of the classic charm's tarball.
 
     Raises:
         client_archive.BundleError: the name or the number of days cannot be used, or this unit has
@@ -50,7 +56,8 @@ def hand_out(
             f"{node.unit} has no certificates yet: wait until it is healthy"
         )
     node.peers.extras(node.unit)  # it is noted there: one that is not could not be revoked
-    path = client_archive.write(pair, ca, urls)
+    target = client_archive.CLASSIC_PATH if classic else client_archive.PATH
+    path = client_archive.write(pair, ca, urls, target, classic=classic)
     facts = certificate.parse(pair.cert, signer.ca)
     made = handed_out.Handed(
         facts.serial,
@@ -62,7 +69,7 @@ def hand_out(
     )
     known = [each for each in handed(node) if each.unit == node.unit]
     node.peers.tell_handed_out(handed_out.to_text(handed_out.added(known, made)))
-    return path
+    return path, made
 
 
 def handed(node: units.Node) -> tuple[handed_out.Handed, ...]:
@@ -121,10 +128,18 @@ def take_back(node: units.Node, serial: str, name: str) -> tuple[handed_out.Hand
         raise client_archive.BundleError("give serial or common-name; nothing was revoked")
     known = refused(node)
     wanted = serial.lower().replace(":", "").lstrip("0")
+    issued = handed(node)
+    # Earlier revisions put a name such as `CN=alice` into the certificate as it was typed.
+    names = {name}
+    try:
+        names.add(client_archive.parse_common_name(name))
+    except client_archive.BundleError:
+        if all(one.name != name for one in issued):
+            raise
     found = [
         one
-        for one in handed(node)
-        if (one.serial == wanted if serial else one.name == name) and one.serial not in known
+        for one in issued
+        if (one.serial == wanted if serial else one.name in names) and one.serial not in known
     ]
     if not found:
         which = f"the serial {serial!r}" if serial else f"the common name {name!r}"

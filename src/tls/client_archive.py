@@ -1,4 +1,4 @@
-"""What `generate-client-certificates` hands out: a tar with all that a client needs."""
+"""The tarballs of client credentials that actions write for an operator to fetch."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import io
 import os
 import pathlib
 import pwd
+import re
 import secrets
 import shlex
 import tarfile
@@ -22,6 +23,11 @@ if TYPE_CHECKING:
 
 _HOME = pathlib.Path("/home/ubuntu")
 PATH = _HOME / "etcd_client_credentials.tar.gz"
+CLASSIC_PATH = _HOME / "etcd_credentials.tar.gz"
+"""Where the classic charm's `package-client-credentials` writes its tarball."""
+_CLASSIC_FOLDER = "etcd_credentials"
+_SUBJECT_PREFIX = re.compile(r"(?:subject\s*=\s*)?/?\s*CN\s*=\s*", re.IGNORECASE)
+_FURTHER_ATTRIBUTE = re.compile(r"[,/+]\s*[A-Za-z]+\s*=")
 LONGEST_NAME = 64
 LONGEST_DAYS = 3650
 _ENV = """\
@@ -40,7 +46,7 @@ _README = """\
 Credentials for an etcd cluster. Keep client.key secret.
 
 - ca.crt: verifies the servers
-- client.crt: what to show to them
+- client.crt: the client certificate
 - client.key: its private key
 - env: settings for etcdctl
 
@@ -62,8 +68,28 @@ class BundleError(errors.Error):
     """The bundle cannot be made as asked; the text is one sentence, nothing was changed."""
 
 
+def parse_common_name(text: str) -> str:
+    """Return the name in `alice`, `CN=alice`, `/CN=alice` or OpenSSL's `subject=CN = alice`.
+
+    Raises:
+        BundleError: the text is a subject with further attributes, such as `CN=alice,O=example`.
+    """
+    text = text.strip()
+    prefix = _SUBJECT_PREFIX.match(text)
+    if prefix is None:
+        return text
+    name = text[prefix.end() :]
+    if further := _FURTHER_ATTRIBUTE.search(name):
+        alone = shlex.quote(f"common-name={name[: further.start()].strip()}")
+        raise BundleError(
+            "common-name has other subject attributes besides CN, and etcd uses only the CN. "
+            f"Nothing was changed. Pass {alone}"
+        )
+    return name
+
+
 def check_common_name(name: object) -> str:
-    """A common name that can stand in a certificate and names an etcd user.
+    """Return the common name, and so the etcd user, that the operator's value stands for.
 
     Raises:
         BundleError: it is not a text, empty, too long, or has a slash or unprintable characters.
@@ -73,7 +99,8 @@ def check_common_name(name: object) -> str:
             f"common-name must be a text, not {name!r}: `juju run --string-args` passes what you "
             "type as text"
         )
-    if not name.strip():
+    name = parse_common_name(name)
+    if not name:
         raise BundleError("common-name must not be empty")
     if "/" in name:
         raise BundleError("common-name must not contain a slash")
@@ -85,8 +112,6 @@ def check_common_name(name: object) -> str:
     # Lone surrogates are not printable either.
     if not name.isprintable():
         raise BundleError("common-name must have printable characters only")
-    if name != name.strip():
-        raise BundleError("common-name must not begin or end with a space")
     return name
 
 
@@ -109,6 +134,8 @@ def write(
     endpoints: Sequence[str],
     path: pathlib.Path = PATH,
     owner: str | None = "ubuntu",
+    *,
+    classic: bool = False,
 ) -> pathlib.Path:
     """Write the tar and give it to `owner`, readable by nobody else.
 
@@ -121,11 +148,12 @@ def write(
         endpoints: client URLs for the settings file.
         path: where to; an older file there is replaced.
         owner: user that gets the file, None to leave it with the caller.
+        classic: use the classic charm's layout: one folder, with a `README.txt`.
 
     Raises:
         BundleError: the directory or the owner is missing, or there is no room.
     """
-    content = _tar(pair, ca, endpoints)
+    content = _tar(pair, ca, endpoints, classic=classic)
     try:
         person = pwd.getpwnam(owner) if owner else None
     except KeyError:
@@ -167,18 +195,23 @@ def copy_command(unit: str, path: pathlib.Path = PATH) -> str:
     return f"juju scp {shlex.quote(f'{unit}:{shown}')} ."
 
 
-def _tar(pair: authority.Pair, ca: bytes, endpoints: Sequence[str]) -> bytes:
+def _tar(pair: authority.Pair, ca: bytes, endpoints: Sequence[str], *, classic: bool) -> bytes:
+    readme = _README.format(endpoints=shlex.quote(",".join(endpoints)))
     files = {
         "ca.crt": (ca, 0o644),
         "client.crt": (pair.cert, 0o644),
         "client.key": (pair.key, 0o600),
         "env": (_env(endpoints).encode(), 0o644),
-        "README": (_README.format(endpoints=shlex.quote(",".join(endpoints))).encode(), 0o644),
+        "README.txt" if classic else "README": (readme.encode(), 0o644),
     }
     out = io.BytesIO()
     with tarfile.open(fileobj=out, mode="w:gz") as tar:
+        if classic:
+            folder = tarfile.TarInfo(_CLASSIC_FOLDER)
+            folder.type, folder.mode, folder.mtime = tarfile.DIRTYPE, 0o755, int(time.time())
+            tar.addfile(folder)
         for member, (content, mode) in files.items():
-            info = tarfile.TarInfo(member)
+            info = tarfile.TarInfo(f"{_CLASSIC_FOLDER}/{member}" if classic else member)
             info.size, info.mode, info.mtime = len(content), mode, int(time.time())
             tar.addfile(info, io.BytesIO(content))
     return out.getvalue()

@@ -28,7 +28,7 @@ def cluster() -> authority.Authorities:
 @pytest.fixture
 def people(juju, monkeypatch, tmp_path):
     """Runs something with a unit's node in one hook; answers what it gave."""
-    monkeypatch.setattr(client_archive, "write", lambda *_: tmp_path / "x.tar.gz")
+    monkeypatch.setattr(client_archive, "write", lambda *_, **__: tmp_path / "x.tar.gz")
     (tmp_path / "ca.pem").write_text("an authority")
     juju.goals = {"etcd/0": "active", "etcd/1": "active"}
     authorities = testing.Secret(cluster().to_secret(), owner="app", label="authorities")
@@ -117,7 +117,7 @@ def test_given_a_unit_without_what_it_takes_when_asked_for_then_nothing_is_hande
 ):
     """One that is not noted could not be revoked, one without an authority verifies nobody."""
     written: list[object] = []
-    monkeypatch.setattr(client_archive, "write", lambda *given: written.append(given))
+    monkeypatch.setattr(client_archive, "write", lambda *given, **_: written.append(given))
     if lacks == "certificates":
         (tmp_path / "ca.pem").unlink()
 
@@ -156,3 +156,10 @@ def test_given_a_name_that_juju_read_as_none_when_asked_for_then_how_to_give_it_
         f"Juju read common-name as {told}, not as a text; nothing was made: run `juju run etcd/3 "
         "generate-client-certificates 'common-name=\"NAME\"' validity-days=7 key-type=rsa`"
     )
+
+
+def test_revoke_by_subject_covers_both_spellings(people):
+    for typed in ("CN=CN=alice", "/CN=alice", "bob"):
+        people(lambda node, typed=typed: client_access.hand_out(node, typed, 30))
+    revoked = people(lambda node: client_access.take_back(node, "", "CN=alice"))
+    assert {each.name for each in revoked} == {"CN=alice", "alice"}

@@ -8,7 +8,7 @@ import tarfile
 
 import pytest
 import yaml
-from hypothesis import given, settings
+from hypothesis import given, seed, settings
 from hypothesis import strategies as st
 
 from tls import authority, certificate, client_archive
@@ -131,7 +131,9 @@ def test_given_an_owner_when_written_then_the_file_is_its(tmp_path):
         ("a\nb", "printable characters only"),
         ("a\x00", "printable characters only"),
         ("\ud800", "printable characters only"),
-        (" a", "begin or end with a space"),
+        ("CN=", "must not be empty"),
+        ("CN=alice,O=example", "common-name=alice$"),
+        ("/CN=alice/O=example", "common-name=alice$"),
         (None, "must be a text"),
         (5, "must be a text"),
     ],
@@ -149,7 +151,7 @@ def test_given_any_text_when_it_passes_then_it_can_be_signed_and_read_back(name)
     except client_archive.BundleError:
         return
     facts = certificate.parse(SIGNER.sign(checked).cert, SIGNER.ca)
-    assert facts.common_name == name
+    assert facts.common_name == checked
 
 
 @pytest.mark.parametrize("days", [0, -1, 3651, 1.5, "7", None, True])
@@ -207,3 +209,33 @@ def test_given_a_proxy_around_a_person_when_env_is_sourced_then_the_members_are_
             text=True,
         ).stdout.splitlines()
         assert {f"NO_PROXY={after}", f"no_proxy={after}"} <= set(told)
+
+
+@seed(1)
+@given(
+    name=st.from_regex(r"[\w@:.-]([\w@:. -]{0,12}[\w@:.-])?", fullmatch=True).filter(
+        str.isprintable
+    ),
+    prefix=st.sampled_from(["", " ", "CN=", "/CN=", "cn=", "CN = ", "subject=CN = "]),
+    suffix=st.sampled_from(["", " ", "\n"]),
+)
+def test_common_name_spellings_mean_same_user(name, prefix, suffix):
+    assert client_archive.check_common_name(prefix + name + suffix) == name
+
+
+@pytest.mark.parametrize(
+    ("typed", "name"), [("CN=CN=alice", "CN=alice"), ("CN=Doe, Jane", "Doe, Jane"), ("a=b", "a=b")]
+)
+def test_common_name_keeps_other_punctuation(typed, name):
+    assert client_archive.check_common_name(typed) == name
+
+
+def test_classic_tarball_unpacks_into_one_folder(tmp_path):
+    path = tmp_path / "c.tar.gz"
+    client_archive.write(PAIR, SIGNER.ca, URLS, path, owner=None, classic=True)
+    (folder,) = unpacked(path, tmp_path / "out").iterdir()
+    assert folder.name == "etcd_credentials"
+    names = {each.name for each in folder.iterdir()}
+    assert names == {"ca.crt", "client.crt", "client.key", "README.txt", "env"}
+    assert (folder / "client.key").read_bytes() == PAIR.key
+    assert (folder / "client.key").stat().st_mode & 0o777 == 0o600
