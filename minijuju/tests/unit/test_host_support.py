@@ -84,6 +84,21 @@ def test_given_a_project_when_its_recipe_is_read_then_its_packages_are_in_it(
     assert (recipe.suite, recipe.packages, recipe.repository) == ("bookworm", ("jq",), ("a", "z"))
 
 
+def test_controller_uses_the_image_of_the_last_project(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(system, "run", lambda *_argv, **_options: "amd64\n")
+    monkeypatch.setattr(image, "ensure", lambda recipe, **_options: recipe)
+    home, project = tmp_path / "home", tmp_path / "project"
+    project.mkdir()
+    (project / "pyproject.toml").write_text('[tool.minijuju]\nrepository-packages = ["jq"]\n')
+    repositories = []
+    for folder in ("/", project, "/"):
+        monkeypatch.chdir(folder)
+        image.select(home)
+        monkeypatch.chdir("/")  # where the controller runs
+        repositories.append(tuple(image.ensure_selected(home).repository))
+    assert repositories == [image_recipe.DEFAULT_REPOSITORY, ("jq",), ("jq",)]
+
+
 def test_given_two_homes_when_networks_are_named_then_no_name_is_shared(
     tmp_path: pathlib.Path,
 ) -> None:

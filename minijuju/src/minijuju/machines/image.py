@@ -11,6 +11,8 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import dataclasses
+import json
 import os
 import pathlib
 import sys
@@ -20,6 +22,9 @@ from minijuju.machines import build_root, image_builder, image_recipe, system
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
+
+SELECTION = "image.json"
+"""The file in a controller's home that holds the recipe for its new machines."""
 
 
 def ensure(
@@ -51,6 +56,36 @@ def ensure(
         if not root.is_dir():
             image_builder.build(of, root.parent, say)
     return root
+
+
+def select(home: pathlib.Path, *, progress: image_builder.Progress | None = None) -> None:
+    """Build the image for the working directory, and make it the image of a controller.
+
+    The controller runs in ``/`` and cannot see the user's project, so the command line records
+    the choice in the controller's home. Outside a project, the earlier choice stays.
+
+    Raises:
+        system.Error: as `ensure` does.
+    """
+    in_project = image_recipe.project_table() is not None
+    recipe = (None if in_project else _selected_recipe(home)) or image_recipe.read()
+    ensure(recipe, progress=progress)
+    home.mkdir(parents=True, exist_ok=True)
+    part = home / f"{SELECTION}.{os.getpid()}"
+    part.write_text(json.dumps(dataclasses.asdict(recipe)))
+    part.replace(home / SELECTION)
+
+
+def ensure_selected(home: pathlib.Path) -> pathlib.Path:
+    """Return the root of the image that `select` chose for a controller."""
+    return ensure(_selected_recipe(home))
+
+
+def _selected_recipe(home: pathlib.Path) -> image_recipe.Recipe | None:
+    try:
+        return image_recipe.Recipe(**json.loads((home / SELECTION).read_text()))
+    except FileNotFoundError:
+        return None
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

@@ -5,6 +5,8 @@ A project names its packages under ``[tool.minijuju]`` in its ``pyproject.toml``
     [tool.minijuju]
     image-packages = ["jq"]            # installed in every machine
     repository-packages = ["nginx"]    # to be had by apt-get install, with all they depend on
+
+Without such a table, the repository holds `DEFAULT_REPOSITORY`.
 """
 
 from __future__ import annotations
@@ -26,6 +28,16 @@ except ModuleNotFoundError:  # Python 3.10
 SCHEMA = 3
 """Part of every recipe's digest: raise it when what the builder does changes."""
 DEBIAN_SUITE = "trixie"
+DEFAULT_REPOSITORY = (
+    "easy-rsa",
+    "etcd-client",
+    "etcd-server",
+    "fuse3",
+    "nftables",
+    "rclone",
+    "zstd",
+)
+"""Packages that machines can install if no project names any: enough for the etcd charm."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -60,14 +72,16 @@ def read(project: pathlib.Path | None = None) -> Recipe:
 
     Args:
         project: a directory with a ``pyproject.toml``; by default the nearest one at or above
-            the working directory that has a ``[tool.minijuju]`` table, else minijuju's own.
+            the working directory that has a ``[tool.minijuju]`` table.
 
     The environment variable MINIJUJU_SUITE names another suite of the host's distribution.
     """
     release = system.os_release()
     distribution = "ubuntu" if release.get("ID") == "ubuntu" else "debian"
     suite = release.get("VERSION_CODENAME", "") if distribution == "ubuntu" else DEBIAN_SUITE
-    table = _project_table(project)
+    table = project_table(project)
+    if table is None:
+        table = {"repository-packages": DEFAULT_REPOSITORY}
     return Recipe(
         distribution=distribution,
         suite=os.environ.get("MINIJUJU_SUITE") or suite,
@@ -77,9 +91,10 @@ def read(project: pathlib.Path | None = None) -> Recipe:
     )
 
 
-def _project_table(project: pathlib.Path | None) -> dict[str, Any]:
+def project_table(project: pathlib.Path | None = None) -> dict[str, Any] | None:
+    """Return the ``[tool.minijuju]`` table that applies (see `read`), or None if there is none."""
     here = pathlib.Path.cwd()
-    folders = [project] if project else [here, *here.parents, *pathlib.Path(__file__).parents]
+    folders = [project] if project else [here, *here.parents]
     for folder in folders:
         path = folder / "pyproject.toml"
         if path.is_file():
@@ -87,7 +102,7 @@ def _project_table(project: pathlib.Path | None) -> dict[str, Any]:
                 table = tomllib.load(handle).get("tool", {}).get("minijuju")
             if table is not None:
                 return table
-    return {}
+    return None
 
 
 def cache() -> pathlib.Path:

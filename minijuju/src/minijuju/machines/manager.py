@@ -172,7 +172,7 @@ class Manager:
             return machine.Machine.load(directory)
         return machine.Machine(
             directory,
-            image=image.ensure(),
+            image=image.ensure_selected(self.home),
             name=f"{state.name}/{name}",
             hostname=record.hostname,
             network=net,

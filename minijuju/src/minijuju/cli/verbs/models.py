@@ -18,7 +18,16 @@ if TYPE_CHECKING:
 
 CLIENT_VERSION = behaviour.of(behaviour.DEFAULT).version
 GIT_COMMIT = "minijuju"
-OWN_FILES = ("models", "storage", "state.db*", "daemon.log", "lock", "pid", "socket")
+OWN_FILES = (
+    "models",
+    "storage",
+    "state.db*",
+    "daemon.log",
+    "image.json*",
+    "lock",
+    "pid",
+    "socket",
+)
 """What a controller makes in its home."""
 DOWN_SECONDS = 120.0
 """How long `down` waits for the daemon to end."""
@@ -39,7 +48,7 @@ def require_host() -> None:
 
 
 def ensure_image() -> None:
-    """Build the machine image where there is none yet, telling each step on stderr."""
+    """Select the image for new machines, and build it if needed with progress on stderr."""
     from minijuju.machines import image, system
 
     began = time.monotonic()
@@ -48,7 +57,7 @@ def ensure_image() -> None:
         context.say(f"[{time.monotonic() - began:4.0f} s] {step}")
 
     try:
-        image.ensure(progress=tell)
+        image.select(paths.home(), progress=tell)
     except system.Error as error:
         raise errors.JujuError(str(error)) from None
 
