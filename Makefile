@@ -63,9 +63,14 @@ faults: pack ## Long tests that hurt machines
 proof: pack ## Actions under faults with clients on every member, judged (PROOF="case split-brain", "seed 7")
 	@$(AS_ROOT) env PYTHONPATH=src:tests $(PYTHON) -m proof $(PROOF)
 
-bench: pack ## Measure, against the same done by hand (BENCH="e f" measures some)
+ifeq ($(BENCH),list)
+bench: setup
+	@$(PYTHON) -m benchmarks list
+else
+bench: pack ## Compare the charm with the same work by hand (BENCH=list, BENCH="restore add-unit")
 	@$(AS_ROOT) $(PYTHON) scripts/releases.py
 	@$(AS_ROOT) env "PATH=$(CURDIR)/build/bin:$$PATH:$(CURDIR)/build/etcd-3.5" $(PYTHON) -m benchmarks $(BENCH)
+endif
 
 docs: setup ## Build the manual in build/docs; warnings and broken links are errors
 	@$(AS_OWNER) $(PYTHON) -m mkdocs build --strict --site-dir build/docs

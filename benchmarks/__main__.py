@@ -1,6 +1,6 @@
-"""`python -m benchmarks [LETTER...] [--charm FILE]`: each promise beside the same done by hand.
+"""Run the benchmarks: `python -m benchmarks [list | NAME...] [--charm FILE]`.
 
-Without letters everything is measured. Each benchmark deploys what it needs.
+Without names, all benchmarks run. Each one deploys what it needs.
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from __future__ import annotations
 import argparse
 import pathlib
 import sys
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from benchmarks import (
     archiving,
@@ -28,48 +28,82 @@ from benchmarks import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Sequence
 
-BENCHES: dict[str, Callable[[], Iterator[bench.Figure]]] = {
-    "a": founding.measure,
-    "b": dispatching.measure,
-    "c": restoring.measure,
-    "d": restoring.measure,
-    "e": joining.measure,
-    "f": gaps.measure,
-    "g": hooks.measure,
-    "h": backing_up.measure,
-    "i": returning.measure,
-    "j": returning.measure,
-    "k": minijuju_speed.measure,
-    "l": minijuju_speed.measure,
-    "m": moments.measure,
-    "n": rotating.measure,
-    "o": upgrading.measure,
-    "p": archiving.measure,
-    "q": archiving.measure_unsaturated,
-    "r": archiving.measure_one_member,
-}
+
+class Benchmark(NamedTuple):
+    """One benchmark.
+
+    Attributes:
+        name: selects it on the command line.
+        letters: each of these selects it too.
+        measure: runs it.
+        summary: what it measures, for `list`.
+    """
+
+    name: str
+    letters: str
+    measure: Callable[[], Iterator[bench.Figure]]
+    summary: str
+
+
+BENCHMARKS = (
+    Benchmark("deploy", "a", founding.measure, "deploying three units"),
+    Benchmark("update-status", "b", dispatching.measure, "one update-status hook"),
+    Benchmark("restore", "cd", restoring.measure, "a restore from a file: time and memory"),
+    Benchmark("add-unit", "e", joining.measure, "adding one member"),
+    Benchmark("write-gaps", "f", gaps.measure, "time without writes in a restart or removal"),
+    Benchmark("hook-count", "g", hooks.measure, "hooks that run in growing to nine units"),
+    Benchmark("backup", "h", backing_up.measure, "a backup: time, memory and write latency"),
+    Benchmark("restore-s3", "ij", returning.measure, "a restore from S3, and total loss"),
+    Benchmark("minijuju", "kl", minijuju_speed.measure, "a hook tool call and a machine start"),
+    Benchmark("point-in-time", "m", moments.measure, "building a snapshot for one revision"),
+    Benchmark("rotate-ca", "n", rotating.measure, "certificate renewal and CA rotation"),
+    Benchmark("upgrade", "o", upgrading.measure, "an etcd upgrade and downgrade under load"),
+    Benchmark("archive", "p", archiving.measure, "the archive at 1,000 writes a second"),
+    Benchmark(
+        "archive-light", "q", archiving.measure_unsaturated, "the archive at 100 writes a second"
+    ),
+    Benchmark(
+        "archive-single", "r", archiving.measure_one_member, "the archive of a single member"
+    ),
+)
+
+
+def select(words: Sequence[str]) -> list[Benchmark]:
+    """Return the benchmarks that `words` name, each once; all of them if there are no words.
+
+    Raises:
+        ValueError: a word is neither the name nor a letter of a benchmark.
+    """
+    known = {key: each for each in BENCHMARKS for key in (each.name, *each.letters)}
+    if unknown := [word for word in words if word not in known]:
+        raise ValueError(f"Unknown benchmark: {', '.join(unknown)}. Run `make bench BENCH=list`.")
+    return list(dict.fromkeys(known[word] for word in words)) or list(BENCHMARKS)
 
 
 def main(words: list[str]) -> int:
-    """Measure, print each figure as it comes and all of them at the end."""
+    """Run the benchmarks. Print each figure when it is measured, and all of them at the end."""
     parser = argparse.ArgumentParser(prog="make bench")
-    parser.add_argument("letters", nargs="*", metavar="LETTER")
-    parser.add_argument("--charm", type=pathlib.Path, help="another one than the packed charm")
+    parser.add_argument("names", nargs="*", metavar="NAME", help="a benchmark, or `list`")
+    parser.add_argument("--charm", type=pathlib.Path, help="measure this charm file instead")
     options = parser.parse_args(words)
+    if options.names == ["list"]:
+        for each in BENCHMARKS:
+            print(f"{each.name:<16}{', '.join(each.letters):<6}{each.summary}")
+        return 0
+    try:
+        selected = select(options.names)
+    except ValueError as error:
+        print(error)
+        return 2
     if options.charm and not options.charm.is_file():
         parser.error(f"there is no charm {options.charm}")
     if options.charm:
         bench.use(options.charm)
-    letters: list[str] = options.letters
-    unknown = [letter for letter in letters if letter not in BENCHES]
-    if unknown:
-        print(f"no benchmark {', '.join(unknown)}: there are {', '.join(BENCHES)}")
-        return 2
     figures: list[bench.Figure] = []
-    for measure in dict.fromkeys(BENCHES[letter] for letter in letters or BENCHES):
-        for figure in measure():
+    for benchmark in selected:
+        for figure in benchmark.measure():
             bench.say(figure.line())
             figures.append(figure)
     print("\n" + "\n".join(figure.line() for figure in figures))

@@ -1,4 +1,4 @@
-"""p, q, r: what an archive of changes costs: lag, a processor's time, the latency of writes.
+"""The cost of the change archive: lag, CPU time and write latency.
 
 Two clusters stand side by side, one with the archive and one without, and are written to in short
 turns. A host's speed moves by more within a minute than the archive may cost: it is the same for

@@ -1,4 +1,4 @@
-"""h: a backup against the same by hand, what it does to writes, and the memory it takes."""
+"""A backup compared with one taken by hand: time, memory and write latency."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""b: one `update-status` dispatch, against that of a charm that does nothing."""
+"""One `update-status` hook, compared with that of a charm that does nothing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""a: `deploy -n 3` to healthy, against a static bootstrap by hand."""
+"""The time from `juju deploy -n 3` to healthy, compared with a static bootstrap by hand."""
 
 from __future__ import annotations
 

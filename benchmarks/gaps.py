@@ -1,4 +1,4 @@
-"""f: the longest time without a successful write, against an election of etcd's own."""
+"""The longest time without a successful write, compared with an etcd leader election."""
 
 from __future__ import annotations
 

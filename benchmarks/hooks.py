@@ -1,4 +1,4 @@
-"""g: how many hooks run while a cluster grows from one member to nine."""
+"""The number of hooks that run while a cluster grows from one member to nine."""
 
 from __future__ import annotations
 

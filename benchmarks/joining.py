@@ -1,4 +1,4 @@
-"""e: one more member, from its packages to a vote, against a learner added by hand."""
+"""The time until a new unit is a voter, compared with a learner added by hand."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""k, l: a hook tool's call and a machine that comes up, against a bare fork and a bare boot."""
+"""A hook tool call and a machine start, compared with a bare fork and a bare boot."""
 
 from __future__ import annotations
 

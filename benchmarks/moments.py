@@ -1,4 +1,4 @@
-"""m: making a snapshot of one moment: revisions per second, against etcdutl, and the memory."""
+"""Building a snapshot for a point in time: speed compared with etcdutl, and memory."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""c, d: a file restored against the same by hand, and the memory that it and a snapshot take."""
+"""A restore from a file, compared with etcdutl by hand: time and memory."""
 
 from __future__ import annotations
 

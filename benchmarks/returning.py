@@ -1,4 +1,4 @@
-"""i, j: three members restored from S3 against the same by hand, and every disk lost."""
+"""A restore from S3 compared with one by hand, and recovery after every disk is lost."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""n: what clients notice when certificates are renewed, and when authorities are replaced."""
+"""What clients notice during certificate renewal and CA rotation."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""o: another minor version of etcd and back, under load, against the same steps by hand."""
+"""An etcd upgrade and downgrade under load, compared with the same steps by hand."""
 
 from __future__ import annotations
 

@@ -25,7 +25,7 @@ INTEGRATION = ["tests/integration", "minijuju/tests/conformance"]
         (["-k", "scripts"], INTEGRATION),
         (["tests/integration/charm/test_cluster.py", "-x"], []),
         (["tests/unit/test_suite.py::test_given_arguments"], []),
-        (["minijuju/tests/conformance/test_wheel.py"], []),
+        (["minijuju/tests/conformance/test_installation.py"], []),
         (["tests/no/such_file.py"], INTEGRATION),
     ],
 )

@@ -1,0 +1,34 @@
+"""`make bench` selects benchmarks by name or by letter."""
+
+from __future__ import annotations
+
+import importlib
+import pathlib
+
+import pytest
+
+
+@pytest.fixture
+def cli(monkeypatch):
+    monkeypatch.syspath_prepend(pathlib.Path(__file__).parents[2])
+    return importlib.import_module("benchmarks.__main__")
+
+
+def test_names_and_letters_select_each_benchmark_once(cli):
+    selected = cli.select(["c", "d", "restore", "e"])
+    assert [each.name for each in selected] == ["restore", "add-unit"]
+
+
+def test_released_letters_select_every_benchmark(cli):
+    assert cli.select("abcdefghijklmnopqr") == cli.select([]) == list(cli.BENCHMARKS)
+
+
+def test_unknown_name_runs_nothing(cli, capsys):
+    assert cli.main(["deploy", "restor"]) == 2
+    assert "BENCH=list" in capsys.readouterr().out
+
+
+def test_list_prints_every_name(cli, capsys):
+    assert cli.main(["list"]) == 0
+    names = [line.split()[0] for line in capsys.readouterr().out.splitlines()]
+    assert names == [each.name for each in cli.BENCHMARKS]
