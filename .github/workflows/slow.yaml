@@ -1,0 +1,31 @@
+name: Slow suites
+
+on:
+  schedule:
+    - cron: "17 2 * * 6" # Saturdays at 02:17 UTC
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  suite:
+    name: make ${{ matrix.target }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 350
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [unit, functional, releases, integration, juju-four, faults, histories, proof]
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # the refresh tests pack the released commits
+          persist-credentials: false
+      - run: sudo make ${{ matrix.target }}
+      - name: Keep the reports
+        if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: reports-${{ matrix.target }}
+          path: build/reports
