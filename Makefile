@@ -1,7 +1,7 @@
-# `make demo` and `make test` do all their own set-up; so does every target here.
+# Every target installs what it needs. CONTRIBUTING.md says which suite to run for which change.
 SHELL := /bin/bash
 export PATH := $(PATH):$(CURDIR)/build/tools/bin
-# Tests start thousands of Python processes: none compiles again what another one has read.
+# Tests start thousands of Python processes, so let them share compiled bytecode.
 unexport PYTHONDONTWRITEBYTECODE
 PYTHON := .venv/bin/python
 AS_ROOT := scripts/as-root
@@ -12,55 +12,65 @@ BENCH :=
 PROOF :=
 
 .DEFAULT_GOAL := help
-.PHONY: help demo demo-down test lint format unit histories functional releases core integration juju-four faults proof bench docs pack lock clean setup machines
+.PHONY: help demo demo-down test test-all lint static format unit coverage histories functional releases core integration juju-four faults proof bench docs pack lock clean setup machines
 
-help: ## Say what there is
+help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-demo: ## Bring up three units of etcd on this machine and use them as a user would
+demo: ## Deploy three units of etcd on this machine and show how to use them
 	@$(AS_ROOT) tests/demo/demo up
 
-demo-down: ## Take the demo away again
+demo-down: ## Remove the demo
 	@$(AS_ROOT) tests/demo/demo down
 
-test: ## Lint, unit and functional tests and the core of the integration tests, with their counts
+test: ## Run the checks that every change must pass (about ten minutes)
 	@$(AS_ROOT) scripts/setup machines
 	@$(AS_ROOT) scripts/test
 
-lint: setup ## Check the sources
+test-all: ## Run every test suite (many hours)
+	@$(AS_ROOT) scripts/setup machines
+	@$(AS_ROOT) scripts/test all
+
+lint: setup ## Run the linters and the type checker, and build the manual
 	@$(AS_OWNER) scripts/lint
 
-format: setup ## Format the sources
+static: setup ## Run only the type checker
+	@PATH="$(CURDIR)/.venv/bin:$$PATH" $(AS_OWNER) pyright
+
+format: setup ## Format the code
 	@$(AS_OWNER) $(PYTHON) -m ruff check --quiet --fix --exit-zero .
 	@$(AS_OWNER) $(PYTHON) -m ruff format .
 
-unit: setup ## Tests that need nothing but Python (PYTEST="-k word" passes arguments on)
+unit: setup ## Run all unit tests (PYTEST="-k word" passes arguments to pytest)
 	@$(AS_OWNER) $(PYTHON) scripts/suite.py run unit $(PYTEST)
 
-histories: setup ## Play 100,000 random histories against the planner (CHECK="--show 7" passes arguments on)
+coverage: setup ## Run the unit tests and print the branch coverage of src/
+	@$(AS_OWNER) $(PYTHON) scripts/suite.py run coverage $(PYTEST)
+
+histories: setup ## Run 100,000 random histories against the planner (CHECK="--show 7" prints one)
 	@PYTHONPATH=src:tests $(PYTHON) -m model.check $(CHECK)
 
-functional: machines ## Tests against real etcd and rclone, without Juju
+functional: machines ## Run all tests against real etcd and rclone, without Juju
 	@$(AS_ROOT) $(PYTHON) scripts/suite.py run functional $(PYTEST)
 
-releases: machines ## The tests against real etcd and of the archive, on a release of every minor from 3.4 to 3.7
+releases: machines ## Run the etcd and archive tests on each minor release from 3.4 to 3.7
 	@$(AS_ROOT) $(PYTHON) scripts/releases.py
 	@$(AS_ROOT) $(PYTHON) scripts/suite.py run releases $(PYTEST)
 
-core: pack ## What every user of the charm meets, on real machines
+core: pack ## Run the tests on real machines that are part of make test
 	@$(AS_ROOT) $(PYTHON) scripts/suite.py run core $(PYTEST)
 
-integration: pack ## All tests of the packed charm and of minijuju on real machines
+integration: pack ## Run all tests of the packed charm and of minijuju on real machines
 	@$(AS_ROOT) $(PYTHON) scripts/suite.py run integration $(PYTEST)
 
-juju-four: pack ## The conformance suite and the charm's first tests where minijuju is Juju 4
+juju-four: pack ## Run the conformance, cluster and membership tests with minijuju acting as Juju 4
 	@$(AS_ROOT) $(PYTHON) scripts/suite.py run juju-four $(PYTEST)
 
-faults: pack ## Long tests that hurt machines
+faults: pack ## Run the long tests that kill hooks, machines and disks
 	@$(AS_ROOT) $(PYTHON) scripts/releases.py
 	@$(AS_ROOT) $(PYTHON) scripts/suite.py run faults $(PYTEST)
 
-proof: pack ## Actions under faults with clients on every member, judged (PROOF="case split-brain", "seed 7")
+proof: pack ## Check what clients see while actions run under faults (PROOF=list names the cases)
 	@$(AS_ROOT) env PYTHONPATH=src:tests $(PYTHON) -m proof $(PROOF)
 
 ifeq ($(BENCH),list)
@@ -75,15 +85,15 @@ endif
 docs: setup ## Build the manual in build/docs; warnings and broken links are errors
 	@$(AS_OWNER) $(PYTHON) -m mkdocs build --strict --site-dir build/docs
 
-lock: setup ## Pin the Python packages of the charm and of each group (LOCK=--upgrade)
+lock: setup ## Pin the Python packages (LOCK=--upgrade takes the newest versions)
 	@PATH="$$PATH:$(CURDIR)/build/tools/bin" $(PYTHON) scripts/lock.py $(LOCK)
 
-pack: machines ## Build the charm
+pack: machines ## Build the charm for minijuju's machines
 	@$(AS_ROOT) $(PYTHON) scripts/pack.py
 
-clean: demo-down ## Remove what was built here, and the demo
+clean: demo-down ## Remove the demo and everything that was built in this folder
 	@[ ! -d build/home ] || $(AS_ROOT) env "MINIJUJU_HOME=$(CURDIR)/build/home" .venv/bin/minijuju down
-	@$(AS_ROOT) rm -rf build .venv .pytest_cache .ruff_cache .hypothesis *.charm
+	@$(AS_ROOT) rm -rf build .venv .tox .pytest_cache .ruff_cache .hypothesis *.charm
 
 setup:
 	@$(AS_OWNER) scripts/setup python

@@ -1,14 +1,15 @@
-"""Run one test suite, or count what the suites of this run did.
+"""Run one test suite, or print the counts of suites that have run.
 
-`suite.py run NAME [PYTEST ARGUMENT...]` runs tests/NAME and its like in minijuju/tests;
-`suite.py counts NAME...` prints a line for each suite and one for all of them, and fails when
-anything failed or never ran.
+`suite.py run NAME [PYTEST ARGUMENT...]` runs a suite with pytest.
+`suite.py counts NAME...` prints a line for each suite and a total. It fails if any test failed
+or any of the suites did not run.
 """
 
 from __future__ import annotations
 
 import argparse
 import contextlib
+import dataclasses
 import json
 import os
 import pathlib
@@ -24,99 +25,124 @@ if TYPE_CHECKING:
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 REPORTS = ROOT / "build" / "reports"
 HOME = ROOT / "build" / "home"
-"""The controller of the tests that `make` runs; nothing of it is left afterwards."""
-LONGEST_FAULTS = ("upgrade", "restore_killed", "minors", "scheduled_backups", "changeovers")
-MODULES = {
-    "unit": ["tests/unit", "minijuju/tests/unit"],
-    "functional": ["tests/functional", "minijuju/tests/functional"],
-    "releases": ["tests/functional/backup/test_archive.py", "tests/functional/etcd"],
-    "integration": ["tests/integration", "minijuju/tests/conformance"],
-    "core": [  # the longest first: what is left at the end is short
-        *(f"tests/integration/charm/test_{each}.py" for each in ("cluster", "backups")),
-        *(f"tests/integration/charm/test_{each}.py" for each in ("membership", "founding")),
-        "tests/integration/charm/test_refresh.py",
-        *(f"minijuju/tests/conformance/test_{each}.py" for each in ("relations", "lifecycle")),
-    ],
-    "juju-four": [
-        "minijuju/tests/conformance",
-        *(f"tests/integration/charm/test_{each}.py" for each in ("cluster", "membership")),
-    ],
-    "faults": [
-        *(f"tests/faults/test_{each}.py" for each in LONGEST_FAULTS),
-        *sorted(
-            str(file.relative_to(ROOT))
-            for file in ROOT.glob("tests/faults/test_*.py")
-            if file.stem.removeprefix("test_") not in LONGEST_FAULTS
-        ),
-    ],
-}
-"""Suite to the files and directories it collects, in the order in which they begin."""
-QUICK = ("unit", "functional", "releases")
-"""Suites without a model of Juju's: they leave alone what others have deployed."""
-ON_MACHINES = ("core", "integration", "juju-four")
-LIMITS = dict.fromkeys(QUICK, 900) | dict.fromkeys(ON_MACHINES, 2400) | {"faults": 3600}
-"""Suite to the seconds that one of its tests may take."""
-WORKERS = dict.fromkeys(QUICK, 2) | dict.fromkeys(ON_MACHINES, 3) | {"faults": 4}
-"""Suite to the files that run at the same time: the more a suite waits, the more of them."""
+"""The home of the minijuju controller for the tests. It is removed after each suite."""
 AUTOGROUP = pathlib.Path("/proc/self/autogroup")
-FAVOURED = -10
-"""Niceness of the tests' session beside machines: it weighs as much as nine of theirs."""
+TEST_NICENESS = -10
+"""Gives the tests' process group the CPU weight of nine others; see `raised_priority`."""
 
 
-def modules(name: str, arguments: list[str]) -> list[str]:
-    """What a suite collects: nothing of its own where the arguments name files of tests."""
+@dataclasses.dataclass(frozen=True)
+class Suite:
+    """A set of tests, and how to run them.
+
+    Attributes:
+        paths: the files and folders to collect. They start in this order, so put long ones first.
+        timeout: seconds that one test may take.
+        workers: files that run at the same time. A suite that mostly waits can have more.
+        uses_juju: the tests deploy models, so the controller is removed afterwards.
+        env: additional environment variables.
+        coverage: measure and print the branch coverage of src/.
+    """
+
+    paths: list[str]
+    timeout: int = 900
+    workers: int = 2
+    uses_juju: bool = False
+    env: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    coverage: bool = False
+
+
+def _charm_tests(*names: str) -> list[str]:
+    return [f"tests/integration/charm/test_{name}.py" for name in names]
+
+
+def _fault_tests() -> list[str]:
+    longest = ("upgrade", "restore_killed", "minors", "scheduled_backups", "changeovers")
+    first = [f"tests/faults/test_{name}.py" for name in longest]
+    found = {str(file.relative_to(ROOT)) for file in ROOT.glob("tests/faults/test_*.py")}
+    return first + sorted(found - set(first))
+
+
+_UNIT = ["tests/unit", "minijuju/tests/unit"]
+_CONFORMANCE = "minijuju/tests/conformance"
+SUITES = {
+    "unit": Suite(_UNIT),
+    "coverage": Suite(_UNIT, coverage=True),
+    "functional": Suite(["tests/functional", "minijuju/tests/functional"], workers=3),
+    "releases": Suite(
+        ["tests/functional/backup/test_archive.py", "tests/functional/etcd"],
+        env={"ETCD_RELEASES": "1"},
+    ),
+    "core": Suite(_charm_tests("core", "core_refresh"), timeout=2400, uses_juju=True),
+    "integration": Suite(
+        ["tests/integration", _CONFORMANCE], timeout=2400, workers=3, uses_juju=True
+    ),
+    "juju-four": Suite(
+        [_CONFORMANCE, *_charm_tests("cluster", "membership")],
+        timeout=2400,
+        workers=3,
+        uses_juju=True,
+        env={"JUJU_AGENT_VERSION": "4.0"},
+    ),
+    "faults": Suite(_fault_tests(), timeout=3600, workers=4, uses_juju=True),
+}
+
+
+def select_paths(name: str, arguments: list[str]) -> list[str]:
+    """Return the suite's paths, or none if the arguments name test files themselves."""
     named = [word for word in arguments if (ROOT / word.partition("::")[0]).exists()]
-    return [] if any(word.startswith(("tests/", "minijuju/")) for word in named) else MODULES[name]
+    if any(word.startswith(("tests/", "minijuju/")) for word in named):
+        return []
+    return SUITES[name].paths
 
 
 def run(name: str, arguments: list[str]) -> int:
-    """Run a suite with pytest and keep its counts; returns pytest's exit code."""
+    """Run a suite, write its JUnit report, and return pytest's exit code."""
+    suite = SUITES[name]
     REPORTS.mkdir(parents=True, exist_ok=True)
     report = REPORTS / f"{name}.xml"
     report.unlink(missing_ok=True)
-    measured = name == "unit" and not arguments
-    tracer = ["-m", "coverage", "run"] if measured else []
-    command = [sys.executable, *tracer, "-m", "pytest", *modules(name, arguments)]
-    command += [f"--junit-xml={report}"]
-    command += [f"--timeout={LIMITS[name]}", "-q", "--durations=5", "--dist=loadfile"]
-    # In the order given, so that long files come before short ones.
-    command += [f"--numprocesses={WORKERS[name]}", "--no-loadscope-reorder", *arguments]
-    env = dict(os.environ)
-    venv = pathlib.Path(sys.executable).parent
-    # Last etcd's programs, of which Ubuntu 24.04 has 3.4 alone.
-    etcd = f"{ROOT / 'build/etcd-3.5'}:{ROOT / 'build/etcd-3.4'}"
-    env["PATH"] = f"{ROOT / 'build/bin'}:{venv}:{env['PATH']}:{etcd}"
+    tracer = ["-m", "coverage", "run"] if suite.coverage else []
+    command = [sys.executable, *tracer, "-m", "pytest", *select_paths(name, arguments)]
+    command += [f"--junit-xml={report}", f"--timeout={suite.timeout}", "-q", "--durations=5"]
+    command += [f"--numprocesses={suite.workers}", "--dist=loadfile", "--no-loadscope-reorder"]
+    env = _environment(suite)
     print(f"== {name} tests", flush=True)
-    env.setdefault("MINIJUJU_HOME", str(HOME))
-    env["COVERAGE_FILE"] = str(REPORTS / "coverage")
-    env |= {"JUJU_AGENT_VERSION": "4.0"} if name == "juju-four" else {}
-    env |= {"ETCD_RELEASES": "1"} if name == "releases" else {}
-    env |= past_proxies(env)
     begun = time.monotonic()
     try:
-        with contextlib.nullcontext() if name in QUICK else favoured():
-            code = subprocess.run(command, cwd=ROOT, env=env, check=False).returncode
+        with raised_priority() if suite.uses_juju else contextlib.nullcontext():
+            code = subprocess.call([*command, *arguments], cwd=ROOT, env=env)
     finally:
-        if name not in QUICK and env["MINIJUJU_HOME"] == str(HOME) and HOME.exists():
-            down = [str(venv / "minijuju"), "down"]
+        if suite.uses_juju and env["MINIJUJU_HOME"] == str(HOME) and HOME.exists():
+            down = [str(pathlib.Path(sys.executable).with_name("minijuju")), "down"]
             subprocess.run(down, env=env, check=False, timeout=600, capture_output=True)
     print(f"== {name} tests: {time.monotonic() - begun:.0f} s", flush=True)
-    if measured and not code:
-        _show_coverage(env)
+    if suite.coverage and not code:
+        _print_coverage(env)
     return code
 
 
-@contextlib.contextmanager
-def favoured() -> Generator[None]:
-    """Have the tests' clients run when they wake, so that a gap in their writes is etcd's.
+def _environment(suite: Suite) -> dict[str, str]:
+    env = {"MINIJUJU_HOME": str(HOME), **os.environ, **suite.env}
+    venv = pathlib.Path(sys.executable).parent
+    # An Ubuntu 24.04 host has only 3.4.
+    etcd = f"{ROOT / 'build/etcd-3.5'}:{ROOT / 'build/etcd-3.4'}"
+    env["PATH"] = f"{ROOT / 'build/bin'}:{venv}:{env['PATH']}:{etcd}"
+    env["COVERAGE_FILE"] = str(REPORTS / "coverage")
+    return env | proxy_exceptions(env)
 
-    Linux may share processors out by sessions (sched(7), autogroup). Each etcd and each hook has
-    one, and all tests together have this one: among thirty, they would wait for seconds.
+
+@contextlib.contextmanager
+def raised_priority() -> Generator[None]:
+    """Let the tests' clients run promptly, so that a gap in their writes is etcd's fault.
+
+    Linux may share the CPU equally between process sessions (autogroup in sched(7)). Each etcd and
+    each hook has its own, while all tests share one, and would wait for seconds among thirty.
     """
     try:
         before = AUTOGROUP.read_text().rpartition(" ")[2]
-        AUTOGROUP.write_text(str(FAVOURED))
-    except OSError:  # no such kernel, no session, or not root
+        AUTOGROUP.write_text(str(TEST_NICENESS))
+    except OSError:  # the kernel has no autogroups, or we are not root
         before = ""
     try:
         yield
@@ -125,29 +151,33 @@ def favoured() -> Generator[None]:
             AUTOGROUP.write_text(before)
 
 
-def past_proxies(env: Mapping[str, str]) -> dict[str, str]:
-    """What keeps the tests' clients off a proxy of this host, which reaches no machine of ours."""
+def proxy_exceptions(env: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables that let the tests reach their machines without this host's proxy."""
     if not any(name.lower() in ("http_proxy", "https_proxy", "all_proxy") for name in env):
         return {}
     here = "127.0.0.1,localhost,::1,198.18.0.0/15"
     return {name: f"{env.get(name, '')},{here}".lstrip(",") for name in ("NO_PROXY", "no_proxy")}
 
 
-def _show_coverage(env: dict[str, str]) -> None:
-    """Print how much of each room of src/ ran, by branches."""
+def _print_coverage(env: dict[str, str]) -> None:
+    """Print the branch coverage of src/ and of each package in it."""
     coverage = [sys.executable, "-m", "coverage"]
     report = REPORTS / "branches.json"
     for words in (["combine", "--quiet"], ["json", "--quiet", "-o", str(report)]):
         subprocess.run([*coverage, *words], cwd=ROOT, env=env, check=False)
-    rooms: dict[str, list[int]] = {}
+    packages: dict[str, list[int]] = {}
     for file, found in json.loads(report.read_text())["files"].items():
-        room = file.removeprefix("src/").partition("/")[0].removesuffix(".py")
-        taken = rooms.setdefault(room, [0, 0])
+        package = file.removeprefix("src/").partition("/")[0].removesuffix(".py")
+        taken = packages.setdefault(package, [0, 0])
         taken[0] += found["summary"]["covered_branches"]
         taken[1] += found["summary"]["num_branches"]
-    taken = [sum(each) for each in zip(*rooms.values(), strict=True)]
-    shown = [f"{room} {_share(*rooms[room])}" for room in sorted(rooms) if rooms[room][1]]
-    print(f"== branches that ran: {_share(*taken)} of src ({', '.join(shown)})", flush=True)
+    taken = [sum(each) for each in zip(*packages.values(), strict=True)]
+    shown = [
+        f"{package} {_share(*packages[package])}"
+        for package in sorted(packages)
+        if packages[package][1]
+    ]
+    print(f"== branch coverage: {_share(*taken)} of src ({', '.join(shown)})", flush=True)
 
 
 def _share(part: int, whole: int) -> str:
@@ -155,10 +185,10 @@ def _share(part: int, whole: int) -> str:
 
 
 def counts(name: str) -> tuple[int, int, int]:
-    """How many passed, failed and were skipped.
+    """Return how many tests of a suite passed, failed and were skipped.
 
     Raises:
-        FileNotFoundError: the suite did not run to its end.
+        FileNotFoundError: the suite did not finish.
     """
     if name == "lint":
         found = json.loads((REPORTS / "lint.json").read_text())
@@ -171,8 +201,8 @@ def counts(name: str) -> tuple[int, int, int]:
     return total - failed - skipped, failed, skipped
 
 
-def show(names: list[str]) -> int:
-    """Print the counts of some suites and their sum; 1 when anything failed or never ran."""
+def print_counts(names: list[str]) -> int:
+    """Print the counts of some suites and their total. Return 1 if any failed or did not run."""
     total = [0, 0, 0]
     complete = True
     for name in names:
@@ -183,12 +213,12 @@ def show(names: list[str]) -> int:
             complete = False
             continue
         total = [a + b for a, b in zip(total, found, strict=True)]
-        print(f"{name}: {_words(*found)}")
-    print(_words(*total))
+        print(f"{name}: {_format_counts(*found)}")
+    print(_format_counts(*total))
     return 0 if complete and not total[1] else 1
 
 
-def _words(passed: int, failed: int, skipped: int) -> str:
+def _format_counts(passed: int, failed: int, skipped: int) -> str:
     return f"{passed} passed, {failed} failed" + (f", {skipped} skipped" if skipped else "")
 
 
@@ -197,13 +227,13 @@ def main() -> int:
     parser = argparse.ArgumentParser(description="Run test suites and count them.")
     verbs = parser.add_subparsers(dest="verb", required=True)
     runner = verbs.add_parser("run", help="run one suite")
-    runner.add_argument("suite", choices=sorted(MODULES))
+    runner.add_argument("suite", choices=sorted(SUITES))
     counter = verbs.add_parser("counts", help="print the counts of suites that ran")
     counter.add_argument("suite", nargs="+")
     options, rest = parser.parse_known_args()
     if options.verb == "run":
         return run(options.suite, rest)
-    return show(options.suite)
+    return print_counts(options.suite)
 
 
 if __name__ == "__main__":

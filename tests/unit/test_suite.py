@@ -32,20 +32,20 @@ INTEGRATION = ["tests/integration", "minijuju/tests/conformance"]
 def test_given_arguments_when_they_name_files_then_nothing_else_is_collected(
     arguments: list[str], collected: list[str]
 ):
-    assert suite().modules("integration", arguments) == collected
+    assert suite().select_paths("integration", arguments) == collected
 
 
 def test_given_a_proxy_when_tests_run_then_their_machines_are_reached_past_it():
     here = "127.0.0.1,localhost,::1,198.18.0.0/15"
-    assert suite().past_proxies({"PATH": "/bin"}) == {}
+    assert suite().proxy_exceptions({"PATH": "/bin"}) == {}
     env = {"https_proxy": "http://proxy:3128", "no_proxy": "example"}
-    assert suite().past_proxies(env) == {"NO_PROXY": here, "no_proxy": f"example,{here}"}
+    assert suite().proxy_exceptions(env) == {"NO_PROXY": here, "no_proxy": f"example,{here}"}
 
 
 FAVOUR = """
 import suite
 suite.AUTOGROUP.write_text("3")
-with suite.favoured():
+with suite.raised_priority():
     print(suite.AUTOGROUP.read_text().split()[-1])
 print(suite.AUTOGROUP.read_text().split()[-1])
 """
@@ -63,7 +63,7 @@ def test_given_a_session_when_tests_run_on_machines_then_it_is_favoured_until_th
 def test_given_a_linux_that_weighs_no_sessions_when_tests_run_then_they_run_as_they_are(tmp_path):
     made = suite()
     made.AUTOGROUP = tmp_path / "autogroup"
-    with made.favoured():
+    with made.raised_priority():
         assert not made.AUTOGROUP.exists()
 
 
@@ -72,5 +72,6 @@ def suite() -> Any:
     assert spec
     assert spec.loader
     made = importlib.util.module_from_spec(spec)
+    sys.modules[spec.name] = made  # dataclasses look their module up
     spec.loader.exec_module(made)
     return made

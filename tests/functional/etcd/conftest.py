@@ -1,4 +1,4 @@
-"""Every test here runs once for each etcd that was found."""
+"""Every test here runs once for each etcd that was found; `make test` uses only the newest."""
 
 from __future__ import annotations
 
@@ -24,9 +24,13 @@ def _found() -> dict[str, pathlib.Path]:
 
 
 FOUND = _found()
+NEWEST = max(FOUND, key=lambda version: service.version(FOUND[version] / "etcd"), default="")
+VERSIONS = [
+    pytest.param(version, marks=() if version == NEWEST else pytest.mark.slow) for version in FOUND
+]
 
 
-@pytest.fixture(scope="module", params=list(FOUND) or [pytest.param("", marks=pytest.mark.skip)])
+@pytest.fixture(scope="module", params=VERSIONS or [pytest.param("", marks=pytest.mark.skip)])
 def etcd(request):
     """Directory of the etcd under test; the version of it is what the code sees as installed."""
     before = service.INSTALLED

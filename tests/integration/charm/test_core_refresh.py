@@ -1,0 +1,20 @@
+"""A refresh of one unit from the oldest release. `make test` runs this file.
+
+test_refresh.py refreshes three units from every release, with backups and clients.
+"""
+
+from __future__ import annotations
+
+import pathlib
+
+import released_charms
+from cluster_under_test import Cluster
+
+
+def test_refresh_keeps_the_data(juju, etcd_charm: pathlib.Path):
+    juju.deploy(released_charms.pack(released_charms.RELEASED[0], etcd_charm), "etcd")
+    cluster = Cluster(juju).wait_healthy(1)
+    cluster.put("written", "before the refresh")
+    released_charms.refresh(cluster, etcd_charm)
+    released_charms.check_refreshed(cluster)
+    assert cluster.get("written") == "before the refresh"
