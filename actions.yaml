@@ -3,7 +3,7 @@ health:
     Say how the cluster is, in words and as keys: members, leader, health and latency of every endpoint,
     alarms, raft term and index, database size and quota, days left on the certificates, the age of the backups,
     the version of every member, the cluster's (the one that all members can do), and from etcd 3.6 on the
-    store's. The key reason is that of docs/statuses.md.
+    store's. The key reason is that of docs/reference/statuses.md.
   additionalProperties: false
 
 snapshot:
@@ -64,16 +64,17 @@ restore:
 
 generate-client-certificates:
   description: |
-    Make a private key and a client certificate, signed by the application's own client authority, and
-    pack them with what verifies the servers and a short README into
-    /home/ubuntu/etcd_client_credentials.tar.gz. copy.cmd is the command that fetches it.
+    Create a private key and a client certificate signed by the cluster's client CA, and pack them with
+    the servers' CA and a README into /home/ubuntu/etcd_client_credentials.tar.gz. Returns common-name,
+    serial, expires, and copy.cmd, the command that fetches the file.
   params:
     common-name:
       type: [string, number, boolean]
-      default: operator
       description: |
-        Common name of the certificate, 1 to 64 characters, no slash; etcd's user, with auth on. A name
-        that YAML reads as a number wants quotes: 'common-name="123"'. Applications on db have the name client.
+        Common name of the certificate, which is the etcd user when authentication is on: 1 to 64
+        characters, no slash. CN=alice and /CN=alice both mean alice. Quote a name that YAML reads as a
+        number: 'common-name="123"'. The default is operator, or client (the name of applications on db)
+        on a cluster first deployed with a revision that had that default.
     validity-days:
       type: integer
       minimum: 1
@@ -85,6 +86,21 @@ generate-client-certificates:
       enum: [ec, rsa]
       default: ec
       description: The private key, ec (P-256), or rsa (3072 bits) for clients that know nothing else.
+  additionalProperties: false
+
+package-client-credentials:
+  description: |
+    Create client credentials in the layout of the classic etcd charm:
+    /home/ubuntu/etcd_credentials.tar.gz holds the folder etcd_credentials with client.crt, client.key,
+    ca.crt and README.txt. Each run issues a new certificate with the common name client and an RSA key.
+    Returns the same results as generate-client-certificates, which lets you choose the name.
+  params:
+    validity-days:
+      type: integer
+      minimum: 1
+      maximum: 3650
+      default: 365
+      description: How long the certificate is valid, in days.
   additionalProperties: false
 
 certificates:

@@ -1,4 +1,4 @@
-"""Every action in every state of docs/statuses.md: keys that Juju takes, or one sentence."""
+"""Every action in every unit state returns keys that Juju accepts, or fails with a message."""
 
 from __future__ import annotations
 
