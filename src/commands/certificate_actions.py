@@ -35,6 +35,7 @@ class CertificateActions(answering.Actions):
         self.observe(
             {
                 "generate-client-certificates": self._on_generate_client_certificates,
+                "package-client-credentials": self._on_package_client_credentials,
                 "certificates": self._on_certificates,
                 "list-client-certificates": self._on_list_client_certificates,
                 "revoke-client-certificate": self._on_revoke_client_certificate,
