@@ -22,7 +22,7 @@ from cluster import view as views
 from etcd import data, service
 from hook import backups as unit_backups
 from hook import config as configs
-from hook import course, idle, launcher, notes, options, owner, packages, shown
+from hook import course, deployment, idle, launcher, notes, options, owner, packages, shown
 from hook import unit as units
 from machine import files, juju_exec, outside
 from relations import certificates, cos, databag, db, juju_units, peers, s3
@@ -203,19 +203,22 @@ class EtcdCharm(ops.CharmBase):
         if not attached:
             noted.await_disk(service.DATA_ROOT)
         root, storage = data.place(service.DATA_ROOT, mounted)
+        config = deployment.effective_config(
+            self.config, self.peers, self.certificates.relation_id
+        )
         node = units.Node(
             unit=self.unit.name,
             root=data.Root(root),
             storage=storage,
             peers=self.peers,
-            settings=options.read(self.config, self.peers, self.app.name),
+            settings=options.read(config, self.peers, self.app.name),
             certificates=store.Store(),
             charm_dir=self.charm_dir,
             me=self.peers.me(),
         )
         node.outside = self.certificates.related
         node.say = lambda text: setattr(self.unit, "status", ops.MaintenanceStatus(text))
-        node.reread = lambda own: options.read(self.config, self.peers, self.app.name, own)
+        node.reread = lambda own: options.read(config, self.peers, self.app.name, own)
         node.remote = lambda detail: self.backups(node).holding(detail)
         node.origin = lambda: self.backups(node).origin()
         return node

@@ -56,6 +56,7 @@ def paths() -> tuple[pathlib.Path, ...]:
         launcher.PLACE,
         launcher.COMMAND,
         client_archive.PATH,
+        client_archive.CLASSIC_PATH,
         staging.lent(),
         keeper_files.STATUS.parent,
         service.STARTED.parent,
