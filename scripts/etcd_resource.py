@@ -41,7 +41,9 @@ def make(tarball: pathlib.Path, sums: pathlib.Path, target: pathlib.Path) -> str
         release.unpack(tarball, folder)
         version = versions.dotted(release.check(folder))
         if wrong := versions.outdated(version):
-            raise errors.InstallError(f"no charm is published with it: {wrong}")
+            raise errors.InstallError(
+                f"This release must not be published with the charm: {wrong}"
+            )
         programs = {path.name: path.read_bytes() for path in sorted(folder.iterdir())}
         _pack(programs, folder / target.name)
         (folder / target.name).replace(target)

@@ -46,7 +46,7 @@ def ensure(version: str) -> pathlib.Path:
 
 
 def _build(version: str, folder: pathlib.Path) -> None:
-    print(f"Building etcd {version}, about a minute, once", flush=True)
+    print(f"Building etcd {version} (first run only; about a minute)", flush=True)
     begun = time.monotonic()
     with tempfile.TemporaryDirectory(dir=folder.parent, prefix=".building-") as name:
         working = pathlib.Path(name)
@@ -60,7 +60,7 @@ def _build(version: str, folder: pathlib.Path) -> None:
             flags = ["-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o", str(made / program)]
             _run([go, "build", *flags, module], working)
         made.rename(folder)
-    print(f"etcd {version} is built after {time.monotonic() - begun:.0f} s", flush=True)
+    print(f"etcd {version} was built in {time.monotonic() - begun:.0f} s", flush=True)
 
 
 def _go(working: pathlib.Path) -> str:

@@ -1,4 +1,4 @@
-"""Functions, methods and classes that nothing in src/ names: there for tests alone, or nobody.
+"""Functions, methods and classes that nothing in src/ uses: there for tests alone, or nobody.
 
 A name counts as used where a module names it that imports the one that defines it, be it through
 others: as a variable, an attribute, or a word of a short string, as `getattr` takes it.

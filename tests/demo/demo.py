@@ -1,4 +1,4 @@
-"""Three units of etcd on this machine, used as a user would; every step says what it shows."""
+"""The demo: deploy three units of etcd on this machine, and use them step by step."""
 
 from __future__ import annotations
 
@@ -135,7 +135,7 @@ class Demo:
         answer = json.loads(self.juju(*words, timeout=330) or "{}")
         task = next(iter(answer.values()), {})
         if task.get("status") != "completed":
-            raise DemoError(f"action {name} on {unit}: {task.get('message') or 'gave no answer'}")
+            raise DemoError(f"action {name} on {unit}: {task.get('message') or 'no result'}")
         return task.get("results", {})
 
     def etcdctl(self, *argv: str) -> str:
@@ -144,7 +144,7 @@ class Demo:
         folders = [os.environ["PATH"], ROOT / "build/etcd-3.5", ROOT / "build/etcd-3.4"]
         binary = shutil.which("etcdctl", path=os.pathsep.join(map(str, folders)))
         if binary is None:
-            raise DemoError("there is no etcdctl on this machine: apt install etcd-client")
+            raise DemoError("etcdctl is not installed. Run `apt install etcd-client`.")
         words = [binary, "--dial-timeout=5s", "--command-timeout=10s", *argv]
         return self.shell("bash", "-c", '. ./env && exec "$0" "$@"', *words, cwd=CLIENT)
 
@@ -171,13 +171,13 @@ class Demo:
                 if agent["current"] == "executing":
                     busy.append(f"{name} {agent.get('message', '')}")
             if time.monotonic() - told > QUIET_SECONDS:
-                self.tell(f"    still waiting: {', '.join(busy) or 'no hook runs'}")
+                self.tell(f"    still waiting: {', '.join(busy) or 'no hook is running'}")
                 told = time.monotonic()
             if wanted():
                 return
             if time.monotonic() > deadline:
                 states = "; ".join(f"{name} {state}" for name, state in sorted(seen.items()))
-                raise DemoError(f"{what} did not happen within {seconds:g} s ({states})")
+                raise DemoError(f"Timed out after {seconds:g} s waiting for {what} ({states})")
             time.sleep(1)
 
     def healthy(self) -> bool:
@@ -194,24 +194,24 @@ class Demo:
 def up(demo: Demo) -> None:
     """The whole demo."""
     if HOME.exists():
-        with demo.doing("Taking away the demo of last time"):
+        with demo.doing("Removing the previous demo"):
             take_down(demo)
-    with demo.doing("Machine image (built once, a minute or two)"):
+    with demo.doing("Building the machine image (first run only; a minute or two)"):
         demo.stream(sys.executable, "-m", "minijuju.machines.image", "ensure")
-    with demo.doing("Charm (packed by charmcraft once for each state of the sources)"):
+    with demo.doing("Packing the charm with charmcraft (skipped if nothing changed)"):
         charm = demo.stream(sys.executable, "scripts/pack.py").strip()
         folder = DEMO / "charms"
         folder.mkdir(exist_ok=True)
         easyrsa = demo.shell(
             sys.executable, "tests/charms/pack.py", "tests/charms/easyrsa", str(folder)
         ).strip()
-    with demo.doing(f"Deploying etcd with {UNITS} units, and the certificate authority easyrsa"):
+    with demo.doing(f"Deploying etcd with {UNITS} units, and EasyRSA as its CA"):
         _shim()
         demo.juju("add-model", MODEL, timeout=180)
         demo.juju("deploy", charm, "etcd", "--num-units", str(UNITS), timeout=180)
         demo.juju("deploy", easyrsa, "easyrsa", timeout=180)
         demo.juju("integrate", "etcd:certificates", "easyrsa")
-    with demo.doing(f"Waiting until every unit says `{HEALTHY}`"):
+    with demo.doing(f"Waiting until every unit reports `{HEALTHY}`"):
         demo.until(demo.healthy, HEALTHY_SECONDS, "a healthy cluster")
     credentials(demo)
     put_and_get(demo)
@@ -229,16 +229,16 @@ def _shim() -> None:
 
 def credentials(demo: Demo) -> None:
     """Get a client certificate out of the cluster, the way that its action says."""
-    with demo.doing("Asking for client certificates: generate-client-certificates"):
+    with demo.doing("Issuing a client certificate with generate-client-certificates"):
         command = demo.action("etcd/0", "generate-client-certificates")["copy"]["cmd"]
-    with demo.doing(f"Copying them to this machine, as copy.cmd says: {command}"):
+    with demo.doing(f"Copying the credentials to this machine: {command}"):
         shutil.rmtree(CLIENT, ignore_errors=True)
         CLIENT.mkdir()
         CLIENT.chmod(0o700)
         demo.shell("bash", "-c", command, cwd=CLIENT)
         archive = next(CLIENT.glob("*.tar.gz"), None)
         if archive is None:
-            raise DemoError(f"`{command}` brought no tar")
+            raise DemoError(f"`{command}` did not copy an archive")
         subprocess.run(["tar", "xzf", archive.name], cwd=CLIENT, check=True)
         with tarfile.open(archive) as tar:
             names = tar.getnames()
@@ -247,7 +247,7 @@ def credentials(demo: Demo) -> None:
 
 def put_and_get(demo: Demo) -> None:
     """Write and read over TLS from this machine."""
-    with demo.doing("Writing and reading a key over TLS from this machine with that tar alone"):
+    with demo.doing("Writing and reading a key over TLS with these credentials"):
         demo.etcdctl("put", "greeting", "hello")
         demo.tell(f"    etcdctl put greeting hello; etcdctl get greeting: {read(demo)!r}")
         if read(demo) != "hello":
@@ -265,19 +265,19 @@ def back_in_time(demo: Demo) -> None:
     with demo.doing(f"Taking a snapshot on {leader}"):
         taken = demo.action(leader, "snapshot")["snapshot"]
         demo.tell(f"    {taken['path']}: {taken['size']} bytes, revision {taken['revision']}")
-    with demo.doing("Writing more: greeting changes, and a second key comes"):
+    with demo.doing("Changing the key `greeting` and adding the key `later`"):
         demo.etcdctl("put", "greeting", "goodbye")
         demo.etcdctl("put", "later", "written after the snapshot")
         before = members(demo)
         demo.tell(f"    greeting is {read(demo)!r} now, later is {read(demo, 'later')!r}")
-    with demo.doing("Restoring the snapshot on all members, in place"):
+    with demo.doing("Restoring the snapshot on all members"):
         demo.action(leader, "restore", f"path={taken['path']}")
         demo.until(
             lambda: restored(demo, before["cluster"]) and demo.healthy(),
             RESTORE_SECONDS,
             "the restored cluster",
         )
-    with demo.doing("Looking: the key is back, and all members are in the cluster"):
+    with demo.doing("Checking the restored keys and the member list"):
         if read(demo) != "hello" or read(demo, "later"):
             raise DemoError(
                 f"greeting is {read(demo)!r} and later {read(demo, 'later')!r} after the restore"
@@ -312,7 +312,8 @@ def farewell(demo: Demo) -> None:
     print(f"\n{demo.juju('status').rstrip()}\n")
     juju = JUJU.relative_to(ROOT)
     print(
-        f"All done in {time.monotonic() - demo.begun:.0f} s; the model stays up. Try, as root:\n"
+        f"Finished in {time.monotonic() - demo.begun:.0f} s. The cluster is still running. "
+        "Try these commands as root:\n"
     )
     print(f"  {juju} run etcd/leader health")
     print(f"  {juju} add-unit etcd -n 2 && watch {juju} status")
@@ -337,20 +338,20 @@ def failed(demo: Demo, reason: str) -> None:
                 (DEMO / f"{name}.txt").write_text(demo.juju(*words))
         with contextlib.suppress(OSError):
             shutil.copy(HOME / "daemon.log", DEMO)
-    logs = f"{LOG}, and debug-log.txt beside it"
+    logs = f"{LOG}, and debug-log.txt in the same folder"
     if os.environ.get("DEMO_KEEP"):
-        print(f"      The model is still there (DEMO_KEEP). Log: {logs}", file=sys.stderr)
+        print(f"      The model was kept because DEMO_KEEP is set. Log: {logs}", file=sys.stderr)
         return
     try:
         take_down(demo)
     except DemoError as error:
-        print(f"      It could not all be taken away either: {error}", file=sys.stderr)
+        print(f"      Cleaning up failed too: {error}", file=sys.stderr)
     print(f"      Log: {logs}", file=sys.stderr)
 
 
 def main() -> int:
     """Run from the command line."""
-    parser = argparse.ArgumentParser(description="Bring the demo up, or take it away.")
+    parser = argparse.ArgumentParser(description="Start or remove the demo.")
     parser.add_argument("verb", choices=["up", "down"])
     verb = parser.parse_args().verb
     signal.signal(signal.SIGTERM, signal.default_int_handler)
@@ -358,7 +359,7 @@ def main() -> int:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            print("ERROR Another demo is being brought up or down here.", file=sys.stderr)
+            print("ERROR Another `make demo` or `make demo-down` is running.", file=sys.stderr)
             return 1
         return bring_down() if verb == "down" else bring_up()
 
@@ -366,15 +367,15 @@ def main() -> int:
 def bring_down() -> int:
     """`demo down`; returns the exit code."""
     if not HOME.exists():
-        print("The demo is not up.")
+        print("The demo is not running.")
         return 0
     try:
         take_down(Demo())
     except DemoError as error:
-        print(f"ERROR The demo could not be taken away: {error} (log: {LOG})", file=sys.stderr)
+        print(f"ERROR Cannot remove the demo: {error} (log: {LOG})", file=sys.stderr)
         return 1
     shutil.rmtree(DEMO, ignore_errors=True)
-    print("The demo is gone: its machines, network and files.")
+    print("Removed the demo's machines, network and files.")
     return 0
 
 

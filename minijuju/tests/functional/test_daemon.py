@@ -170,7 +170,7 @@ def test_given_a_machine_killed_in_leader_elected_when_another_leads_then_its_un
 def test_given_a_controller_when_it_is_juju_4_then_its_new_models_are_and_let_nobody_in(
     home: Home, probe: str
 ) -> None:
-    with pytest.raises(errors.JujuError, match="minijuju is 3"):
+    with pytest.raises(errors.JujuError, match="unsupported agent version"):
         home.plain("bootstrap", version="2.9")
     assert home.plain("bootstrap", version="4.0").startswith("4.0.")
     home.plain("add_model", name="four", switch=False)

@@ -264,7 +264,7 @@ def test_given_results_when_shown_then_keys_are_sorted_and_tables_stay_whole(
         ("version --all --output no/such/file", "No such file or directory: 'no/such/file'"),
         ("config etcd --file scalar.yaml", 'no settings found for "etcd" in scalar.yaml'),
         ("config etcd key=@bytes", "can't decode byte 0xff"),
-        ("status", "is another user's: run this as root or with sudo"),
+        ("status", "belongs to another user: run this as root or with sudo"),
     ],
 )
 def test_given_a_file_that_cannot_be_used_when_named_then_one_sentence(

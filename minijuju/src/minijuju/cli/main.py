@@ -1,8 +1,8 @@
 """``minijuju VERB ...``: the command line of ``juju`` for a controller on this machine.
 
-State lives under $MINIJUJU_HOME. The model is the one of ``--model``, else of $MINIJUJU_MODEL, or
-of $JUJU_MODEL, or the current one. Data goes to stdout; ``ERROR <text>`` and progress go to
-stderr. Exit codes: 0, 1 for an error, 2 for a command line that makes no sense.
+State is stored under $MINIJUJU_HOME. The model is taken from ``--model``, $MINIJUJU_MODEL,
+$JUJU_MODEL or the current model, in that order. Data goes to stdout. Errors and progress go to
+stderr. The exit code is 0 for success, 1 for an error, and 2 for an invalid command line.
 """
 
 from __future__ import annotations

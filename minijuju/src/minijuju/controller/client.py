@@ -43,7 +43,7 @@ def call(
             connection.sendall(request)
         answer = connection.makefile("rb").readline()
     if not answer:
-        raise errors.JujuError(f"the controller ended; see {directory / 'daemon.log'}")
+        raise errors.JujuError(f"the controller exited; see {directory / 'daemon.log'}")
     reply = json.loads(answer)
     if "error" in reply:
         raise errors.JujuError(reply["error"], reply["code"])
@@ -55,7 +55,7 @@ def _connect(directory: pathlib.Path, start: bool) -> socket.socket:
         return _dial(directory)
     except PermissionError:
         raise errors.JujuError(
-            f"the controller in {directory} is another user's: run this as root or with sudo"
+            f"the controller in {directory} belongs to another user: run this as root or with sudo"
         ) from None
     except OSError:
         pass  # nobody answers
@@ -89,7 +89,7 @@ def _started(directory: pathlib.Path) -> socket.socket:
         if process.returncode not in (None, 0):
             break
         time.sleep(0.02)
-    raise errors.JujuError(f"the controller does not start; see {directory / 'daemon.log'}")
+    raise errors.JujuError(f"the controller failed to start; see {directory / 'daemon.log'}")
 
 
 def _dial(directory: pathlib.Path) -> socket.socket:

@@ -37,7 +37,9 @@ class ModelVerbs(verbs.Verbs):
             return behaviour.of(version).name
         except KeyError:
             known = " or ".join(behaviour.BEHAVIOURS)
-            raise errors.JujuError(f'no agent version "{version}": minijuju is {known}') from None
+            raise errors.JujuError(
+                f'unsupported agent version "{version}": minijuju can behave like {known}'
+            ) from None
 
     def add_model(
         self, name: str, config: dict[str, str] | None = None, switch: bool = True

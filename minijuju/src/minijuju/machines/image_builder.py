@@ -151,13 +151,13 @@ def build(of: image_recipe.Recipe, target: pathlib.Path, say: Progress) -> None:
     # Whoever asks may keep what they make to themselves: in a machine, others read /etc.
     before = os.umask(0o022)
     try:
-        say(f"Building the machine image ({of.distribution} {of.suite}), one to two minutes, once")
+        say(f"Building the machine image ({of.distribution} {of.suite}); this takes a few minutes")
         builder.bootstrap()
         if of.packages:
             say(f"Installing {' '.join(of.packages)} in the image")
         builder.install()
         if of.repository:
-            say(f"Filling the image's package repository: {' '.join(of.repository)}")
+            say(f"Downloading packages for the image's repository: {' '.join(of.repository)}")
         builder.fill_repository()
         builder.configure()
         (part / "recipe.json").write_text(json.dumps(dataclasses.asdict(of), indent=2) + "\n")
@@ -267,7 +267,7 @@ class _Builder:
         (self._root / "etc/machine-id").write_text("")
         (self._root / "etc/resolv.conf").unlink(missing_ok=True)
         system.write(
-            self._root, "etc/resolv.conf", "# No name server: machines have no outside.\n"
+            self._root, "etc/resolv.conf", "# No name server: machines have no external network.\n"
         )
         if self._recipe.distribution == "debian":
             for name in ("os-release", "lsb-release"):

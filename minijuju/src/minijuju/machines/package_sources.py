@@ -70,7 +70,7 @@ def of_image(of: image_recipe.Recipe) -> list[Source]:
     found.sort(key=lambda source: source.suite != of.suite)
     if not found or found[0].suite != of.suite:
         raise system.Unsupported(
-            f"No package mirror is known: apt on this host has no source for {host or 'itself'}."
+            f"Cannot find a package mirror: apt on this host has no source for {host or 'itself'}."
         )
     return found
 

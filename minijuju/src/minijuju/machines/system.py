@@ -138,9 +138,11 @@ def require(*, install: bool = True) -> None:
     family = {release.get("ID", ""), *release.get("ID_LIKE", "").split()}
     if not family & {"debian", "ubuntu"} or os.uname().sysname != "Linux":
         name = release.get("PRETTY_NAME", os.uname().sysname)
-        raise Unsupported(f"minijuju runs on Debian 12, 13 and Ubuntu; this is {name}.")
+        raise Unsupported(f"minijuju needs Debian 12, Debian 13 or Ubuntu, but this is {name}.")
     if os.geteuid():
-        raise Unsupported("minijuju starts real machines and needs root: run it as root or sudo.")
+        raise Unsupported(
+            "minijuju starts real machines and needs root: run it as root or with sudo."
+        )
     missing = sorted({TOOLS[tool] for tool in TOOLS if not _which(tool)})
     if missing and install:
         with contextlib.suppress(CommandError):

@@ -64,7 +64,7 @@ def add(model: records.Model, known: Iterable[str], name: str, chosen: list[str]
     if name in names(model):
         raise errors.JujuError(f'adding space "{name}": space "{name}" already exists')
     if not chosen:
-        raise errors.JujuError("minijuju has no spaces without subnets: give a CIDR")
+        raise errors.JujuError("minijuju needs a subnet for each space: give a CIDR")
     for subnet in chosen:
         if subnet not in known:
             raise errors.JujuError(f'adding space "{name}": subnet "{subnet}" not found')

@@ -40,7 +40,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         parser.addoption(
             "--agent-version",
             default=os.environ.get("JUJU_AGENT_VERSION", ""),
-            help="which Juju minijuju is to be, such as 4.0",
+            help="the Juju version that minijuju imitates, such as 4.0",
         )
 
 
@@ -113,7 +113,7 @@ def juju(juju: jubilant.Juju, on_minijuju: bool) -> jubilant.Juju:
 @pytest.fixture(autouse=True)
 def _skip_elsewhere(request: pytest.FixtureRequest, on_minijuju: bool) -> None:
     if request.node.get_closest_marker("minijuju") and not on_minijuju:
-        pytest.skip("needs what only minijuju offers")
+        pytest.skip("needs a feature that only minijuju has")
 
 
 @pytest.fixture(scope="session")

@@ -360,7 +360,7 @@ def remove_machine(ctx: context.Context) -> int:
 
 
 def constraints(ctx: context.Context) -> int:
-    """``constraints APPLICATION``: told, but of no effect on these machines."""
+    """``constraints APPLICATION``: shows them; they have no effect on these machines."""
     ctx.at_least(1, "application name")
     if ctx.verb == "set-constraints":
         raise errors.JujuError("set-constraints is not supported by minijuju")

@@ -219,7 +219,7 @@ def version(ctx: context.Context) -> int:
 
 
 def ssh_key(ctx: context.Context) -> int:
-    """``add-ssh-key`` and ``remove-ssh-key``; without any, Juju 4 lets nobody in."""
+    """``add-ssh-key`` and ``remove-ssh-key``; Juju 4 allows no SSH login without a key."""
     ctx.at_least(1, "keys")
     adding = ctx.verb == "add-ssh-key"
     ctx.call("ssh-keys", add=ctx.words if adding else [], remove=[] if adding else ctx.words)
@@ -227,16 +227,16 @@ def ssh_key(ctx: context.Context) -> int:
 
 
 def bootstrap(ctx: context.Context) -> int:
-    """``bootstrap [CLOUD [CONTROLLER]] --agent-version 3.6|4.0``: the Juju of new models."""
+    """``bootstrap [CLOUD [CONTROLLER]] --agent-version 3.6|4.0``: sets the Juju version."""
     ctx.at_most(2)
     require_host()
     version = ctx.plain("bootstrap", version=ctx.flags.text("agent-version"))
-    context.say(f"New models of this controller are Juju {version}")
+    context.say(f"New models of this controller behave like Juju {version}")
     return 0
 
 
 def refused(ctx: context.Context) -> int:
-    """A verb of Juju that one machine has no use for."""
+    """This Juju command is not supported by minijuju."""
     raise errors.JujuError(f"{ctx.verb} is not supported by minijuju")
 
 
@@ -255,7 +255,7 @@ def down(ctx: context.Context) -> int:
     ctx.at_most(0)
     home = paths.home()
     if not home.exists():
-        context.say("minijuju is not up")
+        context.say("minijuju is not running")
         return 0
     found = ctx.plain("view", model="*", name="models")
     failures: list[str] = []
@@ -301,7 +301,7 @@ def _stop_daemon(home: pathlib.Path) -> None:
         except ProcessLookupError:
             return
         time.sleep(0.05)
-    raise errors.JujuError(f"the controller (process {number}) does not end")
+    raise errors.JujuError(f"the controller (process {number}) did not exit")
 
 
 def add_space(ctx: context.Context) -> int:
@@ -362,7 +362,7 @@ def chaos(ctx: context.Context) -> int:
     ctx.at_least(2, "action and machine")
     action, *machines = ctx.words
     if (action == "mute") != bool(ctx.flags.csv("to")):
-        raise argv.UsageError("chaos mute needs --to MACHINES, and nothing else takes it")
+        raise argv.UsageError("--to MACHINES is required by chaos mute and invalid otherwise")
     if action not in (
         *("kill", "start", "pause", "resume", "cut", "mute", "heal"),
         *("fill-disk", "free-disk", "slow-disk", "reboot", "readdress"),
