@@ -14,8 +14,10 @@ from etcd import gateway
 if TYPE_CHECKING:
     from tls import pem_files
 
+# The gauge is a count. A member that joined a running cluster has a second, temporary transport
+# to each peer (`remote` in rafthttp), and reports 2 for a peer once it has used both.
 _ACTIVE = re.compile(
-    r'^etcd_network_active_peers\{[^}]*Remote="([0-9a-f]{1,16})"[^}]*\} 1$', re.MULTILINE
+    r'^etcd_network_active_peers\{[^}]*Remote="([0-9a-f]{1,16})"[^}]*\} [1-9][0-9]*$', re.MULTILINE
 )
 
 
