@@ -182,10 +182,27 @@ class Maintenance(keys.Keys):
         facts = self._failover(lambda e, t: self._look(e, "read", t))
         return int(facts["header"].get("revision", 0))
 
-    def auth_enabled(self) -> bool | None:
-        """Whether authentication is on; None where etcd cannot tell (before 3.5)."""
-        told = self._auth_status()
-        return None if told is None else bool(protowire.number(told, 2))
+    def auth_enabled(self) -> bool:
+        """Return whether authentication is enabled."""
+        # With authentication enabled, the gateway rejects requests that carry no token. Asking it
+        # first avoids importing gRPC.
+        read = {"key": "AA==", "keys_only": True}
+        answer = self._failover(
+            lambda endpoint, left: self._via_gateway(endpoint, "/v3/kv/range", read, left, True)
+        )
+        if answer is not None:
+            return False
+        status = self._auth_status()
+        if status is not None:
+            return bool(protowire.number(status, 2))
+        try:  # etcd 3.4 has no AuthStatus, but says why it rejects an empty login
+            self._call("", "Authenticate", grpc_calls.messages().StatusRequest())
+        except errors.RefusedError as error:
+            if "authentication is not enabled" in error.reason:
+                return False
+            if "authentication failed" not in error.reason:
+                raise
+        return True
 
     def auth_revision(self) -> int:
         """Moves with every change of users and roles; 0 where etcd cannot tell (before 3.5)."""
