@@ -1,6 +1,7 @@
 """Why a unit shows what it shows: one table of every sentence in `juju status`.
 
-`docs/statuses.md` is this table; its keys are the label of a metric, and a key of `health`.
+`docs/reference/statuses.md` is generated from this table. Its keys appear in a metric label and
+in the result of `health`.
 """
 
 from __future__ import annotations
@@ -301,7 +302,8 @@ REASONS: Mapping[str, Reason] = {
         "Etcd, or a package that backups need, could not be installed.",
         "It tries again at each tick. An etcd that is there serves.",
         "Mend what the sentence names: `juju ssh UNIT sudo apt-get install PACKAGE` says why. For "
-        "machines that reach no archive, see [upgrades](upgrades.md).",
+        "machines that reach no archive, see "
+        "[Deploy](../how-to/deploy.md#deploy-without-a-package-archive).",
     ),
     "machine": Reason(
         "blocked",

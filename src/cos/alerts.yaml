@@ -11,6 +11,7 @@ groups:
         for: 3m
         labels: {severity: critical}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdmemberdown
           summary: etcd of {{ $labels.juju_unit }} does not answer
           description: "`juju status` says what is wrong, and what ends it."
       - alert: EtcdMemberSilent
@@ -20,6 +21,7 @@ groups:
         for: 3m
         labels: {severity: warning}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdmembersilent
           summary: The member {{ $labels.member }} of {{ $labels.juju_application }} does not answer
           description: >-
             Start its machine, or mend the network to it. Where the machine is gone for good:
@@ -34,6 +36,7 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdmembersmissing
           summary: Only {{ $value }} members of {{ $labels.juju_application }} answer
           description: "`juju status` says which one does not, and what to do."
       - alert: EtcdQuorumAtRisk
@@ -45,6 +48,7 @@ groups:
         for: 3m
         labels: {severity: critical}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdquorumatrisk
           summary: The next member of {{ $labels.juju_application }} that is lost stops all writes
           description: "`juju status` says which member does not answer. Bring it back, or replace its unit."
       - alert: EtcdQuorumLost
@@ -54,6 +58,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdquorumlost
           summary: No quorum of the members of {{ $labels.juju_application }} answers, and nobody can write
           description: "`juju status` says what to do."
       - alert: EtcdNothingScraped
@@ -61,6 +66,7 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdnothingscraped
           summary: No unit of {{ $labels.juju_application }} publishes metrics
           description: All machines may be down, or the agents on them. `juju status` shows them.
       - alert: EtcdNotScraped
@@ -68,6 +74,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdnotscraped
           summary: The metrics of {{ $labels.juju_unit }} cannot be read
           description: "`juju ssh {{ $labels.juju_unit }} systemctl status etcd-keeper` says why."
       - alert: EtcdNoLeader
@@ -75,6 +82,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdnoleader
           summary: etcd of {{ $labels.juju_unit }} knows no leader
           description: It takes no write. `juju status` says what to do.
       - alert: EtcdLeaderChanges
@@ -82,6 +90,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdleaderchanges
           summary: etcd of {{ $labels.juju_unit }} saw {{ $value | printf "%.0f" }} leaders come in 15 minutes
           description: Disks or the network are slower than election-timeout bears.
       - alert: EtcdSlowFsync
@@ -91,6 +100,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdslowfsync
           summary: The disk of {{ $labels.juju_unit }} takes {{ $value | humanizeDuration }} for the log (p99)
           description: Give etcd's data a faster disk, or one of its own (the data storage).
       - alert: EtcdSlowCommit
@@ -100,6 +110,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdslowcommit
           summary: The disk of {{ $labels.juju_unit }} takes {{ $value | humanizeDuration }} for the database (p99)
           description: Give etcd's data a faster disk, or one of its own (the data storage).
       - alert: EtcdDatabaseNearQuota
@@ -109,6 +120,7 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcddatabasenearquota
           summary: The database of {{ $labels.juju_unit }} fills {{ $value | humanizePercentage }} of its quota
           description: >-
             At the quota the whole cluster refuses writes. Run
@@ -120,6 +132,7 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcddisknearlyfull
           summary: Only {{ $value | humanize1024 }}B are free on the disk of etcd's data of {{ $labels.juju_unit }}
           description: >-
             At a full disk etcd stops. `juju ssh {{ $labels.juju_unit }} sudo du -xhd2 /var/lib/etcd
@@ -132,12 +145,14 @@ groups:
         for: 1h
         labels: {severity: info}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcddatabasefragmented
           summary: Over half of the database file of {{ $labels.juju_unit }} is free
           description: "`juju run {{ $labels.juju_application }}/leader defrag --wait=1h` gives the space back."
       - alert: EtcdAlarmArmed
         expr: etcd_charm_alarms{%%juju_topology%%} > 0
         labels: {severity: critical}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdalarmarmed
           summary: The alarm {{ $labels.alarm }} is armed
           description: The cluster refuses writes. `juju status` says what to do.
       - alert: EtcdLearnerStays
@@ -149,6 +164,7 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdlearnerstays
           summary: A member of {{ $labels.juju_application }} has been a learner for an hour
           description: >-
             It does not catch up. `juju status` names it: look at its disk, and at
@@ -158,6 +174,7 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdoutdated
           summary: etcd {{ $labels.version }} of {{ $labels.juju_unit }} is out of support or lacks fixes
           description: "`juju run {{ $labels.juju_unit }} health` says which ones, and which release to attach."
       - alert: EtcdMemberCountMismatch
@@ -172,6 +189,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdmembercountmismatch
           summary: >-
             {{ $labels.juju_application }} has {{ $value }} members in etcd, and another number of
             units in Juju
@@ -183,6 +201,7 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdcertificateends
           summary: The {{ $labels.certificate }} certificate of {{ $labels.juju_unit }} ends in {{ $value | printf "%.1f" }} days
           description: >-
             It should have been renewed when a third of its lifetime was left. `juju status`
@@ -194,6 +213,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdauthorityends
           summary: The {{ $labels.certificate }} of {{ $labels.juju_unit }} ends in {{ $value | printf "%.1f" }} days
           description: >-
             Whatever it signed ends with it. `juju run {{ $labels.juju_unit }} certificates` shows it.
@@ -206,6 +226,7 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdauthorityendssoon
           summary: The {{ $labels.certificate }} of {{ $labels.juju_unit }} ends in {{ $value | printf "%.1f" }} days
           description: >-
             Whatever it signed ends with it. `juju run {{ $labels.juju_unit }} certificates` shows it.
@@ -221,6 +242,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdbackuptooold
           summary: >-
             The writes of the last {{ $value | humanizeDuration }} are in no backup of
             {{ $labels.juju_application }}
@@ -230,6 +252,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdbackupfails
           summary: "{{ $value }} tries of {{ $labels.juju_unit }} to take a backup failed in a row"
           description: "`juju run {{ $labels.juju_unit }} health` says why."
       - alert: EtcdArchiveLate
@@ -241,6 +264,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdarchivelate
           summary: The archive of {{ $labels.juju_application }} lacks the changes of {{ $value | humanizeDuration }}
           description: "`juju run {{ $labels.juju_application }}/leader health` says why."
       - alert: EtcdArchiveStopped
@@ -252,6 +276,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdarchivestopped
           summary: No unit archives the changes of {{ $labels.juju_application }}
           description: "`juju run {{ $labels.juju_application }}/leader health` says why."
       - alert: EtcdArchiveNotProven
@@ -265,6 +290,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdarchivenotproven
           summary: >-
             The archive of {{ $labels.juju_application }} is proven {{ $value | humanizeDuration }} less
             far than backups
@@ -278,6 +304,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdarchivenotcopied
           summary: >-
             The second remote of {{ $labels.juju_application }} lacks the changes of the last
             {{ $value | humanizeDuration }}
@@ -291,6 +318,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdbackupnotproven
           summary: The newest proven backup of {{ $labels.juju_application }} is {{ $value | humanizeDuration }} old
           description: >-
             `juju run {{ $labels.juju_application }}/leader verify-backup --wait=1h` proves one now, or says
@@ -299,6 +327,7 @@ groups:
         expr: etcd_backup_last_error{%%juju_topology%%, of="proof"} > 0
         labels: {severity: critical}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdprooffailed
           summary: The newest backup of {{ $labels.juju_application }} could not be proven
           description: >-
             {{ $labels.error }}. `juju run {{ $labels.juju_application }}/leader create-backup --wait=1h`
@@ -314,6 +343,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdbackupnotcopied
           summary: >-
             The second remote of {{ $labels.juju_application }} lacks the backups of the last
             {{ $value | humanizeDuration }}

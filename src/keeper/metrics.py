@@ -133,7 +133,7 @@ def _gauge(name: str, words: str, value: float) -> _Gauge:
 
 def _reason(reason: str) -> Iterable[_Gauge]:
     if reason:
-        words = "Why the unit shows what it shows in juju status; see docs/statuses.md."
+        words = "Reason for the unit's Juju status; see docs/reference/statuses.md."
         yield _Gauge("etcd_charm_status", words, (({"reason": reason}, 1),))
 
 

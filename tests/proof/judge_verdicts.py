@@ -71,7 +71,8 @@ class Bounds:
         advice: that a destructive advice from a worse time may still stand.
         quiet: before the end, in which every member that answers is of one cluster.
         fence: from when machines of an older generation can be reached again until they must have
-            stopped: no machine can know of the newer one before it has asked (docs/membership.md).
+            stopped: no machine can know of the newer one before it has asked
+            (docs/explanation/generations.md).
     """
 
     deaf: float = 10.0

@@ -64,7 +64,7 @@ class Row:
         healthy = figures.healthy_after
         return (
             self.label.action,
-            self.label.fault or "as it says",
+            self.label.fault or "scripted",
             self.label.moment,
             self.verdict,
             "" if healthy is None else "never" if healthy == math.inf else f"{healthy:.0f} s",
@@ -101,13 +101,15 @@ def write(docs: pathlib.Path, rows: Sequence[Row]) -> None:
     clear = sum(not row.findings for row in rows)
     minutes = sum(row.seconds for row in rows) / 60
     (docs / "proof.md").write_text(
-        "# What was shown\n\n"
-        "`make proof` writes this page. Clients of every member write, read and watch while an "
-        "action runs and a fault hits it at a moment; a judge holds what they were told against "
-        "etcd's own order of revisions. A gap is the longest time between two acknowledged "
-        "writes of the clients that have all endpoints; a failed request got no answer, or an "
-        "error for one.\n\n"
-        f"{len(rows)} runs, which add up to {minutes:.0f} minutes, {clear} of them clear.\n\n"
+        "# Fault test results\n\n"
+        "`make proof` generates this page. In each run, clients write, read and watch on every\n"
+        "member while an operation is hit by a fault. A checker then compares what the clients "
+        "saw\n"
+        "with etcd's order of revisions; the verdict `clear` means that it found no violation.\n"
+        "The gap is the longest time between two acknowledged writes of the clients that use all\n"
+        "endpoints. A failed request got an error or no response.\n\n"
+        f"{len(rows)} runs took {minutes:.0f} minutes in total, and {clear} of them were clear."
+        "\n\n"
         "![Longest gap of each action, seconds](proof.svg)\n\n"
         f"{markdown(rows)}"
     )

@@ -43,7 +43,7 @@ def test_given_rows_when_written_then_the_page_has_a_line_for_each_and_its_plot(
 ):
     page.write(tmp_path, [FINE, BAD])
     text = (tmp_path / "proof.md").read_text()
-    assert "2 runs, which add up to 3 minutes, 1 of them clear." in text
+    assert "2 runs took 3 minutes in total, and 1 of them were clear." in text
     assert "proof.svg" in text
     assert "| restore | one-way cut | after Adopt | clear | 61 s | 3 of 900 | 5.5 s |" in text
 

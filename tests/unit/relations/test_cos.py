@@ -94,7 +94,7 @@ def test_given_the_rules_when_made_then_each_is_of_this_application_alone():
         assert all(matchers in selector for selector in selectors)
         assert rule["labels"].items() >= {**TOPOLOGY, "juju_charm": "etcd"}.items()
         assert rule["labels"]["severity"] in ("info", "warning", "critical")
-        assert set(rule["annotations"]) == {"summary", "description"}
+        assert set(rule["annotations"]) == {"summary", "description", "runbook_url"}
 
 
 def test_given_the_rules_and_the_dashboard_when_they_name_our_metrics_then_there_are_such():
