@@ -181,16 +181,21 @@ options:
       soon as no member shows a certificate of it. People who were handed a client certificate have as long
       to learn a new authority on certificates before members show what it signed. The action finish-rotation
       ends both earlier.
+  certificate-key-type:
+    type: string
+    default: rsa
+    description: |
+      Key type of the signing requests sent on the certificates relation: rsa (2048 bits) or ec
+      (P-256). Vault signs only rsa. Changing it requests new server certificates, without a restart.
+      It does not affect the cluster's own CAs, or EasyRSA, which generates the keys itself.
   trust-client-authority:
     type: boolean
-    default: false
     description: |
-      Whether clients of the authority on certificates are believed, too. That authority then decides
-      who is a client and by which name, root included; so does every application that is related to it.
-      False: it signs only what the servers show; clients are those of generate-client-certificates and
-      db. True is for clients that show a certificate of that authority, EasyRSA's global client
-      certificate included: set it with the refresh from a revision without this option, give each a
-      certificate of generate-client-certificates, and set it to false.
+      Whether etcd also accepts client certificates signed by the CA on the certificates relation,
+      such as EasyRSA's global client certificate. That CA, and every application related to it, can
+      then act as any etcd user, including root. Unset means false, with one exception: a cluster
+      refreshed from a revision without this option keeps trusting the CA that was related at that
+      time, until you set this option to false or remove the relation.
   upgrade-policy:
     type: string
     default: patch

@@ -70,7 +70,7 @@ def pace(size: int, every: float) -> Pace:
     return Pace(max(_READ, least), max(_MOVED, least))
 
 
-def due(last: float | None, every: float, seed: str) -> float | None:
+def due(last: float | None, every: float, seed: str, cron: str = "") -> float | None:
     """When the next backup is due, seconds since the epoch; None when the schedule is off.
 
     Several clusters on one remote do not all come at once: the time is drawn from the last tenth
@@ -80,11 +80,17 @@ def due(last: float | None, every: float, seed: str) -> float | None:
         last: when the newest backup was taken or found not needed, None before the first.
         every: seconds between two, 0 is off.
         seed: the cluster's identity.
+        cron: a cron expression in UTC that replaces the interval, or "".
     """
     if every <= 0:
         return None
     if last is None:
         return 0.0
+    if cron:
+        import cronsim
+
+        after = datetime.datetime.fromtimestamp(last, tz=datetime.timezone.utc)
+        return next(cronsim.CronSim(cron, after)).timestamp()
     digest = hashlib.sha256(f"{seed} {last}".encode()).digest()
     share = int.from_bytes(digest[:4], "big") / 2**32
     return last + every * (1 - _JITTER * share)

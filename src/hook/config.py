@@ -133,6 +133,7 @@ class Settings:
     tls_min_version: str = "TLS1.2"
     backup_remote: str = ""
     backup_interval: float = 3600.0
+    backup_cron: str = ""
     backup_retention: str = "last=24 hourly=24 daily=7 weekly=4 monthly=12"
     backup_bandwidth: int = 0
     backup_compact: bool = False
@@ -146,11 +147,13 @@ class Settings:
     extra_sans: tuple[str, ...] = ()
     authority_overlap: float = 86400.0
     trust_client_authority: bool = False
+    certificate_key_type: str = "rsa"
     upgrades: str = "patch"
     recover_quorum_loss: bool = False
     recover_total_loss: bool = False
     raw: Raw = dataclasses.field(default_factory=dict[str, Value], compare=False, repr=False)
     problem: str = dataclasses.field(default="", compare=False)
+    notice: str = dataclasses.field(default="", compare=False)
     wanted: str = dataclasses.field(default="", compare=False)
     refused: Settings | None = dataclasses.field(default=None, compare=False, repr=False)
 
@@ -191,6 +194,9 @@ class Settings:
             extra_sans=_extra_sans(str(raw.get("certificate-extra-sans", ""))),
             authority_overlap=_scheduled(raw, "authority-overlap", _overlap),
             trust_client_authority=bool(raw.get("trust-client-authority", False)),
+            certificate_key_type=_one_of(
+                {"certificate-key-type": "rsa", **raw}, "certificate-key-type", ("rsa", "ec")
+            ),
             upgrades=_one_of(raw, "upgrade-policy", UPGRADES),
             recover_quorum_loss=bool(raw.get("recover-quorum-loss", False)),
             recover_total_loss=bool(raw.get("recover-total-loss", False)),
