@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import contextlib
 import pathlib
 import shlex
+import urllib.parse
 from typing import TYPE_CHECKING
 
 import errors
 import frozen
+from cluster import generation as generations
 from cluster import view as views
 from etcd import client as clients
 from etcd import config as etcd_config
 from etcd import service
-from machine import codec, files, processes
+from machine import codec, files, outside, processes
 
 if TYPE_CHECKING:
     from hook import unit as units
@@ -21,8 +24,60 @@ if TYPE_CHECKING:
 PLACE = pathlib.Path("/etc/etcd/admin.json")
 """Where the charm writes what a person on the unit needs: endpoints and quota."""
 COMMAND = pathlib.Path("/usr/local/bin/etcd-admin")
+ALIAS = COMMAND.with_name("flyadmin")
+"""A symlink to `COMMAND`, under the name that users of fly-etcd know."""
+ETCDCTL_ENV = PLACE.with_name("etcdctl.env")
+"""Shell settings that let root run `etcdctl` without flags."""
 RESTORE = "ETCD_ADMIN_RESTORE"
-"""Variable that carries the parameters of a restore, as JSON, to the charm."""
+"""Variable that carries a request from etcd-admin to the charm, as JSON.
+
+The request holds the parameters of the `restore` action, or of `recover` if it has the key
+`"action": "recover"`.
+"""
+
+_ETCDCTL_ENV = """\
+# Written by the charm; changes made here are lost. As root, run: . {path}
+unset ETCDCTL_API
+export ETCDCTL_ENDPOINTS={endpoint}
+export ETCDCTL_CACERT={ca}
+export ETCDCTL_CERT={cert}
+export ETCDCTL_KEY={key}
+# Prefer the etcdctl of an attached release, and bypass any proxy.
+export PATH={release}:"$PATH"
+export NO_PROXY={host}"${{NO_PROXY:+,$NO_PROXY}}${{no_proxy:+,$no_proxy}}"
+export no_proxy="$NO_PROXY"
+"""
+
+
+@frozen.dataclass
+class Progress:
+    """The generation records as this unit last saw them. `etcd-admin restore --wait` polls this.
+
+    Attributes:
+        committed: number of the committed generation, 0 if there is none.
+        confirmed: the leader has seen that generation healthy.
+        rolled_back: that generation puts back the data that the one before it had replaced.
+        proposed: number of the proposed generation, 0 if there is none.
+        reason: why the last proposal was cancelled or, failing that, rolled back.
+    """
+
+    committed: int = 0
+    confirmed: bool = False
+    rolled_back: bool = False
+    proposed: int = 0
+    reason: str = ""
+
+    @classmethod
+    def of(cls, node: units.Node) -> Progress:
+        """Return the current state of the peer relation's records."""
+        committed, proposal = node.peers.generation(), node.peers.proposal()
+        proposed = proposal.number if proposal else 0
+        cancelled = node.peers.state().get("withdrawn", "")
+        reason = outside.printable(cancelled or (committed.detail.reason if committed else ""))
+        if committed is None:
+            return cls(proposed=proposed, reason=reason)
+        rolled_back = committed.source is generations.Source.PREVIOUS
+        return cls(committed.number, committed.confirmed, rolled_back, proposed, reason)
 
 
 @frozen.dataclass
@@ -34,12 +89,14 @@ class Place:
         quota: configured quota of the database, bytes.
         member: name of this unit's member.
         units: the units that Juju has, with their names and what tells their members.
+        progress: how far a restore or a recovery is.
     """
 
     endpoints: tuple[str, ...]
     quota: int = 0
     member: str = ""
     units: tuple[views.Unit, ...] = ()
+    progress: Progress = Progress()
 
     @classmethod
     def of(cls, node: units.Node) -> Place:
@@ -49,7 +106,8 @@ class Place:
             for u in node.peers.units()
             if u.alive
         )
-        return cls(node.endpoints(), node.settings.quota_bytes, node.member, tuple(units))
+        quota = node.settings.quota_bytes
+        return cls(node.endpoints(), quota, node.member, tuple(units), Progress.of(node))
 
     def to_json(self) -> str:
         """The file's text."""
@@ -90,4 +148,27 @@ def ensure(charm_dir: pathlib.Path, place: Place) -> bool:
     text = f'#!/bin/sh\numask 077\nexec {env} {alone} {person} {shlex.join(command)} "$@"\n'
     files.ensure_dir(PLACE.parent)
     changed = files.write(COMMAND, text, mode=0o755)
+    with contextlib.suppress(FileExistsError):  # ours already, or another program's
+        COMMAND.with_name(ALIAS.name).symlink_to(COMMAND.name)
+        changed = True
+    if place.endpoints:
+        changed = files.write(ETCDCTL_ENV, etcdctl_env(place.endpoints[0]), mode=0o644) or changed
     return files.write(PLACE, place.to_json(), mode=0o644) or changed
+
+
+def etcdctl_env(endpoint: str) -> str:
+    """Return the text of `ETCDCTL_ENV`.
+
+    It names a single endpoint, because `etcdctl snapshot save` rejects a list.
+    """
+    tls = etcd_config.tls_files("client")
+    values = {
+        "path": ETCDCTL_ENV,
+        "endpoint": endpoint,
+        "ca": tls.ca,
+        "cert": tls.cert,
+        "key": tls.key,
+        "release": service.INSTALLED,
+        "host": urllib.parse.urlsplit(endpoint).hostname,
+    }
+    return _ETCDCTL_ENV.format(**{name: shlex.quote(str(each)) for name, each in values.items()})
