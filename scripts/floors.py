@@ -25,6 +25,7 @@ FLOORS = (
     ("certificates", ("tls",)),
     ("policy", ("cluster",)),
     ("the operating system", ("machine",)),
+    ("parsers for operator input", ("values",)),
     ("what all are made of", ("errors", "frozen")),
 )
 """Name and rooms of each floor, from the top: a room is a package, or a module of its own."""
@@ -35,6 +36,7 @@ WALLS = {
     "etcd": ("ops",),
     "tls": ("ops",),
     "machine": ("ops",),
+    "values": ("ops", "subprocess", "socket", "os"),
 }
 """Room to what it never imports: policy is pure, and only a hook knows Juju."""
 MINIJUJU = (
