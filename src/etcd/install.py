@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 import errors
 from etcd import config as etcd_config
 from etcd import service, staging
-from machine import apt, files, processes, systemd, users
+from machine import apt, files, libraries, processes, systemd, users
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -37,6 +37,8 @@ def install(release: pathlib.Path | None, waits: int = apt.LOCKED) -> bool:
         release: a tarball of an etcd release, instead of the distribution's package.
         waits: as for `apt.install`.
     """
+    with contextlib.suppress(OSError):  # a full disk is reported by the steps below
+        libraries.exclude_from_needrestart()  # first: apt runs needrestart
     try:
         users.ensure_user(processes.WORKER, _NO_HOME)
         install_etcd(release, waits)

@@ -14,6 +14,7 @@ from typing import IO, cast
 
 import errors
 from cluster import versions
+from etcd import service
 from machine import files, processes
 
 _PROGRAMS = ("etcd", "etcdctl", "etcdutl")
@@ -154,7 +155,8 @@ def _machine(path: pathlib.Path) -> int:
 
 def _version(path: pathlib.Path) -> tuple[int, int, int]:
     try:
-        done = processes.run([str(path), _VERSION[path.name]], _ANSWER)
+        command = [str(path), _VERSION[path.name]]
+        done = processes.run(command, _ANSWER, environment=service.environment())
         told = done.stdout if done.returncode == 0 else ""
     except (OSError, subprocess.SubprocessError):
         told = ""

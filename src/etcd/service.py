@@ -21,7 +21,7 @@ from cluster import view as views
 from etcd import config as etcd_config
 from etcd import data, disk_facts
 from etcd import stamp as stamps
-from machine import files, processes, systemd
+from machine import files, libraries, processes, systemd
 
 if TYPE_CHECKING:
     import subprocess
@@ -97,8 +97,8 @@ def _command() -> list[str]:
 
 
 def environment() -> dict[str, str]:
-    """What etcd wants in its environment to run on this machine."""
-    wanted = {"aarch64": "arm64", "ppc64le": "ppc64le", "s390x": "s390x"}
+    """Return the variables that etcd needs on this architecture, even for `--version`."""
+    wanted = {"aarch64": "arm64", "ppc64le": "ppc64le", "riscv64": "riscv64", "s390x": "s390x"}
     name = wanted.get(os.uname().machine, "")
     return {"ETCD_UNSUPPORTED_ARCH": name} if name else {}
 
@@ -191,15 +191,21 @@ def state() -> views.Service:
 
 
 def stale() -> bool:
-    """The running etcd was started with another configuration, trust or binary than now on disk.
+    """Return whether the running etcd needs a restart to use what is on disk now.
 
+    That covers its configuration, its trusted CAs, its binary and the system libraries.
     Certificates and keys do not count: etcd reads them again at every handshake.
     """
     try:
         started = files.read(STARTED).split()[0]  # etcd's user may put anything there
     except (OSError, ValueError, IndexError):
         return False
-    return started != _fingerprint()
+    return started != _fingerprint() or bool(libraries.outdated(pids()))
+
+
+def pids() -> list[int]:
+    """Return the process IDs of the etcd service; empty if it is not running."""
+    return systemd.service_pids(UNIT) if STARTED.exists() else []
 
 
 def binary(name: str, must_exist: bool = True) -> pathlib.Path:
@@ -244,7 +250,7 @@ def version(program: pathlib.Path | None = None) -> tuple[int, int, int]:
 @functools.lru_cache(maxsize=8)
 def _version(path: str, changed_ns: int, size: int) -> tuple[int, int, int]:
     del changed_ns, size  # part of the key: another file is asked again
-    completed = processes.completed([path, "--version"])
+    completed = processes.completed([path, "--version"], environment=environment())
     match = re.search(r"etcd Version: (\d{1,9})\.(\d{1,9})\.(\d{1,9})", completed.stdout)
     if completed.returncode or not match:
         raise errors.ToolError(

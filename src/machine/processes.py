@@ -132,14 +132,16 @@ def run(
     )
 
 
-def completed(arguments: Sequence[str], timeout: float = 30.0) -> subprocess.CompletedProcess[str]:
+def completed(
+    arguments: Sequence[str], timeout: float = 30.0, environment: Mapping[str, str] | None = None
+) -> subprocess.CompletedProcess[str]:
     """As `run`, for a tool of the system, whatever it answers.
 
     Raises:
         errors.ToolError: it cannot be started, or takes too long.
     """
     try:
-        return run(arguments, timeout)
+        return run(arguments, timeout, environment=environment)
     except (OSError, subprocess.TimeoutExpired) as error:
         raise errors.ToolError(f"{arguments[0]} could not be run: {error}") from error
 

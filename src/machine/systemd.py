@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import pathlib
 from typing import TYPE_CHECKING
 
+import errors
 from machine import files, processes
 
 if TYPE_CHECKING:
@@ -68,6 +70,17 @@ def service_active(name: str) -> bool:
     if service_runs(name):
         return True
     return processes.completed(["systemctl", "is-active", "--quiet", name]).returncode == 0
+
+
+def service_pids(name: str) -> list[int]:
+    """Return the process IDs of a service; empty if it is not running or systemd does not say."""
+    with contextlib.suppress(OSError):
+        return [int(pid) for pid in (SLICE / name / "cgroup.procs").read_text().split()]
+    # The service is stopped, or this machine mounts its control groups elsewhere.
+    with contextlib.suppress(errors.ToolError, ValueError):
+        pid = int(processes.checked(["systemctl", "show", name, "--property=MainPID", "--value"]))
+        return [pid] if pid else []
+    return []
 
 
 def systemctl(*arguments: str, timeout: float = 30.0) -> None:

@@ -6,6 +6,7 @@ import pytest
 
 from backup import keeper_files
 from hook import notes, owner
+from machine import libraries
 
 
 @pytest.fixture(autouse=True)
@@ -14,5 +15,7 @@ def _own_machine(
 ) -> None:
     monkeypatch.setattr(keeper_files, "REASON", tmp_path_factory.getbasetemp() / "reason")
     monkeypatch.setattr(notes, "MISSED", tmp_path_factory.getbasetemp() / "missed")
+    needrestart = tmp_path_factory.getbasetemp() / "needrestart" / "conf.d" / "etcd-charm.conf"
+    monkeypatch.setattr(libraries, "NEEDRESTART_CONFIG", needrestart)
     monkeypatch.setattr(owner, "claim", lambda *_: False)
     monkeypatch.setattr(owner, "check", lambda *_: None)

@@ -1,0 +1,53 @@
+"""Facts about running processes, read from /proc. A process that has exited yields nothing."""
+
+from __future__ import annotations
+
+import contextlib
+import ipaddress
+import os
+import pathlib
+import struct
+
+_PROC = pathlib.Path("/proc")
+_TCP_LISTEN = "0A"
+_DELETED = " (deleted)"
+
+
+def listening_sockets(pid: int) -> set[tuple[str, int]]:
+    """Return the address and port of each TCP socket on which a process listens."""
+    process = _PROC / str(pid)
+    descriptors: set[str] = set()
+    with contextlib.suppress(OSError):
+        for link in (process / "fd").iterdir():
+            with contextlib.suppress(OSError):  # closed in the meantime
+                descriptors.add(os.readlink(link))
+    found: set[tuple[str, int]] = set()
+    for table in ("tcp", "tcp6"):
+        with contextlib.suppress(OSError):  # there is no tcp6 when IPv6 is disabled
+            for row in (process / "net" / table).read_text().splitlines()[1:]:
+                columns = row.split()
+                local, state, inode = columns[1], columns[3], columns[9]
+                if state == _TCP_LISTEN and f"socket:[{inode}]" in descriptors:
+                    address, _, port = local.partition(":")
+                    found.add((_decode_address(address), int(port, 16)))
+    return found
+
+
+def _decode_address(text: str) -> str:
+    """Decode an address that the kernel printed as 32-bit words in host byte order."""
+    words = [int(text[at : at + 8], 16) for at in range(0, len(text), 8)]
+    return str(ipaddress.ip_address(struct.pack(f"={len(words)}I", *words)))
+
+
+def replaced_code(pid: int) -> set[pathlib.Path]:
+    """Return the programs and libraries that a process runs but that were replaced or deleted."""
+    try:
+        rows = (_PROC / str(pid) / "maps").read_text(errors="replace").splitlines()
+    except OSError:
+        return set()
+    mappings = (row.split(maxsplit=5) for row in rows if row.endswith(_DELETED))
+    return {
+        pathlib.Path(path.removesuffix(_DELETED))
+        for _, permissions, _, _, _, path in mappings
+        if "x" in permissions
+    }
