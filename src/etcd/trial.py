@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING
 import errors
 from etcd import config as etcd_config
 from etcd import failure as failures
-from etcd import scratch, service
+from etcd import listeners, scratch, service
 from etcd.bindable import NO_ADDRESS
 from machine import files, processes
 
@@ -82,7 +82,7 @@ def why_not(config: etcd_config.Config, folder: pathlib.Path) -> str:
 def _not_bindable(urls: Iterable[str]) -> str:
     """Which of these cannot be listened on by a user without rights; etcd's own places count."""
     wanted: list[str] = []
-    for url in sorted(set(urls) - etcd_config.listening()):
+    for url in sorted(set(urls) - listeners.urls()):
         parts = urllib.parse.urlsplit(url)
         wanted += [parts.hostname or "", str(parts.port)]
     if not wanted:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from typing import TYPE_CHECKING
 
 import errors
@@ -10,19 +11,19 @@ from etcd import disk_facts
 from machine import files
 
 if TYPE_CHECKING:
-    import pathlib
+    from etcd import data
 
 
 TRIED = files.MEMORY / "tried"  # digests of the last configurations that etcd could start with
 _KNOWN = 4  # of these
 
 
-def check(config: etcd_config.Config, folder: pathlib.Path, *, usual: bool) -> None:
+def check(config: etcd_config.Config, root: data.Root, *, usual: bool) -> None:
     """Have etcd try a configuration, unless it is known to start with it.
 
     Args:
         config: what it would be told.
-        folder: where to try; made and removed.
+        root: the data root, in which the test start gets a temporary folder.
         usual: the options are such that a first start needs no trial.
 
     Raises:
@@ -39,7 +40,12 @@ def check(config: etcd_config.Config, folder: pathlib.Path, *, usual: bool) -> N
         return
     from etcd import trial  # costly, and most hooks try nothing
 
-    if problem := trial.why_not(config, folder):
+    # The test start runs as the etcd user, which must be able to enter the data root. Installing
+    # or updating the distribution's package resets the owner and mode of that directory.
+    with contextlib.suppress(OSError):  # the test start reports a directory that it cannot use
+        root.path.mkdir(parents=True, exist_ok=True)
+        root.guard()
+    if problem := trial.why_not(config, root.path / "trial"):
         raise errors.OptionsError(problem)
 
 

@@ -16,7 +16,7 @@ from cluster import generation as generations
 from cluster import view as views
 from etcd import client as clients
 from etcd import config as etcd_config
-from etcd import data, install, service
+from etcd import data, install, listeners, service
 from hook import notes, tried
 from machine import files, juju_exec
 from tls import pem_files
@@ -153,7 +153,7 @@ class Node:
     @property
     def port(self) -> int:
         """The port on which etcd serves clients, by what it runs with."""
-        return etcd_config.client_port() or self.settings.port
+        return listeners.client_port() or self.settings.port
 
     @property
     def local_url(self) -> str:
@@ -297,7 +297,7 @@ class Node:
             errors.OptionsError: etcd cannot start with it, likewise.
         """
         config = self._config(initial, initial_cluster, token, compare)
-        tried.check(config, self.root.path / "trial", usual=self.settings.usual)
+        tried.check(config, self.root, usual=self.settings.usual)
         changed = etcd_config.ensure_config(config)
         files.ensure_dir(files.MEMORY)
         files.write(CONFIGURED, self.settings.fingerprint)
@@ -314,7 +314,9 @@ class Node:
         Raises:
             errors.EtcdError: as for `configure`.
         """
-        tried.check(self._config(), self.root.path / "trial", usual=self.settings.usual)
+        if not self.settings.usual:
+            install.await_install()  # the test start needs etcd, and apt changes the data root
+        tried.check(self._config(), self.root, usual=self.settings.usual)
 
     @property
     def configured(self) -> str:

@@ -13,7 +13,8 @@ import pytest
 
 import errors
 from etcd import config as etcd_config
-from etcd import service, trial
+from etcd import data, listeners, service, trial
+from hook import tried
 
 
 @pytest.fixture
@@ -110,3 +111,30 @@ def test_given_another_user_who_says_that_etcd_is_ready_when_it_refuses_then_not
         else:
             subprocess.run(command, check=True)
         assert trial._await_ready(told, ended, os.geteuid()) is not forged
+
+
+def test_ports_of_etcd_started_by_first_release_are_its_own(cluster, tmp_path, monkeypatch):
+    """The systemd unit of that release did not record where etcd listens."""
+    node = cluster.found(1).nodes[0]
+    assert "another program" in trial.why_not(node.config, tmp_path / "trial")
+    monkeypatch.setattr(service, "pids", lambda: [node.process.pid])
+    assert listeners.urls() == {node.client_url, node.peer_url}
+    assert trial.why_not(node.config, tmp_path / "trial") == ""
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        taken = etcd_config.url(*other.getsockname())
+        changed = dataclasses.replace(node.config, listen_client_urls=(taken,))
+        assert "another program" in trial.why_not(changed, tmp_path / "trial")
+
+
+@pytest.mark.parametrize("exists", [True, False])
+def test_configuration_check_lets_etcd_enter_the_data_root(config, tmp_path, monkeypatch, exists):
+    """The distribution's package leaves the data root closed to the group."""
+    monkeypatch.setattr(etcd_config, "CONFIG", tmp_path / "etcd.conf.yaml")
+    monkeypatch.setattr(tried, "TRIED", tmp_path / "tried")
+    root = data.Root(tmp_path / "root", owner=None)
+    if exists:
+        root.path.mkdir(mode=0o700)
+    modes: list[int] = []
+    monkeypatch.setattr(trial, "why_not", lambda _, at: modes.append(at.parent.stat().st_mode))
+    tried.check(config, root, usual=False)
+    assert [mode & 0o777 for mode in modes] == [0o710]
