@@ -22,7 +22,7 @@ from etcd import config as etcd_config
 from etcd import install, service, staging
 from hook import launcher, owner
 from keeper import fence, systemd_unit
-from machine import files, juju_exec, processes, sandbox, systemd
+from machine import files, juju_exec, libraries, processes, sandbox, systemd
 from tls import client_archive, store
 
 if TYPE_CHECKING:
@@ -53,7 +53,9 @@ def paths() -> tuple[pathlib.Path, ...]:
         keeper_files.COPY,
         keeper_files.KEYS,
         fence.FILE,
+        libraries.NEEDRESTART_CONFIG,
         launcher.PLACE,
+        launcher.ETCDCTL_ENV,
         launcher.COMMAND,
         client_archive.PATH,
         client_archive.CLASSIC_PATH,
@@ -72,11 +74,15 @@ def commands() -> Iterator[list[str]]:
     yield ["timeout", str(_INSTALL), "sh", "-c", f"while {installs}; do sleep 1; done"]
     for unit in _RUNNING:
         yield ["systemctl", "disable", "--now", unit]
-    yield ["systemctl", "disable", systemd_unit.ORPHANED_UNIT]
     yield ["systemctl", "disable", "--now", systemd_unit.ORPHANED_PATH_UNIT]
     served = (peer_transfer.SHARE_UNIT, peer_transfer.LOAN_UNIT)
     yield ["systemctl", "stop", *served, juju_exec.WAKE_UNIT, "etcd-wake-*.timer"]
-    yield ["rm", "-rf", *map(str, paths())]
+    alias = ["-maxdepth", "1", "-name", launcher.ALIAS.name, "-lname", launcher.COMMAND.name]
+    yield ["find", str(launcher.ALIAS.parent), *alias, "-delete"]  # only if it is our link
+    # These commands may be the steps of the clean-up service. systemd drops the remaining steps
+    # when it reloads and finds the service's file gone, so the last step removes that file.
+    own = [str(folder / systemd_unit.ORPHANED_UNIT) for folder in (systemd.SYSTEM_UNITS, _WANTS)]
+    yield ["rm", "-rf", *(path for path in map(str, paths()) if path not in own)]
     # The state of a hook that runs lies there, too.
     yield ["find", str(files.MEMORY), "-mindepth", "1", "!", "-name", "*.db", "-delete"]
     yield [
@@ -86,8 +92,12 @@ def commands() -> Iterator[list[str]]:
         str(files.MEMORY),
     ]
     yield ["chmod", "700", str(service.DATA_ROOT)]
-    yield ["systemctl", "daemon-reload"]
-    yield ["systemctl", "reset-failed", *_UNITS]
+    last = (
+        ["rm", "-f", *own],
+        ["systemctl", "daemon-reload"],
+        ["systemctl", "reset-failed", *_UNITS],
+    )
+    yield ["sh", "-c", "; ".join(map(shlex.join, last))]
 
 
 def ensure_services(home: pathlib.Path, unit: str) -> bool:

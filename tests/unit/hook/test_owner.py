@@ -23,7 +23,7 @@ from etcd import config as etcd_config
 from etcd import install, service
 from hook import idle, owner, packages, removal
 from keeper import systemd_unit
-from machine import files, processes, systemd
+from machine import files, libraries, processes, systemd
 from relations import juju_units
 
 if TYPE_CHECKING:
@@ -478,7 +478,9 @@ def test_given_the_sources_when_read_then_removal_knows_every_path_of_theirs():
         "/var/log/juju": "Juju's",
     }
     gone = [str(path) for path in removal.paths()] + [str(files.MEMORY)]
-    known = (*stays, "/etc/etcd", "/home/ubuntu/etcd-snapshots")
+    assert str(libraries.NEEDRESTART_CONFIG) in gone  # redirected to a temporary folder here
+    redirected = "/etc/needrestart/conf.d/etcd-charm.conf"
+    known = (*stays, redirected, "/etc/etcd", "/home/ubuntu/etcd-snapshots")
     found = set()
     for source in (pathlib.Path(charm.__file__).parent).rglob("*.py"):
         for word in source.read_text().split('"')[1::2]:
@@ -539,3 +541,11 @@ def test_given_the_unit_is_back_when_systemd_would_clean_up_then_it_does_not(
 
 def test_given_actions_when_refused_then_the_error_is_one_of_their_sentences():
     assert issubclass(owner.ForeignError, answering.REFUSALS)
+
+
+def test_cleanup_service_deletes_its_own_unit_file_in_the_last_step():
+    """Any reload after that file is gone makes systemd drop the remaining steps."""
+    *earlier, last = (" ".join(words) for words in removal.commands())
+    unit_file = f"/{systemd_unit.ORPHANED_UNIT}"
+    assert [step for step in earlier if unit_file in step] == []
+    assert last.index(unit_file) < last.index("daemon-reload") < last.index("reset-failed")
