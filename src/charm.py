@@ -82,8 +82,7 @@ class EtcdCharm(ops.CharmBase):
         except owner.ForeignError as error:
             self._shown = shown.fault(error)
             return
-        if isinstance(event, ops.UpdateStatusEvent) and (message := idle.still()):
-            self._shown = shown.Shown("healthy", "active", message)
+        if isinstance(event, ops.UpdateStatusEvent) and self._check_idle():
             return
         idle.forget()
         if isinstance(event, ops.RemoveEvent):
@@ -106,6 +105,13 @@ class EtcdCharm(ops.CharmBase):
             idle.forget()  # there is something left to do
             if self._shown is None or self._shown.status == "active" or not service.installed():
                 self._shown = shown.Shown("packages", "blocked", problem)
+
+    def _check_idle(self) -> bool:
+        """Run the quick periodic checks; return whether the unit is healthy and unchanged."""
+        packages.restart_outdated_keeper()
+        if message := idle.still():
+            self._shown = shown.Shown("healthy", "active", message)
+        return bool(message)
 
     def _detach(self, storage: str) -> None:
         """Stop an etcd whose storage is detached from a unit that stays.
@@ -167,6 +173,7 @@ class EtcdCharm(ops.CharmBase):
     ) -> None:
         """Bring everything in line that an event may have moved, see `hook.course`."""
         self._shown = course.run(self, node, recover, event=event)
+        packages.report_version(self.unit)
 
     def _on_secret_remove(self, event: ops.SecretRemoveEvent) -> None:
         """Have Juju forget keys that were replaced, and that no unit reads any more.

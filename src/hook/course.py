@@ -120,7 +120,7 @@ def run(
     withdrawn = charm.peers.state().get("withdrawn", "") if leader else ""
     record = charm.peers.generation() if leader else None
     aftermath = status.aftermath(plan.state, withdrawn, record)
-    found = shown.of(plan, trusted, problem, aftermath)
+    found = shown.of(plan, trusted, problem, aftermath or node.settings.notice)
     busy = trusted.message or plan.steps or plan.clocks or aftermath or leaving
     busy = busy or charm.peers.rotations()  # their times come without an event
     if found.status == "active" and not busy:
@@ -140,6 +140,7 @@ def _keyring(charm: Charm, node: units.Node) -> unit_certificates.Keyring:
         (*node.settings.sans(charm.unit.name, os.uname().nodename), *charm.db.reached().values()),
         node.settings.authority_overlap,
         charm.db.related or charm.cos.related,
+        key_type=node.settings.certificate_key_type,
     )
 
 

@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING
 import ops
 
 import errors
+from backup import keeper_files
 from cluster import versions
 from etcd import install, service, staging
 from keeper import systemd_unit
-from machine import juju_exec
+from machine import apt, files, juju_exec, libraries, systemd
 
 if TYPE_CHECKING:
     import pathlib
@@ -20,6 +21,9 @@ if TYPE_CHECKING:
     from hook import owner
 
 log = logging.getLogger(__name__)
+
+_REPORTED_RELEASE = "reported-release"
+"""Name of the file in `files.MEMORY` that holds the release last reported to Juju."""
 
 
 def ensure(
@@ -57,6 +61,33 @@ def ensure(
         version = versions.dotted(service.version())
         charm.unit.set_workload_version(version)
         log.info("etcd is installed, version %s", version)
+
+
+def report_version(unit: ops.Unit) -> None:
+    """Update the Version column of `juju status` if an upgrade or rollback changed the release."""
+    release, record = staging.active(), files.MEMORY / _REPORTED_RELEASE
+    if not release or files.holds(record, release, 0o644):
+        return
+    with contextlib.suppress(errors.ToolError, OSError):  # the next hook tries again
+        unit.set_workload_version(versions.dotted(service.version()))
+        files.write(record, release, 0o644)
+
+
+def restart_outdated_keeper() -> None:
+    """Restart the keeper if Python or a library that it runs was updated.
+
+    Unlike etcd, the keeper has no part in quorum, so it does not wait for the restart lock.
+    """
+    if not keeper_files.CONFIG.exists():
+        return
+    outdated = libraries.outdated(systemd.service_pids(systemd_unit.UNIT), interpreter=True)
+    if not outdated or apt.unpacks():
+        return
+    log.info("Restarting etcd-keeper because %s was updated", outdated[0])
+    try:
+        systemd.restart_service(systemd_unit.UNIT)
+    except errors.ToolError as error:
+        log.warning("Cannot restart etcd-keeper: %s. The charm will retry.", error)
 
 
 def _install(charm: ops.CharmBase, *, beside: bool = False) -> bool:

@@ -14,10 +14,11 @@ from ops import testing
 
 import charm
 import errors
-from etcd import install, service
-from hook import idle, packages, removal, shown
+from backup import keeper_files
+from etcd import install, service, staging
+from hook import course, idle, packages, removal, shown
 from keeper import systemd_unit
-from machine import juju_exec
+from machine import apt, files, juju_exec, procfs, systemd
 from relations import peers
 
 
@@ -258,3 +259,40 @@ def test_given_agents_on_a_machine_when_counted_then_ours_alone_is_alone(
         (tmp_path / name / "charm").mkdir(parents=True)
     unit = types.SimpleNamespace(charm_dir=tmp_path / "unit-etcd-0" / "charm")
     assert packages._alone(unit) is alone
+
+
+def test_workload_version_follows_upgrade_and_rollback(context, machine, tmp_path, monkeypatch):
+    """The release is switched in the middle of a reconcile, not in an installation hook."""
+    monkeypatch.setattr(files, "MEMORY", tmp_path)
+    monkeypatch.setattr(charm.EtcdCharm, "_reconcile", lambda self, _: self.reconcile(None))
+    monkeypatch.setattr(course, "run", lambda *_, **__: None)
+    state = testing.State(relations={testing.PeerRelation("cluster")})
+    for version in ((3, 5, 16), (3, 6, 4), (3, 5, 16)):
+        dotted = ".".join(map(str, version))
+        monkeypatch.setattr(service, "version", lambda version=version: version)
+        monkeypatch.setattr(staging, "active", lambda dotted=dotted: f"{dotted}-0123456789ab")
+        state = context.run(context.on.config_changed(), state)
+        assert state.workload_version == dotted
+
+
+@pytest.mark.parametrize(
+    ("replaced", "dpkg_runs", "restarts"),
+    [
+        ("/usr/lib/x86_64-linux-gnu/libssl.so.3", False, True),
+        ("/usr/bin/python3.12", False, True),
+        ("/usr/bin/python3.12", True, False),
+        ("/var/lib/juju/agents/unit-etcd-0/charm/venv/lib/_rust.so", False, False),
+    ],
+)
+def test_keeper_restarts_after_library_update(
+    context, machine, tmp_path, monkeypatch, replaced, dpkg_runs, restarts
+):
+    restarted: list[str] = []
+    monkeypatch.setattr(keeper_files, "CONFIG", tmp_path)
+    monkeypatch.setattr(idle, "still", lambda: "Healthy")
+    monkeypatch.setattr(systemd, "service_pids", lambda _: [1234])
+    monkeypatch.setattr(systemd, "restart_service", restarted.append)
+    monkeypatch.setattr(procfs, "replaced_code", lambda _: {pathlib.Path(replaced)})
+    monkeypatch.setattr(apt, "unpacks", lambda: dpkg_runs)
+    context.run(context.on.update_status(), testing.State())
+    assert restarted == [systemd_unit.UNIT] * restarts
