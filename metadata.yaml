@@ -1,14 +1,17 @@
 name: etcd
 display-name: etcd
-summary: An etcd cluster with TLS on every port, backups and restores.
+summary: An etcd cluster with TLS, verified backups and point-in-time restore.
 description: |
-  etcd is a consistent, distributed key-value store, which Kubernetes and others keep their state in.
+  etcd is a consistent, distributed key-value store. Kubernetes, Patroni and many other systems
+  keep their state in it.
 
-  This charm runs it on machines. The units found one cluster together, with TLS on every port
-  from the first byte; units that come later join as learners and are promoted when they are in
-  sync; snapshots are checked before they are believed, and restored in place on every member.
+  This charm runs etcd on machines, with TLS on every port. It adds and removes members without
+  losing quorum, renews certificates, and upgrades etcd with automatic rollback. It backs up to S3
+  or any rclone remote, verifies each backup by restoring it, and can restore the cluster to any
+  point in time.
 maintainers:
   - The etcd charm authors
+website: https://etcd.io
 assumes:
   - juju >= 3.4
 
@@ -21,7 +24,7 @@ requires:
     interface: tls-certificates
     limit: 1
     optional: true
-    description: A certificate authority that signs the certificates which clients see.
+    description: An external CA that signs the server certificates which members present to clients.
   s3-credentials:
     interface: s3
     limit: 1
@@ -32,16 +35,16 @@ provides:
   db:
     interface: etcd
     optional: true
-    description: Client credentials and endpoints, as kubernetes-control-plane and calico read them.
+    description: Endpoints and a client certificate, for charms such as kubernetes-control-plane and calico.
   cos-agent:
     interface: cos_agent
     optional: true
-    description: Metrics, alert rules and a dashboard, for an observability agent on the unit.
+    description: Metrics, alert rules and a dashboard for an observability agent on the same machine.
 
 storage:
   data:
     type: filesystem
-    description: etcd's data, which is on the machine's root disk without it, and moves when it is added.
+    description: A volume for etcd's data. Without it, the data is on the root disk; it moves when the volume is added.
     multiple:
       range: 0-1
 
@@ -49,8 +52,8 @@ resources:
   etcd:
     type: file
     filename: etcd.tar.gz
-    description: A release tarball of etcd. Without one, or empty, the distribution's package is used.
+    description: An etcd release tarball. If it is missing or empty, the charm uses the distribution's package.
   snapshot:
     type: file
     filename: snapshot.db
-    description: A snapshot for the restore action, when it is given no path, backup-id, time or revision.
+    description: The snapshot that the restore action uses when it is given no path, backup-id, time or revision.

@@ -27,6 +27,7 @@ INPUTS = (
     "charmcraft.yaml",
     "config.yaml",
     "dispatch",
+    "icon.svg",
     "lib",
     "lxd-profile.yaml",
     "metadata.yaml",

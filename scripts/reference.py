@@ -1,116 +1,169 @@
-"""Write docs/reference.md, the tables of actions, options, metrics and alerts, from the code."""
+"""Generate the reference pages in docs/reference from the code.
+
+Each page begins with an introduction that is written by hand. This script replaces everything
+after the line `MARKER`.
+"""
 
 from __future__ import annotations
 
 import pathlib
 import re
 import sys
-from typing import TYPE_CHECKING
+import textwrap
+from typing import TYPE_CHECKING, Any
 
 import yaml
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    import argparse
+    from collections.abc import Iterable, Iterator, Sequence
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
-PAGE = ROOT / "docs" / "reference.md"
+FOLDER = ROOT / "docs" / "reference"
+MARKER = "<!-- scripts/reference.py generates the rest of this page. -->"
 sys.path.insert(0, str(ROOT / "src"))
-_LABEL = re.compile(r"\{\{ \$(?:labels\.)?(?:juju_)?(\w+)(?: \| [^}]+)? \}\}B?")
-"""What Prometheus fills in."""
+_TEMPLATE = re.compile(r"\{\{ \$(?:labels\.)?(?:juju_)?(\w+)(?: \| [^}]+)? \}\}B?")
+"""A placeholder that Prometheus fills in, such as `{{ $labels.juju_unit }}`."""
 
 
-def page() -> str:
-    """The page's text."""
-    actions = yaml.safe_load((ROOT / "actions.yaml").read_text())
-    options = yaml.safe_load((ROOT / "config.yaml").read_text())["options"]
-    return (
-        "\n\n".join(
-            (
-                "# Reference",
-                "`scripts/reference.py` writes this page from the charm's own files.",
-                "## Actions",
-                table(("action", "parameters", "what it does"), map(action, actions.items())),
-                "## On a unit",
-                "`sudo etcd-admin VERB` answers as the actions do; `-o json` for programs.",
-                table(("verb", "what it does"), verbs()),
-                "## Options",
-                table(("option", "default", "what it says"), map(option, options.items())),
-                "## Metrics of the charm",
-                "On `https://127.0.0.1:2381/metrics` of each unit (`metrics-port`), followed by "
-                "all of etcd's own.",
-                table(("metric", "what it is"), metrics()),
-                "## Alerts",
-                "`src/cos/alerts.yaml` has the expression of each.",
-                table(("alert", "severity", "after", "what it says", "what to do"), alerts()),
-            )
-        )
-        + "\n"
-    )
+def render(name: str) -> str:
+    """Return the full text of a page: its introduction, followed by the generated part."""
+    introduction, _, _ = (FOLDER / f"{name}.md").read_text().partition(MARKER)
+    return introduction + "\n\n".join((MARKER, *PAGES[name]())) + "\n"
+
+
+def load(path: str) -> dict[str, Any]:
+    """Return a YAML file of the repository."""
+    return yaml.safe_load((ROOT / path).read_text())
+
+
+def escape(text: str) -> str:
+    """Return text on one line, with `*` and `<` outside code spans escaped for Markdown."""
+    parts = " ".join(text.split()).split("`")
+    parts[::2] = [part.replace("*", "\\*").replace("<", "&lt;") for part in parts[::2]]
+    return "`".join(parts)
+
+
+def paragraph(text: str) -> str:
+    """Return text wrapped at 100 columns."""
+    return textwrap.fill(escape(text), 100, break_long_words=False, break_on_hyphens=False)
 
 
 def table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
-    """A table, its cells on one line each."""
+    """Return a Markdown table."""
     lines = [columns, ["---"] * len(columns), *rows]
-    cells = ([" ".join(cell.split()).replace("|", "\\|") for cell in line] for line in lines)
+    cells = ([escape(cell).replace("|", "\\|") for cell in line] for line in lines)
     return "\n".join(f"| {' | '.join(line)} |" for line in cells)
 
 
-def action(item: tuple[str, dict]) -> tuple[str, ...]:
-    """One action's row."""
-    name, schema = item
-    needed = schema.get("required", [])
-    parameters = [
-        f"`{key}{usual(value)}`: {value['description'].strip()}"
-        + (" Needed." if key in needed else "")
-        for key, value in schema.get("params", {}).items()
-    ]
-    return f"`{name}`", "<br>".join(parameters), schema["description"]
+def default(schema: dict[str, Any]) -> str:
+    """Return the default of an option or a parameter as it is typed."""
+    if "default" not in schema:
+        return "unset"
+    value = schema["default"]
+    if value == "":
+        return "empty"
+    return f"`{str(value).lower() if isinstance(value, bool) else value}`"
 
 
-def usual(schema: dict) -> str:
-    """What a parameter is where nobody gives it, as it is typed; "" for nothing, 0 and false."""
-    return f"={default(schema)}" if schema.get("default") else ""
+def actions() -> Iterator[str]:
+    """Yield a section for each action."""
+    for name, action in sorted(load("actions.yaml").items()):
+        yield f"## {name}"
+        yield paragraph(action["description"])
+        required = action.get("required", [])
+        rows = [
+            (f"`{key}`", "required" if key in required else default(each), each["description"])
+            for key, each in action.get("params", {}).items()
+        ]
+        if rows:
+            yield table(("Parameter", "Default", "Description"), rows)
 
 
-def option(item: tuple[str, dict]) -> tuple[str, ...]:
-    """One option's row."""
-    name, schema = item
-    shown = default(schema)
-    return f"`{name}`", f"`{shown}`" if shown else "", schema["description"]
+def options() -> Iterator[str]:
+    """Yield a section for each configuration option."""
+    for name, option in sorted(load("config.yaml")["options"].items()):
+        yield f"## {name}"
+        yield f"Type: {option['type']}. Default: {default(option)}."
+        yield paragraph(option["description"])
 
 
-def default(schema: dict) -> str:
-    """The default as it is typed, "" for none."""
-    value = schema.get("default", "")
-    return str(value).lower() if isinstance(value, bool) else str(value)
+def statuses() -> Iterator[str]:
+    """Yield a section for each status reason."""
+    from cluster import reasons
+
+    for key, reason in reasons.REASONS.items():
+        yield f"## {key}"
+        yield f"Status: `{reason.status}`. Messages:"
+        yield "\n".join(("```text", *reason.says, "```"))
+        yield paragraph(f"Cause: {reason.cause}")
+        yield paragraph(f"What the charm does: {reason.charm}")
+        yield paragraph(f"What to do: {reason.operator or 'Nothing.'}")
 
 
-def verbs() -> list[tuple[str, ...]]:
-    """The verbs of etcd-admin, with their arguments."""
+def relations() -> Iterator[str]:
+    """Yield tables of the endpoints, the storage and the resources."""
+    metadata = load("metadata.yaml")
+    yield "## Endpoints"
+    yield table(
+        ("Endpoint", "Role", "Interface", "Description"),
+        (
+            (f"`{name}`", role, f"`{each['interface']}`", each.get("description", "Internal."))
+            for role in ("provides", "requires", "peers")
+            for name, each in metadata[role].items()
+        ),
+    )
+    yield "## Storage"
+    yield table(
+        ("Storage", "Type", "Description"),
+        ((f"`{name}`", s["type"], s["description"]) for name, s in metadata["storage"].items()),
+    )
+    yield "## Resources"
+    yield table(
+        ("Resource", "File name", "Description"),
+        (
+            (f"`{name}`", f"`{each['filename']}`", each["description"])
+            for name, each in metadata["resources"].items()
+        ),
+    )
+
+
+def admin_commands() -> Iterator[str]:
+    """Yield a section for each command of etcd-admin."""
     from commands import etcd_admin
 
-    found: list[tuple[str, ...]] = []
-    parsers = [etcd_admin.parser()]
-    while parsers:
-        parser = parsers.pop(0)
-        below = [a.choices.values() for a in parser._actions if isinstance(a.choices, dict)]
-        parsers[:0] = [each for choices in below for each in choices]
-        if not below:
-            vars(parser)["color"] = False  # of Python 3.14, on a terminal
-            usage = " ".join(parser.format_usage().split())
-            words = usage.removeprefix("usage: etcd-admin ")
-            shown = words.replace(" [-h] [-o {table,json}]", "")
-            found.append((f"`{shown}`", parser.description or ""))
-    return found
+    for parser in _leaves(etcd_admin.parser()):
+        vars(parser)["color"] = False  # Python 3.14 colours the usage on a terminal.
+        usage = " ".join(parser.format_usage().split()).removeprefix("usage: ")
+        usage = usage.replace(" [-h]", "").replace(" [-o {table,json}]", "")
+        description = parser.description or ""
+        yield f"## {parser.prog.partition(' ')[2]}"
+        yield paragraph(f"{description[:1].upper()}{description[1:].rstrip('.')}.")
+        yield f"```text\n{usage}\n```"
+        rows = [
+            (f"`{each.option_strings[-1] if each.option_strings else each.metavar or each.dest}`",
+             each.help)
+            for each in parser._actions
+            if each.help and each.dest not in ("help", "output")
+        ]  # fmt: skip
+        if rows:
+            yield table(("Argument", "Description"), rows)
 
 
-def metrics() -> list[tuple[str, ...]]:
-    """Our metrics with their help."""
+def _leaves(parser: argparse.ArgumentParser) -> list[argparse.ArgumentParser]:
+    """Return the parsers that have no subcommands. A parser with aliases appears once."""
+    groups = [each.choices for each in parser._actions if isinstance(each.choices, dict)]
+    children = dict.fromkeys(child for group in groups for child in group.values())
+    return [leaf for child in children for leaf in _leaves(child)] or [parser]
+
+
+def metrics() -> Iterator[str]:
+    """Yield a table of the charm's metrics, rendered from a state in which all are present."""
     from backup import archive_status, keeper_files
     from keeper import alarms, metrics
 
-    told = {"copy": "x", "archive_interval": 1.0, "certificates": {"peer": 0.0}}
-    config = keeper_files.Config("", "", (), "", "", "", "", 0, "", "", 1.0, "", **told)
+    settings = {"copy": "x", "archive_interval": 1.0, "certificates": {"peer": 0.0}}
+    config = keeper_files.Config("", "", (), "", "", "", "", 0, "", "", 1.0, "", **settings)
     seen = metrics.Seen('etcd_server_version{server_version="3.6.0"} 1', 1, 0, {})
     sight = alarms.Sight({"": True}, (), 1, 1)
     status = keeper_files.Status(error="x", window_since=1.0)
@@ -118,26 +171,38 @@ def metrics() -> list[tuple[str, ...]]:
     text = metrics.render(
         config, status, seen, 0.0, sight=sight, reason="x", archived=archived, free=1
     )
-    return [(f"`{name}`", words) for name, words in re.findall(r"# HELP (\w+) (.*)", text)]
+    found = sorted(re.findall(r"# HELP (\w+) (.*)", text))
+    yield table(("Metric", "Description"), ((f"`{name}`", words) for name, words in found))
 
 
-def alerts() -> list[tuple[str, ...]]:
-    """The alert rules."""
-    groups = yaml.safe_load((ROOT / "src" / "cos" / "alerts.yaml").read_text())["groups"]
-    rules = [rule for group in groups for rule in group["rules"]]
-    return [
+def alerts() -> Iterator[str]:
+    """Yield a table of the alert rules, each linked to its runbook."""
+    groups = load("src/cos/alerts.yaml")["groups"]
+    yield table(
+        ("Alert", "Severity", "After", "Summary"),
         (
-            rule["alert"],
-            rule["labels"]["severity"],
-            rule.get("for", "at once"),
-            *(
-                _LABEL.sub(lambda label: label[1].upper(), rule["annotations"][key])
-                for key in ("summary", "description")
-            ),
-        )
-        for rule in rules
-    ]
+            (
+                f"[{rule['alert']}](../troubleshooting/alerts.md#{rule['alert'].lower()})",
+                rule["labels"]["severity"],
+                rule.get("for", "0m"),
+                _TEMPLATE.sub(lambda found: found[1].upper(), rule["annotations"]["summary"]),
+            )
+            for group in groups
+            for rule in group["rules"]
+        ),
+    )
 
+
+PAGES = {
+    "actions": actions,
+    "options": options,
+    "statuses": statuses,
+    "relations": relations,
+    "etcd-admin": admin_commands,
+    "metrics": metrics,
+    "alerts": alerts,
+}
 
 if __name__ == "__main__":
-    PAGE.write_text(page())
+    for page in PAGES:
+        (FOLDER / f"{page}.md").write_text(render(page))

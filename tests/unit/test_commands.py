@@ -28,7 +28,7 @@ SOURCES = {
 """Action to the parameters of which it takes one: no schema says so."""
 OTHERS = {"s3-integrator/leader": "sync-s3-credentials", "old-etcd/0": "snapshot"}
 """Units of other charms that the pages name, and the action that they have."""
-PAGES = sorted((*ROOT.glob("*.md"), *ROOT.glob("docs/*.md"), *ROOT.glob("*.yaml")))
+PAGES = sorted((*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("*.yaml")))
 
 
 def texts(tree: ast.Module) -> Iterator[str]:
@@ -44,7 +44,7 @@ def texts(tree: ast.Module) -> Iterator[str]:
 def named() -> Iterator[str]:
     """Every `juju ...` in code marks, and every line of a code block that begins so."""
     for page in PAGES:
-        text = page.read_text()
+        text = page.read_text().replace("\\\n", "")
         yield from re.findall(r"^ *\$? *(juju [a-z][^\n#]*)", text, re.MULTILINE)
         yield from re.findall(r"`(juju [a-z][^`]*)`", re.sub(r"\s+", " ", text))
     for path in sorted(ROOT.glob("src/**/*.py")):

@@ -1,27 +1,47 @@
-"""The documentation that is made from the code is what the code says."""
+"""The manual agrees with the code."""
 
 from __future__ import annotations
 
 import importlib.util
 import pathlib
+import re
 
 import pytest
+import yaml
 
 from backup import peer_transfer
 
 ROOT = pathlib.Path(__file__).parents[2]
+RUNBOOKS = "docs/troubleshooting/alerts.md"
+RULES = [
+    rule
+    for group in yaml.safe_load((ROOT / "src/cos/alerts.yaml").read_text())["groups"]
+    for rule in group["rules"]
+]
+
+_spec = importlib.util.spec_from_file_location("reference", ROOT / "scripts" / "reference.py")
+assert _spec
+assert _spec.loader
+reference = importlib.util.module_from_spec(_spec)
+_spec.loader.exec_module(reference)
 
 
-@pytest.mark.parametrize("name", ["statuses", "reference"])
-def test_given_the_code_when_a_page_is_written_again_then_it_is_the_same(name: str):
-    spec = importlib.util.spec_from_file_location(name, ROOT / "scripts" / f"{name}.py")
-    assert spec
-    assert spec.loader
-    made = importlib.util.module_from_spec(spec)
-    spec.loader.exec_module(made)
-    assert made.PAGE.read_text() == made.page()
+@pytest.mark.parametrize("name", reference.PAGES)
+def test_reference_page_is_current(name: str):
+    stored = (reference.FOLDER / f"{name}.md").read_text()
+    assert stored == reference.render(name), "run .venv/bin/python scripts/reference.py"
 
 
-def test_given_a_firewall_between_units_when_its_rules_are_written_then_the_page_has_the_ports():
+def test_ports_page_has_the_transfer_ports():
     first, last = peer_transfer.PORTS[0], peer_transfer.PORTS[-1]
-    assert f"| one of {first} to {last}, while units fetch" in (ROOT / "SECURITY.md").read_text()
+    assert f"{first} to {last}" in (ROOT / "docs/reference/ports.md").read_text()
+
+
+def test_runbooks_match_the_alerts():
+    sections = re.findall(r"^### (\w+)$", (ROOT / RUNBOOKS).read_text(), re.MULTILINE)
+    assert sorted(sections) == sorted(rule["alert"] for rule in RULES)
+
+
+def test_alerts_link_to_their_runbooks():
+    links = {rule["alert"]: rule["annotations"].get("runbook_url") for rule in RULES}
+    assert links == {name: f"{RUNBOOKS}#{name.lower()}" for name in links}

@@ -111,6 +111,7 @@ def test_given_a_clone_with_machines_when_charmcraft_pulls_then_it_takes_the_cha
     for path in (
         "build/home/socket",
         "LICENSE",
+        "icon.svg",
         "lib/a",
         "requirements/charm.txt",
         "src/charm.py",
@@ -128,6 +129,7 @@ def test_given_a_clone_with_machines_when_charmcraft_pulls_then_it_takes_the_cha
     )
     assert sorted(path.name for path in pulled.iterdir()) == [
         "LICENSE",
+        "icon.svg",
         "lib",
         "requirements",
         "src",
