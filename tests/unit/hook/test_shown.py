@@ -65,7 +65,7 @@ def test_given_a_reason_when_told_then_it_is_read_and_another_units_file_is_left
 def test_given_a_disk_that_is_not_there_now_when_its_sentence_is_looked_up_then_it_is_the_machines(
     error,
 ):
-    """Of the rows of docs/statuses.md that fit, people take the closest."""
+    """Of the rows of docs/reference/statuses.md that fit, people take the closest."""
     found = shown.fault(error)
     rows = [(key, each) for key, reason in reasons.REASONS.items() for each in reason.says]
     fit = [row for row in rows if fnmatch.fnmatch(found.sentence, row[1].replace("…", "*"))]
