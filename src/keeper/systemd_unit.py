@@ -18,6 +18,7 @@ ORPHANED = 75
 """The keeper's exit code where its unit is gone: it has nothing left to do."""
 _NO_PROGRAM = 203  # systemd's own exit code where a program is gone (systemd.exec)
 _GONE = 3  # seconds after which a unit that is still gone is gone
+_FIRST_UNPRIVILEGED_PORT = 1024
 _HOMES = ("/home", "/root", "/run/user")
 _BESIDES = 384 << 20  # bytes for everything but the scratch etcd of a proof, a backup included
 
@@ -79,7 +80,9 @@ def ensure(
         else "",
     )
     changed = files.write(keeper_files.CONFIG, config.to_json(), 0o644) or changed
-    text = unit_text(charm_dir, config.memory, config.workdir, settings, copy)
+    text = unit_text(
+        charm_dir, config.memory, config.workdir, settings, copy, metrics_port=config.metrics_port
+    )
     renewed = systemd.ensure_services({UNIT: text})
     if renewed or not systemd.service_active(UNIT):
         systemd.restart_service(UNIT)
@@ -113,6 +116,7 @@ def unit_text(
     memory: int,
     workdir: str,
     *remotes: remote_settings.Settings | None,
+    metrics_port: int = 0,
 ) -> str:
     """The service's systemd unit.
 
@@ -124,6 +128,7 @@ def unit_text(
             by systemd, and taken back by the kernel at the limit.
         workdir: where it works, in the data root; that is not named, because it is renamed in.
         remotes: each may be a folder of the machine, or need a file of it.
+        metrics_port: where it serves metrics, 0 for nowhere.
     """
     home = charm_dir.parent
     stop = f"systemctl stop --no-block {service.UNIT}"
@@ -149,6 +154,8 @@ RestartSec=5
 # systemd looks at no condition before it starts a service anew.
 RestartPreventExitStatus={ORPHANED} {_NO_PROGRAM}
 TimeoutStopSec=20
+# Only the keeper gets SIGTERM. It then lets the archiver upload its last segment.
+KillMode=mixed
 UMask=0077
 Nice=10
 # But for the archiver: etcd pays for a watch that falls behind.
@@ -160,23 +167,27 @@ IOWeight=20
 MemoryMax={memory + _BESIDES}
 TasksMax=256
 OOMScoreAdjust=300
+# If the kernel kills a child for memory, such as the temporary etcd, the keeper continues.
+OOMPolicy=continue
 
 StateDirectory={keeper_files.STATUS.parent.name}
 RuntimeDirectory={files.MEMORY.name}
 RuntimeDirectoryPreserve=yes
-{_sandbox(workdir, [each for each in remotes if each])}
+{_sandbox(workdir, [each for each in remotes if each], metrics_port)}
 [Install]
 WantedBy=multi-user.target
 """
 
 
-def _sandbox(workdir: str, remotes: list[remote_settings.Settings]) -> str:
+def _sandbox(workdir: str, remotes: list[remote_settings.Settings], metrics_port: int) -> str:
     """What it may do: more only where a remote is on this machine, or needs a file of it."""
     folders = tuple(dict.fromkeys(folder for each in remotes for folder in each.folders))
     read = [path for each in remotes for path in each.files]
     able = ["CAP_SETUID", "CAP_SETGID", "CAP_KILL"]  # to have another user work, and to end it
     if folders or read:
         able.append("CAP_DAC_OVERRIDE" if folders else "CAP_DAC_READ_SEARCH")
+    if 0 < metrics_port < _FIRST_UNPRIVILEGED_PORT:
+        able.append("CAP_NET_BIND_SERVICE")
     changes = {"CapabilityBoundingSet": " ".join(able)}
     if any(path.startswith(_HOMES) for path in (*folders, *read)):
         changes["ProtectHome"] = "read-only"
