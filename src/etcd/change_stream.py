@@ -22,7 +22,7 @@ import h2.exceptions
 import h2.settings
 
 import errors
-from etcd import error_map, gateway, grpc_calls, protowire
+from etcd import changes, error_map, gateway, grpc_calls, protowire
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -77,17 +77,19 @@ class Stream:
         self._watches = self._answers = 0  # that were asked for, and the answers to that
 
     def __iter__(self) -> Iterator[bytes]:
-        """Each response, serialized, from the first change on.
+        """Yield each response, serialized, from the first change on.
+
+        A large response is yielded as several smaller ones, see `Responses`.
 
         Raises:
             errors.EtcdError: the stream is over, and why.
+            changes.OversizedError: a single revision is too large to hold in memory.
             errors.ArchiveError: the member sends what is no response.
         """
-        come = bytearray()
+        responses = Responses()
         try:
             for part in self._parts(self._connect()):
-                come += part
-                for response in _whole(come):
+                for response in responses.feed(part):
                     if (told := self._sifted(response)) is not None:
                         yield told
                         self.waited = 0.0
@@ -269,13 +271,46 @@ def joined(come: bytearray) -> Iterator[bytes]:
         yield _FRAME.pack(len(data) << 8, 0, _CALL) + data
 
 
-def _whole(come: bytearray) -> Iterator[bytes]:
-    """Take the messages that are whole from the beginning of what has come."""
-    while len(come) >= _PREFIX.size:
-        end = _PREFIX.size + _PREFIX.unpack_from(come)[1]  # compression was not asked for
-        if len(come) < end:
-            return
-        with memoryview(come) as view:
-            message = bytes(view[_PREFIX.size : end])
-        del come[:end]
-        yield message
+class Responses:
+    """Extracts watch responses from the bytes of a gRPC stream, in bounded memory.
+
+    etcd sends a watcher that is behind up to 1000 revisions in one response, whatever their size.
+    A response above `changes.PART` bytes is therefore split while it arrives.
+    """
+
+    def __init__(self) -> None:
+        self._buffer = bytearray()
+        self._splitter: changes.Splitter | None = None
+        self._missing = 0  # bytes of the response that is being split
+
+    def feed(self, data: bytes) -> Iterator[bytes]:
+        """Take the next bytes of the stream and yield the responses that they complete.
+
+        Raises:
+            errors.ArchiveError: see `changes.Splitter.feed`.
+        """
+        buffer = self._buffer
+        buffer += data
+        while buffer:
+            if self._splitter is not None:
+                piece = bytes(buffer[: self._missing])
+                del buffer[: len(piece)]
+                self._missing -= len(piece)
+                yield from self._splitter.feed(piece, last=not self._missing)
+                if not self._missing:
+                    self._splitter = None
+                continue
+            if len(buffer) < _PREFIX.size:
+                return
+            size = _PREFIX.unpack_from(buffer)[1]  # compression was not requested
+            if size > changes.PART:
+                del buffer[: _PREFIX.size]
+                self._splitter, self._missing = changes.Splitter(), size
+                continue
+            end = _PREFIX.size + size
+            if len(buffer) < end:
+                return
+            with memoryview(buffer) as view:
+                message = bytes(view[_PREFIX.size : end])
+            del buffer[:end]
+            yield message

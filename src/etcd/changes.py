@@ -10,11 +10,19 @@ an end, nor a deletion in a later nested transaction (`v3rpc/key.go`, `checkInte
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import errors
 from etcd import protowire
 
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+PART = 4 << 20
+"""Bytes at which a watch response is split, at the next boundary between two revisions."""
+LARGEST_REVISION = 64 << 20
+"""Bytes of events in one revision that the archiver accepts: about a million deleted keys."""
+_TAG_AND_LENGTH = 20  # bytes of two variable-length integers, at most
 _HEADER, _CANCELED, _FRAGMENT, _EVENTS = 1, 4, 7, 11  # fields of WatchResponse
 _EVENT = b"\x5a"  # the tag of events, which are its last field
 _TYPE, _KV = 0x08, 0x12  # tags of Event
@@ -22,6 +30,10 @@ _KEY, _CREATED, _MODIFIED = 0x0A, 0x10, 0x18  # tags of mvccpb.KeyValue, which e
 
 _LEASE = b"\x30"
 _GOES_ON = bytes(range(0x80, 0x100))  # all bytes of a number but its last
+
+
+class OversizedError(errors.GapError):
+    """One revision is larger than `LARGEST_REVISION`. Only a backup can hold it."""
 
 
 class Change(NamedTuple):
@@ -112,21 +124,102 @@ class Chain:
         return found
 
 
-def apart(message: bytes) -> list[bytes]:
-    """A `WatchResponse` as one for each revision: a watch that is behind gets up to 1000 in one.
+class Packer:
+    """Packs events into watch responses of about `PART` bytes. A revision is never divided.
 
-    Raises:
-        errors.ArchiveError: it is no response of a watch.
+    Attributes:
+        head: the serialized fields that precede the events in each response.
     """
-    found: dict[int, list[bytes]] = {}
-    try:
-        for event in protowire.chunks(message, _EVENTS):
-            told = _EVENT + protowire.encoded(len(event)) + event
-            found.setdefault(_change(event).revision, []).append(told)
-    except (ValueError, IndexError) as error:
-        raise errors.ArchiveError("a recorded change is garbled") from error
-    head = message[: len(message) - sum(len(told) for each in found.values() for told in each)]
-    return [b"".join((head, *each)) for each in found.values()]
+
+    def __init__(self, head: bytes = b"") -> None:
+        self.head = head
+        self._events = bytearray()
+        self._revision = 0
+        self._revision_size = 0
+
+    def add(self, revision: int, event: bytes) -> bytes | None:
+        """Add a serialized `mvccpb.Event`. Return the previous response if it is now complete.
+
+        Raises:
+            OversizedError: the event's revision is too large.
+        """
+        complete = None
+        if revision != self._revision:
+            self._revision, self._revision_size = revision, 0
+            if len(self._events) >= PART:
+                complete = self.flush()
+        field = _EVENT + protowire.encoded(len(event)) + event
+        self._revision_size += len(field)
+        if self._revision_size > LARGEST_REVISION:
+            raise OversizedError(
+                f"revision {revision} is too large for the archive: it changes more than "
+                f"{LARGEST_REVISION >> 20} MiB of keys"
+            )
+        self._events += field
+        return complete
+
+    def flush(self) -> bytes:
+        """Return a response with the events that were added since the previous response."""
+        events, self._events = self._events, bytearray()
+        return self.head + events
+
+
+class Splitter:
+    """Splits one `WatchResponse` into smaller ones while its bytes arrive."""
+
+    def __init__(self) -> None:
+        self._buffer = bytearray()
+        self._packer = Packer()
+
+    def feed(self, data: bytes, *, last: bool) -> Iterator[bytes]:
+        """Take the next bytes and yield the smaller responses that they complete.
+
+        Args:
+            data: the next bytes of the response.
+            last: these are its final bytes.
+
+        Raises:
+            OversizedError: a single revision is too large.
+            errors.ArchiveError: the bytes are not a watch response.
+        """
+        self._buffer += data
+        try:
+            while field := self._take_field(last=last):
+                if not field.startswith(_EVENT):  # etcd writes the events after all other fields
+                    self._packer.head += field
+                    continue
+                event = protowire.chunk(field, _EVENTS)
+                if complete := self._packer.add(_change(event).revision, event):
+                    yield complete
+        except (ValueError, IndexError) as error:
+            raise errors.ArchiveError("a watch response is malformed") from error
+        if last:
+            yield self._packer.flush()
+
+    def _take_field(self, *, last: bool) -> bytes:
+        """Remove the next field from the buffer and return it; b"" if it is still incomplete."""
+        start = bytes(self._buffer[:_TAG_AND_LENGTH])
+        if not start or (len(start) < _TAG_AND_LENGTH and not last):
+            return b""
+        tag, at = protowire.varint(start, 0)
+        value, end = protowire.varint(start, at)
+        if tag & 7 == 2:  # length-delimited; all other fields of the response are integers
+            end += value
+        if end > len(self._buffer):
+            if last:
+                raise ValueError("a field is longer than its message")
+            return b""
+        field = bytes(self._buffer[:end])
+        del self._buffer[:end]
+        return field
+
+
+def event_of(revision: int, row: bytes, *, deleted: bool) -> bytes:
+    """Return the `mvccpb.Event` that a watch sends for a row of the database's `key` bucket."""
+    if deleted:  # a tombstone row holds only the key
+        row += bytes([_MODIFIED]) + protowire.encoded(revision)
+    kind = bytes([_TYPE, 1]) if deleted else b""
+    return kind + bytes([_KV]) + protowire.encoded(len(row)) + row
 
 
 def _change(event: bytes) -> Change:

@@ -38,6 +38,7 @@ FORMAT = 1
 LARGEST_HEADER = 4 << 20  # bytes
 LARGEST_MESSAGE = 256 << 20
 """Bytes of a `WatchResponse`: a range delete of some millions of keys is one revision."""
+MOST_LEASES = 100_000  # in a header
 _BLOCK = 1 << 20
 _RECORD = struct.Struct(">IQ")
 _LEVEL = 1  # half the size at 100 MB/s; level 6 takes three times as long for a tenth less
@@ -62,6 +63,27 @@ class Moment:
 
 
 @frozen.dataclass
+class AuthReading:
+    """One reading of the auth state (`etcd.auth`), and where it lies among the writes.
+
+    Attributes:
+        asked: when the reading began, in nanoseconds since the epoch.
+        revision_before: all revisions up to this one were written before the reading.
+        auth_revision: the auth revision, 0 if etcd does not report it.
+        enabled: whether authentication was enabled.
+        revision_after: all revisions above this one were written after the reading.
+        answered: when the reading ended, in nanoseconds since the epoch.
+    """
+
+    asked: int
+    revision_before: int
+    auth_revision: int
+    enabled: bool
+    revision_after: int
+    answered: int
+
+
+@frozen.dataclass
 class Header:
     """What a segment is. Whoever watches gives the first part; `Writer` knows the second.
 
@@ -76,7 +98,9 @@ class Header:
             that were learnt since the segment before.
         moments: in their order.
         hashes: what a member answered to HashKV, at revisions of this segment or before.
-        auth_revision: of users and roles, 0 where it is not known.
+        auth_revision: the auth revision at the end of the segment, 0 if unknown.
+        auth: readings of the auth state before, during and after the segment. Empty in segments
+            written by earlier revisions of the charm.
         compact_revision: the newest compaction that is known of, 0 without one.
         first: the first revision in it.
         last: the last revision in it; `first - 1` where nothing was written meanwhile.
@@ -95,6 +119,7 @@ class Header:
     moments: tuple[Moment, ...] = ()
     hashes: tuple[responses.HashKV, ...] = ()
     auth_revision: int = 0
+    auth: tuple[AuthReading, ...] = ()
     compact_revision: int = 0
     first: int = 0
     last: int = 0
@@ -111,8 +136,9 @@ _HEADER = codec.Codec(
         "previous": codec.Form(re.compile(r"[0-9a-f]{64}"), empty=True),
         "etcd_version": codec.Form(longest=64),
         "token": codec.Form(longest=64),
-        "leases": codec.Form(most=9_000_000_000, count=100_000),  # etcd's longest TTL
+        "leases": codec.Form(most=9_000_000_000, count=MOST_LEASES),  # etcd's longest TTL
         "moments": codec.Form(listed=True, count=10_000),
+        "auth": codec.Form(listed=True, count=10_000),
         "hashes": codec.Form(listed=True, count=1000),
         "compact_revision": codec.Form(least=-1),
     },
@@ -177,9 +203,6 @@ class Writer:
             OSError: the file cannot be written.
         """
         if len(message) > LARGEST_MESSAGE:
-            parts = changes.apart(message)
-            if len(parts) > 1:
-                return [change for part in parts for change in self.add(at, part)]
             raise errors.ArchiveError(
                 f"a write after revision {self.last} is too large for the archive: it changes "
                 f"{len(message) >> 20} MiB of keys"

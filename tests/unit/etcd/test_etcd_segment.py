@@ -84,15 +84,8 @@ def test_given_a_hole_in_what_was_watched_when_added_then_it_is_named(
     assert not list(tmp_path.iterdir())
 
 
-def test_given_many_large_writes_in_one_message_when_added_then_only_a_single_one_is_too_large(
-    tmp_path, monkeypatch
-):
-    """So etcd tells a watch that is behind."""
+def test_writer_rejects_message_that_reader_would_reject(tmp_path, monkeypatch):
     monkeypatch.setattr(segment, "LARGEST_MESSAGE", 400)
-    events = [event for r in (2, 3, 4) for event in (put(r, b"a", b"x" * 150), deletion(r, b"b"))]
-    written(tmp_path / "s", response(*events))
-    told = [(c.revision, c.key) for r in segment.read(tmp_path / "s") for c in r.changes]
-    assert told == [(r, key) for r in (2, 3, 4) for key in (b"a", b"b")]
     writer = segment.Writer(tmp_path / "t", 7, 1)
     with pytest.raises(errors.ArchiveError, match="after revision 1 is too large"):
         writer.add(1, response(put(2, b"a", b"x" * 300), put(2, b"b", b"x" * 300)))
