@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Iterator
 
-    from backup import rclone_daemon
+    from backup import rclone, rclone_daemon
 
 log = logging.getLogger("etcd-archiver")
 
@@ -33,7 +33,9 @@ class Spool:
         error: why none goes up, "" while they do.
     """
 
-    def __init__(self, folder: pathlib.Path, remote: rclone_daemon.Uploader) -> None:
+    def __init__(
+        self, folder: pathlib.Path, remote: rclone_daemon.Uploader | rclone.Remote
+    ) -> None:
         """Take over what a predecessor left.
 
         Args:
@@ -57,7 +59,7 @@ class Spool:
         That one is removed, with those that follow it: their changes are archived again.
         """
         damaged: set[int] = set()
-        names = sorted(str(path.relative_to(self.folder)) for path in self.folder.glob("*/*"))
+        names = sorted(str(path.relative_to(self.folder)) for path in self.folder.glob("*/*.seg"))
         for segment in filter(None, map(archive.Segment.read, names)):
             path = self.folder / segment.name
             if not compression.digest(path).sha256.startswith(segment.digest):

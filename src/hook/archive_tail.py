@@ -1,0 +1,46 @@
+"""The step after a restore or a recovery that completes the archive of the replaced cluster."""
+
+from __future__ import annotations
+
+import logging
+import pathlib
+from typing import TYPE_CHECKING
+
+import errors
+from backup import archive, create, keeper_files, rclone_errors, tail
+from etcd import disk_facts
+from keeper import outbox
+
+if TYPE_CHECKING:
+    from etcd import kept_data
+
+log = logging.getLogger(__name__)
+
+
+def archive_tail(kept: kept_data.Kept, config_file: pathlib.Path = keeper_files.CONFIG) -> None:
+    """Archive the revisions that only this retained data has, if the archive is enabled.
+
+    If the remote is unreachable, the segments are left for the keeper to upload. Other errors are
+    logged and not raised, because they must not hold up the new cluster.
+
+    Args:
+        kept: this unit's data of the replaced cluster.
+        config_file: the keeper's configuration, which says where the cluster was archived.
+    """
+    try:
+        config = keeper_files.Config.read(config_file)
+    except ValueError:
+        return
+    if config.off or not config.archive_interval or kept.stamp is None:
+        return
+    try:
+        remote, keys = config.root(), config.seals()
+        recorded = archive.Archive(remote, config.folder, keys=keys)
+        data_dir = kept.path / disk_facts.ETCD
+        with create.scratch(pathlib.Path(config.workdir)) as folder:
+            if not tail.store(
+                data_dir, kept.stamp, config.catalog(remote), recorded, keys, folder
+            ):
+                outbox.Outbox(outbox.FOLDER).take_all(folder / tail.SEGMENTS)
+    except (errors.EtcdError, rclone_errors.RemoteError, OSError) as error:
+        log.warning("the last revisions in %s were not archived: %s", kept.path, error)
