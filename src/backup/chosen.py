@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import errors
 import frozen
-from backup import create, moments, operations, recorded
+from backup import auth_history, create, moments, operations, recorded
 from backup import manifest as manifests
 
 if TYPE_CHECKING:
@@ -27,7 +27,7 @@ class Chosen:
         later: how many revisions of its timeline come after it, and are left out.
         at: the time that was asked for, seconds since the epoch; None for a revision.
         error: seconds by which that may be off.
-        auth: etcd's count of changes of users and roles by then, 0 where that is not known.
+        auth: the auth state to restore.
     """
 
     way: moments.Way
@@ -35,7 +35,7 @@ class Chosen:
     later: int
     at: float | None = None
     error: float = 0.0
-    auth: int = 0
+    auth: auth_history.Target = auth_history.Target()
 
     @property
     def words(self) -> str:
@@ -43,9 +43,7 @@ class Chosen:
         when = ""
         if self.at is not None:
             when = f", the newest at {manifests.stamp(self.at)} (within {self.error:.1f} s)"
-        users, held = "", self.way.base.auth_revision
-        if self.auth and held not in (0, self.auth):
-            users = "; users and roles are that backup's, and were others at that moment"
+        users = "".join(f"; {remark}" for remark in self.auth.remarks(self.way.base))
         return (
             f"revision {self.way.revision}{when}; {self.later} later revisions are left out; "
             f"made from backup {self.way.words}{users}"
@@ -78,9 +76,13 @@ def choose(
         with _records(own, cluster_name) as records:
             then = recorded.Found(revision) if at is None else records.at(at)
             records.leave_out_damaged(then)
-            auth = records.auth_revision(then)
         found = records.found
-        way = found.way(then.revision, then.cluster_id, auth)
+        timeline = found.way(then.revision, then.cluster_id).base.cluster_id
+        with create.scratch(own.workdir) as folder:
+            segments = found.leading_to(then.revision, timeline, at)
+            headers = auth_history.read_headers(own.archive(cluster_name), segments, folder)
+        auth = auth_history.target_at(then.revision, at, found.trusted_backups(timeline), headers)
+        way = found.way(then.revision, timeline, auth)
     return Chosen(way, found, _newest(own, found, way) - way.revision, at, then.error, auth)
 
 

@@ -19,6 +19,10 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 CONFIG = pathlib.Path("/etc/etcd/keeper.json")
+AUTH_CHANGED = files.MEMORY / "auth-changed"
+"""Created by the keeper when authentication is enabled or disabled; removed by the next hook."""
+AUTH_RECORDED = files.MEMORY / "auth-recorded"
+"""Exists on the leader while the peer relation says that authentication is enabled."""
 REMOTE = pathlib.Path("/etc/etcd/remote.json")
 KEYS = pathlib.Path("/etc/etcd/backup-keys.json")
 """What the application seals its manifests with (`backup.seal`)."""
@@ -92,6 +96,8 @@ class Config:
         archive_retention: seconds for which every moment stays, 0 for ever.
         copy: file with the settings of the remote for copies, "" where there is none.
         refusal: why people can ask of no backups, whatever the keeper does; "" where they can.
+        cron: cron expression for backups, in UTC, or "". With one, `interval` is the longest gap
+            between two runs.
     """
 
     unit: str
@@ -130,6 +136,7 @@ class Config:
     archive_retention: float = 0.0
     copy: str = ""
     refusal: str = ""
+    cron: str = ""
 
     def to_json(self) -> str:
         """The file's text."""

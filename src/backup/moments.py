@@ -17,6 +17,7 @@ import time
 from typing import TYPE_CHECKING
 
 import frozen
+from backup import auth_history
 from backup import manifest as manifests
 
 if TYPE_CHECKING:
@@ -133,31 +134,33 @@ class Moments:
                 last, ended = segment.last, max(ended, segment.ended)
         return Window(base.cluster_id, base.first, last, min(at, next(held, at)), ended)
 
-    def way(self, revision: int, cluster_id: int | None = None, auth: int = 0) -> Way:
+    def way(
+        self, revision: int, cluster_id: int | None = None, auth: auth_history.Target | None = None
+    ) -> Way:
         """The cheapest way to a revision; from a backup that this application sealed, if any can.
 
         Args:
             revision: which one.
             cluster_id: its timeline, None for the newest that has it.
-            auth: count of the changes of users and roles then, which a backup that has the same
-                brings back; 0 where that is not known.
+            auth: the auth state to restore. Matching it takes priority over cost.
 
         Raises:
             MomentError: there is none, and what there is instead.
         """
-        sealed = self.listing.authentic
+        sealed, mismatch = self.listing.authentic, (auth or auth_history.Target()).mismatch
         newest = sorted(self.listing.manifests, key=lambda m: m.id not in sealed)
         for timeline in dict.fromkeys(m.cluster_id for m in newest):
             if cluster_id in (None, timeline) and (ways := self._ways(revision, timeline)):
-                others = {way for way in ways if auth and way.base.auth_revision != auth}
-                return min(ways, key=lambda w: (w.base.id not in sealed, w in others, w.cost))
+                return min(ways, key=lambda w: (w.base.id not in sealed, mismatch(w.base), w.cost))
         raise MomentError(f"revision {revision} cannot be restored: {self.words}")
 
     def _ways(self, revision: int, cluster_id: int) -> list[Way]:
-        """By the nearest backup after a revision, and by the nearest before it."""
-        bases = itertools.chain(*self._choices(cluster_id))
-        later = (base for base in bases if base.first <= revision <= base.revision)
-        ways = [Way(revision, base) for base in itertools.islice(later, 1)]
+        """Return the ways from the previous backup and from the next backup of each auth state."""
+        later: dict[tuple[int, bool], Way] = {}
+        for base in itertools.chain(*self._choices(cluster_id)):
+            if base.first <= revision <= base.revision:
+                later.setdefault(auth_history.state_of(base), Way(revision, base))
+        ways = list(later.values())
         forward = self.forward(revision, cluster_id)
         return [*ways, forward] if forward else ways
 
@@ -190,19 +193,47 @@ class Moments:
             same = (m for m in self._bases(found.cluster_id) if m.revision == found.last)
             if at <= found.ended or later or any(self.listing.at(m) >= at for m in same):
                 return found
-        instead = self._backup_before(at)
+        instead = self._suggestion(at)
         raise MomentError(f"nothing was archived at {manifests.stamp(at)}{instead}: {self.words}")
 
-    def _backup_before(self, at: float) -> str:
-        """What can be named in place of a time that the archive does not have."""
-        before = [m for m in self.listing.manifests if self.listing.at(m) <= at]
-        newest = max(before, key=self.listing.at, default=None)
-        if newest is None:
+    def _suggestion(self, at: float) -> str:
+        """Return a clause that names the newest restorable point before a time, "" if none."""
+        points = [(self.listing.at(m), m.revision) for m in self.listing.manifests]
+        points += [
+            (s.ended, s.last)
+            for s in self.segments
+            if any(
+                w.cluster_id == s.cluster_id and w.first <= s.last <= w.last for w in self.windows
+            )
+        ]
+        earlier = [point for point in points if point[0] <= at]
+        if not earlier:
             return ""
+        when, revision = max(earlier)
         return (
-            f"; restore, diff-backup and undelete take revision {newest.revision} instead, that "
-            f"of the last backup before, from {manifests.stamp(self.listing.at(newest))}"
+            f"; restore, diff-backup and undelete take revision {revision} instead, the newest "
+            f"restorable point before that time, from {manifests.stamp(when)}"
         )
+
+    def leading_to(
+        self, revision: int, cluster_id: int, at: float | None
+    ) -> list[archive.Segment]:
+        """Return the segment that holds a recovery point, preceded by the segment before it.
+
+        Args:
+            revision: the revision of the recovery point.
+            cluster_id: its timeline.
+            at: its time in seconds since the epoch, None if it was given as a revision.
+        """
+        own = self.timelines.get(cluster_id, [])
+        if at is None:
+            holding = [s for s in own if s.first <= revision <= s.last]
+        else:
+            holding = [s for s in own if s.first - 1 <= revision <= s.last and s.began <= at]
+        if not holding:
+            return []
+        index = own.index(holding[-1])
+        return own[max(index - 1, 0) : index + 1]
 
     def around(
         self, revision: int, count: int, cluster_id: int | None = None
@@ -339,12 +370,19 @@ class Moments:
         """A sentence for each stretch between two windows."""
         return tuple(map(_gap, self.windows, self.windows[1:]))
 
+    def trusted_backups(self, cluster_id: int) -> list[manifests.Manifest]:
+        """Return a cluster's backups that this application signed, or all if it signed none."""
+        signed, every = self._choices(cluster_id)
+        return signed or every
+
     def _choices(self, cluster_id: int) -> tuple[list[manifests.Manifest], ...]:
         """By revision: the backups of a cluster that this application sealed, and then all.
 
         Others may have laid theirs beside them, nearer to each moment.
         """
-        every = sorted(self._bases(cluster_id), key=lambda base: base.revision)
+        every = sorted(
+            self._bases(cluster_id), key=lambda base: (base.revision, auth_history.state_of(base))
+        )
         return [base for base in every if base.id in self.listing.authentic], every
 
     def _bases(self, cluster_id: int) -> list[manifests.Manifest]:

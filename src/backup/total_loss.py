@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import dataclasses
 import itertools
+import pathlib
 import sys
+import tempfile
 from typing import TYPE_CHECKING
 
-from backup import archive, moments, rclone_errors
+from backup import archive, auth_history, moments, rclone_errors
 from cluster import generation as generations
 
 if TYPE_CHECKING:
@@ -77,6 +79,39 @@ def restored(
     refuse_older(listing, detail.high)
     high = max(detail.high, listing.high)
     return dataclasses.replace(detail, high=high, previous_token="", previous_number=0)
+
+
+def auth_last_enabled(listing: listings.Listing, recorded: archive.Archive, since: int) -> bool:
+    """Return whether the newest backup or segment shows authentication enabled.
+
+    Unverified backups and segments after a gap count too, although recovery does not use them.
+
+    Args:
+        listing: the backups.
+        recorded: the archive.
+        since: the generation of the last restore. Earlier generations are ignored, because the
+            operator may have disabled authentication with that restore.
+
+    Raises:
+        rclone_errors.RemoteError: the archive cannot be read.
+        errors.ArchiveError: a segment cannot be parsed.
+    """
+    ours = [m for m in listing.manifests if m.id in listing.authentic and m.generation >= since]
+    if not ours:
+        return False
+    cluster_id = ours[0].cluster_id
+    newest = sorted(recorded.read(cluster_id), key=lambda s: (s.last, s.ended))[-2:]
+    with tempfile.TemporaryDirectory() as folder:
+        headers = auth_history.read_headers(recorded, newest, pathlib.Path(folder))
+    return auth_history.last_enabled((m for m in ours if m.cluster_id == cluster_id), headers)
+
+
+def with_authentication(detail: generations.Detail) -> generations.Detail:
+    """Return the same source, changed so that it is restored with authentication enabled."""
+    if auth_history.AUTHENTICATION in detail.carries:
+        return detail
+    carries = auth_history.with_authentication(detail.carries)
+    return dataclasses.replace(detail, source="moment", carries=carries)
 
 
 def refuse_older(listing: listings.Listing, revision: int) -> None:

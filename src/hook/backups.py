@@ -8,6 +8,7 @@ import logging
 import time
 from typing import TYPE_CHECKING
 
+import errors
 import frozen
 from backup import (
     archive_status,
@@ -42,6 +43,8 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 CHECKED = files.MEMORY / "remote-checked"
+AUTH_KEY = "authentication"
+"""Key in the application's state. Its value is `on` while authentication is enabled."""
 
 
 @frozen.dataclass
@@ -118,6 +121,7 @@ class Backups:
         and while what is chosen cannot be read or used, the keeper goes on with the one before.
         """
         fencing.tell(self._node)
+        self.record_auth()
         settings, problem = self._usable()
         unread = self._copy.state is remote_choice.State.UNREAD
         systemd_unit.ensure(
@@ -132,6 +136,25 @@ class Backups:
         trouble = keeper_files.Status.read().trouble(now) or keeper_files.silence(now)
         trouble = trouble or archive_status.Status.read().trouble(now) or self._copy.sentence
         return Problem(trouble, passing=unread) if problem is None and trouble else problem
+
+    def record_auth(self) -> None:
+        """On the leader, record in the peer relation whether authentication is enabled."""
+        node = self._node
+        keeper_files.AUTH_CHANGED.unlink(missing_ok=True)
+        if not node.leads or node.seen is None or node.seen[0].members is None:
+            return
+        try:
+            with node.client() as online:
+                enabled = online.auth_enabled()
+        except errors.EtcdError as error:  # the keeper triggers another hook if it matters
+            log.info("cannot tell whether authentication is enabled: %s", error)
+            return
+        node.peers.set_state(AUTH_KEY, "on" if enabled else "")
+        if enabled:
+            files.ensure_dir(keeper_files.AUTH_RECORDED.parent)
+            keeper_files.AUTH_RECORDED.touch()
+        else:
+            keeper_files.AUTH_RECORDED.unlink(missing_ok=True)
 
     def _usable(self) -> tuple[remote_settings.Settings | None, Problem | None]:
         """The remote that the keeper is to use, and why it is not the one that was chosen."""
@@ -245,7 +268,7 @@ class Backups:
             named: see `chosen.choose`.
             cluster_name: as for `chosen`.
         """
-        from backup import archive, chosen
+        from backup import archive, auth_history, chosen
 
         found = chosen.choose(self.manual(), revision, named, cluster_name)
         manifest, listing = found.way.base, found.found.listing
@@ -258,6 +281,9 @@ class Backups:
             segments=archive.digest(found.way.segments),
             authentic="yes" if found.authentic(self._keys) else "no",
         )
+        if found.auth.enabled:
+            carries = auth_history.with_authentication(detail.carries)
+            detail = dataclasses.replace(detail, carries=carries)
         return detail, found.words
 
     def high(self) -> int:
@@ -303,8 +329,8 @@ class Backups:
             return None, ""
         if settings.recover_total_loss and listing.proven is not None:
             try:
-                return self._newest(listing, listing.proven), ""
-            except rclone_errors.RemoteError as error:
+                return self._keep_auth(listing, self._newest(listing, listing.proven)), ""
+            except (rclone_errors.RemoteError, errors.ArchiveError) as error:
                 return None, (
                     f"what {self._folder} has last cannot be seen: {error}; to choose a backup, "
                     f"run `juju run {application}/leader restore backup-id=ID`"
@@ -334,6 +360,21 @@ class Backups:
             found = recorded.read(proven.cluster_id)
             detail = total_loss.with_changes(detail, found, self._keys)
         total_loss.refuse_older(listing, detail.revision)
+        return detail
+
+    def _keep_auth(
+        self, listing: listings.Listing, detail: generations.Detail
+    ) -> generations.Detail:
+        """Return the source of an automatic recovery, which must not disable authentication."""
+        from backup import archive, total_loss
+
+        peers = self._node.peers
+        restored = peers.restored()
+        recorded = archive.Archive(self.remote(), self._folder, self.copy(), self._keys)
+        if peers.state().get(AUTH_KEY) or total_loss.auth_last_enabled(
+            listing, recorded, restored.number if restored else 0
+        ):
+            return total_loss.with_authentication(detail)
         return detail
 
     def _detail(
@@ -414,6 +455,7 @@ class Backups:
             archive_interval=settings.archive_interval if settings.archive else 0.0,
             archive_retention=settings.archive_retention,
             refusal=self._refusal,
+            cron=settings.backup_cron,
         )
 
     @staticmethod

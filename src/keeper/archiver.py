@@ -27,6 +27,7 @@ from typing import TYPE_CHECKING, Any
 
 import errors
 from backup import archive, archive_status, keeper_files, rclone_daemon, rclone_errors, worker
+from etcd import auth, changes
 from etcd import segment as segments
 from keeper import lookout
 from keeper import spool as spools
@@ -44,6 +45,7 @@ _IDLE = 60.0  # seconds until a segment says that nothing happened
 _HELD = 60.0  # seconds until a segment ends though others wait for the remote
 _AWAITED = 0.001  # seconds that nobody waits for a change that is there already
 _GATHER = 0.1  # seconds for more to come: to wake up for each costs more than the change does
+_DRAIN = 6.0  # seconds for the last segment to be written and uploaded before the process exits
 _RETRY = (1.0, 30.0)  # seconds until the next try, at first and at most
 _ERRORS = (errors.EtcdError, rclone_errors.RemoteError, OSError)
 
@@ -55,7 +57,7 @@ class Archiver:
         self,
         config: keeper_files.Config,
         folder: pathlib.Path,
-        base: tuple[int, float, int, int],
+        base: tuple[int, float, int, int, bool],
         tell: Callable[[archive_status.Status], object],
     ) -> None:
         """Prepare.
@@ -63,8 +65,9 @@ class Archiver:
         Args:
             config: what the charm told the keeper.
             folder: where segments wait for the remote.
-            base: revision of the newest backup, when it was taken, seconds since the epoch, that
-                of its users and roles, 0 where it is not known, and the first one it still has.
+            base: the newest backup: its revision, when it was taken (seconds since the epoch),
+                its auth revision (0 if unknown), its oldest revision, and whether it has
+                authentication enabled.
             tell: takes the status, about once a second.
 
         Raises:
@@ -91,14 +94,18 @@ class Archiver:
         self._tried = (0, 0)  # behind which revision one began, and when the first one did
         self._began = self._minded = 0.0  # of the segment, of the last word; monotonic
         self._came: dict[int, float] = {}  # a segment's last revision to its first change's time
-        self._auth = base[2]
+        self._auth = auth.AuthState(base[2], base[4])
+        self._auth_changed = False  # since the last segment
         self._error = ""
+        self._stopping = threading.Event()
+        self._final = 0  # the cluster's revision when the stop was noticed
+        self._unwritten = False  # a segment is open, so changes may not be in the spool yet
         self.status = archive_status.Status(
             cluster_id=self._here.cluster_id, interval=config.archive_interval
         )
 
     def run(self) -> None:
-        """Archive for ever; whoever wants no more ends the process."""
+        """Archive until `drain` is called."""
         for work in (self._spool.run, self._lookout.run):
             threading.Thread(target=work, daemon=True).start()
         wait = _RETRY[0]
@@ -108,9 +115,24 @@ class Archiver:
                 self._follow(self._start(), endpoint)
             except _ERRORS as error:
                 log.warning("%s", error)
+                self._behind = self._behind or isinstance(error, changes.OversizedError)
                 self._say(error=str(error))
             wait = _RETRY[0] if time.monotonic() - began > _IDLE else min(2 * wait, _RETRY[1])
-            time.sleep(wait)
+            if self._stopping.wait(wait):
+                return
+
+    def drain(self, seconds: float = _DRAIN) -> None:
+        """Stop archiving, and wait until all changes up to now are on the remote.
+
+        Call this from another thread than `run`. Segments that are not uploaded in time stay in
+        the spool, from where the keeper uploads them.
+        """
+        self._stopping.set()
+        deadline = time.monotonic() + seconds
+        while time.monotonic() < deadline:
+            if not self._unwritten and (self._spool.idle or self._spool.error):
+                return
+            time.sleep(_GATHER / 2)
 
     def _start(self) -> int:
         """The revision behind which to go on: the last archived one, or the newest of all.
@@ -167,7 +189,7 @@ class Archiver:
         return max(((s.last, s.ended) for s in found if s.cluster_id == own), default=(0, 0.0))
 
     def _follow(self, after: int, endpoint: str) -> None:
-        """Archive what one member streams, until the spool is full.
+        """Archive what one member streams, until the spool is full or `drain` is called.
 
         Raises:
             errors.EtcdError: the stream ended, and why.
@@ -177,19 +199,19 @@ class Archiver:
             self._tried = (after, time.time_ns())
         writer = self._begin(after)
         stream = self._client.changes(endpoint, after + 1)
-        whole = False
+        whole, self._unwritten = False, True
         try:
             for message in stream:
                 if self._take(writer, message):  # no other change may come for long
                     stream.answer_by(self._began + self._config.archive_interval)
                 if not whole and writer.last >= self._head:
-                    # etcd may leave out deletions of a revision that it compacts meanwhile.
-                    if not self._client.holds(after):
-                        raise errors.GapError(f"revision {after + 1} was compacted meanwhile")
+                    self._check_not_compacted()
                     whole, self._tried = True, (0, 0)
                     self._say(error="")
                 self._mind(writer.last)
-                if whole and self._due(writer):
+                if whole and self._drained(writer):
+                    return
+                if self._due(writer) if whole else self._is_full_behind(writer):
                     self._finish(writer)
                     if self._spool.full():
                         return
@@ -203,6 +225,33 @@ class Archiver:
         finally:
             stream.close()
             writer.drop()
+            self._unwritten = False
+
+    def _drained(self, writer: segments.Writer) -> bool:
+        """After `drain`, finish the segment once it has every change; return whether it has."""
+        if not self._stopping.is_set():
+            return False
+        self._final = self._final or self._client.revision()
+        if writer.last < self._final:
+            return False
+        if writer.last > self._last:
+            self._finish(writer)
+        return True
+
+    def _is_full_behind(self, writer: segments.Writer) -> bool:
+        """Return whether a segment must be finished although the watch is still catching up."""
+        if writer.size < _LARGEST:
+            return False
+        self._check_not_compacted()
+        return True
+
+    def _check_not_compacted(self) -> None:
+        """Raise `errors.GapError` if etcd compacted revisions while the watch was catching up.
+
+        etcd may leave out the deletions of a revision that it compacts during that time.
+        """
+        if not self._client.holds(self._last):
+            raise errors.GapError(f"revision {self._last + 1} was compacted meanwhile")
 
     def _begin(self, after: int) -> segments.Writer:
         self._began = time.monotonic()
@@ -212,19 +261,19 @@ class Archiver:
 
     def _take(self, writer: segments.Writer, message: bytes) -> bool:
         """Add a response to the segment; whether it tells of changes."""
-        changes = writer.add(time.time_ns(), message)
-        if changes:
+        found = writer.add(time.time_ns(), message)
+        if found:
             self._came.setdefault(0, time.time())
-        for change in changes:
+        for change in found:
             self._lookout.ask(change.lease)
-        return bool(changes)
+        return bool(found)
 
     def _due(self, writer: segments.Writer) -> bool:
         """Whether a segment ends here: where the remote is slow, they become larger, not more."""
         age, interval = time.monotonic() - self._began, self._config.archive_interval
         if writer.size >= _LARGEST:
             return True
-        if writer.last == self._last:
+        if writer.last == self._last and not self._auth_changed:
             return age >= max(_IDLE, interval)
         return age >= (interval if self._spool.idle else max(_HELD, interval))
 
@@ -232,6 +281,10 @@ class Archiver:
         """End a segment, and send it on its way."""
         with contextlib.suppress(errors.EtcdError):  # a key's lease is told with the key
             self._lookout.find_leases(self._client)
+            # A write must not reach the remote without the auth state that protected it.
+            self._lookout.read_auth(self._client, writer.last)
+        self._check_auth()
+        self._auth_changed = False
         told = self._lookout.told(writer.last)
         header, sha256 = writer.finish(
             segments.Header(
@@ -244,7 +297,8 @@ class Archiver:
                 leases=told.leases,
                 moments=told.moments,
                 hashes=told.hashes,
-                auth_revision=self._lookout.auth_revision,
+                auth_revision=self._lookout.auth.revision if self._lookout.auth else 0,
+                auth=self._lookout.take_auth(writer.last),
             )
         )
         seen = header.ended / 1e9 - _GATHER  # later ones may have come, and be read next
@@ -272,13 +326,19 @@ class Archiver:
         if behind > FAR or self._lookout.late(received, self._tried[1]):
             self._behind = True
             raise errors.GapError(f"the stream of changes is {behind} revisions behind")
-        before, self._auth = self._auth, self._lookout.auth_revision or self._auth
-        if before not in (0, self._auth):
-            self._say(wanted=time.time())  # no change tells of users and roles: a backup does
+        self._check_auth()
         self._say(received=received)
 
-    def _say(self, **changes: Any) -> None:
-        """Tell the status, with these changes."""
+    def _check_auth(self) -> None:
+        """Ask for a backup if the auth state changed: only a backup holds users and roles."""
+        before, self._auth = self._auth, self._lookout.auth or self._auth
+        users_changed = before.revision not in (0, self._auth.revision) and self._auth.revision
+        if users_changed or before.enabled != self._auth.enabled:
+            self._auth_changed = True
+            self._say(wanted=time.time())
+
+    def _say(self, **fields: Any) -> None:
+        """Publish the status, with these fields replaced."""
         waiting = self._spool.waiting()
         stored = (self._spool.stored or self.status.stored) if waiting else self._last
         self._came = {last: at for last, at in self._came.items() if not 0 < last <= stored}
@@ -292,9 +352,9 @@ class Archiver:
             waiting_since=min(self._came.values(), default=0.0),
             pending=len(waiting),
         )
-        self._error = changes.pop("error", self._error)
+        self._error = fields.pop("error", self._error)
         error = self._error or self._spool.error
-        self.status = dataclasses.replace(told, error=error, **changes)
+        self.status = dataclasses.replace(told, error=error, **fields)
         self._tell(self.status)
 
 
@@ -308,7 +368,9 @@ def main() -> int:
     threading.excepthook = _end_with_thread
     processes.PATH = os.environ["PATH"]  # the keeper's, which started this
     given = json.loads(sys.stdin.readline())
-    threading.Thread(target=_end_with_keeper, daemon=True).start()
+    started: list[Archiver] = []
+    closed = threading.Thread(target=_end_with_keeper, args=(started,), daemon=True)
+    closed.start()
     status = pathlib.Path(given["status"])
 
     def tell(told: archive_status.Status) -> None:
@@ -316,10 +378,13 @@ def main() -> int:
 
     config = keeper_files.Config.from_json(given["config"])
     try:
-        Archiver(config, pathlib.Path(given["spool"]), tuple(given["base"]), tell).run()
+        started.append(Archiver(config, pathlib.Path(given["spool"]), tuple(given["base"]), tell))
+        started[0].run()
     except _ERRORS as error:
         log.warning("%s", error)
-    return 1
+        return 1
+    closed.join()  # it exits the process when the spool is drained
+    return 0
 
 
 def _end_with_thread(thrown: threading.ExceptHookArgs) -> None:
@@ -328,9 +393,11 @@ def _end_with_thread(thrown: threading.ExceptHookArgs) -> None:
     os._exit(1)
 
 
-def _end_with_keeper() -> None:
-    """Whoever started this holds its standard input open, and ends it by ending."""
+def _end_with_keeper(started: list[Archiver]) -> None:
+    """Drain and exit when the keeper closes this process's standard input, or dies."""
     sys.stdin.read()
+    for archiver in started:
+        archiver.drain()
     os._exit(0)
 
 

@@ -10,9 +10,9 @@ import math
 import time
 from typing import TYPE_CHECKING
 
-from backup import archive, archive_status, keeper_files, moments, rclone_errors
+from backup import archive, archive_status, auth_history, keeper_files, moments, rclone_errors
 from backup import listing as listings
-from keeper import thinning
+from keeper import outbox, thinning
 from machine import processes
 
 if TYPE_CHECKING:
@@ -50,6 +50,8 @@ class Archiving:
         self._thinned = -math.inf
         self._wanted = 0.0
         self._unread = thinning.Unread()
+        self._spool = status.with_suffix("")
+        self._outbox = outbox.Outbox(status.with_name(outbox.FOLDER.name))
         self.needed: frozenset[str] = frozenset()
         self.since = 0.0
 
@@ -71,6 +73,15 @@ class Archiving:
         if base and told:
             self._start(told, base)
 
+    def upload_leftovers(self, config: keeper_files.Config) -> None:
+        """Upload, in the background, segments on this unit that no archiver is going to upload."""
+        if self._process is None:
+            try:
+                self._outbox.take_all(self._spool)
+            except OSError as error:  # a full disk must not stop the backups
+                log.warning("segments in %s cannot be moved: %s", self._spool, error.strerror)
+        self._outbox.upload(config)
+
     def _tell_for_it(self) -> None:
         """Tell of an archiver that ended: one that was killed looks like one on another unit."""
         before, now = archive_status.Status.read(self._status), time.time()
@@ -87,11 +98,12 @@ class Archiving:
             stderr=None,
             session=True,
         )
+        auth = auth_history.state_of(base)
         given = {
             "config": told,
             "status": str(self._status),
-            "spool": str(self._status.with_suffix("")),
-            "base": [base.revision, base.taken_at, base.auth_revision, base.first],
+            "spool": str(self._spool),
+            "base": [base.revision, base.taken_at, auth.revision, base.first, auth.enabled],
         }
         assert self._process.stdin  # noqa: S101
         self._process.stdin.write(json.dumps(given).encode() + b"\n")
@@ -101,7 +113,7 @@ class Archiving:
         log.info("this unit archives the cluster's changes")
 
     def close(self) -> None:
-        """End it: it ends when its standard input does."""
+        """Stop the archiver. Closing its standard input makes it upload its last segment."""
         process, self._process, self._told = self._process, None, ""
         self.since = 0.0
         if process is None:

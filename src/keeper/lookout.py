@@ -10,6 +10,7 @@ import time
 from typing import TYPE_CHECKING, NamedTuple
 
 import errors
+from etcd import auth
 from etcd import segment as segments
 
 if TYPE_CHECKING:
@@ -25,6 +26,7 @@ _CHECK = 3600.0  # seconds between two hashes of the store, for which a member's
 _LEASES = 200  # whose time to live is asked for at once
 _KNOWN = 100_000  # leases that are not asked for again, and that a segment's header takes
 _MOMENTS = 1000  # at most in a segment's header
+_READINGS = 1000  # auth readings in a segment's header, at most
 
 
 class Told(NamedTuple):
@@ -42,7 +44,7 @@ class Lookout:
 
     Attributes:
         head: the cluster's newest revision, as last seen.
-        auth_revision: that of users and roles, 0 where etcd does not tell.
+        auth: the latest auth state, None before the first reading.
     """
 
     def __init__(self, client: clients.Client) -> None:
@@ -55,8 +57,9 @@ class Lookout:
         self._leases: dict[str, int] = {}
         self._hashes: list[responses.HashKV] = []
         self._checked = self._scraped = -math.inf
+        self._readings: list[segments.AuthReading] = []
         self.head = 0
-        self.auth_revision = 0
+        self.auth: auth.AuthState | None = None
 
     def run(self) -> None:
         """Look each second, for ever."""
@@ -81,7 +84,8 @@ class Lookout:
             if len(self._moments) > 2 * _MOMENTS:  # nobody takes them while the remote is away
                 self._moments = self._moments[::2]
         self.head = head
-        self.auth_revision = self._client.auth_revision() or self._of_metrics()
+        if time.monotonic() - self._scraped >= _METRICS:
+            self.read_auth(self._client, head)
         self.find_leases(self._client)
         if time.monotonic() - self._checked >= _CHECK:
             follower, before = self._follower(), self._checked
@@ -94,12 +98,44 @@ class Lookout:
             with self._lock:
                 self._hashes.append(hashed)
 
-    def _of_metrics(self) -> int:
-        """The revision of users and roles as etcd 3.4 tells it: a few seconds old at most."""
-        if time.monotonic() - self._scraped < _METRICS:
-            return self.auth_revision
-        self._scraped = time.monotonic()
-        return self._client.auth_revision_of_metrics()
+    def read_auth(self, client: clients.Client, head: int) -> None:
+        """Take a reading of the auth state.
+
+        Args:
+            client: a client that belongs to the calling thread.
+            head: a revision that has already been written.
+
+        Raises:
+            errors.EtcdError: etcd does not respond.
+        """
+        asked, revision = time.time_ns(), client.auth_revision()
+        if not revision:  # etcd 3.4 reports it only in its metrics, which are costly to fetch
+            self._scraped = time.monotonic()
+            revision = client.auth_revision_of_metrics()
+        # Disabling authentication increments the auth revision.
+        still_enabled = revision > 0 and self.auth == (revision, True)
+        state = auth.AuthState(revision, still_enabled or bool(client.auth_enabled()))
+        reading = segments.AuthReading(asked, head, *state, client.revision(), time.time_ns())
+        with self._lock:
+            # Keep only the first and the last reading of each state.
+            if [(r.auth_revision, r.enabled) for r in self._readings[-2:]] == [state, state]:
+                self._readings.pop()
+            if len(self._readings) >= _READINGS:
+                self._readings = self._readings[::2]
+            self._readings.append(reading)
+            self.auth = max(state, self.auth) if revision and self.auth else state
+
+    def take_auth(self, last: int) -> tuple[segments.AuthReading, ...]:
+        """Return the readings for a segment that ends at revision `last`.
+
+        The latest reading that precedes the next revision stays for the next segment, and so do
+        all later readings.
+        """
+        with self._lock:
+            readings = tuple(self._readings)
+            earlier = [r for r in readings if r.revision_after <= last]
+            self._readings = earlier[-1:] + [r for r in readings if r.revision_after > last]
+        return readings
 
     def _follower(self) -> str:
         """The member whose writes nobody waits for, where there is another than the leader."""

@@ -323,20 +323,6 @@ def test_given_more_segments_than_can_be_listed_when_thinned_then_the_oldest_go(
     assert [s.last for s in old] == [60, 70, 80]
 
 
-def test_given_users_that_changed_when_a_way_is_chosen_then_the_backup_that_has_them_as_then():
-    before = dataclasses.replace(base(50), auth_revision=3)
-    after = dataclasses.replace(base(100, 50), auth_revision=4)
-    found = held(after, before, segment(51, 99))
-    assert [found.way(70, auth=auth).base for auth in (0, 3, 4, 5)] == [
-        after,
-        before,
-        after,
-        after,
-    ]
-    told = [chosen.Chosen(found.way(70, auth=n), found, 0, auth=n).words for n in (0, 3, 4, 5)]
-    assert ["users and roles" in words for words in told] == [False, False, False, True]
-
-
 def test_given_a_retention_of_few_backups_when_thinned_for_long_then_the_archive_does_not_grow(
     monkeypatch,
 ):

@@ -81,7 +81,7 @@ def test_given_an_archive_that_cannot_be_used_when_all_is_lost_then_the_backup_a
     found = mine._newest(mine._listing(), proven)
     assert (found.source, found.revision) == ("moment", 20)
 
-    def damaged(*_: object) -> None:
+    def damaged(*_: object, **__: object) -> None:
         raise rclone_errors.RemoteError(rclone_errors.Kind.CORRUPT, "revisions 11 to 20 are bad")
 
     monkeypatch.setattr(rebuild, "rebuild", damaged)

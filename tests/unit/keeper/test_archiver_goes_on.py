@@ -10,7 +10,7 @@ import pytest
 
 import errors
 from backup import archive, rclone_errors, rclone_listing, seal, worker
-from etcd import responses
+from etcd import auth, changes, responses
 from etcd import segment as segments
 from keeper import archiver
 from support import keeper_config
@@ -41,6 +41,12 @@ class Etcd:
 
     def holds(self, revision: int) -> bool:
         return revision > 0
+
+    def auth_revision(self) -> int:
+        return 3
+
+    def auth_enabled(self) -> bool:
+        return False
 
     def granted(self, lease: int) -> int:
         return lease
@@ -74,7 +80,7 @@ def archiving(store: Any, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatc
     """An archiver behind revision 10, whose cluster went on a minute ago."""
     monkeypatch.setattr(worker, "reach", lambda _: Etcd())
     config = keeper_config.told(archive_interval=1.0)
-    made = archiver.Archiver(config, tmp_path / "spool", (10, 1.0, 3, 8), lambda _: None)
+    made = archiver.Archiver(config, tmp_path / "spool", (10, 1.0, 3, 8, False), lambda _: None)
     minute = time.time_ns() - 60 * 10**9
     made._lookout._moments.append(segments.Moment(minute, 12, minute))
     return made
@@ -130,8 +136,8 @@ def test_given_users_that_changed_since_the_backup_when_it_begins_then_another_o
     archiving,
 ):
     """Whoever archived before may have been gone, or nobody did."""
-    for revision, wanted in ((0, False), (4, True)):
-        archiving._lookout.auth_revision, archiving._minded = revision, 0.0
+    for state, wanted in ((None, False), (auth.AuthState(4, False), True)):
+        archiving._lookout.auth, archiving._minded = state, 0.0
         archiving._lookout._moments.clear()
         archiving._mind(10)
         assert bool(archiving.status.wanted) is wanted
@@ -269,3 +275,48 @@ def test_given_an_archive_that_stood_still_when_it_goes_on_from_a_backup_then_wh
     )
     monkeypatch.setattr(Etcd, "holds", lambda _, revision: revision >= 10)
     assert archiving._start() == 10 and archiving.status.gap == gap
+
+
+def test_archiver_skips_oversized_revision_and_asks_for_backup(archiving, monkeypatch):
+    """Without the skip, it would request the same revision again and again."""
+
+    def oversized(_: Stream) -> Iterator[bytes]:
+        raise changes.OversizedError("too large")
+
+    monkeypatch.setattr(Stream, "__iter__", oversized)
+    monkeypatch.setattr(archiver.threading.Thread, "start", lambda _: None)
+    archiving.drain()  # makes `run` return after one attempt
+    archiving.run()
+    assert archiving._start() == Etcd.newest
+    assert archiving.status.gap and archiving.status.wanted
+
+
+def test_archiver_finishes_full_segments_while_catching_up(archiving, monkeypatch):
+    monkeypatch.setattr(archiver, "_LARGEST", 1)
+    with pytest.raises(errors.UnreachableError):
+        archiving._follow(archiving._start(), "here")
+    assert [s.last for s in archiving._spool.waiting()] == [11, 12, 13, 14, 15]
+
+
+def test_archiver_drops_catch_up_segment_after_compaction(archiving, monkeypatch):
+    monkeypatch.setattr(archiver, "_LARGEST", 1)
+    after = archiving._start()
+    monkeypatch.setattr(Etcd, "holds", lambda *_: False)
+    with pytest.raises(errors.GapError):
+        archiving._follow(after, "here")
+    assert archiving._spool.waiting() == ()
+
+
+def test_archiver_records_enabled_flag_without_any_write(archiving, monkeypatch):
+    monkeypatch.setattr(Etcd, "newest", 10)
+    monkeypatch.setattr(Etcd, "auth_enabled", lambda _: True)
+    monkeypatch.setattr(Etcd, "changes", lambda *_: Stream([response()]))
+    archiving._config = keeper_config.told(archive_interval=1e-9)
+    archiving._lookout._moments.clear()
+    archiving._lookout.read_auth(Etcd(), 10)
+    with pytest.raises(errors.UnreachableError):
+        archiving._follow(archiving._start(), "here")
+    (written,) = archiving._spool.waiting()
+    with (archiving._spool.folder / written.name).open("rb") as file:
+        assert segments.read_header(file).auth[-1].enabled
+    assert archiving.status.wanted

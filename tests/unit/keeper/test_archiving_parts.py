@@ -45,14 +45,18 @@ class Etcd:
 
     def __init__(self) -> None:
         self.leases = {7: 60}
-        self.newest = 0
+        self.reads = 0
 
     def revision(self) -> int:
-        self.newest += 1
-        return self.newest
+        """A look reads it twice: before and after the auth state."""
+        self.reads += 1
+        return (self.reads + 1) // 2
 
     def auth_revision(self) -> int:
         return 1
+
+    def auth_enabled(self) -> bool:
+        return False
 
     def statuses(self) -> list[responses.Probe]:
         """Of the leader, of a learner, and of a follower."""
@@ -178,7 +182,7 @@ def test_given_an_etcd_that_tells_of_users_in_metrics_alone_when_looked_then_rea
     for pause in (3600.0, 3600.0, 0.0):
         monkeypatch.setattr(lookout, "_METRICS", pause)
         looks.look()
-        seen.append(looks.auth_revision)
+        seen.append(looks.auth.revision)
     assert seen == [4, 4, 5]
 
 
@@ -245,3 +249,32 @@ def test_given_an_archiver_that_dies_again_and_again_when_followed_then_the_stat
         followed.follow(keeper_config.told(archive_interval=1.0), base)
     told = archive_status.Status.read(status)
     assert "behind: the archiver ended" in told.trouble(time.time())
+
+
+def test_keeper_uploads_spool_of_stopped_archiver(tmp_path, monkeypatch):
+    remote, config = memory_store.Store(), keeper_config.told()
+    monkeypatch.setattr(type(config), "root", lambda _: remote)
+    add(spool.Spool(tmp_path / "archive", Store()), segment(1, 10), segment(11, 20))
+    keeper = archiving.Archiving(tmp_path / "archive.json")
+
+    keeper.upload_leftovers(config)
+
+    keeper._outbox._thread.join()
+    assert [each.last for each in archive.Archive(remote, "here").read()] == [10, 20]
+    assert not list(tmp_path.rglob("*.seg"))
+
+
+def test_auth_readings_bracket_each_segment():
+    etcd = Etcd()
+    looks = lookout.Lookout(etcd)  # type: ignore[arg-type]
+    for count in (1, 1, 1, 2, 2, 2):
+        etcd.auth_revision = lambda count=count: count  # type: ignore[method-assign]
+        looks.look()
+    first, second = looks.take_auth(3), looks.take_auth(6)
+    assert [(r.revision_before, r.auth_revision) for r in first] == [
+        (1, 1),
+        (3, 1),
+        (4, 2),
+        (6, 2),
+    ]
+    assert second == first[1:]

@@ -1,0 +1,121 @@
+"""A real etcd with signed backups and an archiver, driven through the charm's own entry points."""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+import subprocess
+import time
+from typing import TYPE_CHECKING
+
+import backup_parts as parts
+
+from backup import archive_status, create, fetch, operations, remote_choice, seal, worker
+from backup import catalog as catalogs
+from etcd import service
+from hook import backups as unit_backups
+from hook import config as configs
+from keeper import archiving
+from support import fake_unit, keeper_config, waiting
+
+if TYPE_CHECKING:
+    import pathlib
+    from collections.abc import Callable
+
+    from backup import manifest as manifests
+    from backup import rclone
+    from cluster import generation as generations
+    from functional import signing
+
+FOLDER = "here"
+TOKEN = "token"
+
+
+def wait_until(check: Callable[[], object]) -> None:
+    deadline = time.monotonic() + waiting.NEVER
+    while not check():
+        assert time.monotonic() < deadline
+        time.sleep(0.2)
+
+
+class Site:
+    """One member, its remote, and the parts of the keeper and the charm that use them."""
+
+    def __init__(
+        self, folder: pathlib.Path, authority: signing.Authority, remote: rclone.Remote
+    ) -> None:
+        (folder / "etcd").mkdir()
+        (self.member,) = parts.cluster(
+            folder / "etcd", authority, heartbeat_ms=50, election_ms=500
+        )
+        self.online = self.member.client(timeout=30.0)
+        self.folder, self.remote = folder, remote
+        self.keys = seal.Keys().renewed(time.time())
+        (folder / "remote.json").write_text(remote.settings.to_json())
+        (folder / "keys.json").write_text(self.keys.to_json())
+        self.config = keeper_config.told(
+            local=self.member.endpoint,
+            tls=self.member.config.server_tls,
+            folder=folder,
+            token=TOKEN,
+            interval=60.0,
+            archive_interval=1.0,
+            keys=str(folder / "keys.json"),
+        )
+        self.status_file = folder / "archive.json"
+        self.archiving = archiving.Archiving(self.status_file)
+        self.catalog = catalogs.Catalog(remote, FOLDER, keys=self.keys)
+        self.operations = operations.Operations(
+            remote, FOLDER, None, folder / "work", worker.reach(self.config), keys=self.keys
+        )
+        self.peers = fake_unit.Peers(keys=self.keys)
+        settings = configs.Settings(recover_total_loss=True, archive=True)
+        self.node = fake_unit.made(folder, self.peers, online=self.online, settings=settings)
+        chosen = remote_choice.Choice(remote_choice.State.READY, remote.settings)
+        self.backups = unit_backups.Backups(self.node, chosen, FOLDER)
+        self.backups.manual = lambda: self.operations
+
+    def close(self) -> None:
+        self.archiving.close()
+        self.online.close()
+        self.member.stop()
+
+    def etcdctl(self, *words: str) -> None:
+        tls = self.member.config.server_tls
+        files = [f"--cacert={tls.ca}", f"--cert={tls.cert}", f"--key={tls.key}"]
+        where = [f"--endpoints={self.member.endpoint}", "--command-timeout=60s"]
+        command = [str(service.binary("etcdctl")), *files, *where, *words]
+        subprocess.run(command, check=True, capture_output=True, timeout=waiting.NEVER)
+
+    def back_up(self, *, verified: bool = False) -> manifests.Manifest:
+        manifest = create.create_backup(
+            self.online,
+            worker.reach(self.config),
+            self.catalog,
+            self.folder / "backup",
+            create.About("etcd/0", 1, TOKEN),
+            lock=self.folder / "lock",
+        )
+        if verified:
+            manifest = dataclasses.replace(manifest, proven_at=time.time())
+            self.catalog.describe_proven(manifest)
+        return manifest
+
+    def start_archiver(self, base: manifests.Manifest, interval: float = 1.0) -> None:
+        self.archiving.follow(dataclasses.replace(self.config, archive_interval=interval), base)
+        self.wait_for(lambda status: status.received)
+
+    def wait_for(self, check: Callable[[archive_status.Status], object]) -> archive_status.Status:
+        deadline = time.monotonic() + waiting.NEVER
+        while not check(status := archive_status.Status.read(self.status_file)):
+            assert time.monotonic() < deadline, status
+            time.sleep(0.1)
+        return status
+
+    def wait_archived(self, revision: int) -> None:
+        self.wait_for(lambda status: status.stored >= revision)
+
+    def snapshot_of(self, detail: generations.Detail) -> pathlib.Path:
+        """Build the snapshot that a unit would restore for this generation record."""
+        place = self.folder / f"fetched-{os.urandom(4).hex()}"
+        return fetch.fetch(fetch.from_detail(detail), place, self.remote, keys=self.keys).path

@@ -1,0 +1,139 @@
+"""Point-in-time restores and automatic recovery keep authentication, users and roles."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+import archive_site
+import pytest
+
+import errors
+from backup import operations
+from etcd import auth, bolt, scratch, service
+from etcd import client as clients
+from etcd import snapshot as snapshots
+from functional import minors
+
+if TYPE_CHECKING:
+    import pathlib
+    from collections.abc import Iterator
+
+
+@pytest.fixture(params=minors.ASKED or None, ids=lambda folder: folder.name)
+def site(request, tmp_path, authority, local, monkeypatch) -> Iterator[archive_site.Site]:
+    monkeypatch.setattr(service, "INSTALLED", getattr(request, "param", service.INSTALLED))
+    made = archive_site.Site(tmp_path, authority, local)
+    made.online.put("/first", "x")
+    yield made
+    made.close()
+
+
+def add_root(site: archive_site.Site) -> None:
+    site.etcdctl("user", "add", "root:secret")
+    site.etcdctl("user", "grant-role", "root", "root")
+
+
+def stored_auth(path: pathlib.Path) -> tuple[bool, list[bytes]]:
+    """Return whether a snapshot has authentication enabled, and its users."""
+    with bolt.File(path) as file:
+        users = [name for name, _ in file.items(file.bucket(b"authUsers"))]
+    return snapshots.verify(path).auth_enabled, users
+
+
+def test_client_reports_auth_changes(site):
+    add_root(site)
+    with bolt.File(site.online.snapshot(site.folder / "off.db").path) as file:
+        off = auth.read_state(file)
+    assert site.online.auth_enabled() is False and not auth.differs(site.online, off)
+
+    site.etcdctl("auth", "enable")
+    on = off._replace(enabled=True)
+    assert site.online.auth_enabled() is True
+    assert auth.differs(site.online, off) and not auth.differs(site.online, on)
+
+    site.etcdctl("user", "add", "alice:secret")
+    assert auth.differs(site.online, on)
+
+
+@pytest.mark.slow
+def test_restore_to_revision_keeps_auth_enabled(site):
+    add_root(site)
+    site.start_archiver(site.back_up(verified=True))
+    site.etcdctl("auth", "enable")
+    revision = site.online.put("/secret", "x")
+    site.wait_archived(revision)
+
+    explicit, _ = site.backups.moment(revision, "")
+    automatic, _ = site.backups.origin()
+
+    for detail in (explicit, automatic):
+        assert detail.revision == revision
+        assert stored_auth(site.snapshot_of(detail)) == (True, [b"root"])
+        assert "authentication" in detail.carries
+    assert site.wait_for(lambda status: status.wanted), "the archiver asks for a new backup"
+
+
+@pytest.mark.slow
+def test_recovery_from_backup_without_users_admits_only_root(site, authority, tmp_path):
+    site.start_archiver(site.back_up(verified=True))
+    add_root(site)
+    site.etcdctl("auth", "enable")
+    site.wait_archived(site.online.put("/secret", "x"))
+    path = site.snapshot_of(site.backups.origin()[0])
+
+    (place := tmp_path / "restored").mkdir()
+    config = scratch.config("restored", place, site.member.config.server_tls, token="restored")
+    peer = config.advertise_peer_urls[0]
+    snapshots.restore(path, config.data_dir, "restored", f"restored={peer}", "restored", peer)
+    member = scratch.start(config)
+    try:
+        with member.client(timeout=30.0) as root:
+            member.await_healthy(root, lambda: None)
+            assert root.auth_enabled() and root.get("/secret").value == b"x"
+            assert root.snapshot(place / "next.db").size, "root keeps its administrator rights"
+        other = clients.Client([member.endpoint], authority.issue("app"), 30.0)
+        with other, pytest.raises(errors.RefusedError):
+            other.get("/secret")
+    finally:
+        member.stop()
+
+
+def test_recovery_without_archive_follows_unverified_backup(site):
+    add_root(site)
+    verified = site.back_up(verified=True)
+    assert stored_auth(site.snapshot_of(site.backups.origin()[0]))[0] is False
+
+    site.etcdctl("auth", "enable")
+    site.back_up()
+    detail, _ = site.backups.origin()
+
+    assert detail.id == verified.id
+    assert stored_auth(site.snapshot_of(detail)) == (True, [b"root"])
+
+
+@pytest.mark.slow
+def test_restore_to_revision_keeps_user_deleted_in_same_segment(site):
+    site.etcdctl("user", "add", "alice:secret")
+    site.start_archiver(site.back_up(), interval=8.0)
+    revision = site.online.put("/key", "x" * 100_000)  # makes the later backup the cheaper base
+    site.etcdctl("user", "delete", "alice")
+    later = site.online.put("/later", "x")
+    site.wait_archived(later)
+    site.back_up()
+
+    detail, _ = site.backups.moment(revision, "")
+
+    assert stored_auth(site.snapshot_of(detail)) == (False, [b"alice"])
+
+
+@pytest.mark.slow
+def test_time_after_end_of_archive_names_last_archived_revision(site):
+    site.start_archiver(site.back_up())
+    last = [site.online.put("/key", "x") for _ in range(5)][-1]
+    site.wait_archived(last)
+    site.archiving.close()
+    time.sleep(1.0)
+
+    with pytest.raises(operations.BackupError, match=f"take revision {last} "):
+        site.backups.moment(0, "0s")

@@ -1,0 +1,136 @@
+"""The last writes of a cluster reach the archive, however the archiver or the cluster stops."""
+
+from __future__ import annotations
+
+import os
+import pathlib
+import re
+from typing import TYPE_CHECKING
+
+import archive_site
+import pytest
+
+from etcd import bolt, kept_data, service
+from etcd import stamp as stamps
+from functional import minors
+from hook import archive_tail
+from keeper import outbox
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+
+@pytest.fixture(params=minors.ASKED or None, ids=lambda folder: folder.name)
+def site(request, tmp_path, authority, local, monkeypatch) -> Iterator[archive_site.Site]:
+    monkeypatch.setattr(service, "INSTALLED", getattr(request, "param", service.INSTALLED))
+    monkeypatch.setattr(outbox, "FOLDER", tmp_path / "outbox")
+    made = archive_site.Site(tmp_path, authority, local)
+    made.online.put("/first", "x")
+    yield made
+    made.close()
+
+
+def last_restorable(site: archive_site.Site) -> int:
+    (window,) = site.operations.moments().windows
+    return window.last
+
+
+def bucket(path: pathlib.Path, name: bytes) -> list[tuple[bytes, bytes]]:
+    with bolt.File(path) as file:
+        return list(file.items(file.bucket(name)))
+
+
+def retire(site: archive_site.Site) -> kept_data.Kept:
+    """Stop the member and move its data aside, as a restore does."""
+    site.member.stop()
+    (kept := site.folder / "kept").mkdir()
+    site.member.config.data_dir.rename(kept / "etcd")
+    (site.folder / "keeper.json").write_text(site.config.to_json())
+    return kept_data.Kept(kept, stamps.Stamp(archive_site.TOKEN, 1, None, "etcd-0"), "", "")
+
+
+def write_mixed(site: archive_site.Site) -> int:
+    """Write puts, a range delete and a leased key over several pages; return the last revision."""
+    for number in range(30):
+        site.online.put(f"/tail/{number}", os.urandom(2000))
+    site.etcdctl("del", "--prefix", "/tail/1")
+    return site.online.put("/leased", "x", site.online.grant(7200))
+
+
+def test_archiver_uploads_open_segment_when_stopped(site):
+    site.start_archiver(site.back_up(), interval=3600.0)
+    last = [site.online.put("/key", "x") for _ in range(45)][-1]
+
+    site.archiving.close()
+
+    site.archiving.upload_leftovers(site.config)  # on a busy machine the upload may be late
+    archive_site.wait_until(lambda: last_restorable(site) == last)
+
+
+@pytest.mark.slow
+def test_tail_of_replaced_cluster_is_restorable(site):
+    site.start_archiver(site.back_up())
+    site.wait_archived(site.online.put("/archived", "x"))
+    site.archiving.close()
+    last = write_mixed(site)
+    kept = retire(site)
+    assert last_restorable(site) < last
+
+    archive_tail.archive_tail(kept, site.folder / "keeper.json")
+
+    restored = site.snapshot_of(site.backups.moment(last, "")[0])
+    for name in (b"key", b"lease"):
+        assert bucket(restored, name) == bucket(kept.path / "etcd/member/snap/db", name)
+    segments = site.operations.moments().segments
+    archive_tail.archive_tail(kept, site.folder / "keeper.json")
+    assert site.operations.moments().segments == segments, "a second unit has nothing to add"
+
+
+@pytest.mark.slow
+def test_tail_waits_in_outbox_while_remote_is_down(site, tmp_path):
+    site.back_up()
+    last = write_mixed(site)
+    kept = retire(site)
+    (tmp_path / "disk").rename(tmp_path / "away")
+    (tmp_path / "disk").write_text("a file in place of the remote's folder")
+
+    archive_tail.archive_tail(kept, site.folder / "keeper.json")
+
+    assert list(outbox.FOLDER.glob("*/*.seg"))
+    (tmp_path / "disk").unlink()
+    (tmp_path / "away").rename(tmp_path / "disk")
+    site.archiving.upload_leftovers(site.config)
+    archive_site.wait_until(lambda: not list(outbox.FOLDER.glob("*/*.seg")))
+    assert site.snapshot_of(site.backups.moment(last, "")[0]).exists()
+
+
+@pytest.mark.slow
+def test_tail_of_diverged_member_is_not_archived(site):
+    site.start_archiver(site.back_up())
+    archived = site.online.put("/archived", "the agreed value")
+    site.wait_archived(archived)
+    site.archiving.close()
+    site.online.put("/later", "x")
+    kept = retire(site)
+    database = kept.path / "etcd/member/snap/db"
+    database.write_bytes(database.read_bytes().replace(b"the agreed value", b"a diverged value"))
+
+    archive_tail.archive_tail(kept, site.folder / "keeper.json")
+
+    assert last_restorable(site) == archived
+
+
+@pytest.mark.slow
+def test_archiver_catches_up_on_large_writes_in_bounded_memory(site):
+    base, value = site.back_up(), os.urandom(500 << 10)
+    last = [site.online.put(f"/large/{number}", value) for number in range(200)][-1]
+
+    site.archiving.follow(site.config, base)
+    status = site.wait_for(lambda status: status.stored >= last or status.gap)
+
+    memory = pathlib.Path(f"/proc/{site.archiving._process.pid}/status").read_text()
+    peak = int(re.search(r"VmHWM:\s+(\d+) kB", memory)[1]) << 10
+    print("PEAK", peak >> 20)
+    assert not status.gap and last_restorable(site) == last
+    assert peak < 150 << 20, "the backlog is 98 MiB"
+    assert max(s.size for s in site.operations.moments().segments) < 32 << 20

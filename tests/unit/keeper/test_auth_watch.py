@@ -1,0 +1,93 @@
+"""The leader records whether authentication is enabled, and automatic recovery respects that."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import types
+
+import pytest
+
+from backup import keeper_files, remote_choice, worker
+from backup import listing as listings
+from cluster import generation as generations
+from hook import backups as unit_backups
+from keeper import auth_watch
+from support import fake_unit, keeper_config, memory_store
+
+
+@dataclasses.dataclass
+class Etcd:
+    enabled: bool = False
+    polls: int = 0
+
+    def auth_enabled(self) -> bool:
+        self.polls += 1
+        return self.enabled
+
+    def client(self):
+        return contextlib.nullcontext(self)
+
+
+@pytest.fixture
+def leader(tmp_path, monkeypatch):
+    """A leader whose keeper triggers a hook that runs at once."""
+    etcd = Etcd()
+    monkeypatch.setattr(worker, "reach", lambda _: etcd)
+    for name in ("AUTH_CHANGED", "AUTH_RECORDED"):
+        monkeypatch.setattr(keeper_files, name, tmp_path / name)
+    (config := tmp_path / "keeper.json").write_text(keeper_config.told(leads=True).to_json())
+    seen = (types.SimpleNamespace(members=()), None)
+    node = fake_unit.made(tmp_path, online=etcd, leads=True, seen=seen)
+    backups = unit_backups.Backups(node, remote_choice.OFF, "here")
+    monkeypatch.setattr(backups, "remote", memory_store.Store)
+    watch = auth_watch.AuthWatch(backups.record_auth, config)
+    return types.SimpleNamespace(etcd=etcd, node=node, backups=backups, watch=watch)
+
+
+def test_enabling_auth_is_recorded_after_one_poll(leader):
+    leader.watch.poll()
+    assert leader.node.peers.state() == {}
+    leader.etcd.enabled = True
+    leader.watch.poll()
+    assert leader.node.peers.state() == {"authentication": "on"}
+    assert not keeper_files.AUTH_CHANGED.exists()
+
+
+def test_polling_slows_down_while_auth_is_enabled(leader):
+    leader.etcd.enabled = True
+    leader.backups.record_auth()
+    before = leader.etcd.polls
+    for _ in range(5):
+        leader.watch.poll()
+    assert leader.etcd.polls == before + 1
+
+
+def test_enabling_auth_right_after_restore_is_recorded(leader):
+    leader.etcd.enabled = True
+    leader.backups.record_auth()
+    leader.watch.poll()
+    leader.etcd.enabled = False
+    leader.backups.record_auth()  # the hook that confirms a restore without authentication
+    assert leader.node.peers.state() == {}
+    leader.etcd.enabled = True
+    leader.watch.poll()
+    assert leader.node.peers.state() == {"authentication": "on"}
+
+
+def test_record_survives_unreachable_cluster(leader):
+    leader.etcd.enabled = True
+    leader.backups.record_auth()
+    leader.node.online = None
+    leader.backups.record_auth()
+    assert leader.node.peers.state() == {"authentication": "on"}
+
+
+@pytest.mark.parametrize("enabled", [False, True])
+def test_recovery_follows_record_when_no_backup_shows_auth(leader, enabled):
+    leader.etcd.enabled = enabled
+    leader.backups.record_auth()
+    backup = generations.Detail(source="remote", carries="alarms")
+    detail = leader.backups._keep_auth(listings.Listing(()), backup)
+    expected = ("moment", "authentication,alarms") if enabled else ("remote", "alarms")
+    assert (detail.source, detail.carries) == expected
