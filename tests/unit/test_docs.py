@@ -45,3 +45,9 @@ def test_runbooks_match_the_alerts():
 def test_alerts_link_to_their_runbooks():
     links = {rule["alert"]: rule["annotations"].get("runbook_url") for rule in RULES}
     assert links == {name: f"{RUNBOOKS}#{name.lower()}" for name in links}
+
+
+def test_minijuju_traps_page_lists_every_numbered_test():
+    tests = "".join(path.read_text() for path in ROOT.glob("minijuju/tests/conformance/test_*.py"))
+    listed = re.findall(r"^(\d+)\. ", (ROOT / "minijuju/docs/traps.md").read_text(), re.MULTILINE)
+    assert set(map(int, listed)) == set(map(int, re.findall(r"def test_trap_(\d+)_", tests)))

@@ -1,8 +1,8 @@
-"""What differs between the Jujus that minijuju can be: data, with its sources.
+"""The differences between Juju 3.6, Juju 4 and minijuju, with their sources.
 
-Code asks a model for `state.behaviour` and for one of the fields below; nothing else asks for a
-version. Each field says in words what differs, how that is known, and which conformance test looks
-at it. `docs/differences.md` is made from here.
+Code never compares version numbers. It reads a field of `state.behaviour` instead. Each field says
+what differs, how that is known, and which conformance test checks it. `docs/differences.md` is
+generated from this module.
 """
 
 from __future__ import annotations
@@ -10,8 +10,8 @@ from __future__ import annotations
 import dataclasses
 from typing import Any
 
-SEEN = "seen on a controller of 4.0.15 (LXD)"
-SOURCE = "source of 3.6 and of 4.1-beta2"
+SEEN = "observed on Juju 4.0.15 (LXD)"
+SOURCE = "source code of 3.6 and 4.1-beta2"
 DOCUMENTED = "documentation of ops and of Juju 4"
 
 
@@ -59,21 +59,21 @@ class Behaviour:
         test="test_given_a_new_model_when_entered_without_a_key_then_as_this_juju_does",
     )
     peer_departed: bool = _differs(
-        "A unit that is gone: its peers run `departed`, and `relation-list` leaves it out at once "
-        "(else when the agent restarts; `goal-state` is right at once in both)",
+        "Peers of a removed unit run `departed`, and `relation-list` drops it at once (otherwise "
+        "only after an agent restart; `goal-state` is always correct)",
         *(True, False),
         shown=YES,
-        source=f"juju/juju#23326; {SEEN}, not at each removal",
+        source=f"juju/juju#23326; {SEEN}, intermittent",
         test="test_given_a_peer_that_is_gone_when_asked_then_as_this_juju_knows",
     )
     new_endpoints: bool = _differs(
-        "`refresh` to a charm with an endpoint more",
+        "`refresh` to a charm with an additional endpoint",
         *(True, False),
         shown=("works", "refused"),
         test="test_given_a_charm_with_a_new_endpoint_when_refreshed_then_as_this_juju_does",
     )
     own_app_bag: bool = _differs(
-        "A unit that does not lead reads its own application's bag of an ordinary relation",
+        "A non-leader can read its own application's databag in a non-peer relation",
         *(False, True),
         shown=("permission denied", "yes"),
         test="test_given_a_follower_when_it_reads_its_own_app_bag_then_as_this_juju_lets_it",
@@ -87,13 +87,13 @@ class Behaviour:
     object_parameters: bool = _differs(
         "A parameter of type `object`",
         *(True, False),
-        shown=("taken", 'the task fails: `must be of type object, given "map[...]"`'),
+        shown=("accepted", 'the task fails: `must be of type object, given "map[...]"`'),
         test="test_given_an_object_as_parameter_when_run_then_as_this_juju_takes_it",
     )
     additional_properties: bool = _differs(
-        "Parameters that an action does not declare, where its `additionalProperties` is not said",
+        "Undeclared action parameters, if `additionalProperties` is not set",
         *(True, False),
-        shown=("taken", "refused"),
+        shown=("accepted", "refused"),
         source=SOURCE,
         test="test_given_an_undeclared_parameter_when_run_then_as_this_juju_takes_it",
     )
@@ -110,25 +110,25 @@ class Behaviour:
         test="test_trap_43_given_two_units_on_a_machine_when_used_then_they_share_it",
     )
     storage_by_uuid: bool = _differs(
-        "Place of storage without a location",
+        "Mount point of storage without a `location`",
         *(False, True),
         shown=("`/var/lib/juju/storage/NAME/N`", "`/var/lib/juju/storage/UUID`"),
         test="test_given_storage_when_placed_and_detached_then_as_this_juju_does",
     )
     persistent: bool = _differs(
-        "`persistent` of storage in the pool `lxd`, which outlives its unit in both",
+        "The `persistent` field of `lxd` storage (it outlives its unit in both versions)",
         *(True, False),
         shown=("true", "false"),
         test="test_given_storage_when_placed_and_detached_then_as_this_juju_does",
     )
     detaches_rootfs: bool = _differs(
-        "`detach-storage` of what lies on the machine's own disk",
+        "`detach-storage` of storage on the machine's root disk",
         *(False, True),
-        shown=("refused", "taken; its content goes"),
+        shown=("refused", "accepted; the content is deleted"),
         test="test_given_storage_when_placed_and_detached_then_as_this_juju_does",
     )
     variables: tuple[tuple[str, str], ...] = _differs(
-        "Variables of hooks that the other does not have",
+        "Hook variables that only this version has",
         (
             ("JUJU_SLA", "unsupported"),
             ("JUJU_METER_STATUS", "AMBER"),
@@ -163,35 +163,35 @@ class Behaviour:
         test="test_given_unknown_names_when_used_then_refused",
     )
     no_match: str = _differs(
-        "`integrate` of endpoints that do not fit",
+        "`integrate` of incompatible endpoints",
         "no relations found",
         "no compatible endpoints found between applications",
         shown=("`no relations found`", "`no compatible endpoints found between applications`"),
         test="test_given_unknown_names_when_used_then_refused",
     )
     leader_settings: bool = _differs(
-        "A unit that does not lead runs `leader-settings-changed` once",
+        "A non-leader runs `leader-settings-changed` once",
         *(True, False),
         shown=YES,
         source=SOURCE,
         test="test_given_a_follower_when_deployed_then_its_hooks_are_this_jujus",
     )
     private_address: bool = _differs(
-        "`private-address` stands in a unit's bag beside `ingress-address`",
+        "A unit's databag has `private-address` as well as `ingress-address`",
         *(True, False),
         shown=YES,
         source=SOURCE,
         test="test_given_a_follower_when_deployed_then_its_hooks_are_this_jujus",
     )
     force_seconds: float = _differs(
-        "`remove-unit --force` leaves the unit to tear itself down for",
+        "Time that `remove-unit --force` gives the unit to tear itself down",
         *(60.0, 0.0),
-        shown=("a minute", "no time: its hooks may not run"),
+        shown=("a minute", "none: its hooks may not run"),
         source=SOURCE,
         test="test_given_a_unit_when_forced_out_then_within_this_jujus_time",
     )
     status_life: bool = _differs(
-        "`status --format json` says `life` of applications, units and machines that are alive",
+        "`status --format json` includes `life` for live applications, units and machines",
         *(False, True),
         shown=NO,
         test="test_given_the_status_when_read_then_its_fields_are_this_jujus",
@@ -207,7 +207,7 @@ class Behaviour:
         test="test_given_the_status_when_read_then_its_fields_are_this_jujus",
     )
     binds_juju_info: bool = _differs(
-        "`juju-info` stands among an application's bindings",
+        "An application's bindings include `juju-info`",
         *(False, True),
         shown=NO,
         test="test_given_the_status_when_read_then_its_fields_are_this_jujus",
@@ -250,17 +250,17 @@ class Lack:
 LACKS = (
     Lack(
         "Charmhub, bundles, `ch:` names",
-        "`deploy` takes the path of a `.charm` file; all else is refused by a sentence",
+        "`deploy` takes the path of a `.charm` file; anything else is an error",
         "test_given_what_minijuju_lacks_when_asked_for_then_one_sentence_refuses",
     ),
     Lack(
         "Offers, cross-model relations, several controllers, clouds, credentials, users",
-        "refused by a sentence; one controller, one cloud, one user",
+        "an error; one controller, one cloud, one user",
         "test_given_what_minijuju_lacks_when_asked_for_then_one_sentence_refuses",
     ),
     Lack(
         "`suspend-relation`, `retry-provisioning`, `set-constraints`",
-        "refused by a sentence",
+        "an error",
         "test_given_what_minijuju_lacks_when_asked_for_then_one_sentence_refuses",
     ),
     Lack(
@@ -269,8 +269,8 @@ LACKS = (
         "test_given_what_minijuju_lacks_when_asked_for_then_one_sentence_refuses",
     ),
     Lack(
-        "An image of Ubuntu; a base of its own for each application",
-        "all machines are of the host's distribution; on Debian they call themselves Ubuntu 24.04",
+        "Ubuntu images, and a separate base for each application",
+        "all machines run the host's distribution; on Debian they report Ubuntu 24.04",
         "none: charms read /etc/os-release, where it says Ubuntu",
     ),
     Lack(
@@ -282,18 +282,18 @@ LACKS = (
         "After an agent's restart a peer relation may run `broken`, and `JUJU_REMOTE_APP` may be "
         "empty (a defect)",
         "never",
-        "none: not at each restart",
+        "none: intermittent",
     ),
     Lack(
         "After a reboot hooks may run before storage is mounted (a defect, juju/juju#21135)",
         "it is mounted before",
-        "none: not at each reboot",
+        "none: intermittent",
     ),
     Lack(
         "4.0: a dying unit without relations may be gone before `stop` and `remove` have run "
         "(a defect)",
         "both run",
-        "none: not at each removal",
+        "none: intermittent",
     ),
     Lack(
         "Series upgrades, payloads, metrics, `leader-set`",
@@ -302,41 +302,41 @@ LACKS = (
     ),
     Lack(
         "`juju-exec --relation`, `--remote-unit`, `--remote-app`",
-        "taken, without effect",
+        "accepted, but ignored",
         "none: no charm here uses them",
     ),
     Lack(
         "`operations` by application, unit, machine, action or status; `show-task` and "
         "`show-operation` that wait; `debug-log` by module or label",
-        "all operations, at once, and the lines of all modules: the flags have no effect",
+        "the flags are ignored: all operations and all log lines are shown at once",
         "none: jubilant sends none of these flags",
     ),
     Lack(
         "Secret backends, storage providers, resources from Charmhub, OCI images",
         "secrets in the controller; the pools `rootfs`, `tmpfs`, `loop`, and host directories for "
         "any other name; resources are uploaded",
-        "none: no way to ask",
+        "none: not observable",
     ),
     Lack(
         "`expose` opens a cloud's firewall",
-        "a mark in the status; every port is open",
+        "shown in the status; every port is open",
         "none: LXD does not either",
     ),
     Lack(
         "Credentials are checked, API and agents speak TLS on port 17070",
         "a socket in $MINIJUJU_HOME that root may use; `JUJU_API_ADDRESSES` leads nowhere",
-        "none: charms do not speak to the API",
+        "none: charms do not use the API",
     ),
     Lack(
-        "The default of a filesystem in 4.0 on LXD is the pool `lxd`, and its size is kept to "
-        "where the pool can",
-        "the pool `rootfs`; sizes are shown",
+        "On 4.0 with LXD, a filesystem defaults to the pool `lxd`, and its size is enforced if "
+        "the pool supports that",
+        "the pool `rootfs`; sizes are shown but not enforced",
         "none: tests name the pool",
     ),
     Lack(
-        "`ssh` and `scp` are OpenSSH's: keys, options, a server",
-        "a login shell by namespaces; OpenSSH's options are taken and mean nothing",
-        "none: what arrives is the same",
+        "`ssh` and `scp` use OpenSSH, with keys, options and a server",
+        "a login shell in the machine's namespaces; OpenSSH options are ignored",
+        "none: the result is the same",
     ),
 )
 """What Juju does and minijuju does not, as far as known."""
