@@ -17,7 +17,16 @@ from typing import TYPE_CHECKING
 
 import errors
 from backup import claimant as claimants
-from backup import compression, keeper_files, pins, rclone, rclone_errors, remote_settings, seal
+from backup import (
+    compression,
+    keeper_files,
+    pins,
+    rclone,
+    rclone_errors,
+    remote_settings,
+    seal,
+    unpacker,
+)
 from backup import listing as listings
 from backup import manifest as manifests
 from backup import owner as owners
@@ -30,7 +39,7 @@ from etcd import stamp as stamps
 from etcd import wal as wals
 from machine import outside, processes
 from relations import certificates, databag, juju_units, peers, s3
-from support import keeper_config, watch_messages
+from support import keeper_config, snapshot_archives, watch_messages
 from tls import authority, certificate, served
 
 if TYPE_CHECKING:
@@ -452,6 +461,25 @@ def _read_page(raw: bytes, _: pathlib.Path) -> None:
     upkeep._streaming(_text(raw))
 
 
+def _archives() -> list[bytes]:
+    """Uncompressed archives come first: in those, a mutation reaches the headers."""
+    entries = {"member/snap/db": snapshot_archives.SNAPSHOT, "member/wal/" + "0" * 120: b"log"}
+    tar, zipped = snapshot_archives.tar(entries), snapshot_archives.zip_(entries)
+    small = {"db.gz": gzip.compress(snapshot_archives.SNAPSHOT, mtime=0)}
+    seeds = [tar, zipped, snapshot_archives.tar({"a.zip": zipped}), snapshot_archives.zip_(small)]
+    return seeds + [compress(tar) for compress in snapshot_archives.COMPRESSORS.values()]
+
+
+def _read_archive(raw: bytes, folder: pathlib.Path) -> None:
+    limits = unpacker.Limits(room=8 << 20, database=4 << 20)
+    with tempfile.TemporaryFile() as file, tempfile.TemporaryDirectory(dir=folder) as name:
+        file.write(raw)
+        file.seek(0)
+        found = unpacker.extract("input", [("", file.fileno())], pathlib.Path(name), limits)
+        assert [path.name for path in pathlib.Path(name).iterdir()] == [unpacker.DATABASE]
+    assert found.name.isprintable()
+
+
 TARGETS = {
     "manifest": Target(_read_manifest, _manifests, (ValueError,)),
     "owner": Target(_read_owner, _owners, (ValueError,)),
@@ -474,6 +502,7 @@ TARGETS = {
     "bolt written": Target(_write_database, _databases, (bolt.FormatError,)),
     "live pages": Target(_copy_pages, _databases, (bolt.FormatError,)),
     "snapshot": Target(_read_snapshot, _databases, (errors.SnapshotError,)),
+    "snapshot archive": Target(_read_archive, _archives, (unpacker.UnpackError,)),
     "log": Target(_read_log, _logs, (ValueError, errors.DataError)),
     "segment": Target(_read_segment, lambda: [_segment()], (errors.ArchiveError,)),
     "segment, unpacked": Target(
