@@ -15,19 +15,28 @@ snapshot:
       type: string
       default: /home/ubuntu/etcd-snapshots
       description: Directory on the unit to save it in, an absolute path; made when it is missing.
+    keys-version:
+      type: [string, integer]
+      default: v3
+      description: Accepted for scripts written for the classic etcd charm. Only v3 is possible.
   additionalProperties: false
 
 restore:
   description: |
     Restore a snapshot on every member, in place, as a new generation of the cluster. The snapshot is
     verified before anything stops, and a restore that fails puts the old cluster back. Run it on the
-    leader. The action answers when the restore is under way; juju status tells its end.
+    leader. The action answers when the restore is under way; juju status tells its end. It returns
+    generation, revision, units, authentication (on or off after the restore), for a backup or a point in
+    time backup-id and backup-time, and a warning if the restore turns authentication off. A database that
+    does not fit quota-backend-bytes is rejected.
   params:
     path:
       type: string
       description: |
-        A snapshot file, or another cluster's member/snap/db, on this unit, as an absolute path. Without
-        path, backup-id, time and revision, the snapshot resource is restored.
+        Absolute path of a file or folder on this unit that holds one etcd database: a snapshot, plain or
+        packed with gzip, zstd, xz, bzip2, tar or zip, or a copied data directory. The format is recognised
+        by content. If path, backup-id, time and revision are all missing, the snapshot resource is
+        restored. An empty path or backup-id counts as missing.
     backup-id:
       type: string
       description: A backup on the remote, as list-backups names it, latest or proven.
@@ -59,7 +68,13 @@ restore:
     allow-missing-hash:
       type: boolean
       default: false
-      description: Accept a file without etcd's hash at its end, such as a copied member/snap/db.
+      description: |
+        Accept a single file without etcd's hash at its end, such as a copied member/snap/db. A database
+        in an archive or a folder, such as the classic charm's tarball, does not need this.
+    dry-run:
+      type: boolean
+      default: false
+      description: Check the source and return the results, with any warning, but do not restore.
   additionalProperties: false
 
 generate-client-certificates:
@@ -364,7 +379,8 @@ preview:
 
 history:
   description: |
-    Show the last changes of keys, from the archive, with revision, time and key. Nothing is changed.
+    Show the last changes of keys, from the archive, with revision, time and key. The result truncated
+    says whether count left out earlier changes. Nothing is changed.
   params:
     prefix:
       type: string
@@ -393,8 +409,8 @@ history:
 
 diff-backup:
   description: |
-    Compare the keys of a moment with the cluster as it is now, which were added, changed and deleted
-    since. The moment is restored into a scratch etcd on this unit. Nothing is changed.
+    Show which keys were added, changed and deleted since a point in time, or since a snapshot file was
+    taken. The old data is restored into a scratch etcd on this unit. Nothing is changed.
   params:
     time:
       type: string
@@ -417,8 +433,14 @@ diff-backup:
       type: string
       default: ""
       description: |
-        A new file on the unit for all of them, an absolute path; each is a line of JSON with key and
-        values in base64. Empty, none.
+        Without time and revision, the snapshot on this unit to compare, in any form that restore accepts.
+        With time or revision, the same as save-to.
+    save-to:
+      type: string
+      default: ""
+      description: |
+        Absolute path of a new file on the unit for all differences. Each is a line of JSON, with the key
+        and the values in base64.
     format:
       type: string
       enum: [table, json]
@@ -454,7 +476,7 @@ verify-backup:
     backup-id:
       type: string
       default: latest
-      description: The backup, as list-backups names it, latest or proven.
+      description: The backup, as list-backups names it, latest or proven. Empty means latest.
   additionalProperties: false
 
 delete-backup:
@@ -464,7 +486,7 @@ delete-backup:
   params:
     backup-id:
       type: string
-      description: The backup, as list-backups names it.
+      description: The backup, as list-backups names it. Empty means the latest backup.
   required: [backup-id]
   additionalProperties: false
 

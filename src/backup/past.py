@@ -16,7 +16,10 @@ import os
 import pathlib
 from typing import TYPE_CHECKING, NamedTuple
 
-from backup import archive, create, fetch, operations, proof
+import errors
+from backup import archive, create, fetch, operations, proof, snapshot_file
+from etcd import snapshot as snapshots
+from etcd import splice
 from machine import files
 
 if TYPE_CHECKING:
@@ -104,6 +107,33 @@ def opened(
         fetched = fetch.fetch(source, folder / "fetched", remote, other=other, keys=own.keys)
         with proof.opened(fetched.path, folder / "past") as online:
             yield online.each(prefix, moment.way.revision)  # its leases end meanwhile
+
+
+@contextlib.contextmanager
+def opened_file(
+    path: pathlib.Path, workdir: pathlib.Path, prefix: str
+) -> Generator[tuple[int, Iterator[responses.KeyValue]]]:
+    """Yield the revision of a snapshot file and its keys in order, from an etcd on loopback.
+
+    Args:
+        path: a snapshot in any form that `restore` accepts. It needs no hash.
+        workdir: on a disk with room for two copies of the database.
+        prefix: what the keys begin with.
+
+    Raises:
+        errors.EtcdError: the file cannot be used, or the etcd does not start.
+    """
+    with create.scratch(workdir) as folder:
+        copy = snapshot_file.copy_database(path, folder / "fetched")
+        try:
+            info = snapshots.verify(copy.path, allow_missing_hash=True)
+        except errors.EtcdError as error:
+            error.args = (str(error).replace(str(copy.path), str(path)),)
+            raise
+        if not info.hashed:
+            splice.seal(copy.path)  # the scratch etcd is restored with a hash check
+        with proof.opened(copy.path, folder / "past") as online:
+            yield info.revision, online.each(prefix, info.revision)
 
 
 def differences(

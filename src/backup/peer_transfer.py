@@ -70,7 +70,8 @@ class Share:
     def start(self, seconds: float = 3600.0, readers: str = "etcd") -> None:
         """Serve for at most `seconds` as a transient systemd service of a user made for it.
 
-        systemd opens the file. Starting again replaces what was served before.
+        systemd has opened the file when this returns, so the caller may delete it. Starting again
+        replaces what was served before.
 
         Args:
             seconds: after this the service ends by itself.
@@ -83,6 +84,7 @@ class Share:
         command = ["systemd-run", "--quiet", "--collect", f"--unit={self.unit}"]
         limits = {
             **sandbox.STRICT,
+            "Type": "exec",  # systemd-run then waits until the file is open
             "DynamicUser": "yes",
             "SupplementaryGroups": readers,
             "StandardInput": f"file:{self.file.absolute()}",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import json
 import os
@@ -9,26 +10,12 @@ import sys
 from typing import TYPE_CHECKING, Any
 
 import errors
-from commands import answering, backup_actions, certificate_actions, operations, recover
-from hook import idle, launcher, packages
+from commands import answering, backup_actions, certificate_actions, operations, recover, restore
+from hook import idle, launcher
 from hook import restore as restores
-from tls import client_archive
 
 if TYPE_CHECKING:
     import ops
-
-    from cluster import generation as generations
-
-_BROUGHT = {
-    "authentication": "authentication will be on: users, passwords and roles become those of then",
-    "alarms": "it was taken with an alarm armed, which is disarmed once the cluster is healthy",
-}
-"""What a restore brings along besides keys, for the operator."""
-_SOURCES = ("path", "backup-id", "revision", "time")
-_UNSEALED = (
-    "the backup's manifest was not sealed by this application: whether it is the one that you "
-    "mean, only its content tells"
-)
 
 
 class Actions(answering.Actions):
@@ -60,7 +47,7 @@ class Actions(answering.Actions):
             }
         )
         if launcher.RESTORE in os.environ:
-            self.framework.observe(etcd.on.update_status, self._on_ordered_restore)
+            self.framework.observe(etcd.on.update_status, self._on_admin_request)
 
     @answering.answers
     def _on_health(self, _: ops.ActionEvent) -> dict[str, Any]:
@@ -71,94 +58,37 @@ class Actions(answering.Actions):
 
     @answering.answers
     def _on_snapshot(self, event: ops.ActionEvent) -> dict[str, Any]:
+        version = str(event.params.get("keys-version", "v3"))
+        if version.strip().lower() not in ("v3", "3", ""):
+            raise answering.RefusedError(
+                f"keys-version must be v3, not {version}: this cluster has no etcd 2 keys. No "
+                "snapshot was taken"
+            )
         info = restores.take(self._charm.node(), event.params["target"])
-        return {
-            "snapshot": {
-                "path": str(info.path),
-                "size": str(info.size),
-                "sha256": info.sha256,
-                "revision": str(info.revision),
-            },
-            "copy": {"cmd": client_archive.copy_command(self._charm.unit.name, info.path)},
-        }
+        return operations.snapshot_saved(info, self._charm.unit.name).as_results()
 
     @answering.answers
     def _on_restore(self, event: ops.ActionEvent) -> dict[str, Any]:
         return self._restore(event.params)
 
-    def _on_ordered_restore(self, _: ops.UpdateStatusEvent) -> None:
-        """`etcd-admin restore` asked for it, and reads what is printed."""
+    def _on_admin_request(self, _: ops.UpdateStatusEvent) -> None:
+        """Run `etcd-admin restore` or `etcd-admin recover`, which reads the last printed line."""
+        params = json.loads(os.environ[launcher.RESTORE])
+        command = self._recover if params.pop("action", "") == "recover" else self._restore
         try:
-            told = {"results": self._restore(json.loads(os.environ[launcher.RESTORE]))}
+            answer = {"results": command(params)}
         except answering.REFUSALS as error:
-            told = {"refused": str(error)}
-        sys.stdout.write(json.dumps(told) + "\n")
+            answer = {"refused": str(error)}
+        else:
+            with contextlib.suppress(OSError):  # the next hook writes it, or reports the error
+                node = self._charm.node()
+                launcher.ensure(node.charm_dir, launcher.Place.of(node))  # for `restore --wait`
+        sys.stdout.write(json.dumps(answer) + "\n")
 
     def _restore(self, params: dict[str, Any]) -> dict[str, Any]:
-        self.refuse_without_lead("restore", params)
-        node = self._charm.node()
-        with self._charm.peers.leading():  # a large file takes long to be read
-            source, chosen = self._source(params)
-            proposal = restores.propose(
-                node,
-                source,
-                known=lambda: self._charm.backups(node).high(),
-                keep=params["target"],
-                skip_backup=params["skip-backup"],
-            )
-            restores.serve(node, proposal)
-        idle.forget()  # a look that comes before the record is told would say active again
-        self._charm.peers.set_proposal(proposal)
-        self._charm.peers.set_state("withdrawn", "")
-        waits = f"preparing the restore: 0 of {len(proposal.founders)} units ready"
-        node.say(waits)  # who waits for active again must not find it still
-        detail = proposal.detail
-        brought = [_BROUGHT[word] for word in detail.carries.split(",") if word]
-        return {
-            "generation": str(proposal.number),
-            "revision": str(detail.revision),
-            "units": ",".join(founder.unit for founder in proposal.founders),
-            "message": "; ".join(
-                [
-                    *([chosen] if chosen else []),
-                    "verified; the units restore it now, juju status tells its end",
-                    f"its revisions go on after {detail.high}, above all that were ever seen",
-                    *brought,
-                    *([_UNSEALED] if detail.authentic == "no" else []),
-                ]
-            ),
-        }
-
-    def _source(self, params: dict[str, Any]) -> tuple[generations.Detail, str]:
-        """What to restore, verified where it is a file, and what there is to say of a moment."""
-        node = self._charm.node()
-        given = [key for key in _SOURCES if params.get(key) is not None]
-        if len(given) > 1:
-            words = " and ".join(given)
-            raise answering.RefusedError(f"{words} exclude each other: give one of them")
-        if given and not params[given[0]]:
-            raise answering.RefusedError(f"{given[0]} has no value: nothing was changed")
-        if params.get("cluster-name") and given in ([], ["path"]):
-            raise answering.RefusedError(
-                "cluster-name goes with backup-id, time or revision: nothing was changed"
-            )
-        if params.get("backup-id"):
-            _, detail = self._charm.backups(node).chosen(
-                params["backup-id"], params["cluster-name"]
-            )
-            return detail, ""
-        if given and given[0] != "path":
-            return self._charm.backups(node).moment(
-                *answering.moment(params), params["cluster-name"]
-            )
-        path = params.get("path") or packages.resource(self._charm.model, "snapshot")
-        if not path:
-            raise answering.RefusedError(
-                "nothing to restore: give path=, backup-id=, time= or revision=, or attach the "
-                "snapshot resource"
-            )
-        missing = params["allow-missing-hash"]
-        return restores.propose_file(node, str(path), allow_missing_hash=missing), ""
+        internal = (launcher.ASKING, launcher.CONFIRMED)
+        self.refuse_without_lead("restore", {k: v for k, v in params.items() if k not in internal})
+        return restore.run(self._charm, params)
 
     @answering.answers
     def _on_member_list(self, event: ops.ActionEvent) -> dict[str, Any]:
@@ -251,7 +181,10 @@ class Actions(answering.Actions):
 
     @answering.answers
     def _on_recover(self, event: ops.ActionEvent) -> dict[str, Any]:
-        self.refuse_without_lead("recover", event.params)
+        return self._recover(event.params)
+
+    def _recover(self, params: dict[str, Any]) -> dict[str, Any]:
+        self.refuse_without_lead("recover", params)
         node = self._charm.node()
         try:
             with node.client() as online:
@@ -282,7 +215,7 @@ class Actions(answering.Actions):
             raise answering.RefusedError(recover.nowhere(silent))
         broken = {u.name for u in told if u.broken}  # etcd does not start from those
         best = max(disks, key=lambda name: (name not in broken, disks[name]))
-        unit = event.params["unit"] or best
+        unit = params["unit"] or best
         if unit not in disks:
             raise answering.RefusedError(
                 f"{unit} holds no data: choose one of {', '.join(sorted(disks))}"
@@ -292,7 +225,7 @@ class Actions(answering.Actions):
             for name, f in disks.items()
         }
         words = recover.loss(unit, disks, silent)
-        if not event.params["confirm"]:
+        if not params["confirm"]:
             command = f"juju run {node.unit} recover unit={unit} confirm=true"
             members, left = recover.left_behind_by(node)
             words = "; ".join(filter(None, (words, left)))

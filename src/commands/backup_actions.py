@@ -58,8 +58,14 @@ class BackupActions(answering.Actions):
     @answering.answers
     def _on_diff_backup(self, event: ops.ActionEvent) -> dict[str, Any]:
         given = event.params
-        wanted = str(given["prefix"]), given["count"], given["path"]
-        found = operations.backup_diff(self._manual(), *answering.moment(given), *wanted)
+        moment, keys = answering.moment(given), (str(given["prefix"]), given["count"])
+        snapshot, save_to = operations.diff_paths(*moment, given["path"], given.get("save-to", ""))
+        if snapshot:  # this needs no remote
+            node = self._charm.node()
+            workdir = node.root.path / "backup"
+            found = operations.file_diff(node.client, workdir, snapshot, *keys, save_to)
+        else:
+            found = operations.backup_diff(self._manual(), *moment, *keys, save_to)
         return found.as_results(given["format"])
 
     @answering.answers

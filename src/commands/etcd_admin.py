@@ -13,10 +13,11 @@ import sys
 from typing import TYPE_CHECKING, Any
 
 import errors
-from backup import create, keeper_files, worker
+from backup import create, keeper_files, snapshot_file, worker
 from backup import operations as backups
+from cluster import generation as generations
 from cluster import queries
-from commands import operations
+from commands import operations, restore_wait
 from commands.operations import Answer
 from etcd import data, report, service
 from hook import launcher
@@ -30,6 +31,18 @@ _START_WAIT = 20.0  # seconds for etcd to be ready again
 _RESTORE = 600.0  # seconds that the charm may take to propose a restore, beside reading a file
 _PASSES = 6  # how often it reads or writes that: it verifies a copy
 _INTERRUPTED = 130  # the exit code of what a person ends, as shells have it
+_WAIT = 3600  # seconds that `restore --wait` waits by default
+_SNAPSHOTS = "/home/ubuntu/etcd-snapshots"  # the default target of the snapshot action
+_GROUP_ALIASES = {
+    "backup": ("b", "backups"),
+    "member": ("members",),
+    "endpoint": ("endpoints",),
+    "alarm": ("alarms",),
+}
+
+
+class DeclinedError(errors.Error):
+    """The person at the terminal did not confirm."""
 
 
 def _health(place: launcher.Place) -> Answer:
@@ -55,7 +68,65 @@ def _certificates(_: launcher.Place) -> Answer:
     return operations.certificates(store.Store())
 
 
-def _backup_create(own: backups.Operations, take_over: bool) -> Answer:
+def _compact(place: launcher.Place, revision: int, physical: bool, yes: bool) -> Answer:
+    with place.client() as online:
+        if _must_ask(yes):
+            revision = revision or online.revision()
+            _confirm(
+                f"This discards the history of all keys before revision {revision}, in the whole "
+                "cluster. It cannot be undone, and watchers that are behind must list again."
+            )
+        return operations.compact(online, revision, physical)
+
+
+def _snapshot(place: launcher.Place, target: str, file: str = "") -> Answer:
+    """Save a snapshot in the directory `target`, or as `file`."""
+    from hook import restore as restores
+
+    name = ""
+    if file and pathlib.Path(file).is_dir():
+        target = file
+    elif file:
+        if os.path.lexists(file):
+            raise errors.TargetError(f"{file} exists already. Remove it, or choose another name")
+        target, name = os.path.split(file)
+    previous = os.umask(0o022)  # `juju scp` must enter new directories; the file stays private
+    try:
+        info = restores.save(place.client, _data_root(), target, name)
+    finally:
+        os.umask(previous)
+    return operations.snapshot_saved(info, generations.unit_name(place.member))
+
+
+def _data_root() -> data.Root:
+    return data.Root(service.unit_root() or service.DATA_ROOT)
+
+
+def _backup_diff(
+    place: launcher.Place,
+    revision: int,
+    named: str,
+    prefix: str,
+    count: int,
+    path: str,
+    save_to: str,
+) -> Answer:
+    snapshot, save_to = operations.diff_paths(revision, named, path, save_to)
+    if snapshot:  # this needs no remote
+        workdir = _data_root().path / "backup"
+        return operations.file_diff(place.client, workdir, snapshot, prefix, count, save_to)
+    return operations.backup_diff(_backups(), revision, named, prefix, count, save_to)
+
+
+def _backup_list(own: backups.Operations, cluster_name: str) -> Answer:
+    answer = operations.backup_list(own, cluster_name)
+    if not answer.data and "problems" in answer.results:  # an empty JSON list cannot carry them
+        _progress(answer.results["problems"])
+    return answer
+
+
+def _backup_create(own: backups.Operations, take_over: bool, force: bool) -> Answer:
+    del force  # fly-etcd needs it on a follower; here every unit may take a backup
     return operations.backup_create(own, _progress, take_over)
 
 
@@ -114,23 +185,104 @@ def _open(_: launcher.Place) -> Answer:
     return Answer(words, {"opened": opened})
 
 
-def _restore(_: launcher.Place, path: str | None, named: str | None, **given: Any) -> Answer:
-    """The charm does it, since a new generation is Juju's leader's to propose."""
+def _restore(
+    place: launcher.Place,
+    path: str | None,
+    named: str | None,
+    *,
+    yes: bool,
+    wait: bool,
+    timeout: int,
+    dry_run: bool,
+    **given: Any,
+) -> Answer:
+    """Ask the charm to restore, because only the Juju leader can propose a generation."""
     params = {name.replace("_", "-"): value for name, value in given.items()}
     params |= {"path": path, "time": named}
-    config, timeout = _told(), _RESTORE
-    with contextlib.suppress(OSError):  # the charm says what is wrong with it
-        size = pathlib.Path(path).stat().st_size if path else 0
-        timeout += _PASSES * size / queries.READ
-    typed = {name: value for name, value in params.items() if value is not None}
-    order = {launcher.RESTORE: json.dumps(typed)}
-    printed = juju_exec.ask(config.unit, pathlib.Path(config.charm_dir), order, timeout)
-    results = _results(printed)
+    params = {name: value for name, value in params.items() if value is not None}
+    seconds = _RESTORE + _PASSES * _expected_size(path, place) / queries.READ
+    if dry_run:
+        results = _ask_charm({**params, "dry-run": True}, seconds)
+        return Answer(results["message"], results)
+    if _must_ask(yes):
+        params = _confirm_restore(params, seconds)
+    results = _ask_charm(params, seconds)
     words = f"generation {results['generation']} from revision {results['revision']}"
-    return Answer(f"{words}, {results['message']}", results)
+    if not wait:
+        return Answer(f"{words}, {results['message']}", results)
+    _progress(results["message"])
+    restore_wait.wait(int(results["generation"]), timeout)
+    return Answer(f"restored {words}", {**results, "outcome": "restored"})
 
 
-def _results(printed: str) -> dict[str, str]:
+def _expected_size(path: str | None, place: launcher.Place) -> int:
+    """Return how many bytes the charm may have to verify."""
+    with contextlib.suppress(OSError):  # the charm says what is wrong with the file
+        if path:
+            size = pathlib.Path(path).stat().st_size
+            return max(size, place.quota) if snapshot_file.is_packed(pathlib.Path(path)) else size
+    return 0
+
+
+def _confirm_restore(params: dict[str, Any], seconds: float) -> dict[str, Any]:
+    """Show what would be restored, and return parameters that restore exactly that.
+
+    `latest` and `10m` may mean something else by the time the person has answered.
+    """
+    planned = _ask_charm({**params, launcher.ASKING: True}, seconds)
+    kept = "deleted afterwards" if params["skip-backup"] else "kept on each unit"
+    _confirm(
+        f"This replaces all data on {planned['units']} with revision {planned['revision']}. The "
+        f"current data is {kept}.\n- " + planned["message"].replace("; ", "\n- ")
+    )
+    exact = {**params, launcher.CONFIRMED: planned["fingerprint"]}
+    if params.get("backup-id"):
+        exact["backup-id"] = planned["backup-id"]
+    if exact.pop("time", ""):
+        exact["revision"] = int(planned["revision"])
+    return exact
+
+
+def _recover(_: launcher.Place, unit: str, confirm: bool) -> Answer:
+    """Ask the charm to recover. Without `confirm`, it only says what would be lost."""
+    results = _ask_charm({"action": "recover", "unit": unit, "confirm": confirm}, _RESTORE)
+    lines = [f"{name}: {held}" for name, held in results["disks"].items()]
+    lines.append(results["message"])
+    if "run" in results:
+        chosen = results["run"].partition(" unit=")[2].split()[0]
+        results["run"] = f"sudo etcd-admin recover --unit {chosen} --confirm"
+        lines.append(f"Nothing was changed. To recover, run: {results['run']}")
+    return Answer("\n".join(lines), results)
+
+
+def _must_ask(yes: bool) -> bool:
+    """Return whether a person is at a terminal and has not passed `--yes`."""
+    return not yes and all(stream and stream.isatty() for stream in (sys.stdin, sys.stdout))
+
+
+def _confirm(consequence: str) -> None:
+    """Ask the person at the terminal whether to continue.
+
+    Raises:
+        DeclinedError: the answer was not yes.
+    """
+    shown = outside.printable(consequence, len(consequence), lines=True)
+    sys.stderr.write(f"{shown}\nContinue? [y/N] ")
+    sys.stderr.flush()
+    if sys.stdin.readline().strip().lower() not in ("y", "yes"):
+        raise DeclinedError("not confirmed. Nothing was changed")
+
+
+def _ask_charm(request: dict[str, Any], seconds: float) -> dict[str, Any]:
+    """Run the charm with a request, and return its results."""
+    config = _told()
+    environment = {launcher.RESTORE: json.dumps(request)}
+    return _results(
+        juju_exec.ask(config.unit, pathlib.Path(config.charm_dir), environment, seconds)
+    )
+
+
+def _results(printed: str) -> dict[str, Any]:
     """What the charm answers in the last line that it prints.
 
     Raises:
@@ -140,7 +292,7 @@ def _results(printed: str) -> dict[str, str]:
         told: dict[str, Any] = json.loads(printed.splitlines()[-1])
     except (IndexError, ValueError) as error:
         raise backups.BackupError(
-            "the charm did not answer: whether it restores, juju status and juju debug-log tell"
+            "the charm did not answer. Check juju status and juju debug-log before you try again"
         ) from error
     if "refused" in told:
         raise backups.BackupError(str(told["refused"]))
@@ -173,28 +325,46 @@ def _remote(call: Callable[..., Answer]) -> Callable[..., Answer]:
 def parser() -> argparse.ArgumentParser:
     """The command line; what is typed has the names of the parameters of what it calls."""
     top = argparse.ArgumentParser(prog="etcd-admin", description=__doc__)
+    _add_output(top, "table")
     levels: dict[str, Any] = {"": top.add_subparsers(required=True, metavar="VERB")}
 
-    def verb(typed: str, words: str, call: Callable[..., Answer]) -> argparse.ArgumentParser:
+    def verb(
+        typed: str, words: str, call: Callable[..., Answer], aliases: Sequence[str] = ()
+    ) -> argparse.ArgumentParser:
         above, _, name = typed.rpartition(" ")
         if above not in levels:
-            group = levels[""].add_parser(above, help=f"{above}s")
-            levels[above] = group.add_subparsers(required=True, metavar="VERB")
-        made = levels[above].add_parser(name, help=words, description=words)
-        made.add_argument("-o", "--output", choices=("table", "json"), default="table")
+            others = _GROUP_ALIASES.get(above, ())
+            if group := levels[""].choices.get(above):  # a verb that also has verbs below it
+                levels[above] = group.add_subparsers(metavar="VERB")
+            else:
+                group = levels[""].add_parser(above, aliases=others, help=f"{above}s")
+                _add_output(group)
+                levels[above] = group.add_subparsers(required=True, metavar="VERB")
+        made = levels[above].add_parser(name, aliases=aliases, help=words, description=words)
+        _add_output(made)
         made.set_defaults(call=call)
         return made
 
     _add_cluster(verb)
     _add_backups(verb)
+    _add_restores(verb)
     _add_moments(verb)
     return top
+
+
+def _add_output(made: argparse.ArgumentParser, default: str = argparse.SUPPRESS) -> None:
+    """Accept `-o` at this level. Only the top level has a default, so any level can set it."""
+    made.add_argument("-o", "--output", type=str.lower, choices=("table", "json"), default=default)
+
+
+def _add_yes(made: argparse.ArgumentParser) -> None:
+    made.add_argument("-y", "--yes", action="store_true", help="do not ask on a terminal")
 
 
 def _add_cluster(verb: Callable[..., argparse.ArgumentParser]) -> None:
     which = "name or hexadecimal ID"
     healthy = "how the cluster is, in words; exit code 1 while it is not healthy"
-    verb("health", healthy, _health)
+    verb("health", healthy, _health, ("cluster-health",))
     verb("member list", "the members that etcd knows", _etcd(operations.member_list))
     made = verb("member remove", "remove a member, unless it costs the quorum", _member_remove)
     made.add_argument("wanted", metavar="member", help=which)
@@ -218,7 +388,8 @@ def _add_cluster(verb: Callable[..., argparse.ArgumentParser]) -> None:
     )
     verb("alarm list", "armed alarms", _etcd(operations.alarm_list))
     verb("alarm disarm", "disarm all alarms", _etcd(operations.alarm_disarm))
-    made = verb("compact", "forget the history before a revision", _etcd(operations.compact))
+    made = verb("compact", "forget the history before a revision", _compact)
+    _add_yes(made)
     made.add_argument("revision", nargs="?", type=_whole(0), default=0, help="0, the newest")
     made.add_argument("--no-physical", dest="physical", action="store_false", help="do not wait")
     made = verb("defrag", "one member after another, the leader last", _defrag)
@@ -231,7 +402,8 @@ def _add_backups(verb: Callable[..., argparse.ArgumentParser]) -> None:
     made.add_argument(
         "--take-over", action="store_true", help="make another application's folder this one's"
     )
-    made = verb("backup list", "the backups on the remote", _remote(operations.backup_list))
+    made.add_argument("--force", action="store_true", help="ignored; accepted as in fly-etcd")
+    made = verb("backup list", "the backups on the remote", _remote(_backup_list))
     _of_folder(made)
     made = verb(
         "backup verify",
@@ -248,16 +420,37 @@ def _add_backups(verb: Callable[..., argparse.ArgumentParser]) -> None:
     made.add_argument("wanted", metavar="backup-id", help=listed)
 
 
+def _add_restores(verb: Callable[..., argparse.ArgumentParser]) -> None:
+    made = verb("snapshot", "save a snapshot on this unit", _snapshot)
+    made.add_argument("--target", type=_absolute, default=_SNAPSHOTS, help="the directory")
+    made = verb("snapshot save", "save a snapshot under a given name", _snapshot)
+    made.add_argument("file", nargs="?", type=_absolute, default="", help="a new file")
+    for typed in ("restore", "backup restore"):
+        made = verb(typed, "restore a backup, a point in time or a file on every member", _restore)
+        made.add_argument(
+            "backup_id", metavar="backup-id", nargs="?", help="as backup list names it"
+        )
+        made.add_argument("--path", type=_absolute, help="a file or folder on this unit instead")
+        _of_moment(made)
+        made.set_defaults(named=None, revision=None)  # so that an empty --time can be rejected
+        _of_folder(made)
+        made.add_argument("--target", default="", help="where the replaced data is kept")
+        made.add_argument("--skip-backup", action="store_true", help="do not keep it")
+        made.add_argument("--allow-missing-hash", action="store_true", help="for a member/snap/db")
+        made.add_argument("--dry-run", action="store_true", help="check it, but do not restore")
+        made.add_argument(
+            "--wait", action="store_true", help="wait for the outcome; exit code 1 if it fails"
+        )
+        made.add_argument(
+            "--timeout", type=_whole(1), default=_WAIT, help=f"seconds to wait (default {_WAIT})"
+        )
+        _add_yes(made)
+    made = verb("recover", "start the cluster again from one disk after quorum is lost", _recover)
+    made.add_argument("--unit", default="", help="whose disk; by default the newest")
+    made.add_argument("--confirm", action="store_true", help="do it; otherwise only describe it")
+
+
 def _add_moments(verb: Callable[..., argparse.ArgumentParser]) -> None:
-    made = verb("restore", "restore a backup or a file on every member", _restore)
-    made.add_argument("backup_id", metavar="backup-id", nargs="?", help="as backup list names it")
-    made.add_argument("--path", type=_absolute, help="a file on this unit instead")
-    _of_moment(made)
-    made.set_defaults(named=None, revision=None)  # "" is what somebody typed
-    _of_folder(made)
-    made.add_argument("--target", default="", help="where the replaced data is kept")
-    made.add_argument("--skip-backup", action="store_true", help="do not keep it")
-    made.add_argument("--allow-missing-hash", action="store_true", help="for a member/snap/db")
     made = verb("preview", "the changes around a moment", _remote(operations.preview))
     _of_moment(made)
     made.add_argument(
@@ -269,12 +462,16 @@ def _add_moments(verb: Callable[..., argparse.ArgumentParser]) -> None:
     made.add_argument("--since", default="1d", help="as --time of preview")
     made.add_argument("--count", type=_whole(1, 1000), default=100, help="so many changes")
     _of_folder(made)
-    made = verb("backup diff", "what differs from a moment", _remote(operations.backup_diff))
+    made = verb("backup diff", "what differs from a point in time or a file", _backup_diff)
     made.add_argument("prefix", nargs="?", type=text, default="", help="of the keys")
     _of_moment(made)
     made.add_argument("--count", type=_whole(0, 1000), default=100, help="so many keys are shown")
     made.add_argument(
-        "--path", type=_absolute, default="", help="a new file for all, with their values"
+        "--path", type=_absolute, default="",
+        help="the snapshot to compare; with --time or --revision, the same as --save-to",
+    )  # fmt: skip
+    made.add_argument(
+        "--save-to", type=_absolute, default="", help="a new file for all, with their values"
     )
     made = verb("undelete", "bring deleted keys back", _remote(_undelete))
     made.add_argument("prefix", type=text, help="of the keys")

@@ -8,6 +8,10 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import json
+import math
+import pathlib
+import shlex
 import time
 from typing import TYPE_CHECKING, Any
 
@@ -18,15 +22,18 @@ from backup import operations as backups
 from cluster import gates, upgrading
 from cluster import upgrade as upgrades
 from etcd import cluster_health, data, membership, report, service, upkeep
-from tls import certificate, inventory
+from tls import certificate, client_archive, inventory
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
 
-    from backup import recorded
+    from backup import moments, past, recorded
     from cluster import view as views
     from etcd import client as clients
+    from etcd import snapshot as snapshots
     from tls import store
+
+_LONG_JSON = 100_000  # characters; Juju accepts about 128 KiB in one result
 
 
 @frozen.dataclass
@@ -52,7 +59,19 @@ class Answer:
     def as_results(self, form: str = "table") -> dict[str, Any]:
         """The results of an action, in the `format` that was asked for."""
         text = report.to_json(self.data) if form == "json" else self.words
+        if form == "json" and len(text) > _LONG_JSON:
+            text = json.dumps(self.data, separators=(",", ":"), sort_keys=True)
         return {**({self.shown: text} if self.shown else {}), **self.results}
+
+
+def _with_summary(
+    records: list[dict[str, Any]], summary: Mapping[str, Any]
+) -> list[dict[str, Any]]:
+    """Add facts about a whole list to its first record.
+
+    Existing programs expect the JSON to be a list of records, so there is no other place for them.
+    """
+    return [{**records[0], **summary}, *records[1:]] if records else records
 
 
 # The cluster.
@@ -155,6 +174,28 @@ def defrag(online: clients.Client, wanted: str, own: str, say: Callable[[str], N
     return Answer(report.defrag_table(done), report.defrag_records(done), reclaimed, "members")
 
 
+def snapshot_saved(info: snapshots.SnapshotInfo, unit: str) -> Answer:
+    """Describe a snapshot that was saved on `unit`, with a command that fetches it."""
+    from hook import restore as restores
+
+    if restores.can_be_copied(info.path):
+        command = client_archive.copy_command(unit, info.path)
+    else:  # a pseudo-terminal would change the bytes
+        read = shlex.quote(shlex.join(("sudo", "cat", str(info.path))))
+        command = (
+            f"(umask 077; juju ssh --pty=false {unit} {read} > {shlex.quote(info.path.name)})"
+        )
+    snapshot = {
+        "path": str(info.path),
+        "size": str(info.size),
+        "sha256": info.sha256,
+        "revision": str(info.revision),
+    }
+    results = {"snapshot": snapshot, "copy": {"cmd": command}}
+    words = f"saved {info.path}, revision {info.revision}, {report.size(info.size)}"
+    return Answer(f"{words}\nTo fetch it, run: {command}", results, results)
+
+
 def check_release(view: views.View) -> Answer:
     """What speaks for and against having all units run the release that they have staged."""
     found, asked = gates.of(view), upgrading.asked(view)
@@ -213,12 +254,29 @@ def backup_create(own: backups.Operations, say: Callable[[str], None], take_over
 def backup_list(own: backups.Operations, cluster_name: str) -> Answer:
     """What can be restored, and the backups on the remote."""
     found = own.moments(cluster_name)
-    table, records = backups.table(found.listing), backups.records(found.listing)
+    listing = found.listing
+    summary = {
+        "recoverable": [_window_record(each) for each in found.windows] if found.segments else [],
+        "gaps": list(found.gaps) if found.segments else [],
+        "owner": listing.owner.words if listing.owner else None,
+        "problems": list(listing.problems),
+    }
+    table, records = backups.table(listing), _with_summary(backups.records(listing), summary)
+    results = {"problems": "; ".join(listing.problems)} if listing.problems else {}
     if not found.segments:
-        return Answer(table, records, shown="backups")
-    window = {"recoverable": found.words, "gaps": "; ".join(found.gaps)}
-    words = "\n".join([found.words, *found.gaps, table])
-    return Answer(words, records, window, "backups")
+        return Answer(table, records, results, "backups")
+    results |= {"recoverable": found.words, "gaps": "; ".join(found.gaps)}
+    return Answer("\n".join([found.words, *found.gaps, table]), records, results, "backups")
+
+
+def _window_record(window: moments.Window) -> dict[str, Any]:
+    return {
+        "cluster-id": f"{window.cluster_id:x}",
+        "first-revision": window.first,
+        "last-revision": window.last,
+        "from": manifests.stamp(math.ceil(window.began)),
+        "to": manifests.stamp(window.ended),
+    }
 
 
 def preview(
@@ -229,7 +287,7 @@ def preview(
 
     middle, changes = chosen.preview(own, revision, named, count, cluster_name)
     words = f"revision {middle} is the newest of that moment"
-    return _changes(changes, words, {"moment": words})
+    return _changes(changes, words, {"moment": words}, {"moment-revision": middle})
 
 
 def history(
@@ -238,12 +296,21 @@ def history(
     """The last changes of keys."""
     from backup import chosen
 
-    changes = chosen.history(own, prefix, since, count, cluster_name)
-    return _changes(changes, f"the last {len(changes)} changes of {prefix!r} since {since}")
+    changes = chosen.history(own, prefix, since, count + 1, cluster_name)
+    truncated, changes = len(changes) > count, changes[-count:]
+    words = f"the last {len(changes)} changes of {prefix!r} since {since}"
+    if truncated:
+        words += "; earlier changes are left out: raise count, or give a longer prefix"
+    return _changes(
+        changes, words, {"truncated": str(truncated).lower()}, {"truncated": truncated}
+    )
 
 
 def _changes(
-    changes: Iterable[recorded.Change], words: str, results: Mapping[str, str] | None = None
+    changes: Iterable[recorded.Change],
+    words: str,
+    results: Mapping[str, str],
+    summary: Mapping[str, Any],
 ) -> Answer:
     rows = [
         (
@@ -256,26 +323,72 @@ def _changes(
     ]
     columns = ("REVISION", "CAME AT", "WHAT", "KEY")
     records = [dict(zip(("revision", "at", "what", "key"), row, strict=True)) for row in rows]
-    return Answer(f"{report.table(columns, rows)}\n{words}", records, results or {}, "changes")
+    table = report.table(columns, rows)
+    return Answer(f"{table}\n{words}", _with_summary(records, summary), results, "changes")
 
 
 def backup_diff(
     own: backups.Operations, revision: int, named: str, prefix: str, count: int, path: str
 ) -> Answer:
-    """What differs between a moment and the cluster as it is now."""
+    """Compare a point in time with the cluster. `path` is a new file for all differences."""
     from backup import chosen, past
 
     moment = chosen.choose(own, revision, named)
     with past.opened(own, moment, prefix) as then, own.cluster.client() as now:
-        found = past.differences(then, now.each(prefix))
-        told = past.told(found, count, path)
+        told = past.told(past.differences(then, now.each(prefix)), count, path)
+    return _differences(told, moment.words, moment.way.revision, path)
+
+
+def file_diff(
+    connect: Callable[[], contextlib.AbstractContextManager[clients.Client]],
+    workdir: pathlib.Path,
+    path: str,
+    prefix: str,
+    count: int,
+    save_to: str,
+) -> Answer:
+    """Compare a snapshot file, in any form that `restore` accepts, with the cluster."""
+    from backup import past
+
+    with (
+        connect() as now,
+        past.opened_file(pathlib.Path(path), workdir, prefix) as (revision, then),
+    ):
+        told = past.told(past.differences(then, now.each(prefix)), count, save_to)
+    return _differences(told, f"revision {revision} in {path}", revision, save_to)
+
+
+def diff_paths(revision: int, named: str, path: str, save_to: str) -> tuple[str, str]:
+    """Return the snapshot to compare and the file to write, each "" if there is none.
+
+    With a time or a revision, `path` is another name for `save-to`. Otherwise it is the snapshot.
+
+    Raises:
+        backups.BackupError: the parameters contradict each other, or name nothing to compare.
+    """
+    if not revision and not named:
+        if not path:
+            raise backups.BackupError("give a time, a revision, or the path of a snapshot")
+        return path, save_to
+    if path and (save_to or pathlib.Path(path).exists()):
+        raise backups.BackupError(
+            f"with a time or a revision, path names a new file for the differences, and {path} "
+            "cannot be that. To compare a snapshot file, leave out the time and the revision"
+        )
+    return "", path or save_to
+
+
+def _differences(told: past.Told, source: str, revision: int, saved_to: str) -> Answer:
     rows = [(each.what, _text(each.key)) for each in told.first]
-    records = [{"what": what, "key": key} for what, key in rows]
-    counts = {what: str(told.counts[what]) for what in ("added", "changed", "deleted")}
+    counts = {what: told.counts[what] for what in ("added", "changed", "deleted")}
     words = ", ".join(f"{number} {what}" for what, number in counts.items())
-    words = f"since {moment.words}: {words}" + (f"; all of them are in {path}" if path else "")
+    words = f"since {source}: {words}" + (f"; all of them are in {saved_to}" if saved_to else "")
+    truncated = len(rows) < sum(counts.values())
+    summary = {"counts": counts, "moment-revision": revision, "truncated": truncated}
+    records = _with_summary([{"what": what, "key": key} for what, key in rows], summary)
+    results = {**{what: str(number) for what, number in counts.items()}, "moment": words}
     table = report.table(("SINCE THEN", "KEY"), rows)
-    return Answer(f"{table}\n{words}", records, {**counts, "moment": words}, "differences")
+    return Answer(f"{table}\n{words}", records, results, "differences")
 
 
 def undelete(
@@ -307,8 +420,8 @@ def _text(key: bytes) -> str:
 
 
 def backup_verify(own: backups.Operations, wanted: str) -> Answer:
-    """Prove a backup in a scratch etcd on this unit."""
-    manifest, found = own.verify(wanted)
+    """Verify a backup in a scratch etcd on this unit. An empty ID means the latest."""
+    manifest, found = own.verify(wanted or "latest")
     keys = {"backup": backups.backup_keys(manifest), "proof": backups.proof_keys(found)}
     proof = keys["proof"]
     words = f"{manifest.id} is proven in {proof['seconds']} s: its hash is {proof['hash']}"
@@ -316,10 +429,13 @@ def backup_verify(own: backups.Operations, wanted: str) -> Answer:
 
 
 def backup_delete(own: backups.Operations, wanted: str) -> Answer:
-    """Delete a backup."""
-    manifest, lost, stays = own.delete(wanted)
+    """Delete a backup. An empty ID means the latest."""
+    manifest, lost, stays = own.delete(wanted or "latest")
     deleted = {"deleted": manifest.id}
     words = f"deleted {manifest.id}"
+    if not wanted:
+        deleted["warning"] = "backup-id was empty, which means the latest backup"
+        words += f"; {deleted['warning']}"
     if lost:
         deleted["unreachable"] = lost
         words += f"; revisions {lost} cannot be restored any more"

@@ -119,7 +119,7 @@ def verify(
     if not hashed and not allow_missing_hash:
         raise errors.BadHashError(
             f"{path} has no hash at its end: it lost it, or is a copy of a member's database; "
-            "allow-missing-hash restores it unproven"
+            "allow-missing-hash restores it without one"
         )
     return SnapshotInfo(
         path=path,
@@ -156,6 +156,16 @@ def revision(path: pathlib.Path) -> int:
     """
     with _opened(path) as file:
         return _facts_of(path, file).revision
+
+
+def database_size(path: pathlib.Path) -> int:
+    """Return the bytes that etcd counts against its quota after it has restored this snapshot.
+
+    Raises:
+        errors.SnapshotError: the file is not a database.
+    """
+    with _opened(path) as file:
+        return file.meta.size
 
 
 def refuse_newer(path: pathlib.Path, *, empty: bool = False) -> None:
@@ -346,24 +356,9 @@ def _opened(path: pathlib.Path) -> Generator[bolt.File]:
     except bolt.FormatError as error:
         if path.stat().st_size == 0:
             raise errors.SnapshotError(f"{path} is empty") from error
-        raise errors.ForeignFileError(f"{path} is not an etcd snapshot{_kind(path)}") from error
+        raise errors.ForeignFileError(f"{path} is not an etcd snapshot") from error
     with file:
         yield file
-
-
-def _kind(path: pathlib.Path) -> str:
-    with path.open("rb") as file:
-        start = file.read(8)
-    for magic, kind in (
-        (b"\x1f\x8b", "gzip"),
-        (b"\x28\xb5\x2f\xfd", "zstd"),
-        (b"\xfd7zXZ", "xz"),
-        (b"PK", "zip"),
-        (b"BZh", "bzip2"),
-    ):
-        if start.startswith(magic):
-            return f": unpack it first, it is compressed ({kind})"
-    return ""
 
 
 def _hash(path: pathlib.Path, size: int, hashed: bool) -> str:

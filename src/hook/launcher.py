@@ -34,6 +34,10 @@ RESTORE = "ETCD_ADMIN_RESTORE"
 The request holds the parameters of the `restore` action, or of `recover` if it has the key
 `"action": "recover"`.
 """
+ASKING = "asking"
+"""Key in a request: only describe the restore, because a person has yet to confirm it."""
+CONFIRMED = "confirmed"
+"""Key in a request: the fingerprint of the source that the person has confirmed."""
 
 _ETCDCTL_ENV = """\
 # Written by the charm; changes made here are lost. As root, run: . {path}

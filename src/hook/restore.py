@@ -6,11 +6,13 @@ import contextlib
 import dataclasses
 import datetime
 import itertools
+import math
 import os
 import pathlib
 import pwd
 import secrets
 import shutil
+import stat
 import tempfile
 import time
 import urllib.parse
@@ -18,7 +20,16 @@ from typing import TYPE_CHECKING
 
 import errors
 import frozen
-from backup import create, fetch, keeper_files, operations, peer_transfer, rclone_errors
+from backup import (
+    create,
+    fetch,
+    keeper_files,
+    operations,
+    peer_transfer,
+    rclone_errors,
+    snapshot_file,
+    unpacker,
+)
 from cluster import generation as generations
 from cluster import queries, restoring, revisions
 from etcd import data, service
@@ -36,6 +47,25 @@ if TYPE_CHECKING:
 
 MARGIN = 64 * 1024**2  # bytes that must stay free
 _PERSON = "ubuntu"  # whom juju scp and juju ssh log in as
+_LARGEST_REQUEST = 1536 << 10  # bytes; etcd rejects a write that would cross its quota
+_GIB = 1 << 30
+
+
+class QuotaError(errors.TargetError):
+    """The restored database would be too large for `quota-backend-bytes`."""
+
+
+@frozen.dataclass
+class VerifiedFile:
+    """A private, verified copy of the database in an operator's file or folder.
+
+    Attributes:
+        copy: where it is, and how it was packed.
+        info: what it holds.
+    """
+
+    copy: snapshot_file.Copy
+    info: snapshots.SnapshotInfo
 
 
 @frozen.dataclass
@@ -57,14 +87,34 @@ def take(node: units.Node, target: str) -> snapshots.SnapshotInfo:
     Raises:
         errors.EtcdError: the directory cannot be used, or no snapshot could be had.
     """
+    return save(node.client, node.root, target)
+
+
+def save(
+    connect: Callable[[], contextlib.AbstractContextManager[clients.Client]],
+    root: data.Root,
+    target: str,
+    file_name: str = "",
+) -> snapshots.SnapshotInfo:
+    """Save a verified snapshot. No existing file is replaced.
+
+    Args:
+        connect: opens a connection to the cluster.
+        root: this unit's data, inside which no snapshot may be saved.
+        target: the directory; it is created if necessary.
+        file_name: by default, a name with the time. A number is added if the name is taken.
+
+    Raises:
+        errors.EtcdError: the directory cannot be used, or no snapshot could be had.
+    """
     directory = pathlib.Path(target)
     if not directory.is_absolute():
         raise errors.TargetError(f"target {target!r} is not an absolute path: nothing was written")
-    _refuse_data(node.root, directory)
+    _refuse_data(root, directory)
     now = datetime.datetime.now(datetime.timezone.utc)
     try:
-        with files.reached(directory, create=True) as there, node.client() as client:
-            name = _free_name(f"etcd-{now:%Y%m%d-%H%M%S}", there)
+        with files.reached(directory, create=True) as there, connect() as client:
+            name = file_name or _free_name(f"etcd-{now:%Y%m%d-%H%M%S}", there)
             need = client.status().db_size + MARGIN
             free = files.free_bytes(files.through(there))
             if free < need:
@@ -113,7 +163,7 @@ def _taken(
 
 
 @contextlib.contextmanager
-def _called(shown: pathlib.Path, path: pathlib.Path) -> Generator[None]:
+def _called(shown: pathlib.Path | str, path: pathlib.Path) -> Generator[None]:
     """Errors of a file call it by the name that the operator knows."""
     try:
         yield
@@ -160,26 +210,87 @@ def _owner(there: int) -> str | None:
     return None
 
 
-def propose_file(
-    node: units.Node, path: str, *, allow_missing_hash: bool = False
-) -> generations.Detail:
-    """What a record says of a snapshot file on this unit, verified.
+def can_be_copied(path: pathlib.Path) -> bool:
+    """Return whether `juju scp`, which runs as the user ubuntu, can read a saved snapshot."""
+    try:
+        uid = pwd.getpwnam(_PERSON).pw_uid
+        folders = [folder.stat() for folder in {*path.parents, *path.resolve().parents}]
+        owned = path.stat().st_uid == uid
+    except (KeyError, OSError):
+        return False
+    return owned and all(
+        each.st_mode & (stat.S_IXUSR if each.st_uid == uid else stat.S_IXOTH) for each in folders
+    )
 
-    A copy of root's is verified, as the file may be another one's to change: who restores it
-    compares that with the sha256 of this one. Where there are other units, the file is to be
-    served to them (`serve`).
+
+@contextlib.contextmanager
+def verified_file(
+    node: units.Node, path: str, *, allow_missing_hash: bool = False
+) -> Generator[VerifiedFile]:
+    """Copy or unpack the database at `path`, verify the copy, and delete it afterwards.
+
+    A copy is verified because another user may be able to change the original. Every unit compares
+    what it restores with the SHA-256 of this copy.
+
+    A database from an archive or a folder needs no hash, because a copy of `member/snap/db` never
+    has one. A single file without a hash may be a truncated snapshot, so it needs
+    `allow_missing_hash`. Every page is checked in both cases.
 
     Raises:
-        errors.EtcdError: the file cannot be used.
+        errors.EtcdError: the file cannot be restored on this cluster.
     """
-    shown = pathlib.Path(path)
-    with _copied(node, shown) as copy, _called(shown, copy):
-        info = snapshots.verify(
-            copy,
-            binary_version=service.version(),
-            allow_missing_hash=allow_missing_hash,
-            empty=upgrades.is_empty(node),
-        )
+    folder = node.fetched / "given"
+    try:
+        copy = _copy_database(node, pathlib.Path(path), folder)
+        with _called(f"{copy.name} in {path}" if copy.name else path, copy.path):
+            info = snapshots.verify(
+                copy.path,
+                binary_version=service.version(),
+                allow_missing_hash=allow_missing_hash or copy.archived,
+                empty=upgrades.is_empty(node),
+            )
+        check_quota(node, snapshots.database_size(copy.path))
+        yield VerifiedFile(copy, info)
+    finally:
+        shutil.rmtree(folder, ignore_errors=True)
+        with contextlib.suppress(OSError):  # a restore that is under way has files there
+            node.fetched.rmdir()
+
+
+def _copy_database(
+    node: units.Node, path: pathlib.Path, folder: pathlib.Path
+) -> snapshot_file.Copy:
+    try:
+        return snapshot_file.copy_database(path, folder, node.settings.quota_bytes)
+    except unpacker.UnpackError as error:
+        if error.reason is unpacker.Reason.TOO_LARGE:
+            check_quota(node, error.size)  # otherwise the disk is too small
+        raise
+
+
+def check_quota(node: units.Node, size: int) -> None:
+    """Reject a database of `size` bytes if the restored cluster would accept no writes.
+
+    Raises:
+        QuotaError: the quota leaves no room for a write.
+    """
+    quota = node.settings.quota_bytes
+    if size + _LARGEST_REQUEST < quota:
+        return
+    application = node.unit.rpartition("/")[0]
+    enough = math.ceil(size * 1.25 / _GIB) * _GIB
+    raise QuotaError(
+        f"the database to restore has {math.ceil(size / 2**20)} MiB and quota-backend-bytes is "
+        f"{quota >> 20} MiB, so the cluster would accept no writes. Nothing was changed. Run "
+        f"`juju config {application} quota-backend-bytes={enough}`, then restore again"
+    )
+
+
+def file_detail(node: units.Node, path: str, info: snapshots.SnapshotInfo) -> generations.Detail:
+    """Return the generation record's description of a verified file on this unit.
+
+    If there are other units, the caller must serve the file to them with `serve`.
+    """
     detail = generations.Detail(
         unit=node.unit,
         path=path,
@@ -189,24 +300,10 @@ def propose_file(
         sha256=info.sha256,
     )
     if any(unit.alive and unit.name != node.unit for unit in node.peers.units()):
-        share = _share(node, shown, peer_transfer.free_port(node.addresses.peer_bind))
+        port = peer_transfer.free_port(node.addresses.peer_bind)
+        share = _share(node, pathlib.Path(path), port)
         return dataclasses.replace(detail, source="share", url=share.url)
     return detail
-
-
-@contextlib.contextmanager
-def _copied(node: units.Node, path: pathlib.Path) -> Generator[pathlib.Path]:
-    """A copy of a file, on the file system of the data, that nobody else can change."""
-    folder = node.fetched / "given"
-    try:
-        fetched = fetch.fetch(fetch.File(str(path.absolute())), folder)
-        yield fetched.path
-    except rclone_errors.RemoteError as error:
-        raise errors.SnapshotError(f"{error}; nothing was changed") from error
-    finally:
-        shutil.rmtree(folder, ignore_errors=True)
-        with contextlib.suppress(OSError):  # a restore that is under way has files there
-            node.fetched.rmdir()
 
 
 def _share(node: units.Node, path: pathlib.Path, port: int) -> peer_transfer.Share:
@@ -214,10 +311,18 @@ def _share(node: units.Node, path: pathlib.Path, port: int) -> peer_transfer.Sha
     return peer_transfer.Share(path, at.peer, at.peer_bind, port, *node.peer_files())
 
 
-def serve(node: units.Node, proposal: generations.Generation) -> None:
+def serve(
+    node: units.Node, proposal: generations.Generation, unpacked: pathlib.Path | None = None
+) -> None:
     """Serve this unit's file to the other founders, over mutual TLS, until `end_share`.
 
     Nothing may refuse the proposal after this: it takes the place of what was served before.
+
+    Args:
+        node: this unit.
+        proposal: the restore.
+        unpacked: the file to serve if the proposal names a packed one. It may be deleted as soon
+            as this returns; its disk space is freed when the share ends.
 
     Raises:
         rclone_errors.RemoteError: it cannot be served.
@@ -225,7 +330,7 @@ def serve(node: units.Node, proposal: generations.Generation) -> None:
     if _is_shared_by(node, proposal):
         port = urllib.parse.urlsplit(proposal.detail.url).port or 0
         seconds = restoring.patience(proposal, node.settings.policy)
-        _share(node, pathlib.Path(proposal.detail.path), port).start(seconds)
+        _share(node, unpacked or pathlib.Path(proposal.detail.path), port).start(seconds)
 
 
 def end_share(node: units.Node) -> None:
@@ -254,7 +359,7 @@ def propose(
 
     Args:
         node: this unit, Juju's leader.
-        detail: of a file (`propose_file`) or of a backup (`backups.Backups.chosen`).
+        detail: of a file (`file_detail`) or of a backup (`backups.Backups.chosen`).
         known: the highest revision that the backups know of, asked where the cluster is silent
             and `detail` does not tell it.
         keep: directory for the replaced data, "" beside the data.
@@ -431,18 +536,40 @@ def _opened(node: units.Node, proposal: generations.Generation) -> Generator[Sou
     bump = revisions.high(proposal) - detail.revision
     try:
         _refuse_full(node, detail.size * 2 + MARGIN)
-        remotes = node.remote(detail) if detail.folder and node.remote else (None, None)
-        fetched = fetch.fetch(
-            _source(node, detail),
-            directory,
-            remote=remotes[0],
-            tls=node.peer_files(),
-            other=remotes[1],
-            keys=node.peers.ensure_backup_keys(keeper_files.keys()),
-        )
-        snapshots.refuse_newer(fetched.path, empty=upgrades.is_empty(node))
-        yield Source(fetched.path, bump)
+        path = _fetch(node, detail, directory)
+        snapshots.refuse_newer(path, empty=upgrades.is_empty(node))
+        # The size of a point in time is known only now. After a total loss, a cluster that can
+        # be read is better than none, so the quota only protects existing data.
+        if _has_current_data(node):
+            check_quota(node, snapshots.database_size(path))
+        yield Source(path, bump)
     except (rclone_errors.RemoteError, operations.BackupError) as error:
         raise errors.EtcdError(str(error)) from error
     finally:
         shutil.rmtree(directory, ignore_errors=True)
+
+
+def _fetch(node: units.Node, detail: generations.Detail, directory: pathlib.Path) -> pathlib.Path:
+    """Bring the snapshot that a record names into `directory`, and return its path."""
+    if detail.unit == node.unit and snapshot_file.is_packed(pathlib.Path(detail.path)):
+        path = _copy_database(node, pathlib.Path(detail.path), directory).path
+        if files.sha256(path) != detail.sha256:
+            raise errors.BadHashError(f"{detail.path} has changed since it was verified")
+        return path
+    remotes = node.remote(detail) if detail.folder and node.remote else (None, None)
+    return fetch.fetch(
+        _source(node, detail),
+        directory,
+        remote=remotes[0],
+        tls=node.peer_files(),
+        other=remotes[1],
+        keys=node.peers.ensure_backup_keys(keeper_files.keys()),
+    ).path
+
+
+def _has_current_data(node: units.Node) -> bool:
+    """Return whether a living unit holds data of the committed generation."""
+    committed = node.peers.generation()
+    return committed is not None and any(
+        unit.alive and unit.token == committed.token for unit in node.peers.units()
+    )

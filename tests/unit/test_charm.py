@@ -21,7 +21,7 @@ from cluster import generation as generations
 from cluster import plan as plans
 from cluster import reasons
 from cluster import view as views
-from commands import actions, answering, backup_actions, etcd_admin, operations, recover
+from commands import answering, backup_actions, etcd_admin, operations, recover, restore
 from etcd import data, install, service, upkeep
 from etcd import stamp as stamps
 from hook import certificates as unit_certificates
@@ -472,33 +472,6 @@ def test_given_nothing_to_restore_when_asked_then_it_says_what_to_give(
     assert "snapshot resource" in caught.value.message
 
 
-@pytest.mark.parametrize(
-    ("params", "words"),
-    [
-        ({"backup-id": ""}, "backup-id has no value"),
-        ({"path": ""}, "path has no value"),
-        ({"time": "", "cluster-name": "old"}, "time has no value"),
-        ({"cluster-name": "old"}, "cluster-name goes with backup-id, time or revision"),
-        ({"cluster-name": "old", "path": "/b.db"}, "cluster-name goes with"),
-    ],
-)
-def test_given_an_attached_snapshot_when_another_source_is_meant_then_it_is_not_restored(
-    context: testing.Context,
-    monkeypatch: pytest.MonkeyPatch,
-    tmp_path: pathlib.Path,
-    params: dict,
-    words: str,
-):
-    """What a script asks for whose variable is empty; Juju never lets go of a resource."""
-    monkeypatch.setattr(restores, "propose_file", lambda *_, **__: pytest.fail("restored"))
-    (tmp_path / "snapshot.db").write_text("of last year")
-    resource = testing.Resource(name="snapshot", path=tmp_path / "snapshot.db")
-    given = {"cluster-name": "", "allow-missing-hash": False, **params}
-    before = state(leader=True, resources={resource})
-    with pytest.raises(testing.ActionFailed, match=words):
-        context.run(context.on.action("restore", params=given), before)
-
-
 def test_given_a_restore_when_it_answers_then_the_status_is_not_active_any_more(
     context: testing.Context, monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path
 ):
@@ -509,7 +482,7 @@ def test_given_a_restore_when_it_answers_then_the_status_is_not_active_any_more(
     detail = generations.Detail(high=9, revision=5)
     founders = (generations.Founder("etcd/0", "https://198.18.0.10:2380"),)
     proposal = generations.Generation(2, "two", generations.Source.BACKUP, founders, detail)
-    monkeypatch.setattr(actions.Actions, "_source", lambda *_: (detail, ""))
+    monkeypatch.setattr(restore, "_stored_source", lambda *_: restore.Source(detail, ()))
     monkeypatch.setattr(restores, "propose", lambda *_, **__: proposal)
     monkeypatch.setattr(restores, "serve", lambda *_: None)
     before = state(leader=True, unit_status=testing.ActiveStatus("Healthy with 1 known peers"))

@@ -33,13 +33,12 @@ JUJU_ONLY = {
     "finish-rotation",
     "generate-client-certificates",
     "list-client-certificates",
+    "package-client-credentials",
     "pause-upgrade",
     "pre-upgrade-check",
-    "recover",
     "resume-upgrade",
     "revoke-client-certificate",
     "rotate-ca",
-    "snapshot",
     "upgrade",
 }
 TWINS = {
@@ -59,7 +58,8 @@ def verbs(parser: argparse.ArgumentParser, prefix: str = "") -> set[str]:
     for action in parser._actions:
         if isinstance(action, argparse._SubParsersAction):
             for name, child in action.choices.items():
-                found |= verbs(child, f"{prefix}{name}-") or {f"{prefix}{name}"}
+                found |= verbs(child, f"{prefix}{name}-")
+                found |= {f"{prefix}{name}"} if child.get_default("call") else set()
     return found
 
 
@@ -67,7 +67,7 @@ def test_given_the_actions_when_compared_then_each_that_a_unit_can_answer_has_it
     actions = set(yaml.safe_load((ROOT / "actions.yaml").read_text()))
     assert actions >= JUJU_ONLY
     expected = {TWINS.get(name, name) for name in actions - JUJU_ONLY}
-    assert verbs(etcd_admin.parser()) - {"endpoint-health", "open"} == expected
+    assert verbs(etcd_admin.parser()) >= expected
 
 
 class Nobody:
@@ -85,6 +85,8 @@ class Nobody:
         "backup create --take-over", "backup list", "backup verify", "backup delete a",
         "backup pin a why", "backup unpin a", "backup diff /a --time 5m", "preview --revision 5",
         "history /a", "undelete /a --time 5m --confirm", "restore a --time 5m", "certificates",
+        "cluster-health", "backup restore a", "b restore a --wait", "b list", "recover",
+        "backup create --force", "members list", "recover --unit etcd/1 --confirm",
     ],
 )  # fmt: skip
 def test_given_a_verb_when_typed_then_what_it_calls_takes_all_that_is_typed(

@@ -139,7 +139,9 @@ def test_given_a_file_that_is_swapped_while_it_is_verified_when_proposed_then_wh
     monkeypatch.setattr(snapshots, "verify", verify)
     monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
     node = fake_unit.made(tmp_path)
-    detail = restores.propose_file(node, str(path))
+    monkeypatch.setattr(snapshots, "database_size", lambda _: len(GOOD))
+    with restores.verified_file(node, str(path)) as file:
+        detail = restores.file_detail(node, str(path), file.info)
     assert (detail.sha256, detail.size) == (sha256(GOOD), len(GOOD))
     assert detail.path == str(path)
     assert not node.fetched.exists()
@@ -152,10 +154,10 @@ def test_given_a_file_that_is_no_snapshot_when_proposed_then_it_is_called_as_the
     monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
     node = fake_unit.made(tmp_path)
     with pytest.raises(errors.SnapshotError) as caught:
-        restores.propose_file(node, str(path))
+        restores.verified_file(node, str(path)).__enter__()
     assert str(path) in str(caught.value) and "fetched" not in str(caught.value)
     with pytest.raises(errors.SnapshotError, match=r"there is no file .*; nothing was changed"):
-        restores.propose_file(node, str(path.parent / "not"))
+        restores.verified_file(node, str(path.parent / "not")).__enter__()
     assert not node.fetched.exists()
 
 

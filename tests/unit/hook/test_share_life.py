@@ -12,7 +12,7 @@ import errors
 from backup import peer_transfer
 from cluster import generation as generations
 from cluster import loop
-from commands import actions
+from commands import actions, restore
 from hook import notes, reconcile
 from hook import restore as restores
 from support import fake_unit
@@ -105,7 +105,8 @@ def test_given_a_second_restore_when_refused_then_the_file_of_the_first_is_still
     def refuse(*_, **__):
         raise errors.DataError("a restore is under way already")
 
-    monkeypatch.setattr(restores, "propose_file", lambda *_, **__: DETAIL)
+    source = contextlib.nullcontext(restore.Source(DETAIL, ()))
+    monkeypatch.setattr(restore, "_open_source", lambda *_: source)
     monkeypatch.setattr(restores, "propose", refuse)
     made = object.__new__(actions.Actions)
     made._charm = types.SimpleNamespace(

@@ -1,0 +1,225 @@
+"""The `restore` command: choose the source, check it, propose it, and say what will happen."""
+
+from __future__ import annotations
+
+import contextlib
+import datetime
+import logging
+from typing import TYPE_CHECKING, Any
+
+import errors
+import frozen
+from commands import answering
+from etcd import bolt
+from etcd import snapshot as snapshots
+from hook import idle, launcher, packages
+from hook import restore as restores
+
+if TYPE_CHECKING:
+    import pathlib
+    from collections.abc import Generator, Mapping
+
+    from cluster import generation as generations
+    from hook import unit as units
+
+log = logging.getLogger(__name__)
+
+_SOURCES = ("path", "backup-id", "revision", "time")
+_CARRIED = {
+    "authentication": (
+        "authentication will be on, with the users, passwords and roles of the restored data"
+    ),
+    "alarms": "it was taken with an alarm armed, which is disarmed once the cluster is healthy",
+}
+_AUTH_OFF = (
+    "WARNING: {}, and it is off in the restored data. Every client with a trusted certificate "
+    "will have full access. After the restore, check the users and run `etcdctl auth enable`"
+)
+_UNSIGNED = (
+    "the backup's manifest was not sealed by this application, so check that the restored data is "
+    "what you expect"
+)
+_NO_HASH = (
+    "the database had no hash, so every page was checked instead. A copy of a member's database "
+    "lacks any writes that were only in its write-ahead log"
+)
+_NO_KEYS = "the snapshot holds no keys. Keys written with the etcd 2 API are never in a snapshot"
+
+
+@frozen.dataclass
+class Source:
+    """What will be restored.
+
+    Attributes:
+        detail: its description for the generation record.
+        notes: sentences for the operator. The first names the source.
+        unpacked: a temporary file to serve to the other units instead of `detail.path`.
+    """
+
+    detail: generations.Detail
+    notes: tuple[str, ...]
+    unpacked: pathlib.Path | None = None
+
+    @property
+    def fingerprint(self) -> str:
+        """Return text that changes if different data would be restored."""
+        detail = self.detail
+        content = detail.cluster if detail.source == "moment" else detail.sha256
+        return f"{content}:{detail.revision}:{detail.carries}"
+
+
+def run(charm: answering.Port, params: Mapping[str, Any]) -> dict[str, str]:
+    """Start a restore on the Juju leader, or only describe it if `dry-run` is set.
+
+    Returns:
+        The action's results.
+
+    Raises:
+        errors.Error: the restore was not started, and nothing was changed.
+    """
+    node = charm.node()
+    # A large file takes long to read, so keep the leadership lease meanwhile.
+    with charm.peers.leading(), _open_source(charm, node, params) as source:
+        if params.get(launcher.CONFIRMED, source.fingerprint) != source.fingerprint:
+            raise answering.RefusedError(
+                "the source has changed since you confirmed it. Nothing was changed. Try again"
+            )
+        proposal = restores.propose(
+            node,
+            source.detail,
+            known=lambda: charm.backups(node).high(),
+            keep=params["target"],
+            skip_backup=params["skip-backup"],
+        )
+        warning = authentication_warning(node, source.detail)
+        if params.get("dry-run") or params.get(launcher.ASKING):
+            results = _results(source, proposal, warning, "nothing was changed yet")
+            return {**results, "fingerprint": source.fingerprint}
+        restores.serve(node, proposal, source.unpacked)
+    idle.forget()  # otherwise the next update-status could report active again
+    charm.peers.set_proposal(proposal)
+    charm.peers.set_state("withdrawn", "")
+    # A script that waits for active must not see the status from before the restore.
+    node.say(f"preparing the restore: 0 of {len(proposal.founders)} units ready")
+    if warning:
+        log.warning("restore of generation %d: %s", proposal.number, warning)
+    return _results(source, proposal, warning, "the units are restoring it now, see juju status")
+
+
+def _results(
+    source: Source, proposal: generations.Generation, warning: str, state: str
+) -> dict[str, str]:
+    detail = proposal.detail
+    carried = detail.carries.split(",")
+    sentences = [
+        warning,
+        *source.notes,
+        *(sentence for word, sentence in _CARRIED.items() if word in carried),
+        _UNSIGNED if detail.authentic == "no" else "",
+        f"revisions will continue after {detail.high}, above all that clients have seen",
+        state,
+    ]
+    results = {
+        "generation": str(proposal.number),
+        "revision": str(detail.revision),
+        "units": ",".join(founder.unit for founder in proposal.founders),
+        "authentication": "on" if "authentication" in carried else "off",
+        "message": "; ".join(filter(None, sentences)),
+    }
+    if detail.id:
+        results |= {"backup-id": detail.id, "backup-time": _backup_time(detail.id)}
+    if warning:
+        results["warning"] = warning
+    return results
+
+
+def _backup_time(backup_id: str) -> str:
+    """Return the time at the start of a backup's ID in RFC 3339 form."""
+    digits = backup_id.partition("-")[0]
+    with contextlib.suppress(ValueError):
+        return f"{datetime.datetime.strptime(digits, '%Y%m%dT%H%M%S%z'):%Y-%m-%dT%H:%M:%SZ}"
+    return digits
+
+
+def authentication_warning(node: units.Node, detail: generations.Detail) -> str:
+    """Return a warning if restoring `detail` turns authentication off, or may do so."""
+    if "authentication" in detail.carries.split(",") or node.peers.generation() is None:
+        return ""
+    enabled = _is_authentication_on(node)
+    if enabled is None:
+        return _AUTH_OFF.format("authentication may have been on (etcd does not respond)")
+    return (
+        _AUTH_OFF.format("this restore turns authentication off: it is on now") if enabled else ""
+    )
+
+
+def _is_authentication_on(node: units.Node) -> bool | None:
+    """Return whether the current cluster has authentication enabled, None if that is unknown.
+
+    The leader's record and this unit's database may both be out of date, so without an answer from
+    etcd they can only show that it was on.
+    """
+    with contextlib.suppress(errors.EtcdError), node.client() as online:
+        return online.auth_enabled()
+    if node.peers.state().get("authentication") == "on":
+        return True
+    database = node.root.etcd_dir / "member" / "snap" / "db"
+    with contextlib.suppress(OSError, ValueError), bolt.File(database) as file:
+        if "authentication" in snapshots.carries(file):
+            return True
+    return None
+
+
+@contextlib.contextmanager
+def _open_source(
+    charm: answering.Port, node: units.Node, params: Mapping[str, Any]
+) -> Generator[Source]:
+    """Find what the parameters name. An empty parameter counts as not given."""
+    given = [key for key in _SOURCES if params.get(key)]
+    if len(given) > 1:
+        raise answering.RefusedError(f"{' and '.join(given)} exclude each other: give one of them")
+    if given and given != ["path"]:
+        yield _stored_source(charm, node, params)
+        return
+    if not given and params.get("time") == "":
+        raise answering.RefusedError("time has no value: nothing was changed")
+    path = params.get("path") or packages.resource(charm.model, "snapshot")
+    if not path:
+        raise answering.RefusedError(
+            "nothing to restore: give path=, backup-id=, time= or revision=, or attach the "
+            "snapshot resource"
+        )
+    allowed = params["allow-missing-hash"]
+    with restores.verified_file(node, str(path), allow_missing_hash=allowed) as file:
+        yield Source(
+            restores.file_detail(node, str(path), file.info),
+            _file_notes(file, params),
+            file.copy.path if file.copy.unpacked else None,
+        )
+
+
+def _stored_source(charm: answering.Port, node: units.Node, params: Mapping[str, Any]) -> Source:
+    """Return the backup or the point in time that the parameters name."""
+    backups, cluster_name = charm.backups(node), params["cluster-name"]
+    if params.get("backup-id"):
+        _, detail = backups.chosen(params["backup-id"], cluster_name)
+        note = f"backup {detail.id}, taken at {_backup_time(detail.id)}"
+    else:
+        detail, note = backups.moment(*answering.moment(params), cluster_name)
+    restores.check_quota(node, detail.size)
+    return Source(detail, (note,))
+
+
+def _file_notes(file: restores.VerifiedFile, params: Mapping[str, Any]) -> tuple[str, ...]:
+    origin = params.get("path") or "the snapshot resource"
+    notes = [f"verified {file.copy.name} in {origin}" if file.copy.name else f"verified {origin}"]
+    empty = [key for key in ("path", "backup-id") if params.get(key) == ""]
+    if empty and not params.get("path"):
+        notes.append(f"the resource is used because no value was given for {' or '.join(empty)}")
+    if params.get("cluster-name"):
+        notes.append("cluster-name is ignored, as it applies only to backup-id, time and revision")
+    if not file.info.hashed:
+        notes.append(_NO_HASH)
+    if file.info.revision <= 1:
+        notes.append(_NO_KEYS)
+    return tuple(notes)

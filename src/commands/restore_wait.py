@@ -1,0 +1,59 @@
+"""Wait for the outcome of a restore, for `etcd-admin restore --wait`.
+
+The charm records the state of the generations in `launcher.PLACE` on every reconcile. Polling that
+file runs no hooks, which would compete with the restore for Juju's machine lock.
+"""
+
+from __future__ import annotations
+
+import time
+
+import errors
+from etcd import service
+from hook import launcher
+
+_POLL = 1.0  # seconds
+
+
+class NotRestoredError(errors.Error):
+    """The restore was cancelled, rolled back or replaced."""
+
+
+class WaitTimeoutError(errors.Error):
+    """The restore has no outcome yet. It continues."""
+
+
+def is_confirmed(progress: launcher.Progress, number: int) -> bool:
+    """Return whether generation `number` is confirmed, or False while it is under way.
+
+    Raises:
+        NotRestoredError: it never will be.
+    """
+    if progress.committed == number and not progress.rolled_back:
+        return progress.confirmed
+    if progress.committed < number and progress.proposed == number:
+        return False
+    reason = progress.reason or "see juju status"
+    if progress.committed <= number:
+        raise NotRestoredError(f"the restore was cancelled, and nothing was changed: {reason}")
+    if progress.committed == number + 1 and progress.rolled_back:
+        raise NotRestoredError(f"the restore was rolled back to the previous data: {reason}")
+    raise NotRestoredError(
+        f"generation {progress.committed} has replaced the restored one. See juju status"
+    )
+
+
+def wait(number: int, timeout: float) -> None:
+    """Return when generation `number` is confirmed and open to clients on this unit.
+
+    Raises:
+        NotRestoredError: the restore failed.
+        WaitTimeoutError: `timeout` seconds have passed.
+    """
+    deadline = time.monotonic() + timeout
+    while not is_confirmed(launcher.Place.read().progress, number) or service.is_closed():
+        if time.monotonic() >= deadline:
+            raise WaitTimeoutError(
+                f"the restore is not finished after {timeout:.0f} s. It continues: see juju status"
+            )
+        time.sleep(_POLL)

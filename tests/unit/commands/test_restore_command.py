@@ -1,0 +1,292 @@
+"""The restore command: its sources, its checks, its results, and etcd-admin's side of it."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import gzip
+import io
+import json
+import sys
+import types
+
+import pytest
+
+import errors
+from backup import fetch
+from cluster import generation as generations
+from cluster import view as views
+from commands import answering, etcd_admin, operations, restore, restore_wait
+from etcd import service
+from etcd import snapshot as snapshots
+from hook import config as configs
+from hook import idle, launcher, packages
+from hook import restore as restores
+from machine import juju_exec
+from support import fake_unit
+from support.snapshot_archives import SNAPSHOT
+
+MIB = 1 << 20
+BACKUP_ID = "20261227T120000Z-g1-r7-abcdef"
+CURRENT = generations.Generation(1, "one", generations.Source.NEW, (), confirmed=True)
+DEFAULTS = {"cluster-name": "", "target": "", "skip-backup": False, "allow-missing-hash": False}
+STORED = [{"backup-id": "latest"}, {"time": "10m"}, {"revision": 7}]
+
+
+class Peers(fake_unit.Peers):
+    leading = contextlib.nullcontext
+
+
+@pytest.fixture
+def charm(tmp_path, monkeypatch):
+    """The leader of a one-unit cluster, with a backup and an attached snapshot."""
+    me = views.Unit("etcd/0", peer_url="https://198.18.0.1:2380", token="one")
+    online = types.SimpleNamespace(revision=lambda: 9, auth_enabled=lambda: False)
+    settings = configs.Settings(quota_bytes=64 * MIB)
+    node = fake_unit.made(
+        tmp_path, Peers(record=CURRENT, told=me), online=online, settings=settings
+    )
+    node.say = lambda _: None
+    made = types.SimpleNamespace(node=lambda: node, peers=node.peers, model=None)
+    made.detail = generations.Detail(source="remote", id=BACKUP_ID, revision=7, size=MIB)
+    made.backups = lambda _: types.SimpleNamespace(
+        chosen=lambda *_: (None, made.detail),
+        moment=lambda *_: (made.detail, "revision 7"),
+        high=lambda: 9,
+    )
+    made.file = tmp_path / "given.db"
+    made.file.write_bytes(SNAPSHOT)
+    monkeypatch.setattr(packages, "resource", lambda *_: made.file)
+    monkeypatch.setattr(idle, "FILE", tmp_path / "idle.json")
+    monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
+    monkeypatch.setattr(snapshots, "_status", lambda _: {})
+    return made
+
+
+def run(charm, params) -> dict[str, str]:
+    return restore.run(charm, {**DEFAULTS, **params})
+
+
+@pytest.mark.parametrize("params", STORED)
+def test_result_names_the_backup_and_its_time(charm, params):
+    results = run(charm, params)
+    assert (results["backup-id"], results["backup-time"]) == (BACKUP_ID, "2026-12-27T12:00:00Z")
+
+
+@pytest.mark.parametrize(
+    "params",
+    [{"backup-id": ""}, {"path": ""}, {"path": "", "backup-id": ""}, {"cluster-name": "old"}],
+)
+def test_empty_source_restores_the_resource(charm, params):
+    run(charm, params)
+    assert charm.peers.proposal().detail.path == str(charm.file)
+
+
+def test_empty_parameter_beside_a_source_is_ignored(charm):
+    assert run(charm, {"path": "", "backup-id": "latest", "time": ""})["backup-id"] == BACKUP_ID
+    charm.peers.set_proposal(None)
+    assert "backup-id" not in run(charm, {"path": str(charm.file), "backup-id": ""})
+
+
+@pytest.mark.parametrize("params", [{"time": ""}, {"path": "/a", "backup-id": "latest"}])
+def test_unclear_source_is_rejected(charm, params):
+    with pytest.raises(answering.RefusedError):
+        run(charm, params)
+    assert charm.peers.proposal() is None
+
+
+@pytest.mark.parametrize("command", [operations.backup_verify, operations.backup_delete])
+def test_empty_backup_id_means_latest(command):
+    def stop(wanted: str) -> None:
+        raise LookupError(wanted)
+
+    with pytest.raises(LookupError, match=r"^latest$"):
+        command(types.SimpleNamespace(verify=stop, delete=stop), "")
+
+
+@pytest.mark.parametrize("params", [*STORED, {}])
+@pytest.mark.parametrize("enabled", [True, False, None])
+def test_turning_authentication_off_is_reported(charm, params, enabled):
+    if enabled is None:
+        charm.node().online = None
+    else:
+        charm.node().online.auth_enabled = lambda: enabled
+    results = run(charm, params)
+    assert results["authentication"] == "off"
+    assert ("warning" in results) is (enabled is not False)
+    assert results["message"].startswith(results.get("warning", ""))
+
+
+def test_keeping_authentication_on_gives_no_warning(charm):
+    charm.node().online.auth_enabled = lambda: True
+    charm.detail = dataclasses.replace(charm.detail, carries="authentication,alarms")
+    results = run(charm, {"backup-id": "latest"})
+    assert results["authentication"] == "on" and "warning" not in results
+
+
+@pytest.mark.parametrize("params", STORED)
+def test_backup_over_quota_is_rejected(charm, params):
+    charm.detail = dataclasses.replace(charm.detail, size=78_000_000)
+    with pytest.raises(restores.QuotaError):
+        run(charm, params)
+    assert charm.peers.proposal() is None
+
+
+@pytest.mark.parametrize(
+    ("content", "quota"),
+    [(SNAPSHOT, MIB), (gzip.compress(SNAPSHOT), 4096)],
+    ids=["plain", "packed"],
+)
+def test_file_over_quota_is_rejected(charm, content, quota):
+    charm.file.write_bytes(content)
+    charm.node().settings = configs.Settings(quota_bytes=quota)
+    with pytest.raises(restores.QuotaError):
+        run(charm, {})
+    assert charm.peers.proposal() is None and not charm.node().fetched.exists()
+
+
+@pytest.mark.parametrize("has_data", [True, False])
+def test_prepare_checks_quota_unless_all_data_is_lost(charm, monkeypatch, has_data):
+    """A point in time can be larger than the backup that it starts from."""
+    run(charm, {"revision": 7})
+    node, proposal, restored = charm.node(), charm.peers.proposal(), []
+    node.settings = configs.Settings(quota_bytes=MIB)
+    node.peers.told = dataclasses.replace(node.peers.told, token="one" if has_data else None)
+    monkeypatch.setattr(restores, "_source", lambda *_: fetch.File(str(charm.file)))
+    monkeypatch.setattr(snapshots, "restore", lambda *_, **__: restored.append(True))
+    with pytest.raises(restores.QuotaError) if has_data else contextlib.nullcontext():
+        restores.prepare(node, proposal, proposal.founders[0])
+    assert bool(restored) is not has_data
+
+
+def test_dry_run_proposes_nothing(charm):
+    assert run(charm, {"dry-run": True})["generation"] == "2"
+    assert charm.peers.proposal() is None
+
+
+def test_source_changed_after_confirmation_is_rejected(charm):
+    confirmed = run(charm, {"backup-id": "latest", launcher.ASKING: True})["fingerprint"]
+    charm.detail = dataclasses.replace(charm.detail, sha256="other")
+    with pytest.raises(answering.RefusedError):
+        run(charm, {"backup-id": "latest", launcher.CONFIRMED: confirmed})
+    assert charm.peers.proposal() is None
+
+
+class Terminal(io.StringIO):
+    def isatty(self) -> bool:
+        return True
+
+
+@pytest.fixture
+def admin(charm, monkeypatch):
+    """Run etcd-admin against the charm. `answer` is typed at a terminal, None without one."""
+    charm.requests, charm.progress = [], launcher.Progress()
+
+    def ask(_unit, _charm_dir, environment, _timeout) -> str:
+        charm.requests.append(json.loads(environment[launcher.RESTORE]))
+        return json.dumps({"results": restore.run(charm, charm.requests[-1])})
+
+    def main(command: str, answer: str | None = None) -> int:
+        stream = io.StringIO if answer is None else Terminal
+        monkeypatch.setattr(sys, "stdin", stream(answer))
+        monkeypatch.setattr(sys, "stdout", stream())
+        return etcd_admin.main(command.split())
+
+    config = types.SimpleNamespace(unit="etcd/0", charm_dir="/charm")
+    monkeypatch.setattr(etcd_admin, "_told", lambda: config)
+    monkeypatch.setattr(juju_exec, "ask", ask)
+    monkeypatch.setattr(service, "is_closed", lambda: False)
+    monkeypatch.setattr(
+        launcher.Place, "read", lambda: launcher.Place((), progress=charm.progress)
+    )
+    monkeypatch.setattr(launcher.Place, "client", lambda _: charm.node().client())
+    return main
+
+
+PROMPTS = [
+    ("", None, True), ("", "y\n", True), ("", "YES\n", True), ("--yes", "", True),
+    ("", "n\n", False), ("", "\n", False), ("", "", False),
+]  # fmt: skip
+
+
+@pytest.mark.parametrize(("flag", "answer", "acts"), PROMPTS)
+def test_admin_restore_asks_only_on_a_terminal(charm, admin, flag, answer, acts):
+    assert admin(f"b restore latest {flag}", answer) == (0 if acts else 1)
+    assert (charm.peers.proposal() is not None) is acts
+
+
+@pytest.mark.parametrize(("flag", "answer", "acts"), PROMPTS)
+def test_admin_compact_asks_only_on_a_terminal(admin, monkeypatch, flag, answer, acts):
+    compacted = []
+    monkeypatch.setattr(operations.upkeep, "compact", lambda *_: compacted.append(True))
+    assert admin(f"compact {flag}", answer) == (0 if acts else 1)
+    assert bool(compacted) is acts
+
+
+@pytest.mark.parametrize(
+    ("typed", "exact"), [("latest", {"backup-id": BACKUP_ID}), ("--time 10m", {"revision": 7})]
+)
+def test_admin_restores_exactly_what_was_confirmed(charm, admin, typed, exact):
+    assert admin(f"restore {typed}", "y\n") == 0
+    assert exact.items() <= charm.requests[-1].items()
+
+
+@pytest.mark.parametrize(
+    ("progress", "code"),
+    [
+        (launcher.Progress(2, confirmed=True), 0),
+        (launcher.Progress(3, rolled_back=True, reason="it did not start"), 1),
+        (launcher.Progress(1, confirmed=True, reason="no room"), 1),
+        (launcher.Progress(2, confirmed=True, rolled_back=True), 1),
+        (launcher.Progress(3, confirmed=True), 1),
+    ],
+    ids=["confirmed", "rolled back", "cancelled", "overtaken by a rollback", "replaced"],
+)
+def test_admin_wait_exit_code_is_the_outcome(charm, admin, monkeypatch, capsys, progress, code):
+    charm.progress = launcher.Progress(1, confirmed=True, proposed=2)
+    later = [launcher.Progress(2), progress]
+    monkeypatch.setattr(
+        restore_wait.time, "sleep", lambda _: setattr(charm, "progress", later.pop(0))
+    )
+    assert admin("restore latest --wait") == code
+    assert not later and progress.reason in capsys.readouterr().err
+
+
+def test_wait_times_out(charm, admin):
+    charm.progress = launcher.Progress(2)
+    with pytest.raises(restore_wait.WaitTimeoutError):
+        restore_wait.wait(2, timeout=0)
+
+
+def test_progress_of_a_rollback_survives_the_file(charm, tmp_path):
+    detail = generations.Detail(reason="etcd/1: it did not\nstart")
+    charm.peers.record = generations.Generation(3, "one", generations.Source.PREVIOUS, (), detail)
+    place = launcher.Place((), progress=launcher.Progress.of(charm.node()))
+    (tmp_path / "admin.json").write_text(place.to_json())
+    with pytest.raises(restore_wait.NotRestoredError, match="etcd/1"):
+        restore_wait.is_confirmed(launcher.Place.read(tmp_path / "admin.json").progress, 2)
+
+
+@pytest.mark.parametrize(
+    "typed",
+    ["-o json backup list", "backup -o json list", "backup list -o JSON", "-o json snapshot save"],
+)
+def test_output_option_is_accepted_anywhere(typed):
+    assert etcd_admin.parser().parse_args(typed.split()).output == "json"
+
+
+@pytest.mark.parametrize(
+    ("given", "paths"),
+    [
+        ((0, "", "/old.db", ""), ("/old.db", "")),
+        ((0, "", "/old.db", "/new"), ("/old.db", "/new")),
+        ((5, "", "/new", ""), ("", "/new")),
+        ((0, "10m", "", "/new"), ("", "/new")),
+        ((5, "", __file__, ""), None),
+        ((5, "", "/a", "/b"), None),
+        ((0, "", "", "/new"), None),
+    ],
+)
+def test_diff_path_is_the_snapshot_without_a_point_in_time(given, paths):
+    with contextlib.nullcontext() if paths else pytest.raises(errors.Error):
+        assert operations.diff_paths(*given) == paths
