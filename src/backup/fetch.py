@@ -83,10 +83,13 @@ class Moment(Stored):
     Attributes:
         revision: which one it shall be.
         segments: the digest of those to roll forward through, "" where the backup is cut back.
+        carries: as in `generations.Detail`. If it has `authentication`, that is enabled in the
+            snapshot even if the backup has it disabled.
     """
 
     revision: int
     segments: str = ""
+    carries: str = ""
 
 
 Source = File | Shared | Stored
@@ -131,7 +134,7 @@ def from_detail(detail: generations.Detail) -> Source:
         return Stored(detail.folder, detail.id, detail.sha256, detail.size)
     if detail.source == "moment" and detail.folder and detail.id:
         place = (detail.folder, detail.id, detail.sha256, detail.size)
-        return Moment(*place, detail.revision, detail.segments)
+        return Moment(*place, detail.revision, detail.segments, detail.carries)
     raise ValueError(f"the record does not say where the snapshot is, but {detail.source!r}")
 
 
@@ -261,7 +264,10 @@ def _make(
     recorded = archive.Archive(remote, source.folder, other)
     try:
         chosen = (source.revision, source.segments)
-        rebuild.rebuild(fetched.path, fetched.manifest, *chosen, recorded, keys)
+        enable = "authentication" in source.carries
+        rebuild.rebuild(
+            fetched.path, fetched.manifest, *chosen, recorded, keys, enable_auth=enable
+        )
     except rclone_errors.RemoteError as error:
         if error.kind is not rclone_errors.Kind.CORRUPT:
             raise
