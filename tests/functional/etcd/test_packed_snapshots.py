@@ -1,0 +1,187 @@
+"""Packed snapshots from a real etcd go through the real unpacker, verification and restore."""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import dataclasses
+import json
+import os
+import pathlib
+import shutil
+import subprocess
+
+import pytest
+
+import errors
+from backup import snapshot_file, unpacker
+from cluster import generation as generations
+from commands import operations, restore
+from etcd import bolt, service
+from etcd import config as etcd_config
+from etcd import snapshot as snapshots
+from hook import config as configs
+from hook import launcher
+from hook import restore as restores
+from machine import processes
+from support import fake_unit, snapshot_archives
+
+KEYS = 40
+CURRENT = generations.Generation(1, "one", generations.Source.NEW, (), confirmed=True)
+
+
+@pytest.fixture
+def online(cluster):
+    """A client of a running etcd whose keys have reached its database file."""
+    client = cluster.found(1).client()
+    for number in range(KEYS):
+        client.put(f"moved/{number}", "x" * 500)
+    client.snapshot(cluster.folder / "snapshot.db")  # this commits pending writes
+    return client
+
+
+@pytest.fixture
+def node(tmp_path, online):
+    return fake_unit.made(tmp_path / "unit", fake_unit.Peers(record=CURRENT), online=online)
+
+
+def restored(cluster, node, path: pathlib.Path, **options):
+    """Restore a file as the leader does, start an etcd on the result, and return its client."""
+    with restores.verified_file(node, str(path)) as file:
+        detail = restores.file_detail(node, str(path), file.info)
+    member = cluster.node(**options)
+    founder = generations.Founder(member.name.replace("-", "/"), member.peer_url)
+    detail = dataclasses.replace(detail, high=detail.revision)
+    proposal = generations.Generation(2, "two", generations.Source.BACKUP, (founder,), detail)
+    restores.prepare(node, proposal, founder)
+    (prepared,) = node.root.prepared_dir.iterdir()
+    shutil.move(prepared / "etcd", member.data_dir)
+    member.start(initial=etcd_config.Initial.NEW, initial_cluster=proposal.initial_cluster)
+    cluster.await_healthy([member])
+    assert not node.fetched.exists()
+    return cluster.client(member)
+
+
+def test_classic_tarball_restores_without_a_parameter(cluster, node, tmp_path):
+    tarball = snapshot_archives.classic_tarball(cluster.nodes[0].data_dir, tmp_path / "old.db")
+    with restores.verified_file(node, str(tarball)) as file:
+        assert (file.copy.name, file.info.hashed) == ("db", False)
+    assert len(list(restored(cluster, node, tarball).each("moved/"))) == KEYS
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("form", ["k3s zip", "zstd backup", "data directory", "tar.xz of it"])
+def test_packed_form_holds_the_same_revision(cluster, node, tmp_path, form):
+    snapshot, path = (tmp_path / "snapshot.db").read_bytes(), tmp_path / "given"
+    if form == "k3s zip":
+        path.write_bytes(snapshot_archives.zip_({"on-demand-node-1766836800": snapshot}))
+    elif form == "zstd backup":
+        path.write_bytes(snapshot_archives.zstd(snapshot))
+    else:
+        cluster.nodes[0].stop()
+        path = cluster.nodes[0].data_dir
+    if form == "tar.xz of it":
+        command = ["tar", "-C", path, "--sparse", "-I", "xz -0", "-cf", tmp_path / "given", "."]
+        subprocess.run(command, check=True)
+        path = tmp_path / "given"
+    with restores.verified_file(node, str(path)) as file:
+        assert file.info.revision == KEYS + 1
+
+
+def test_damaged_page_in_a_tarball_is_rejected(node, tmp_path):
+    content = bytearray((tmp_path / "snapshot.db").read_bytes()[:-32])
+    with bolt.File(tmp_path / "snapshot.db") as file:
+        first_leaf = content.index(next(file.leaves(file.bucket(b"key"))))
+    content[first_leaf : first_leaf + 4096] = bytes(4096)
+    (tmp_path / "given").write_bytes(snapshot_archives.tar({"db": bytes(content)}))
+    with pytest.raises(errors.BadHashError), restores.verified_file(node, str(tmp_path / "given")):
+        pass
+
+
+@pytest.mark.slow
+def test_etcd2_data_is_named_as_such(cluster, tmp_path):
+    """With keys-version=v2, the classic charm packs the output of `etcdctl backup`."""
+    if service.version() >= (3, 5, 0):
+        pytest.skip("the classic charm uses the etcdctl of 3.4 for this")
+    (member,) = cluster.found(1).nodes
+    member.stop()
+    backup = ["backup", "--data-dir", member.data_dir, "--backup-dir", tmp_path / "v2" / "uuid"]
+    subprocess.run([service.binary("etcdctl"), *backup], env={"ETCDCTL_API": "2"}, check=True)
+    subprocess.run(["tar", "czf", "../v2.tar.gz", "."], cwd=tmp_path / "v2", check=True)
+    for path in (tmp_path / "v2.tar.gz", member.data_dir):
+        with pytest.raises(unpacker.UnpackError) as caught:
+            snapshot_file.copy_database(path, tmp_path / "work")
+        assert caught.value.reason is unpacker.Reason.ETCD2
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can change its user")
+def test_unpacker_runs_as_the_worker(tmp_path, monkeypatch):
+    path, owners, run = tmp_path / "given", [], snapshot_file._run_unpacker
+    path.write_bytes(snapshot_archives.zstd(snapshot_archives.SNAPSHOT))
+    path.chmod(0o600)
+
+    def run_and_look(given, inputs, directory, limits):
+        answer = run(given, inputs, directory, limits)
+        owners.append(os.stat(unpacker.DATABASE, dir_fd=directory).st_uid)
+        return answer
+
+    monkeypatch.setattr(snapshot_file, "_run_unpacker", run_and_look)
+    copy = snapshot_file.copy_database(path, tmp_path / "work")
+    assert owners == [processes.worker().pw_uid] and copy.path.stat().st_uid == 0
+
+
+def test_tarball_is_compared_with_the_cluster(cluster, online, tmp_path):
+    tarball = snapshot_archives.classic_tarball(cluster.nodes[0].data_dir, tmp_path / "old.tgz")
+    online.put("moved/1", "changed")
+    online.put("moved/new", "added")
+    cluster.etcdctl("del", "moved/2")
+    saved = tmp_path / "differences"
+    answer = operations.file_diff(
+        lambda: contextlib.nullcontext(online), tmp_path / "work", str(tarball), "", 2, str(saved)
+    )
+    assert answer.data[0]["counts"] == {"added": 1, "changed": 1, "deleted": 1}
+    assert answer.data[0]["truncated"] is True
+    keys = [base64.b64decode(json.loads(line)["key"]) for line in saved.read_text().splitlines()]
+    assert keys == [b"moved/1", b"moved/2", b"moved/new"]
+
+
+@pytest.mark.slow
+def test_quota_check_agrees_with_etcd(cluster, node, online, tmp_path):
+    for number in range(4):
+        online.put(f"large/{number}", "x" * (1 << 20))
+    path = online.snapshot(tmp_path / "large.db").path
+    size = snapshots.database_size(path)
+    with pytest.raises(errors.NoSpaceError):
+        restored(cluster, node, path, quota_bytes=size).put("key", "value")
+    node.settings = configs.Settings(quota_bytes=size)
+    with pytest.raises(restores.QuotaError), restores.verified_file(node, str(path)):
+        pass
+    node.root.discard("two")
+    node.settings = configs.Settings(quota_bytes=size + (2 << 20))
+    restored(cluster, node, path, quota_bytes=node.settings.quota_bytes).put("key", "value")
+
+
+@pytest.mark.slow
+def test_authentication_warning_follows_the_cluster(cluster, node):
+    without_auth = generations.Detail()
+    assert not restore.authentication_warning(node, without_auth)
+    cluster.etcdctl("user", "add", "root:secret")
+    cluster.etcdctl("role", "add", "root")
+    cluster.etcdctl("user", "grant-role", "root", "root")
+    cluster.etcdctl("auth", "enable")
+    while_running = restore.authentication_warning(node, without_auth)
+    assert while_running
+    assert not restore.authentication_warning(node, generations.Detail(carries="authentication"))
+    cluster.nodes[0].stop()
+    node.online = None
+    shutil.copytree(cluster.nodes[0].data_dir, node.root.etcd_dir)
+    assert restore.authentication_warning(node, without_auth) == while_running
+
+
+def test_etcdctl_works_after_sourcing_its_settings(cluster, online, tmp_path, monkeypatch):
+    monkeypatch.setattr(etcd_config, "tls_files", lambda _: cluster.tls)
+    (tmp_path / "env").write_text(launcher.etcdctl_env(cluster.nodes[0].client_url))
+    script = ". ./env && etcdctl put greeting hello && etcdctl snapshot save saved.db"
+    environment = {"PATH": "/usr/bin:/bin", "ETCDCTL_API": "2"}
+    subprocess.run(["sh", "-c", script], cwd=tmp_path, env=environment, check=True, timeout=60)
+    assert snapshots.verify(tmp_path / "saved.db").revision == online.revision() == KEYS + 2
