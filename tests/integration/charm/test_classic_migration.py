@@ -45,8 +45,8 @@ def tarball(tmp_path_factory) -> pathlib.Path:
         try:
             eventually(lambda: listening(port), timeout=30)
             puts = [["put", f"moved/{number}", "in"] for number in range(KEYS)]
-            # Computing the hash makes etcd commit the writes to its database file.
-            for words in (*puts, ["endpoint", "hashkv"]):
+            # The database file lags behind by a few writes until a snapshot commits them.
+            for words in (*puts, ["snapshot", "save", str(folder / "unused.db")]):
                 subprocess.check_output([*etcdctl, *words], env=environment, timeout=30)
             return snapshot_archives.classic_tarball(folder / "data", folder / "snapshot.tar.gz")
         finally:
