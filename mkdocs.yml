@@ -63,6 +63,7 @@ nav:
       - Updates and migration:
           - how-to/upgrade-etcd.md
           - how-to/refresh.md
+          - how-to/update-machines.md
           - how-to/migrate-classic.md
           - how-to/migrate.md
   - Troubleshooting:
