@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 import errors
 import frozen
 from backup import catalog as catalogs
-from backup import compression, proof, worker
+from backup import compression, proof, source, worker
 from backup import manifest as manifests
 from etcd import bolt, live_pages, responses
 from etcd import snapshot as snapshots
@@ -142,9 +142,12 @@ def create_backup(
         rclone_errors.RemoteError: it could not be stored; nothing is listed that was not before.
     """
     taken_at = time.time()
-    with scratch(workdir) as folder:
+    with scratch(workdir) as folder, contextlib.ExitStack() as stack:
+        membership = client.observe()
+        members = membership.members
+        if (trusted := source.restrict(cluster, membership)) is not cluster:
+            cluster, client = trusted, stack.enter_context(trusted.client())
         status = client.status(cluster.local if pace else None)
-        members = client.members().members
         _refuse_full(folder, status.db_size)
         with member_alone(lock, wait=patience, shared=True) as alone:
             if not alone:

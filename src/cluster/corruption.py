@@ -2,13 +2,36 @@
 
 from __future__ import annotations
 
+import dataclasses
 from typing import TYPE_CHECKING
 
 from cluster import queries, steps
 from cluster import view as views
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     Steps = tuple[steps.Step, ...]
+
+DIVERGED = "it differs from the data of the majority"
+
+
+def mark_diverged(etcd: views.Etcd, units: Iterable[views.Unit]) -> views.Etcd:
+    """Return `etcd` with the members marked whose own units report that they have diverged."""
+    reported = {u.member_id for u in units if u.fault is views.Fault.DIVERGED}
+    if not reported or etcd.members is None:
+        return etcd
+    members = (
+        dataclasses.replace(m, diverged=True) if m.id in reported else m for m in etcd.members
+    )
+    return dataclasses.replace(etcd, members=tuple(members))
+
+
+def is_disputed(view: views.View) -> bool:
+    """Return whether members are known to differ, with no majority to show which is wrong."""
+    voters = {member.id for member in queries.voters(view)}
+    reported = (u.fault is views.Fault.DISPUTED and u.member_id in voters for u in view.units)
+    return len(voters) > 1 and (view.etcd.disputed or any(reported))
 
 
 def compare(view: views.View) -> Steps | None:
@@ -49,6 +72,8 @@ def proven(view: views.View, member: views.Member) -> str:
     A CORRUPT alarm is believed when a majority of voters is without it, and a difference when
     it is one from a majority.
     """
+    if member.diverged:
+        return DIVERGED
     if not member.corrupt and not view.disk.differs:
         return ""
     voters = queries.voters(view)

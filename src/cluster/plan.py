@@ -21,6 +21,7 @@ from cluster import (
     restarting,
     restoring,
     rotation,
+    stalls,
     status,
     steps,
     switching,
@@ -51,6 +52,7 @@ _SLOW = (
     State.DIFFERENT,
     State.CLOCK,
     State.DOWN,
+    State.HUNG,
     State.FENCED,
     State.STUCK,
     State.CONFLICT,
@@ -124,6 +126,7 @@ MEMBERSHIP: tuple[Rule, ...] = (
 )
 # This unit's part in it.
 OWN: tuple[Rule, ...] = (
+    stalls.restart_hung,
     corruption.disarm,
     joining.promote,
     joining.borrow,
@@ -132,6 +135,7 @@ OWN: tuple[Rule, ...] = (
     upgrading.try_,
     restarting.restart,
     local.start_again,
+    stalls.yield_leadership,
     # Last: these fail for as long as there is no room.
     restoring.finish,
     lending.lend,

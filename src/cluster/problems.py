@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster import phrases, queries
+from cluster import phrases, queries, stalls
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -24,9 +24,12 @@ def _members(view: views.View) -> Iterator[str]:
         yield _foreign(view, member)
     for member in members:
         if not member.healthy and not member.learner and member not in foreign:
-            yield _silent(view, member)
+            yield stalls.describe_member(view, member) or _silent(view, member)
     for member in members:
-        if member.corrupt:
+        if member.diverged:
+            name = phrases.name_of(member)
+            yield f"the data of {name} differs from the majority's, and its unit will replace it"
+        elif member.corrupt:
             yield f"etcd reports the data of {phrases.name_of(member)} as corrupt"
     for member in members:
         if member.learner:

@@ -133,7 +133,7 @@ def voters(view: views.View) -> tuple[views.Member, ...]:
 
 def counts_for_quorum(member: views.Member) -> bool:
     """Whether `member` counts towards a quorum now."""
-    return member.healthy and not member.corrupt and not member.learner
+    return member.healthy and not (member.corrupt or member.diverged or member.learner)
 
 
 def keeps_up(view: views.View, member: views.Member) -> bool:
@@ -393,6 +393,11 @@ def wants_turn(view: views.View, unit: views.Unit) -> bool:
     if member is None or member.learner:
         return False
     return (unit.stale or moved(member, unit)) and committed(view, unit)
+
+
+def has_turn(view: views.View) -> bool:
+    """Return whether this unit holds the restart lock and has not used it yet."""
+    return view.turn.unit == view.me and me(view).turn_done < view.turn.number
 
 
 def turn_of_another(view: views.View) -> bool:

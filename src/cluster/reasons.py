@@ -93,6 +93,8 @@ REASONS: Mapping[str, Reason] = {
             "… is the member of no unit: …",
             "… has no unit any more…",
             "… as corrupt…",
+            "… differs from the majority's…",
+            "… serves no reads…",
             "… catches up as a learner…",
             "… cannot dial other members…",
             "…alarm NOSPACE on …",
@@ -199,13 +201,31 @@ REASONS: Mapping[str, Reason] = {
     ),
     "different": Reason(
         "blocked",
-        ("etcd found that its members hold different keys …",),
-        "Members hold different keys, and etcd lets nobody write while it is not known whose are "
-        "wrong.",
-        "It makes the member anew that a majority disagrees with.",
-        "Where no majority agrees: `juju remove-unit etcd/N` with the unit that is wrong, or "
+        (
+            "Members hold different data, so etcd rejects writes. …",
+            "… hold different data, and no majority agrees. …",
+        ),
+        "Members hold different data, and it is not known yet which of them is wrong. If etcd "
+        "noticed it, a CORRUPT alarm blocks writes.",
+        "If a majority agrees, it replaces the other member, keeps that member's data and disarms "
+        "the alarm. Otherwise it changes nothing and takes no backups.",
+        "Start any member that is down. If there is still no majority, compare the members with "
+        + _LEADER
+        + " health`. Then run `juju remove-unit etcd/N` for the unit that is wrong, or "
         + _LEADER
         + " restore backup-id=latest`.",
+    ),
+    "hung": Reason(
+        "blocked",
+        ("… is hung and serves no reads. …",),
+        "This unit's etcd runs but serves no reads. It was restarted three times within an hour, "
+        "or a restart would interrupt quorum. A blocked journald is one cause: etcd waits when it "
+        "cannot write its log.",
+        "It restarts etcd when the oldest restart is an hour old and the other members can spare "
+        "this one.",
+        "Start any member that is down. Check journald, the disk and the network of the machine: "
+        "`juju ssh UNIT journalctl -u etcd`. To restart etcd now, run `juju exec --unit UNIT -- "
+        "systemctl kill -s KILL etcd`.",
     ),
     "clock": Reason(
         "blocked",

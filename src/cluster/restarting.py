@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster import local, queries, rotation, steps, upgrading
+from cluster import local, queries, rotation, stalls, steps, upgrading
 from cluster import view as views
 
 if TYPE_CHECKING:
@@ -25,22 +25,25 @@ def grant(view: views.View) -> Steps | None:
     if not waiting and not unused:
         return None
     member = queries.member_of(view, holder) if holder is not None else None
-    able = holder in waiting and member is not None and member.healthy
+    hung = [u for u in waiting if stalls.needs_restart(view, u)]
+    able = holder in waiting and member is not None and member.healthy and not hung
     bound = view.policy.learner_deadline if able else view.policy.answer_wait
     if unused and view.waited(queries.turn_key(view)) <= bound:
         return None
     if queries.somebody_leaves(view):
-        waiting = [u for u in waiting if _is_missed(view, u)]
+        waiting = [u for u in waiting if u in hung or _is_missed(view, u)]
     cut_off = [u for u in queries.alive(view) if u.cut_off]
-    for candidate in rotation.in_order(view, waiting):
-        if any(u is not candidate for u in cut_off):
+    # A hung member goes first: every other change waits for it to be healthy.
+    for candidate in sorted(rotation.in_order(view, waiting), key=lambda u: u not in hung):
+        if candidate not in hung and any(u is not candidate for u in cut_off):
             continue  # its turn is not over: it would be lost with those that dial it
-        if not upgrading.may_have_turn(view, candidate):
+        if candidate not in hung and not upgrading.may_have_turn(view, candidate):
             continue
         member = queries.member_of(view, candidate)
         if unused and candidate is holder and len(waiting) > 1:
             continue
-        if member is not None and queries.may_restart(view, member):
+        may_restart = stalls.can_spare if candidate in hung else queries.may_restart
+        if member is not None and may_restart(view, member):
             return (steps.Grant(candidate.name, number + 1),)
     return (steps.Grant("", number + 1),) if unused and holder not in waiting else None
 
@@ -54,7 +57,11 @@ def _is_missed(view: views.View, unit: views.Unit) -> bool:
 
 
 def _wants_turn(view: views.View, unit: views.Unit) -> bool:
-    return queries.wants_turn(view, unit) or upgrading.wants_turn(view, unit)
+    return (
+        queries.wants_turn(view, unit)
+        or upgrading.wants_turn(view, unit)
+        or stalls.needs_restart(view, unit)
+    )
 
 
 def awaited(view: views.View) -> bool:
@@ -81,14 +88,14 @@ def restart(view: views.View) -> Steps | None:
     if member is None:
         return _restart_without_quorum(view)
     moved = queries.moved(member, own) and not member.learner
-    if _has_turn(view) and not moved and queries.somebody_leaves(view):
+    if queries.has_turn(view) and not moved and queries.somebody_leaves(view):
         return (steps.EndTurn(),)  # each would wait for the other: there will be another turn
     release = upgrading.due(view)
     if not (moved or view.etcd.stale or release):
-        return (steps.EndTurn(),) if _has_turn(view) and _is_idle(view) else None
+        return (steps.EndTurn(),) if queries.has_turn(view) and _is_idle(view) else None
     if moved and own.peer_url and _is_unreached(view, member):
         return (steps.UpdateMember(member.id, own.peer_url),)
-    if not member.learner and not _has_turn(view) and len(view.etcd.members or ()) > 1:
+    if not member.learner and not queries.has_turn(view) and len(view.etcd.members or ()) > 1:
         return None
     if not queries.may_restart(view, member) or (not moved and queries.somebody_leaves(view)):
         return None
@@ -125,7 +132,3 @@ def _restart_without_quorum(view: views.View) -> Steps | None:
     if not queries.unanswered(view):
         return None
     return (steps.Restart(), steps.Wake(10.0))
-
-
-def _has_turn(view: views.View) -> bool:
-    return view.turn.unit == view.me and queries.me(view).turn_done < view.turn.number

@@ -17,6 +17,7 @@ from cluster import (
     reasons,
     restoring,
     rotation,
+    stalls,
     switching,
     upgrading,
     versions,
@@ -48,6 +49,7 @@ class State(enum.Enum):
     DIFFERENT = "different"  # members hold different keys, and etcd does not say whose are wrong
     CLOCK = "clock"  # the others' certificates are not valid now
     DOWN = "down"  # etcd gave up, and not because of its data
+    HUNG = "hung"  # etcd serves no reads, and the charm will not restart it
     FENCED = "fenced"  # a later generation is served, and Juju has not told this unit of it yet
     STUCK = "stuck"  # a unit was added too often without becoming a voter
     CONFLICT = "conflict"  # data of several clusters, and no record of which one is ours
@@ -89,6 +91,7 @@ def describe(view: views.View) -> Status:
         _replacing,
         _recovering,
         _down,
+        _stalled,
         _no_quorum,
         _different,
         _joining,
@@ -158,6 +161,8 @@ def _choosing(view: views.View, words: str) -> Status:
 def _broken(view: views.View) -> Status | None:
     member = queries.mine(view)
     reason = view.disk.broken or ("etcd reports it" if member and member.corrupt else "")
+    if member is not None and member.diverged:
+        reason = corruption.DIVERGED
     if not reason or not queries.committed(view, queries.me(view)):
         return None
     if view.etcd.members is None:
@@ -205,6 +210,16 @@ def _down(view: views.View) -> Status | None:
         f"etcd cannot run: {view.etcd.failure}; its data is as it was, "
         "and it starts again by itself once that is mended"
     )
+
+
+def _stalled(view: views.View) -> Status | None:
+    """Report this unit's stalled member, so that a stall is not mistaken for a loss of quorum."""
+    own = queries.me(view)
+    if stalls.needs_operator(view, own):
+        return State.HUNG, stalls.describe_unit(view, own)
+    if view.etcd.members is None and (message := stalls.describe_unit(view, own)):
+        return State.DEGRADED, message
+    return None
 
 
 def _replacing(view: views.View) -> Status | None:
@@ -387,14 +402,18 @@ def _look(view: views.View) -> str:
 
 
 def _different(view: views.View) -> Status | None:
+    if corruption.is_disputed(view):
+        names = phrases.listed([phrases.name_of(m) for m in queries.voters(view) if m.healthy])
+        if silent := [phrases.name_of(m) for m in queries.voters(view) if not m.healthy]:
+            advice = f"Bring back {phrases.listed(silent)} to break the tie"
+        else:
+            advice = f"Run {phrases.run(view, 'health')}, then remove the unit that is wrong"
+        return State.DIFFERENT, f"{names} hold different data, and no majority agrees. {advice}"
     if views.UNNAMED not in view.etcd.alarms:
         return None
-    application = view.me.rpartition("/")[0]
     return State.DIFFERENT, (
-        "etcd found that its members hold different keys and lets nobody write: the one that a "
-        "majority disagrees with is made anew by itself; where no majority agrees, run "
-        f"`juju remove-unit {application}/N` with the unit that is wrong, or "
-        f"{phrases.run(view, 'restore backup-id=latest')}"
+        "Members hold different data, so etcd rejects writes. The charm will replace the member "
+        f"that differs from the majority. For details run {phrases.run(view, 'health')}"
     )
 
 

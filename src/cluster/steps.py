@@ -154,10 +154,12 @@ class Restart(Step):
 
     Attributes:
         release: what it is to run from then on, "" for what it runs.
+        hung: kill etcd, because a hung process may never finish a graceful stop.
     """
 
     final: ClassVar[bool] = True
     release: str = ""
+    hung: bool = False
 
 
 @frozen.dataclass
@@ -198,6 +200,13 @@ class UpdateMember(Step):
 @frozen.dataclass
 class MoveLeader(Step):
     """Hand raft leadership from this member to another voter."""
+
+    to: int
+
+
+@frozen.dataclass
+class YieldLeadership(Step):
+    """Try briefly to move raft leadership from this stalled member. A failure is ignored."""
 
     to: int
 

@@ -31,6 +31,7 @@ class Known:
         believes: marks of the authorities in rotation that its etcd believes once it has started
             with what is on disk.
         shows: marks of those that signed what it shows.
+        hung_restarts: how often its hung etcd was restarted within the last hour.
     """
 
     voters: views.KnownVoters
@@ -43,6 +44,7 @@ class Known:
     releases: views.Releases = _NO_RELEASES
     believes: tuple[str, ...] = ()
     shows: tuple[str, ...] = ()
+    hung_restarts: int = 0
 
 
 def describe_unit(
@@ -103,6 +105,8 @@ def describe_unit(
         "registered_peer_url": (answered and _registered(etcd)) or me.registered_peer_url,
         "options": known.options,
         "cut_off": known.cut_off,
+        "fault": etcd.fault,
+        "hung_restarts": known.hung_restarts,
         "believes": me.believes if etcd.stale else known.believes,
     }
     now: dict[str, Any] = {**vars(me), **of_disk, **of_etcd}

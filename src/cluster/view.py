@@ -104,6 +104,17 @@ class Loan:
     sha256: str
 
 
+class Fault(enum.Enum):
+    """What a unit has found wrong with its own running member."""
+
+    NONE = "none"
+    HUNG = "hung"  # serves no reads and makes no progress
+    SLOW_DISK = "slow-disk"  # serves no reads because it waits for its disk
+    BUSY = "busy"  # serves no reads while it catches up, defragments or hashes
+    DIVERGED = "diverged"  # its data differs from that of a majority
+    DISPUTED = "disputed"  # members hold different data, and no majority agrees
+
+
 @frozen.dataclass
 class Unit:
     """One unit of the application, as Juju and its databag tell.
@@ -147,6 +158,8 @@ class Unit:
         lends: what it serves to those that ask.
         believes: marks of the authorities in rotation that its running etcd believes.
         shows: marks of those that signed what it shows.
+        fault: what is wrong with its running member.
+        hung_restarts: how often its hung etcd was restarted within the last hour.
     """
 
     name: str
@@ -183,6 +196,8 @@ class Unit:
     lends: Loan | None = None
     believes: tuple[str, ...] = ()
     shows: tuple[str, ...] = ()
+    fault: Fault = Fault.NONE
+    hung_restarts: int = 0
 
 
 @frozen.dataclass
@@ -210,13 +225,15 @@ class Member:
         peer_urls: where peers reach it.
         client_urls: empty until it has started for the first time.
         learner: a non-voting member.
-        healthy: its endpoint answered a status probe in time.
+        healthy: it knows a leader and, if it is a voter, served a linearizable read in time.
         raft_index: last index it knows, 0 when it did not answer.
         corrupt: it has a CORRUPT alarm.
         version: of the etcd that it runs, `3.5.16`, "" when it did not answer.
         storage_version: the first minor version that reads its store, `3.6.0`; "" before 3.6.
         downgrading: it says that a downgrade is enabled; none does before 3.6.
         size: bytes of its database, 0 when it did not answer; each write may change it.
+        stalled: it reports its status and knows a leader, but served no read in time.
+        diverged: its data differs from that of a majority of the voters.
     """
 
     id: int
@@ -231,6 +248,8 @@ class Member:
     storage_version: str = ""
     downgrading: bool = False
     size: int = dataclasses.field(default=0, compare=False, repr=False)
+    stalled: bool = False
+    diverged: bool = False
 
 
 class Service(enum.Enum):
@@ -290,6 +309,8 @@ class Etcd:
         clock_skewed: the certificates that the others show are not valid by this machine's clock.
         failure: why the local etcd gave up although its data can be used, "" when it did not.
         installed: version of the etcd that is installed on this unit, "" where that is unknown.
+        fault: what the keeper reports about the local member.
+        disputed: the members' revisions differ, and no majority agrees.
     """
 
     service: Service = Service.ABSENT
@@ -302,6 +323,8 @@ class Etcd:
     clock_skewed: bool = False
     failure: str = ""
     installed: str = ""
+    fault: Fault = Fault.NONE
+    disputed: bool = False
 
 
 @frozen.dataclass

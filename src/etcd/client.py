@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 import errors
 from etcd import (
+    consistency,
     grpc_calls,
     maintenance,
     responses,
@@ -59,7 +60,8 @@ class Client(maintenance.Maintenance):
     def observe(self, local: responses.EndpointStatus | None = None) -> responses.Membership:
         """The linearizable member list, with each member's health, raft index and corruption.
 
-        Members are probed in parallel at their own client URLs, within half the timeout.
+        Members are probed in parallel at their own client URLs, within half the timeout. Each
+        voter then has the same time to serve a linearizable read, and the revisions are compared.
 
         Args:
             local: what a member has just told of itself; it is not asked again.
@@ -92,9 +94,27 @@ class Client(maintenance.Maintenance):
                     size=status.db_size,
                 )
             members.append(seen)
+        readable = {
+            m.id: status.endpoint
+            for m in members
+            if m.healthy and not m.learner and (status := told[m.id])
+        }
+        voters = tuple(m for m in members if not m.learner)
+        comparison = consistency.compare_revisions(self, voters, readable, self.timeout / 2)
+        stalled = readable.keys() - comparison.revisions.keys()
+        diverged = comparison.diverged
         return dataclasses.replace(
             membership,
-            members=tuple(members),
+            members=tuple(
+                dataclasses.replace(
+                    m,
+                    healthy=m.healthy and m.id not in stalled,
+                    stalled=m.id in stalled,
+                    diverged=m.id in diverged,
+                )
+                for m in members
+            ),
+            comparison=comparison,
             leader=max(led, key=lambda status: status.raft_term).leader if led else 0,
             alarms=alarms,
         )

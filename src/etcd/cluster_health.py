@@ -8,15 +8,29 @@ from typing import TYPE_CHECKING
 
 import errors
 import frozen
-from cluster import versions
-from etcd import report
+from cluster import phrases, versions
+from cluster import view as views
+from etcd import consistency, fault_reports, report, stall
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterator, Mapping
 
-    from cluster import view as views
     from etcd import client as clients
     from etcd import responses
+    from etcd.comparison import Comparison
+
+HASH_LIMIT = 256 << 20
+"""Bytes of the largest database that `look` hashes. A member applies no writes while it hashes,
+and monitoring may call `health` often. The keeper hashes larger databases on its own schedule."""
+_OUTAGES = ("quorum-lost", "different", "corrupt", "hung", "down")
+"""Status reasons that cannot be true of a healthy cluster."""
+_SERVING = ("", "healthy", "backups", "configuration", "packages")
+"""Status reasons that imply that the cluster serves normally."""
+_STALLS = {
+    views.Fault.HUNG: "it is hung",
+    views.Fault.SLOW_DISK: "its disk is too slow",
+    views.Fault.BUSY: "it is catching up or doing maintenance",
+}
 
 
 @frozen.dataclass
@@ -39,7 +53,7 @@ class Health:
         leader: member ID of the raft leader, None without one.
         endpoints: health of each member's endpoint.
         statuses: what the endpoints that answered say.
-        alarms: armed alarms.
+        alarms: armed alarms, or None if the cluster could not list them.
         quota: bytes of the database that arm NOSPACE, 0 unknown.
         free: bytes free on the disk of this unit's data, None unknown.
         certificate_days: days left, by certificate (`peer`, `server`, ...), and of the authority
@@ -47,6 +61,8 @@ class Health:
         cluster_version: the version that all members can do, "" when nobody tells.
         problem: why the cluster does not work, "" when it does.
         extra: further facts to show, flat, in order.
+        quorum: a quorum of members responded.
+        comparison: the result of comparing the members' data, or None without a quorum.
     """
 
     members: tuple[views.Member, ...]
@@ -54,26 +70,76 @@ class Health:
     leader: int | None
     endpoints: tuple[EndpointHealth, ...]
     statuses: tuple[responses.EndpointStatus, ...]
-    alarms: tuple[views.Alarm, ...]
+    alarms: tuple[views.Alarm, ...] | None
     quota: int = 0
     free: int | None = None
     certificate_days: Mapping[str, int] = dataclasses.field(default_factory=dict[str, int])
     cluster_version: str = ""
     problem: str = ""
     extra: Mapping[str, str] = dataclasses.field(default_factory=dict[str, str])
+    quorum: bool = True
+    comparison: Comparison | None = None
 
     @property
     def healthy(self) -> bool:
         """Every member is a voter that works, there is a leader, and no alarm is armed."""
-        return (
-            not self.problem
-            and self.leader is not None
-            and bool(self.members)
-            and not self.alarms
-            and all(e.healthy for e in self.endpoints)
-            and not any(m.learner for m in self.members)
-            and len(self.endpoints) == len(self.members)
-        )
+        return not self.cause
+
+    @property
+    def cause(self) -> str:
+        """The most important reason why the cluster is unhealthy, or "" if it is healthy."""
+        return self.problem or next(self._causes(), "")
+
+    def _causes(self) -> Iterator[str]:
+        if (compared := self.comparison) and compared.conflicts:
+            names = phrases.listed(sorted(self.name(id_) for id_ in compared.diverged))
+            yield (
+                f"the data of {names} differs from the majority's: {compared.describe()}"
+                if names
+                else f"members hold different data, and no majority agrees: {compared.describe()}"
+            )
+        for alarm in self.alarms or ():
+            yield f"alarm {alarm.kind} on {self.name(alarm.member_id)}"
+        for endpoint, label in zip(self.endpoints, self._labels(), strict=True):
+            if not endpoint.healthy:
+                yield f"{label}: {endpoint.reason}"
+        if not self.members:
+            yield "no member is known"
+        if self.leader is None:
+            yield "the members do not agree on a leader"
+        yield from (f"{self.name(m.id)} is still a learner" for m in self.members if m.learner)
+        if len(self.endpoints) != len(self.members):
+            yield "a member has not started yet"
+        if self.alarms is None:
+            yield "the alarms could not be listed"
+
+    def reason(self, last_status: str) -> str:
+        """Return the status reason key that matches this result.
+
+        Args:
+            last_status: the reason of the unit's Juju status, which dates from its last hook. It
+                is returned unless this result contradicts it.
+        """
+        if self.healthy:
+            return "healthy" if last_status in ("", *_OUTAGES) else last_status
+        if last_status not in _SERVING:
+            return last_status
+        if not self.quorum:
+            return "quorum-lost"
+        disputed = self.comparison is not None and self.comparison.disputed
+        return "different" if disputed or views.UNNAMED in (self.alarms or ()) else "degraded"
+
+    @property
+    def consistency(self) -> str:
+        """The outcome of comparing the members' data, and how thorough the comparison was."""
+        compared = self.comparison
+        if compared is None or len(compared.revisions) < len(compared.voters):
+            return "different" if compared and compared.conflicts else "unknown"
+        if compared.conflicts:
+            return "different"
+        hashes = list(compared.hashes.values())
+        same = bool(hashes) and hashes.count(hashes[0]) == len(compared.voters)
+        return "same-hash" if same else "same-revision"
 
     @property
     def raft_term(self) -> int:
@@ -143,7 +209,7 @@ class Health:
         voters = [m for m in self.members if not m.learner]
         lines = [
             f"cluster is {'healthy' if self.healthy else 'unhealthy'}"
-            + (f": {self.problem}" if self.problem else "")
+            + (f": {self.cause}" if self.cause else "")
         ]
         lines += [
             f"{e.endpoint} is healthy: answered in {e.latency * 1000:.1f} ms"
@@ -168,7 +234,7 @@ class Health:
             )
         lines += self._disk()
         lines += filter(None, [versions.advice(self.version), *self._versions()])
-        lines += [f"alarm {a.kind} on {self.name(a.member_id)}" for a in self.alarms]
+        lines += [f"alarm {a.kind} on {self.name(a.member_id)}" for a in self.alarms or ()]
         lines += [
             f"the {_certificate(name)} {f'ends in {days} days' if days >= 0 else 'has ended'}"
             for name, days in self.certificate_days.items()
@@ -193,8 +259,8 @@ class Health:
             "db-in-use": str(max((s.db_in_use for s in self.statuses), default=0)),
             "quota": str(self.quota),
             "disk-free": "" if self.free is None else str(self.free),
-            "alarms": ",".join(f"{a.kind}:{self.name(a.member_id)}" for a in self.alarms)
-            or "none",
+            "alarms": self._alarm_list(),
+            "consistency": self.consistency,
         }
         statuses = {s.endpoint: s for s in self.statuses}
         for endpoint, label in zip(self.endpoints, self._labels(), strict=True):
@@ -210,9 +276,14 @@ class Health:
             found[f"certificate-days.{name}"] = str(days)
         if advice := versions.advice(self.version):
             found["version-advice"] = advice
-        if self.problem:
-            found["problem"] = self.problem
+        if self.cause:
+            found["problem"] = self.cause
         return found | dict(self.extra)
+
+    def _alarm_list(self) -> str:
+        if self.alarms is None:
+            return "unknown"
+        return ",".join(f"{a.kind}:{self.name(a.member_id)}" for a in self.alarms) or "none"
 
 
 def look(
@@ -233,9 +304,11 @@ def look(
     """
     problem, cluster_id = "", None
     members: tuple[views.Member, ...] = ()
+    comparison = None
     try:
         membership = online.observe()
         members, cluster_id = membership.members, membership.cluster_id
+        comparison = _compare(online, membership)
     except errors.EtcdError as error:
         problem = str(error)
         try:
@@ -245,7 +318,8 @@ def look(
             pass
     urls = tuple(m.client_urls[0] for m in members if m.client_urls) or online.endpoints
     probes = online.statuses(urls)
-    alarms: tuple[views.Alarm, ...] = ()
+    quorum = not problem
+    alarms: tuple[views.Alarm, ...] | None = None
     try:
         alarms = online.alarms()
     except errors.EtcdError as error:
@@ -258,11 +332,17 @@ def look(
     clusters = {s.cluster_id for s in statuses}
     if len(clusters) > 1:
         problem = "the endpoints are of different clusters"
+    reported = fault_reports.read(fault_reports.DATA)
+    own = next((m for m in members if m.id == reported.member_id), None)
+    if own is not None and not (comparison and (comparison.conflicts or comparison.hashes)):
+        problem = problem or f"the last comparison of hashes found that {own.name} differs"
+    stalled = {m.id for m in members if m.stalled}
+    diverged = comparison.diverged if comparison else frozenset[int]()
     return Health(
         members=members,
         cluster_id=cluster_id,
         leader=leaders.pop() if len(leaders) == 1 else None,
-        endpoints=tuple(_endpoint_health(online, p) for p in probes),
+        endpoints=tuple(_endpoint_health(online, p, stalled, diverged) for p in probes),
         statuses=statuses,
         alarms=alarms,
         quota=quota,
@@ -271,10 +351,22 @@ def look(
         cluster_version=version,
         problem=problem,
         extra=dict(extra or {}),
+        quorum=quorum,
+        comparison=comparison,
     )
 
 
-def _endpoint_health(online: clients.Client, probe: responses.Probe) -> EndpointHealth:
+def _compare(online: clients.Client, membership: responses.Membership) -> Comparison | None:
+    """Return the comparison of revisions, extended by hashes if the database is small."""
+    base = membership.comparison
+    if base is None or len(base.voters) < 2 or any(m.size > HASH_LIMIT for m in base.voters):
+        return base
+    return consistency.compare_hashes(online, base, membership.leader)
+
+
+def _endpoint_health(
+    online: clients.Client, probe: responses.Probe, stalled: set[int], diverged: frozenset[int]
+) -> EndpointHealth:
     status = probe.status
     if status is None:
         return EndpointHealth(probe.endpoint, False, 0.0, probe.error)
@@ -283,13 +375,27 @@ def _endpoint_health(online: clients.Client, probe: responses.Probe) -> Endpoint
         return EndpointHealth(
             probe.endpoint, healthy, status.latency, "" if healthy else "it knows no leader"
         )
+    sample = None
+    if status.member_id in stalled:
+        sample = stall.take_sample(online, probe.endpoint, status)
     try:
         latency = online.health(probe.endpoint)
     except errors.EtcdError as error:
-        return EndpointHealth(probe.endpoint, False, 0.0, str(error))
+        reason = _diagnose(online, probe.endpoint, sample) if sample else str(error)
+        return EndpointHealth(probe.endpoint, False, 0.0, reason)
+    if status.member_id in diverged:
+        reason = "its data differs from the majority's"
+        return EndpointHealth(probe.endpoint, False, latency, reason)
     if status.errors:
         return EndpointHealth(probe.endpoint, False, latency, ", ".join(status.errors))
     return EndpointHealth(probe.endpoint, True, latency)
+
+
+def _diagnose(online: clients.Client, endpoint: str, older: stall.Sample) -> str:
+    """Return why a member has served no read since the sample was taken."""
+    (probe,) = online.statuses([endpoint])
+    newer = stall.take_sample(online, endpoint, probe.status)
+    return f"it serves no reads: {_STALLS[stall.diagnose(older, newer, newer.at - older.at)]}"
 
 
 def _certificate(name: str) -> str:

@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import collections
+import contextlib
 from typing import TYPE_CHECKING
 
 import errors
 from cluster import view as views
-from etcd import snapshot as snapshots
+from etcd import consistency
+from etcd.comparison import Comparison
 
 if TYPE_CHECKING:
     from etcd import client as clients
     from etcd import responses
 
 
-_ANSWER = 60.0  # seconds that a member may take beside reading its database
+_CATCH_UP = 10.0  # seconds for a member to apply the entries before the alarm
 
 
 class UndecidedError(errors.EtcdError):
@@ -25,7 +27,7 @@ def compare(online: clients.Client) -> tuple[views.Member, ...]:
     """Name the members that no majority agrees with: arm the CORRUPT alarm of each of them.
 
     To be called while `view.UNNAMED` is armed, which is disarmed then: nobody writes meanwhile,
-    so that all members soon hold the same revision.
+    so all members with correct data have the same revision and hash.
 
     Returns:
         The members that were named; none when all agree after all.
@@ -35,22 +37,25 @@ def compare(online: clients.Client) -> tuple[views.Member, ...]:
         errors.EtcdError: etcd does not answer.
     """
     voters = [m for m in online.members().members if not m.learner]
+    urls = {m.id: m.client_urls[0] for m in voters if m.client_urls}
+    # A member that has served a linearizable read has applied everything up to the alarm. Any
+    # difference after that is divergence, in the revision as much as in the hash.
+    caught_up = online.read_revisions(urls, _CATCH_UP)
     hashes: dict[int, responses.HashKV] = {}
-    silent: list[str] = []
-    for member in voters:
-        try:
-            hashes[member.id] = _hash(online, member.client_urls[0])
-        except (errors.EtcdError, IndexError):  # noqa: PERF203 - each for itself
-            silent.append(member.name or f"{member.id:x}")
-    if len({(each.revision, each.compact_revision) for each in hashes.values()}) > 1:
-        raise UndecidedError("the members are not at the same revision yet")
-    counted = collections.Counter(each.hash for each in hashes.values())
-    right, agree = counted.most_common(1)[0] if counted else (0, 0)
+    for member_id in caught_up:
+        with contextlib.suppress(errors.EtcdError):
+            hashes[member_id] = _hash(online, urls[member_id])
+    silent = [m.name or f"{m.id:x}" for m in voters if m.id not in hashes]
+    if views.UNNAMED not in online.alarms():
+        return ()  # It was disarmed meanwhile, so writes may explain a difference.
+    counted = collections.Counter(hashes.values())
+    right, agree = counted.most_common(1)[0] if counted else (None, 0)
     if agree <= len(voters) // 2:
+        details = Comparison(tuple(voters), {}, hashes=hashes).describe()
         raise UndecidedError(
-            "the members hold different keys and no majority of them agrees: nothing was changed"
+            f"Members hold different data, and no majority agrees: {details}. Nothing was changed"
         )
-    wrong = tuple(m for m in voters if m.id in hashes and hashes[m.id].hash != right)
+    wrong = tuple(m for m in voters if m.id in hashes and hashes[m.id] != right)
     if silent and not wrong:
         raise UndecidedError(f"{', '.join(silent)} did not report the hash of its keys")
     for member in wrong:
@@ -62,4 +67,4 @@ def compare(online: clients.Client) -> tuple[views.Member, ...]:
 def _hash(online: clients.Client, url: str) -> responses.HashKV:
     """Hash of all that a member holds: it reads its whole database, however slow its disk is."""
     size = online.status(url).db_size
-    return online.hash_kv(url, timeout=_ANSWER + size / snapshots.SLOW_DISK)
+    return online.hash_kv(url, timeout=consistency.hash_timeout(size))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import concurrent.futures
 import re
 import time
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import errors
 from etcd import grpc_calls, keys, protowire, responses, snapshot_stream, transport
@@ -13,7 +13,7 @@ from machine import files, outside
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
     from cluster import view as views
     from etcd import change_stream
@@ -81,6 +81,51 @@ class Maintenance(keys.Keys):
         else:
             self._look(transport.normal(endpoint), "read", self.timeout)
         return time.monotonic() - began
+
+    def read_revisions(self, endpoints: Mapping[int, str], timeout: float) -> dict[int, int]:
+        """Do a linearizable read on several members at once, and return their revisions.
+
+        Args:
+            endpoints: client URLs by member ID.
+            timeout: seconds. A member that serves no read by then is left out of the result.
+        """
+        if not endpoints:
+            return {}
+        with concurrent.futures.ThreadPoolExecutor(min(len(endpoints), 16)) as pool:
+            found = pool.map(
+                lambda id_: self._read_revision(id_, endpoints[id_], timeout), endpoints
+            )
+            return {
+                id_: revision for id_, revision in zip(endpoints, found, strict=True) if revision
+            }
+
+    def _read_revision(self, member_id: int, endpoint: str, timeout: float) -> int:
+        """Return a member's revision after a linearizable read, or 0 if the read fails."""
+        endpoint, until = transport.normal(endpoint), time.monotonic() + timeout
+        while (left := until - time.monotonic()) > 0:
+            try:
+                header = self._read_header(endpoint, left)
+            except errors.NoQuorumError:  # noqa: PERF203 - an election may end within the timeout
+                time.sleep(0.1)
+            except errors.EtcdError:
+                break
+            else:
+                return int(header["revision"]) if int(header["member_id"]) == member_id else 0
+        return 0
+
+    def _read_header(self, endpoint: str, timeout: float) -> dict[str, Any]:
+        try:
+            return self._look(endpoint, "read", timeout)["header"]
+        except errors.LearnerError:
+            raise
+        except errors.RefusedError:
+            # etcd checks permissions and alarms after it has caught up with the leader.
+            return self._look(endpoint, "status", timeout)["header"]
+
+    def avoid(self, endpoint: str) -> None:
+        """Try another endpoint before this one."""
+        others = (each for each in self.endpoints if each != transport.normal(endpoint))
+        self._preferred = next(others, self._preferred)
 
     def metrics(self, endpoint: str) -> str:
         """One endpoint's metrics, as Prometheus reads them."""

@@ -15,6 +15,8 @@ from etcd import protowire
 if TYPE_CHECKING:
     import pathlib
 
+    from etcd.comparison import Comparison
+
 _KEY_NUMBERS = ("create_revision", "mod_revision", "version", "lease")
 _ALARMS = {1: "NOSPACE", 2: "CORRUPT"}
 
@@ -81,12 +83,19 @@ class Membership:
         cluster_id: of the endpoint's cluster.
         leader: raft leader's member ID that `Client.observe` saw, 0 when it saw none.
         alarms: all armed alarms that `Client.observe` saw, None when nobody told.
+        comparison: the voters' revisions as `Client.observe` compared them, otherwise None.
     """
 
     members: tuple[views.Member, ...]
     cluster_id: int
     leader: int = 0
     alarms: tuple[views.Alarm, ...] | None = None
+    comparison: Comparison | None = None
+
+    @property
+    def disputed(self) -> bool:
+        """Whether members differ and no majority shows which of them is wrong."""
+        return self.comparison is not None and self.comparison.disputed
 
     def by_id(self, member_id: int) -> views.Member | None:
         """The member of this ID, or None."""

@@ -17,7 +17,7 @@ from cluster import view as views
 from etcd import config as etcd_config
 from etcd import service
 from etcd import stamp as stamps
-from hook import options, upgrades
+from hook import hung_restarts, options, upgrades
 from machine import files
 
 if TYPE_CHECKING:
@@ -27,6 +27,7 @@ log = logging.getLogger(__name__)
 
 SYNC_PAUSE = 0.05  # seconds between two attempts to promote
 LOWER_WAIT = 60.0  # seconds of a hook in which etcd writes its stores for an earlier version
+YIELD_WAIT = 2.0  # seconds that a stalled raft leader gets to transfer leadership
 START_WAIT = 20  # seconds that a hook waits for a started etcd to become a member
 
 
@@ -168,6 +169,9 @@ class Actor:
     @do.register
     def _(self, step: steps.Restart) -> None:
         self._node.restarts_in(self._node.peers.turn().number)
+        if step.hung:
+            hung_restarts.record()
+            service.stop(last=True)
         if self._node.storage is not None:
             service.stop()
             try:
@@ -266,6 +270,14 @@ class Actor:
     def _(self, step: steps.MoveLeader) -> None:
         with self._node.client() as client:
             client.move_leader(step.to)
+
+    @do.register
+    def _(self, step: steps.YieldLeadership) -> None:
+        try:
+            with self._node.client(others=True) as client:
+                client.move_leader(step.to, YIELD_WAIT)
+        except errors.EtcdError as error:
+            log.warning("The stalled member did not transfer leadership: %s", error)
 
     @do.register
     def _(self, step: steps.Grant) -> None:

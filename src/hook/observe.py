@@ -9,11 +9,11 @@ import time
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 import errors
+from cluster import corruption, versions
 from cluster import generation as generations
-from cluster import versions
 from cluster import view as views
 from etcd import failure as failures
-from etcd import service
+from etcd import fault_reports, service
 from hook import authorities, upgrades
 
 if TYPE_CHECKING:
@@ -72,7 +72,7 @@ def view(node: units.Node, seen: Seen, *, leader: bool, recover: str | None = No
         generation=node.peers.generation(),
         proposal=node.peers.proposal(),
         disk=disk,
-        etcd=etcd,
+        etcd=corruption.mark_diverged(etcd, units),
         fresh_token=secrets.token_hex(16),
         since=tuple(node.notes.since().items()),
         recover=recover,
@@ -134,8 +134,11 @@ def look(node: Reach) -> views.Etcd:
     """Look at the cluster through its members."""
     if not node.ready or not node.endpoints():
         return _alone(node, service.state())
+    stall = fault_reports.current_stall()
     with node.client() as client:
         local = _local(client, node.local_url)
+        if stall is not views.Fault.NONE:
+            client.avoid(node.local_url)
         # One that answers runs: systemd need not be asked.
         seen = _alone(node, views.Service.RUNNING if local else service.state())
         seen = dataclasses.replace(seen, local_id=local.member_id if local else None)
@@ -145,7 +148,7 @@ def look(node: Reach) -> views.Etcd:
             alarms = client.alarms() if membership.alarms is None else membership.alarms
         except errors.EtcdError as error:
             log.info("the cluster does not answer: %s", error)
-            return dataclasses.replace(seen, clock_skewed=_clock_skewed(node, error))
+            return dataclasses.replace(seen, clock_skewed=_clock_skewed(node, error), fault=stall)
     corrupt = {alarm.member_id for alarm in alarms if alarm.kind == "CORRUPT"}
     return dataclasses.replace(
         seen,
@@ -154,7 +157,20 @@ def look(node: Reach) -> views.Etcd:
         leader=leader,
         alarms=tuple(alarms),
         installed=_installed(local, seen.stale),
+        fault=_local_fault(membership, seen.local_id, stall),
+        disputed=membership.disputed,
     )
+
+
+def _local_fault(
+    membership: responses.Membership, local_id: int | None, stall: views.Fault
+) -> views.Fault:
+    """Return the fault that the keeper reports, unless this observation shows that it is over."""
+    own = membership.by_id(local_id) if local_id is not None else None
+    if stall is not views.Fault.NONE and (own is None or not own.healthy):
+        return stall
+    report = fault_reports.read(fault_reports.DATA)
+    return report.fault if report.member_id == local_id else views.Fault.NONE
 
 
 def _installed(local: responses.EndpointStatus | None, stale: bool) -> str:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from cluster import queries, telling
 from etcd import connected
-from hook import authorities
+from hook import authorities, hung_restarts
 
 if TYPE_CHECKING:
     from cluster import view as views
@@ -44,6 +44,7 @@ def tell(node: units.Node, seen: observe.Seen) -> None:
             releases=here,
             believes=authorities.believed(node.certificates, rotations),
             shows=authorities.shown(node.certificates, rotations),
+            hung_restarts=hung_restarts.count(),
         ),
         committed=committed,
         proposal=proposal,

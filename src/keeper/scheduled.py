@@ -18,7 +18,8 @@ from backup import archive_status, create, keeper_files, rclone, rclone_errors, 
 from backup import catalog as catalogs
 from backup import listing as listings
 from backup import manifest as manifests
-from etcd import service
+from cluster import view as views
+from etcd import fault_reports, service
 from keeper import archiving, copying, paced, proving, thinning
 from keeper import holder as holders
 from machine import juju_exec
@@ -37,6 +38,7 @@ _SWEEP = 3600.0  # seconds between two looks for what broken uploads left
 _PAUSE = 60.0  # seconds at most between two looks while nothing answers
 _WRITE = 15.0  # seconds after which numbers that always move are written down
 _CLOSED = "the restored cluster is closed until it is confirmed; backups go on after that"
+_DIVERGED = "this unit's data differs from the majority's, so another unit takes the backups"
 _ERRORS = (errors.EtcdError, rclone_errors.RemoteError, OSError)
 
 
@@ -106,6 +108,10 @@ class Keeper:
                 self._proving.close()
                 self._holder.disconnect()
                 self._say(now, role="blind", error=_CLOSED, failures=0)
+                return _LOOK
+            if fault_reports.read(fault_reports.DATA).fault is views.Fault.DIVERGED:
+                self.close()
+                self._say(now, role="blind", error=_DIVERGED, failures=0)
                 return _LOOK
             if self.status.role == "off":  # the first look at a remote may take minutes
                 self._say(now, role="candidate")
@@ -185,7 +191,7 @@ class Keeper:
             interval=config.interval,
             revision=client.revision(),
             full=full,
-            error="" if self.status.error == _CLOSED else self.status.error,
+            error="" if self.status.error in (_CLOSED, _DIVERGED) else self.status.error,
         )
         if not held:
             # Who holds the key skips a backup that would hold nothing new, and tells nobody.

@@ -14,7 +14,7 @@ import signal
 import sys
 import threading
 
-from keeper import alarms, fence, metrics, scheduled, systemd_unit
+from keeper import alarms, fence, metrics, scheduled, systemd_unit, watchdog
 from machine import juju_exec, outside
 
 log = logging.getLogger("etcd-keeper")
@@ -46,6 +46,9 @@ def main() -> int:
     code = _code()
     for run in (watched.run, fence.Guard(juju_exec.wake_now).run):
         threading.Thread(target=run, args=(stop,), daemon=True).start()
+    for kind in (watchdog.StallWatchdog, watchdog.DataWatchdog):
+        check = kind(juju_exec.wake_now).check
+        threading.Thread(target=watchdog.run, args=(check, stop), daemon=True).start()
     try:
         exporter.follow()
         while not stop.wait(keeper.step()):

@@ -397,7 +397,7 @@ class History:
         self.fault(f"wipe {machine.name}")
         machine.lost = machine.current or machine.lost
         machine.current, machine.prepared, machine.kept = None, {}, {}
-        machine.broken, machine.corrupt = "", False
+        machine.broken, machine.corrupt, machine.diverged = "", False, False
         machine.finished = 0
         machine.running, machine.failed = False, machine.running
 
@@ -417,6 +417,22 @@ class History:
             machine.corrupt = True
             alarms = self.world.alarms.setdefault(machine.current.token, set())
             alarms.add(machine.current.member if named else 0)
+
+    def op_hang(self) -> None:
+        machine = self.pick()
+        if machine and machine.running and len(machine.hung_restarts) < 3:
+            self.fault(f"hang {machine.name}")
+            machine.hung = self.world.member_faults = True
+
+    def op_diverge(self) -> None:
+        """Give one member wrong data, where a majority exists to outvote it."""
+        machine, machines = self.pick(), self.world.machines.values()
+        if machine is None or not machine.running or machine.current is None:
+            return
+        voters = sum(not record.learner for record in machine.current.members)
+        if voters >= 3 and not any(m.diverged for m in machines):
+            self.fault(f"diverge {machine.name}")
+            machine.diverged = self.world.member_faults = True
 
     def op_disk_return(self) -> None:
         machine = self.pick()
@@ -556,6 +572,9 @@ class History:
             if not machine.alive and plan is not None and plan.steps:
                 world.log(f"OPERATOR force-remove {machine.name}")
                 world.force_remove(machine.name)
+            elif plan is not None and plan.state is plans.State.HUNG:
+                world.log(f"OPERATOR kill etcd on {machine.name}")
+                world.run(machine)
         said = [plan.message for plan in world.ended.values()]
         said += [bag.failure.reason for bag in world.bags.values() if bag.failure]
         if any("attach a release" in sentence for sentence in said):
@@ -607,7 +626,8 @@ def quick(view: views.View) -> plans.Plan:
 
 
 VERBS = sorted(
-    {name[3:] for name in dir(History) if name.startswith("op_")} - {"release", "downgrade"}
+    {name[3:] for name in dir(History) if name.startswith("op_")}
+    - {"release", "downgrade", "hang", "diverge"}
 )
 """What can happen to a world: the names of the `op_` methods."""
 UPGRADES = (
@@ -616,6 +636,11 @@ UPGRADES = (
     *("restore", "force_remove", "pause", "break"),
 )
 """What befalls worlds in which releases of etcd come and go."""
+MEMBER_FAULTS = (
+    *("hang", "hang", "hang", "diverge", "stale", "kill", "revive", "leader", "heal"),
+    *("add", "remove", "wait", "silence", "cut", "rotate"),
+)
+"""Events for histories in which members hang or diverge."""
 
 
 def play(
@@ -634,6 +659,8 @@ def play(
 
 def verbs_of(seed: int) -> tuple[str, ...]:
     """What befalls a history unless somebody chooses: every fifth one is about releases."""
+    if seed % 20 == 1:
+        return MEMBER_FAULTS
     return UPGRADES if seed % 5 == 0 else ()
 
 

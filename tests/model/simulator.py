@@ -22,8 +22,8 @@ import random
 import zlib
 from typing import TYPE_CHECKING, Any
 
-from cluster import generation as generations
 from cluster import (
+    corruption,
     lead,
     loop,
     losses,
@@ -35,6 +35,7 @@ from cluster import (
     telling,
     versions,
 )
+from cluster import generation as generations
 from cluster import plan as plans
 from cluster import upgrade as upgrades
 from cluster import view as views
@@ -218,6 +219,9 @@ class Machine:
     unable: bool = False
     slow: int = 0
     corrupt: bool = False
+    hung: bool = False  # its etcd takes part in raft, but serves no reads
+    hung_restarts: list[float] = _new(list)
+    diverged: bool = False  # its data is wrong, and no alarm says so
     caught_up_at: float = 0.0
     skew: float = 0.0
     mute: bool = False  # Juju does not reach it: no hook runs, and what it told stays
@@ -302,6 +306,7 @@ class World:
     lowered: dict[str, tuple[int, ...]] = _new(dict)  # token to what its cluster goes down to
     activates: bool = False  # a seeded bug: what is attached is what the next start runs
     authorities: dict[str, Authority] = _new(dict)
+    member_faults: bool = False  # a member has hung or diverged in this history
     rotated: bool = False  # before the first rotation all believe all
 
     def __post_init__(self, seed: int | random.Random, units: int) -> None:
@@ -482,7 +487,7 @@ class World:
     def run(self, machine: Machine) -> None:
         """The process starts: what etcd checks by itself at that point."""
         machine.running, machine.failed, machine.stale = True, False, False
-        machine.enabled = True
+        machine.enabled, machine.hung = True, False
         machine.believes = machine.trusts
         self.check_trust()
         data = machine.current
@@ -666,7 +671,7 @@ class World:
             generation,
             hook.proposal,
             disk,
-            etcd,
+            corruption.mark_diverged(etcd, units),
             f"t{self.tokens + 1}",
             tuple(machine.since.items()),
             self.recover if leads else None,
@@ -708,12 +713,17 @@ class World:
             etcd,
             disk,
             telling.Known(
-                machine.seen, url, url, joins, "", False, waited, releases, believes, shows
+                *(machine.seen, url, url, joins, "", False, waited, releases, believes, shows),
+                hung_restarts=self.recent_restarts(machine),
             ),
             committed=generation,
             proposal=hook.proposal,
             patience=self.policy.answer_wait,
         )
+
+    def recent_restarts(self, machine: Machine) -> int:
+        """Return how often the machine's hung etcd was restarted within the last hour."""
+        return len(machine.hung_restarts) - bisect.bisect(machine.hung_restarts, self.now - 3600)
 
     def releases(self, machine: Machine) -> views.Releases:
         """What the machine has, with the version that its data has."""
@@ -771,6 +781,24 @@ class World:
         return told, self.quorum_of(near, generation.token) if told else None
 
     def client(self, machine: Machine, generation: generations.Generation | None) -> views.Etcd:
+        """Return what a hook sees of etcd, including hung members and its keeper's report."""
+        etcd = self.status(machine, generation)
+        if not self.member_faults:
+            return etcd
+        told, _ = self.answer(machine, generation)
+        hung = {m.current.member for m in told if m.hung and m.current}
+        members = None
+        if etcd.members is not None and any(m.healthy and m.id not in hung for m in etcd.members):
+            members = tuple(
+                dataclasses.replace(m, healthy=False, stalled=True) if m.id in hung else m
+                for m in etcd.members
+            )
+        fault = views.Fault.NONE
+        if machine in told and (machine.hung or machine.diverged):
+            fault = views.Fault.HUNG if machine.hung else views.Fault.DIVERGED
+        return dataclasses.replace(etcd, members=members, fault=fault)
+
+    def status(self, machine: Machine, generation: generations.Generation | None) -> views.Etcd:
         service = self.service(machine)
         told, found = self.answer(machine, generation)
         local = machine.current.member if machine in told and machine.current else None
@@ -1177,7 +1205,7 @@ class World:
         if machine.current is not None:
             machine.kept.setdefault(machine.current.token, []).append(machine.current)
         machine.current, machine.broken = None, ""
-        machine.corrupt = False
+        machine.corrupt = machine.diverged = False
 
     def do_Adopt(self, machine: Machine, hook: Hook, step: steps.Adopt) -> None:  # noqa: N802
         if machine.current is not None:
@@ -1235,6 +1263,10 @@ class World:
 
     def do_Restart(self, machine: Machine, hook: Hook, step: steps.Restart) -> None:  # noqa: N802
         machine.running = False
+        if step.hung:
+            machine.hung_restarts.append(self.now)
+            if self.recent_restarts(machine) > 3:
+                raise Violation(f"{machine.name} restarts its hung etcd without a bound")
         if not step.release:
             return
         token = machine.current.token if machine.current else ""
@@ -1457,6 +1489,13 @@ class World:
         if not any(m.current and m.current.member == step.to for m in present):
             raise Refused("the transferee does not answer")
         self.led[token] = step.to
+
+    def do_YieldLeadership(  # noqa: N802
+        self, machine: Machine, hook: Hook, step: steps.YieldLeadership
+    ) -> None:
+        if self.chance.random() < 0.5:  # A hung leader may ignore the request.
+            with contextlib.suppress(Refused):
+                self.do_MoveLeader(machine, hook, steps.MoveLeader(step.to))
 
     def do_Open(self, machine: Machine, hook: Hook, step: steps.Open) -> None:  # noqa: N802
         g = hook.generation

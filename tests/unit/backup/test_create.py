@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from backup import compression, create, rclone_errors
+from cluster import view as views
 from etcd import responses
 from machine import processes
 from support import memory_store
@@ -24,10 +25,10 @@ def test_given_members_of_odd_names_when_backed_up_then_the_backup_can_be_used(
     facts = create._Facts(5, "", "", 1, 0)
     found = (responses.Download(taken, 5, sha256, 1.0), facts)
     monkeypatch.setattr(create, "_snapshot", lambda *_: found)
-    members = [types.SimpleNamespace(name=name) for name in ("etcd-0", "", "a\nb", "x" * 300)]
+    members = tuple(views.Member(1, name, ()) for name in ("etcd-0", "", "a\nb", "x" * 300))
     status = types.SimpleNamespace(db_size=5, cluster_id=7, raft_applied=1, version="3.5.35")
     client = types.SimpleNamespace(
-        status=lambda _: status, members=lambda: types.SimpleNamespace(members=members)
+        status=lambda _: status, observe=lambda: responses.Membership(members, 7)
     )
     folder = memory_store.folder(memory_store.Store())
     about = create.About("etcd/0", 1, "token")

@@ -25,6 +25,12 @@ class Online:
         )
         return responses.Membership(tuple(found), 7)
 
+    def read_revisions(self, endpoints: dict[int, str], timeout: float) -> dict[int, int]:
+        return dict.fromkeys(endpoints, 9)
+
+    def alarms(self) -> tuple[views.Alarm, ...]:
+        return tuple(self.armed)
+
     def status(self, endpoint: str) -> types.SimpleNamespace:
         return types.SimpleNamespace(db_size=self.size)
 

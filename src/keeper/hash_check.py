@@ -1,0 +1,46 @@
+"""Compare the hash of this unit's member with the others, and print the verdict.
+
+This runs as a child of the keeper, because HashKV needs gRPC, which would double the keeper's
+memory for the rest of its life. The output is a `Fault` value or `unknown`, and the seconds that
+hashing took.
+"""
+
+from __future__ import annotations
+
+import pathlib
+import sys
+import time
+
+import errors
+from backup import keeper_files
+from cluster import view as views
+from etcd import client as clients
+from etcd import consistency, grpc_calls
+
+
+def check(config: keeper_files.Config) -> tuple[views.Fault | None, float]:
+    """Return the fault of this unit's member, or None if it is unknown, and the seconds taken."""
+    grpc_calls.etcd3()  # The import is slow, and must not count as time spent hashing.
+    with clients.Client([config.local], config.tls) as online:
+        try:
+            here = online.status(config.local)
+            membership = online.observe(here)
+        except errors.EtcdError:
+            return None, 0.0
+        if membership.comparison is None:
+            return None, 0.0
+        began = time.monotonic()
+        result = consistency.compare_hashes(
+            online, membership.comparison, membership.leader, here.member_id
+        )
+        seconds = time.monotonic() - began
+    if here.member_id in result.diverged:
+        return views.Fault.DIVERGED, seconds
+    if result.hash_confirmed(here.member_id):
+        return views.Fault.NONE, seconds
+    return (views.Fault.DISPUTED if result.disputed else None), seconds
+
+
+if __name__ == "__main__":
+    fault, taken = check(keeper_files.Config.read(pathlib.Path(sys.argv[1])))
+    sys.stdout.write(f"{fault.value if fault else 'unknown'} {taken:.3f}\n")

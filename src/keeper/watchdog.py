@@ -1,0 +1,192 @@
+"""Check this unit's member between hooks: that it serves reads, and that its data is right.
+
+The watchdog only diagnoses. It writes a report (`etcd.fault_reports`) and triggers a hook, and
+the planner decides whether to restart or replace the member.
+"""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import logging
+import math
+import time
+from typing import TYPE_CHECKING
+
+import errors
+from backup import keeper_files
+from cluster import view as views
+from etcd import client as clients
+from etcd import consistency, fault_reports, service, stall
+from machine import processes
+
+if TYPE_CHECKING:
+    import pathlib
+    import threading
+    from collections.abc import Callable
+
+    from etcd.comparison import Comparison
+
+log = logging.getLogger("etcd-keeper")
+
+_DEADLINE = 2.0  # seconds for a status request, and for a read
+_INTERVAL = 4.0  # seconds between two reads
+_STALLED_INTERVAL = 2.0  # the same while reads fail
+_WINDOW = 60.0  # seconds of samples on which a diagnosis is based
+_WAKE_GAP = 15.0  # seconds between two hooks, so that a flapping member cannot starve Juju events
+_REVISION_INTERVAL = 15.0  # seconds between two comparisons of revisions
+_HASH_INTERVAL = 600.0  # least seconds between two comparisons of hashes
+_HASH_COST = 1000  # the interval is at least this many times as long as the hashing took
+_RECHECK = 10  # while a fault is reported, hashes are compared this many times as often
+
+
+def run(check: Callable[[], float], stop: threading.Event) -> None:
+    """Call `check` until `stop` is set. It returns the seconds to wait before the next call."""
+    pause = _INTERVAL
+    while not stop.wait(pause):
+        try:
+            pause = check()
+        except Exception:  # noqa: PERF203 - the watchdog must outlive any error
+            log.exception("The watchdog failed")
+            pause = _REVISION_INTERVAL
+
+
+class _Notifier:
+    """Triggers a hook when a fault appears, changes or clears."""
+
+    def __init__(self, wake: Callable[[], object]) -> None:
+        self._wake = wake
+        self._fault = views.Fault.NONE
+        self._at = -math.inf
+
+    def update(self, fault: views.Fault) -> None:
+        if fault is self._fault or time.monotonic() - self._at < _WAKE_GAP:
+            return
+        with contextlib.suppress(errors.EtcdError):
+            self._wake()
+            self._fault, self._at = fault, time.monotonic()
+            log.warning("Fault of this unit's member: %s", fault.value)
+
+
+def _read_config(path: pathlib.Path) -> keeper_files.Config | None:
+    """Return the keeper's configuration, or None while it cannot act as a client of etcd."""
+    try:
+        return None if service.is_closed() else keeper_files.Config.read(path)
+    except ValueError:
+        return None
+
+
+class StallWatchdog:
+    """Reads from this unit's member, and diagnoses it when two reads in a row time out."""
+
+    def __init__(
+        self, wake: Callable[[], object], config: pathlib.Path = keeper_files.CONFIG
+    ) -> None:
+        self._notifier = _Notifier(wake)
+        self._config = config
+        self._samples: collections.deque[stall.Sample] = collections.deque()
+        self._pid = 0
+        self._began = 0.0
+
+    def check(self) -> float:
+        """Check once, and return the seconds until the next check."""
+        config = _read_config(self._config)
+        sample = _sample_if_stalled(config) if config else None
+        pid = fault_reports.ready_pid() if sample else 0
+        if pid != self._pid:
+            self._samples.clear()
+            self._pid, self._began = pid, time.monotonic()
+        fault = self._diagnose(sample) if sample and pid else views.Fault.NONE
+        report = fault_reports.Report(fault, pid=pid, at=time.monotonic())
+        fault_reports.write(fault_reports.STALL, report)
+        self._notifier.update(fault)
+        return _STALLED_INTERVAL if pid else _INTERVAL
+
+    def _diagnose(self, sample: stall.Sample) -> views.Fault:
+        samples = self._samples
+        samples.append(sample)
+        while len(samples) > 2 and sample.at - samples[0].at > _WINDOW:
+            samples.popleft()
+        if len(samples) < 2:
+            return views.Fault.NONE
+        return stall.diagnose(samples[0], sample, sample.at - self._began)
+
+
+def _sample_if_stalled(config: keeper_files.Config) -> stall.Sample | None:
+    """Return a sample of this unit's member if it lets a request time out, otherwise None.
+
+    A learner serves no reads, and neither does a member without a leader. They are not stalled.
+    """
+    with clients.Client([config.local], config.tls, _DEADLINE) as online:
+        began = time.monotonic()
+        try:
+            status = online.status(config.local)
+        except errors.EtcdError:
+            timed_out = time.monotonic() - began >= _DEADLINE
+            return stall.take_sample(online, config.local, None) if timed_out else None
+        if status.learner or not status.leader:
+            return None
+        if online.read_revisions({status.member_id: config.local}, _DEADLINE):
+            return None
+        return stall.take_sample(online, config.local, status)
+
+
+class DataWatchdog:
+    """Compares this unit's member with the others: revisions often, and hashes rarely."""
+
+    def __init__(
+        self,
+        wake: Callable[[], object],
+        config: pathlib.Path = keeper_files.CONFIG,
+        status: pathlib.Path = keeper_files.STATUS,
+    ) -> None:
+        self._notifier = _Notifier(wake)
+        self._config = config
+        self._status = status
+        self._hashed_at = time.monotonic()
+        self._hash_interval = _HASH_INTERVAL
+        self._suspicious = False
+
+    def check(self) -> float:
+        """Check once, and return the seconds until the next check."""
+        if config := _read_config(self._config):
+            with contextlib.suppress(errors.EtcdError):  # The last report stays in force.
+                self._compare(config)
+        self._notifier.update(fault_reports.read(fault_reports.DATA).fault)
+        return _REVISION_INTERVAL
+
+    def _compare(self, config: keeper_files.Config) -> None:
+        with clients.Client([config.local], config.tls) as online:
+            here = online.status(config.local)
+            if fault_reports.read(fault_reports.DATA).member_id != here.member_id:
+                fault_reports.write(fault_reports.DATA, fault_reports.Report())
+            comparison = online.observe(here).comparison
+        if comparison is None or here.member_id not in comparison.revisions:
+            return
+        if here.member_id in comparison.diverged:
+            fault = views.Fault.DIVERGED
+        elif len(comparison.voters) == 1:
+            fault = views.Fault.NONE
+        else:
+            fault = self._compare_hashes(comparison) if self._hash_due(comparison) else None
+        if fault is not None:
+            fault_reports.write(fault_reports.DATA, fault_reports.Report(fault, here.member_id))
+
+    def _hash_due(self, comparison: Comparison) -> bool:
+        """Return whether to hash now: on schedule, or at the first sign of different data."""
+        suspicious = comparison.disputed or bool(
+            keeper_files.Status.read(self._status).proof_error
+        )
+        new_sign, self._suspicious = suspicious and not self._suspicious, suspicious
+        reported = fault_reports.read(fault_reports.DATA).fault is not views.Fault.NONE
+        interval = self._hash_interval / (_RECHECK if reported else 1)
+        return new_sign or time.monotonic() - self._hashed_at >= interval
+
+    def _compare_hashes(self, comparison: Comparison) -> views.Fault | None:
+        """Run `keeper.hash_check`, and return its verdict or None if it has none."""
+        self._hashed_at = time.monotonic()
+        timeout = 2 * sum(consistency.hash_timeout(m.size) for m in comparison.voters)
+        command = processes.python("keeper.hash_check", str(self._config))
+        verdict, seconds = processes.checked(command, timeout).split()
+        self._hash_interval = max(_HASH_INTERVAL, _HASH_COST * float(seconds))
+        return next((fault for fault in views.Fault if fault.value == verdict), None)

@@ -1,0 +1,59 @@
+"""Faults that leave a real etcd member running: diverged data and a blocked log."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from typing import TYPE_CHECKING
+
+from support import bolt_edit
+
+if TYPE_CHECKING:
+    from collections.abc import Generator
+
+    import etcd_cluster
+
+
+def follower(cluster: etcd_cluster.Cluster) -> etcd_cluster.Node:
+    """Return the last node that is not the raft leader."""
+    probes = cluster.client().statuses()
+    pairs = zip(cluster.nodes, probes, strict=True)
+    return [n for n, p in pairs if p.status and p.status.leader != p.status.member_id][-1]
+
+
+def skip_entries(cluster: etcd_cluster.Cluster, node: etcd_cluster.Node, count: int = 60) -> None:
+    """Make a member skip the next `count` raft entries, then write more keys than that."""
+    node.stop()
+    bolt_edit.raise_consistent_index(node.data_dir / "member" / "snap" / "db", count)
+    node.start(compare=False)
+    online = cluster.client(*(other for other in cluster.nodes if other is not node))
+    for number in range(count + 20):
+        online.put(f"key-{number}", b"value")
+    cluster.await_healthy([node])
+
+
+@contextlib.contextmanager
+def blocked_log(cluster: etcd_cluster.Cluster, node: etcd_cluster.Node) -> Generator[None]:
+    """Hang a member as a paused journald does: its log is a full pipe that nobody reads."""
+    node.stop()
+    node.log.unlink()
+    os.mkfifo(node.log)
+    pipe = os.open(node.log, os.O_RDWR | os.O_NONBLOCK)
+    try:
+        node.start(compare=False)
+        cluster.await_healthy()
+        online = cluster.client(*(other for other in cluster.nodes if other is not node))
+        online.put("key", b"value")
+        for size in (4096, 1):
+            with contextlib.suppress(BlockingIOError):
+                while True:
+                    os.write(pipe, b"\n" * size)
+        online.compact(online.revision())  # Every member logs this while it applies it.
+        online.put("key", b"newer")
+        yield
+    finally:
+        if node.process is not None:
+            node.process.kill()
+        node.stop()
+        os.close(pipe)
+        node.log.unlink()
