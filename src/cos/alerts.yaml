@@ -155,6 +155,25 @@ groups:
           runbook_url: docs/troubleshooting/alerts.md#etcdalarmarmed
           summary: The alarm {{ $labels.alarm }} is armed
           description: The cluster refuses writes. `juju status` says what to do.
+      - alert: EtcdMemberStalled
+        expr: >-
+          max without (fault)
+          (etcd_charm_member_fault{fault=~"hung|slow-disk|busy",%%juju_topology%%}) == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdmemberstalled
+          summary: etcd on {{ $labels.juju_unit }} runs but serves no reads
+          description: "`juju status` says whether it is hung, busy or waiting for its disk."
+      - alert: EtcdMemberDiverged
+        expr: etcd_charm_member_fault{fault=~"diverged|disputed",%%juju_topology%%} == 1
+        labels: {severity: critical}
+        annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdmemberdiverged
+          summary: The data on {{ $labels.juju_unit }} differs from that of other members
+          description: >-
+            Clients of this member may read wrong data. The charm replaces the member if a
+            majority agrees. Otherwise `juju status` says what to do.
       - alert: EtcdLearnerStays
         expr: >-
           max by (juju_model, juju_model_uuid, juju_application)

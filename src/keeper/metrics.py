@@ -23,9 +23,10 @@ import errors
 import frozen
 from backup import archive_status, keeper_files, schedule
 from cluster import versions
+from cluster import view as views
 from etcd import client as clients
 from etcd import config as etcd_config
-from etcd import service
+from etcd import fault_reports, service
 
 if TYPE_CHECKING:
     import pathlib
@@ -91,6 +92,7 @@ def render(
     reason: str = "",
     archived: archive_status.Status | None = None,
     free: int | None = None,
+    faults: Iterable[views.Fault] = (),
 ) -> str:
     """The page: the keeper's metrics, then etcd's.
 
@@ -104,6 +106,7 @@ def render(
         reason: why the unit shows what it shows in `juju status`, "" where that is not known.
         archived: what the archiver of this unit said last.
         free: bytes free on the disk of etcd's data, None where that is not known.
+        faults: what the watchdog reports about this unit's member.
     """
     up = [_gauge("etcd_charm_member_up", "Whether this unit's etcd answers.", seen is not None)]
     words = "Whether this unit's etcd takes no clients until its restore is confirmed."
@@ -112,6 +115,7 @@ def render(
         *up,
         *_reason(reason),
         *_disk(free),
+        _faults(set(faults)),
         *_cluster(config, seen, now),
         *_others(sight),
         *_backups(config, status, now),
@@ -135,6 +139,16 @@ def _reason(reason: str) -> Iterable[_Gauge]:
     if reason:
         words = "Reason for the unit's Juju status; see docs/reference/statuses.md."
         yield _Gauge("etcd_charm_status", words, (({"reason": reason}, 1),))
+
+
+def _faults(present: set[views.Fault]) -> _Gauge:
+    kinds = [fault for fault in views.Fault if fault is not views.Fault.NONE]
+    return _Gauge(
+        "etcd_charm_member_fault",
+        "Whether this unit's member serves no reads (hung, slow-disk, busy) or holds different "
+        "data (diverged, disputed).",
+        tuple(({"fault": fault.value}, fault in present) for fault in kinds),
+    )
 
 
 def _disk(free: int | None) -> Iterable[_Gauge]:
@@ -385,6 +399,7 @@ class Exporter:
             reason,
             archived,
             config.free_bytes if config is not None else None,
+            (fault_reports.current_stall(), fault_reports.read(fault_reports.DATA).fault),
         )
 
     def context(self) -> ssl.SSLContext:

@@ -7,6 +7,8 @@ import functools
 import time
 from typing import TYPE_CHECKING
 
+from proof import member_cases
+
 if TYPE_CHECKING:
     from collections.abc import Callable
 
@@ -376,6 +378,16 @@ CASES = {
             "late-hook",
             "a hook that stood still removes no member that came meanwhile",
             late_hook,
+        ),
+        Case(
+            "diverged-member",
+            "a member with different data is named and replaced, and its data is kept",
+            member_cases.diverged_member,
+        ),
+        Case(
+            "hung-member",
+            "a raft leader that serves no reads is named and restarted",
+            member_cases.hung_member,
         ),
     )
 }

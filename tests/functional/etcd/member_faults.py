@@ -14,11 +14,13 @@ if TYPE_CHECKING:
     import etcd_cluster
 
 
-def follower(cluster: etcd_cluster.Cluster) -> etcd_cluster.Node:
-    """Return the last node that is not the raft leader."""
+def follower(
+    cluster: etcd_cluster.Cluster, but: etcd_cluster.Node | None = None
+) -> etcd_cluster.Node:
+    """Return the last node that is neither the raft leader nor `but`."""
     probes = cluster.client().statuses()
-    pairs = zip(cluster.nodes, probes, strict=True)
-    return [n for n, p in pairs if p.status and p.status.leader != p.status.member_id][-1]
+    pairs = zip(cluster.nodes, (probe.status for probe in probes), strict=True)
+    return [n for n, s in pairs if n is not but and s and s.leader != s.member_id][-1]
 
 
 def skip_entries(cluster: etcd_cluster.Cluster, node: etcd_cluster.Node, count: int = 60) -> None:
@@ -34,7 +36,10 @@ def skip_entries(cluster: etcd_cluster.Cluster, node: etcd_cluster.Node, count: 
 
 @contextlib.contextmanager
 def blocked_log(cluster: etcd_cluster.Cluster, node: etcd_cluster.Node) -> Generator[None]:
-    """Hang a member as a paused journald does: its log is a full pipe that nobody reads."""
+    """Hang a member as a paused journald does: its log is a full pipe that nobody reads.
+
+    The member must not be the first node, which `Cluster.etcdctl` connects to.
+    """
     node.stop()
     node.log.unlink()
     os.mkfifo(node.log)
@@ -42,14 +47,11 @@ def blocked_log(cluster: etcd_cluster.Cluster, node: etcd_cluster.Node) -> Gener
     try:
         node.start(compare=False)
         cluster.await_healthy()
-        online = cluster.client(*(other for other in cluster.nodes if other is not node))
-        online.put("key", b"value")
         for size in (4096, 1):
             with contextlib.suppress(BlockingIOError):
                 while True:
                     os.write(pipe, b"\n" * size)
-        online.compact(online.revision())  # Every member logs this while it applies it.
-        online.put("key", b"newer")
+        cluster.etcdctl("role", "add", "reader")  # Every member logs this while it applies it.
         yield
     finally:
         if node.process is not None:

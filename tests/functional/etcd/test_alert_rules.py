@@ -11,6 +11,7 @@ import pytest
 import yaml
 
 from backup import archive_status, keeper_files
+from cluster import view as views
 from keeper import alarms, metrics
 from relations import cos
 from support import keeper_config
@@ -39,6 +40,7 @@ class Happens:
         joining: a further unit receives the data, and its member does not answer yet.
         version: of etcd.
         free: bytes on the disk of its data.
+        fault: what the watchdog of each unit reports.
     """
 
     units: int = 3
@@ -50,6 +52,7 @@ class Happens:
     joining: bool = False
     version: str = "3.6.16"
     free: int = 1 << 34
+    fault: views.Fault = views.Fault.NONE
 
     def pages(self, minute: int) -> dict[int, str]:
         """What is scraped at each unit, in this minute."""
@@ -80,7 +83,13 @@ class Happens:
         text = LEADS.format(int(sight.margin >= 0)) + VERSION.format(self.version)
         seen = metrics.Seen(text, self.units + self.joining, int(self.joining), {"NOSPACE": 0})
         return metrics.render(
-            config, keeper_files.Status(), seen, NOW, sight=sight, free=self.free
+            config,
+            keeper_files.Status(),
+            seen,
+            NOW,
+            sight=sight,
+            free=self.free,
+            faults=[self.fault],
         )
 
     @property
@@ -160,6 +169,8 @@ def test_given_the_rules_when_prometheus_reads_them_then_each_can_be_used(tmp_pa
         (Happens(joining=True), set()),
         (Happens(1, version="3.5.16"), {"EtcdOutdated"}),
         (Happens(1, free=1 << 29), {"EtcdDiskNearlyFull"}),
+        (Happens(1, fault=views.Fault.HUNG), {"EtcdMemberStalled"}),
+        (Happens(1, fault=views.Fault.DIVERGED), {"EtcdMemberDiverged"}),
         (Happens(dead=(1,)), {"EtcdMemberSilent", "EtcdMembersMissing", "EtcdQuorumAtRisk"}),
         (Happens(5, dead=(1,)), {"EtcdMemberSilent", "EtcdMembersMissing"}),
         (Happens(2, dead=(1,)),

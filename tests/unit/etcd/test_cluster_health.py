@@ -112,3 +112,24 @@ def test_given_an_upgrade_that_is_not_over_when_told_then_each_version_and_who_r
 def test_given_one_version_when_told_then_no_word_is_lost_on_it():
     words = dataclasses.replace(HEALTHY, cluster_version="3.5.0").words()
     assert "several versions" not in words and "cluster version 3.5.0\n" in words
+
+
+@pytest.mark.parametrize(
+    ("changes", "last_status", "expected"),
+    [
+        ({}, "backups", "backups"),
+        ({}, "quorum-lost", "healthy"),
+        ({"problem": "no quorum", "quorum": False}, "healthy", "quorum-lost"),
+        ({"problem": "no quorum", "quorum": False}, "restoring", "restoring"),
+        ({"leader": None}, "backups", "degraded"),
+        ({"alarms": (views.UNNAMED,)}, "healthy", "different"),
+    ],
+)
+def test_reason_agrees_with_result(changes, last_status, expected):
+    assert dataclasses.replace(HEALTHY, **changes).reason(last_status) == expected
+
+
+def test_unlisted_alarms_are_unknown():
+    keys = dataclasses.replace(HEALTHY, alarms=None).keys()
+    assert (keys["healthy"], keys["alarms"]) == ("false", "unknown")
+    assert keys["problem"]

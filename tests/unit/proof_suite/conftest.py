@@ -70,6 +70,9 @@ class Cluster:
     def leader(self) -> str:
         return self.juju.units[0]
 
+    def raft_leader(self) -> str:
+        return self.juju.units[-1]
+
     def says(self, unit: str, words: str, timeout: float = 240) -> str:
         assert unit in self.juju.units
         return words

@@ -1,0 +1,151 @@
+"""Detecting diverged and hung members of a real cluster."""
+
+from __future__ import annotations
+
+import concurrent.futures
+import threading
+
+import member_faults
+import pytest
+import test_etcd_corruption as damage
+
+from backup import create, worker
+from cluster import view as views
+from etcd import cluster_health, consistency, corruption, fault_reports
+from keeper import watchdog
+from support import keeper_config, memory_store
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(autouse=True)
+def _reports(tmp_path, monkeypatch):
+    monkeypatch.setattr(fault_reports, "STALL", tmp_path / "stall.json")
+    monkeypatch.setattr(fault_reports, "DATA", tmp_path / "divergence.json")
+
+
+def keeper_file(cluster, node):
+    path = cluster.folder / f"keeper-{node.name}.json"
+    path.write_text(keeper_config.told(local=node.client_url, tls=cluster.tls).to_json())
+    return path
+
+
+def check_data(cluster, node) -> views.Fault:
+    """Run the data watchdog of a node once, and return what it reports."""
+    status = cluster.folder / "status.json"
+    watchdog.DataWatchdog(lambda: None, keeper_file(cluster, node), status).check()
+    return fault_reports.read(fault_reports.DATA).fault
+
+
+def back_up(cluster, node):
+    """Take a backup on the unit of a node, as its keeper would."""
+    urls = tuple(dict.fromkeys([node.client_url, *(each.client_url for each in cluster.nodes)]))
+    reach = worker.Cluster(urls, node.client_url, cluster.tls)
+    with reach.client() as online:
+        return create.create_backup(
+            online,
+            reach,
+            memory_store.folder(memory_store.Store()),
+            cluster.folder / "work",
+            create.About("etcd/0", 1, "token"),
+            pace=1e9,
+            lock=cluster.folder / "lock",
+        )
+
+
+def test_skipped_entries_are_found_and_not_backed_up(cluster):
+    cluster.found(3)
+    odd = member_faults.follower(cluster)
+    good = next(node for node in cluster.nodes if node is not odd)
+    member_faults.skip_entries(cluster, odd)
+    online = cluster.client(good)
+
+    health = cluster_health.look(online)
+    assert not health.healthy
+    assert health.keys()["consistency"] == "different"
+    assert [m.name for m in health.members if m.diverged] == [odd.name]
+    assert back_up(cluster, odd).revision == online.revision()
+    assert check_data(cluster, good) is views.Fault.NONE
+    assert check_data(cluster, odd) is views.Fault.DIVERGED
+
+    # After a compaction, etcd arms an alarm that names no member.
+    online.compact(online.revision())
+    online.arm(views.UNNAMED)
+    (wrong,) = corruption.compare(online)
+    assert wrong.name == odd.name
+    assert online.alarms() == (views.Alarm(wrong.id, "CORRUPT"),)
+
+
+def test_damaged_value_is_found_by_hash(cluster, monkeypatch):
+    cluster.found(3)
+    online = cluster.client()
+    revision = online.put("kept", damage.VALUE)
+    assert cluster_health.look(online).keys()["consistency"] == "same-hash"
+    odd, good, _ = cluster.nodes
+    damage.rot(cluster, odd)
+
+    health = cluster_health.look(online)
+    assert [e.endpoint for e in health.endpoints if not e.healthy] == [odd.client_url]
+    expected = consistency.majority_hash(online, online.observe(), odd.client_url, revision)
+    assert expected == online.hash_kv(good.client_url, revision)
+    assert expected != online.hash_kv(odd.client_url, revision)
+    monkeypatch.setattr(watchdog, "_HASH_INTERVAL", 0.0)
+    assert check_data(cluster, good) is views.Fault.NONE
+    assert check_data(cluster, odd) is views.Fault.DIVERGED
+
+
+def test_two_different_members_are_disputed(cluster):
+    cluster.found(3)
+    odd = member_faults.follower(cluster)
+    member_faults.skip_entries(cluster, odd)
+    member_faults.follower(cluster, but=odd).stop()
+
+    membership = cluster.client().observe()
+    assert membership.disputed
+    assert not any(member.diverged for member in membership.members)
+    with pytest.raises(consistency.DivergedError):
+        back_up(cluster, odd)
+
+
+def test_concurrent_writes_cause_no_conflict(cluster):
+    cluster.found(3)
+    stop = threading.Event()
+
+    def write(online) -> None:
+        while not stop.is_set():
+            online.put("key", b"value")
+
+    online = cluster.client(timeout=30)
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        writers = [pool.submit(write, cluster.client(n, timeout=30)) for n in cluster.nodes]
+        try:
+            results = [cluster_health.look(online).consistency for _ in range(10)]
+        finally:
+            stop.set()
+    assert [writer.exception() for writer in writers] == [None] * 3
+    assert set(results) == {"same-hash"}
+
+
+def test_blocked_log_is_diagnosed_as_hung(cluster, monkeypatch):
+    cluster.found(3)
+    node = member_faults.follower(cluster)
+    woken = []
+    dog = watchdog.StallWatchdog(lambda: woken.append(True), keeper_file(cluster, node))
+    monkeypatch.setattr(fault_reports, "ready_pid", lambda: node.process.pid)  # no systemd here
+    with member_faults.blocked_log(cluster, node):
+        online = cluster.client(*(each for each in cluster.nodes if each is not node))
+        assert online.status(node.client_url).leader, "a status request shows nothing wrong"
+        health = cluster_health.look(online)
+        assert [(m.name, m.stalled) for m in health.members if not m.healthy] == [
+            (node.name, True)
+        ]
+        assert health.reason("healthy") == "degraded"
+        dog.check()
+        assert not woken
+        dog.check()
+        assert woken
+        assert fault_reports.current_stall() is views.Fault.HUNG
+    node.start()
+    cluster.await_healthy()
+    dog.check()
+    assert not fault_reports.STALL.exists()
