@@ -322,11 +322,14 @@ class Actor:
 
     @do.register
     def _(self, step: steps.Finish) -> None:
+        from hook import archive_tail  # costly, and most hooks restore nothing
+
         record = step.generation
         for kept in self._node.root.kept():
             # What earlier restores kept stays, and what came with storage since.
             if kept.stamp is None or kept.stamp.token != record.detail.previous_token:
                 continue
+            archive_tail.archive_tail(kept)
             if record.skip_backup:
                 self._node.root.drop(kept)
             elif record.keep:

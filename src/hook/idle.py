@@ -103,6 +103,8 @@ def forget() -> None:
 def still() -> str:
     """What the status said when all looked as it does now, "" when anything has changed."""
     try:
+        if keeper_files.AUTH_CHANGED.exists():
+            return ""
         noted = _NOTED.read_json(FILE.read_text())
         place = noted.place
         now = time.time()

@@ -115,7 +115,7 @@ def render(
         *up,
         *_reason(reason),
         *_disk(free),
-        _faults(set(faults)),
+        *_faults(faults),
         *_cluster(config, seen, now),
         *_others(sight),
         *_backups(config, status, now),
@@ -141,14 +141,14 @@ def _reason(reason: str) -> Iterable[_Gauge]:
         yield _Gauge("etcd_charm_status", words, (({"reason": reason}, 1),))
 
 
-def _faults(present: set[views.Fault]) -> _Gauge:
-    kinds = [fault for fault in views.Fault if fault is not views.Fault.NONE]
-    return _Gauge(
-        "etcd_charm_member_fault",
-        "Whether this unit's member serves no reads (hung, slow-disk, busy) or holds different "
-        "data (diverged, disputed).",
-        tuple(({"fault": fault.value}, fault in present) for fault in kinds),
-    )
+def _faults(faults: Iterable[views.Fault]) -> Iterable[_Gauge]:
+    if present := [fault for fault in faults if fault is not views.Fault.NONE]:
+        yield _Gauge(
+            "etcd_charm_member_fault",
+            "Present while this unit's member serves no reads (hung, slow-disk, busy) or holds "
+            "different data (diverged, disputed).",
+            tuple(({"fault": fault.value}, 1) for fault in present),
+        )
 
 
 def _disk(free: int | None) -> Iterable[_Gauge]:

@@ -14,12 +14,20 @@ import time
 from typing import TYPE_CHECKING, Any
 
 import errors
-from backup import archive_status, create, keeper_files, rclone, rclone_errors, schedule
+from backup import (
+    archive_status,
+    auth_history,
+    create,
+    keeper_files,
+    rclone,
+    rclone_errors,
+    schedule,
+)
 from backup import catalog as catalogs
 from backup import listing as listings
 from backup import manifest as manifests
 from cluster import view as views
-from etcd import fault_reports, service
+from etcd import auth, fault_reports, service
 from keeper import archiving, copying, paced, proving, thinning
 from keeper import holder as holders
 from machine import juju_exec
@@ -181,6 +189,8 @@ class Keeper:
             self._proving.close()
         alone = held and not self._holder.place and not self.status.foreign
         self._archiving.follow(config, self._newest() if alone else None)
+        if not self.status.foreign:
+            self._archiving.upload_leftovers(config)
         retention = thinning.retention(config)
         order = copying.Order(config, self._listing, retention, self._cluster, alone)
         self._say(now, **self._copying.follow(order, now))
@@ -338,6 +348,8 @@ class Keeper:
         newest = self._newest()
         taken = self._at(newest, now) if newest else 0.0
         enough = newest and newest.is_of(self._version) and self._same(now)
+        # Enabling authentication creates no revision.
+        enough = enough and newest and not auth.differs(client, auth_history.state_of(newest))
         if enough and not self._archiving.wants(taken):
             log.info("nothing changed since %s", newest.id if newest else "")
             self._succeed(now, unchanged_at=now)
@@ -356,7 +368,12 @@ class Keeper:
         """When the next backup is due, seconds since the epoch."""
         newest = self._newest()
         times = (self._at(newest, now), self.status.unchanged_at) if newest else ()
-        due = schedule.due(schedule.last(times, now), config.interval, f"{self._cluster:x}") or 0.0
+        due = (
+            schedule.due(
+                schedule.last(times, now), config.interval, f"{self._cluster:x}", config.cron
+            )
+            or 0.0
+        )
         if newest and self._archiving.wants(self._at(newest, now)):
             due = min(due, now)
         if self._failed:

@@ -14,7 +14,7 @@ import signal
 import sys
 import threading
 
-from keeper import alarms, fence, metrics, scheduled, systemd_unit, watchdog
+from keeper import alarms, auth_watch, fence, metrics, scheduled, systemd_unit, watchdog
 from machine import juju_exec, outside
 
 log = logging.getLogger("etcd-keeper")
@@ -44,7 +44,11 @@ def main() -> int:
     watched = alarms.Watch(juju_exec.wake_now)
     keeper, exporter = scheduled.Keeper(), metrics.Exporter(sight=lambda: watched.sight)
     code = _code()
-    for run in (watched.run, fence.Guard(juju_exec.wake_now).run):
+    for run in (
+        watched.run,
+        fence.Guard(juju_exec.wake_now).run,
+        auth_watch.AuthWatch(juju_exec.wake_now).run,
+    ):
         threading.Thread(target=run, args=(stop,), daemon=True).start()
     for kind in (watchdog.StallWatchdog, watchdog.DataWatchdog):
         check = kind(juju_exec.wake_now).check

@@ -7,7 +7,7 @@ import functools
 import time
 from typing import TYPE_CHECKING
 
-from proof import member_cases
+from proof import archive_cases, case_rotated_fence, member_cases
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -378,6 +378,21 @@ CASES = {
             "late-hook",
             "a hook that stood still removes no member that came meanwhile",
             late_hook,
+        ),
+        Case(
+            "split-brain-rotated",
+            "a removed majority stops although the peer CA was replaced while it was cut off",
+            case_rotated_fence.split_brain_after_rotation,
+        ),
+        Case(
+            "auth-survives",
+            "neither automatic recovery nor a point-in-time restore disables authentication",
+            archive_cases.auth_survives,
+        ),
+        Case(
+            "last-writes",
+            "every revision that a replaced cluster acknowledged can be restored",
+            archive_cases.last_writes,
         ),
         Case(
             "diverged-member",

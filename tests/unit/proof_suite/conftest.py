@@ -112,6 +112,7 @@ class Lab:
         self.began = False
         self.refused = False
         self.number = 1
+        self.traffic = types.SimpleNamespace(records=[])
         self.undo: list[Any] = []
 
     def deploy(self, units: int = 3, **_: Any) -> None:
