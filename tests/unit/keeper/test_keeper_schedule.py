@@ -49,6 +49,9 @@ class Etcd:
     def members(self, **_: bool) -> types.SimpleNamespace:
         return types.SimpleNamespace(members=())
 
+    def auth_enabled(self) -> bool:
+        return False
+
     def revision(self) -> int:
         return self.written
 

@@ -45,6 +45,9 @@ class Follower:
     def members(self, **_: object) -> types.SimpleNamespace:
         return types.SimpleNamespace(members=())
 
+    def auth_enabled(self) -> bool:
+        return False
+
     def revision(self) -> int:
         return 30
 
