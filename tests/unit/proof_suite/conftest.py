@@ -59,6 +59,7 @@ class Cluster:
         self.shelled: list[str] = []
         self.written = 0
         self.message = "Healthy"
+        self.signer = "first CA"
 
     def units(self) -> dict[str, Any]:
         status = types.SimpleNamespace(
@@ -69,6 +70,9 @@ class Cluster:
 
     def leader(self) -> str:
         return self.juju.units[0]
+
+    def await_rotation(self, domain: str) -> None:
+        self.signer = f"new {domain} CA"
 
     def raft_leader(self) -> str:
         return self.juju.units[-1]
@@ -86,6 +90,8 @@ class Cluster:
             return json.dumps({"written": self.written, "refused": 0})
         assert unit in self.juju.units, unit
         self.shelled.append(command)
+        if "authorityKeyIdentifier" in command:
+            return self.signer
         return command.partition(" && echo ")[2]
 
     def members(self, unit: str) -> dict[str, Any]:
