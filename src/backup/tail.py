@@ -96,7 +96,7 @@ def store(
                 log.warning("the end of the archive is unknown: %s", error)
                 after = max(bolt.compacted(file), bolt.revision(file) - _BLIND)
                 end, reachable = _End(after, stopped), False
-            if end is None or end.revision >= bolt.revision(file):
+            if end.revision >= bolt.revision(file):
                 return True
             _check_continues(file, end)
             version = file.get(file.bucket(b"cluster"), b"clusterVersion") or b""
@@ -111,13 +111,20 @@ def store(
 
 def _find_end(
     catalog: catalogs.Catalog, recorded: archive.Archive, cluster_id: int, folder: pathlib.Path
-) -> _End | None:
-    """Return where a cluster's restorable history ends; None if it has no backup to build on."""
+) -> _End:
+    """Return where a cluster's restorable history ends.
+
+    Raises:
+        rclone_errors.RemoteError: the remote cannot be read, or shows no backup of the cluster,
+            as a disk that is not mounted does.
+    """
     listing = catalog.read()
     found = moments.Moments(listing, recorded.read(cluster_id))
     signed = [m for m in found.trusted_backups(cluster_id) if m.id in listing.authentic]
     if not signed:
-        return None
+        raise rclone_errors.RemoteError(
+            rclone_errors.Kind.NOT_FOUND, f"the remote has no backup of cluster {cluster_id:x}"
+        )
     base = signed[-1]
     chain = moments.chain(found.segments, base.revision, 1 << 63)
     # A segment that was being uploaded when its unit stopped may be incomplete.

@@ -33,6 +33,8 @@ def archive_tail(kept: kept_data.Kept, config_file: pathlib.Path = keeper_files.
         return
     if config.off or not config.archive_interval or kept.stamp is None:
         return
+    if keeper_files.Status.read().foreign:  # the folder belongs to another application
+        return
     try:
         remote, keys = config.root(), config.seals()
         recorded = archive.Archive(remote, config.folder, keys=keys)

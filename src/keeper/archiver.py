@@ -243,6 +243,10 @@ class Archiver:
         if writer.size < _LARGEST:
             return False
         self._check_not_compacted()
+        self._tried = (
+            writer.last,
+            time.time_ns(),
+        )  # progress: restart the timeout of the catch-up
         return True
 
     def _check_not_compacted(self) -> None:

@@ -99,6 +99,7 @@ def test_recovery_from_backup_without_users_admits_only_root(site, authority, tm
         member.stop()
 
 
+@pytest.mark.slow
 def test_recovery_without_archive_follows_unverified_backup(site):
     add_root(site)
     verified = site.back_up(verified=True)

@@ -130,7 +130,6 @@ def test_archiver_catches_up_on_large_writes_in_bounded_memory(site):
 
     memory = pathlib.Path(f"/proc/{site.archiving._process.pid}/status").read_text()
     peak = int(re.search(r"VmHWM:\s+(\d+) kB", memory)[1]) << 10
-    print("PEAK", peak >> 20)
     assert not status.gap and last_restorable(site) == last
-    assert peak < 150 << 20, "the backlog is 98 MiB"
+    assert peak < 150 << 20, f"{peak >> 20} MiB for a backlog of 98 MiB"
     assert max(s.size for s in site.operations.moments().segments) < 32 << 20
