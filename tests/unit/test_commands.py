@@ -64,7 +64,7 @@ def refused(command: str) -> str:
         return str(error)
     if verb == "run" and len(flags.positionals) > 1:
         return _action(*flags.positionals)
-    if verb == "config" and len(flags.positionals) > 1:
+    if verb == "config" and len(flags.positionals) > 1 and flags.positionals[0] != "vault":
         asked = {word.partition("=")[0] for word in flags.positionals[1:]} - {"value"}
         return f"no option {asked - OPTIONS.keys()}" if asked - OPTIONS.keys() else ""
     return ""
