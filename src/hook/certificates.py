@@ -426,9 +426,10 @@ class Keyring:
             clients = (ADMIN, "")
             usage = authority.Usage.CLIENT if common_name in clients else authority.Usage.BOTH
             pair = signer.sign(common_name, sans, usage, uris=uris or ())
-            self._disk.publish(name, pair.cert, pair.key, ca)
+            cert, key = pair.cert, pair.key
         else:
-            self._disk.publish(name, held[0], held[1], ca)
+            cert, key, _ = held
+        self._disk.publish(name, signer.with_links(cert) if name == "peer" else cert, key, ca)
 
 
 def _early(begins: float) -> str:

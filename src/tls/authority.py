@@ -1,4 +1,14 @@
-"""Certificate authorities of our own: one for peers, one for clients, in one Juju secret."""
+"""The cluster's own CAs, one for peers and one for clients, kept in one Juju secret.
+
+When the peer CA is rotated, the old CA signs the new CA's public key. This is a link certificate
+("new with old" in RFC 4210, section 4.4), and peers present the links after their own certificate.
+A machine that was cut off before the rotation trusts only an old CA. Through the links it can
+still verify a current peer, learn that its generation was replaced, and stop (`keeper.fence`).
+Links work in one direction: they give no trust to anything that an old CA signed.
+
+Every CA here has a path length of 0, which allows no intermediate CA except a self-issued one
+(RFC 5280, section 4.2.1.9). A new peer CA therefore keeps the name of the CA that it replaces.
+"""
 
 from __future__ import annotations
 
@@ -25,6 +35,12 @@ if TYPE_CHECKING:
 
 CA_DAYS = 3650
 LEAF_DAYS = 365
+MAX_LINKS = 8
+"""The number of link certificates that are kept.
+
+Go checks at most 100 signatures per handshake. With equal names it tries each link against each
+of the others, which takes about 50 checks for eight links.
+"""
 ROTATION = codec.Codec(
     stages.Rotation, {"domain": codec.Form(re.compile("|".join(stages.DOMAINS)))}
 )
@@ -66,6 +82,7 @@ class Authority:
         trust: PEM of further authorities to believe, while one replaces another.
         rotation: how far that is, None where none is under way.
         successor: the one that takes over, until it signs what members show.
+        links: PEM of the link certificates from earlier CAs to this CA, newest first.
     """
 
     cert: bytes
@@ -73,6 +90,7 @@ class Authority:
     trust: bytes = b""
     rotation: stages.Rotation | None = None
     successor: Pair | None = None
+    links: bytes = b""
 
     @property
     def ca(self) -> bytes:
@@ -81,6 +99,10 @@ class Authority:
         Members restart for every change of it.
         """
         return b"".join(sorted(certificate.split(certificate.bundle(self.cert, self.trust))))
+
+    def with_links(self, cert: bytes) -> bytes:
+        """Return the first certificate in `cert`, followed by this CA's link certificates."""
+        return certificate.split(cert)[0] + self.links
 
     @property
     def for_clients(self) -> Authority:
@@ -104,28 +126,70 @@ class Authority:
         Args:
             domain: `peer` or `client`.
             done: the stage that is over, None to begin.
-            common_name: of the successor, where the rotation begins.
+            common_name: of a new client CA. A new peer CA keeps the name of the old one.
             now: Unix seconds.
             again: that stage is not over, and begins again now.
         """
         if done is not (self.rotation and self.rotation.stage):
             return self
         if self.rotation is None:
-            new = Authority.create(common_name)
+            new = Authority.create(self._common_name() if domain == stages.PEER else common_name)
             marks = stages.mark(self.fingerprint), stages.mark(new.fingerprint)
             record = stages.Rotation(domain, *marks, since=now)
-            return Authority(self.cert, self.key, new.cert, record, Pair(new.cert, new.key))
+            successor = Pair(new.cert, new.key)
+            return Authority(self.cert, self.key, new.cert, record, successor, self.links)
         if again:
             return dataclasses.replace(
                 self, rotation=dataclasses.replace(self.rotation, since=now)
             )
         after = self.rotation.followed(now)
         if after is None:
-            return Authority(self.cert, self.key)
+            return Authority(self.cert, self.key, links=self.links)
         if after.stage is stages.Stage.SHOW and self.successor is not None:
-            return Authority(self.successor.cert, self.successor.key, self.cert, after)
+            links = self._links_to(self.successor.cert) if domain == stages.PEER else b""
+            successor = self.successor
+            return Authority(successor.cert, successor.key, self.cert, after, links=links)
         trust = b"" if after.stage is stages.Stage.FORGET else self.trust
         return dataclasses.replace(self, trust=trust, rotation=after)
+
+    def _common_name(self) -> str:
+        return certificate.common_name_of(certificate.loaded(self.cert, "the CA")[0].subject)
+
+    def _signing_key(self) -> ec.EllipticCurvePrivateKey:
+        from cryptography.hazmat.primitives import serialization
+        from cryptography.hazmat.primitives.asymmetric import ec
+
+        key = serialization.load_pem_private_key(self.key, password=None)
+        if not isinstance(key, ec.EllipticCurvePrivateKey):
+            raise ValueError("the authority's key is not an elliptic curve key")
+        return key
+
+    def _links_to(self, successor: bytes) -> bytes:
+        """Sign a link certificate for the successor, and return it with the earlier links."""
+        from cryptography import x509
+        from cryptography.hazmat.primitives import hashes
+
+        old, new = (x509.load_pem_x509_certificate(each) for each in (self.cert, successor))
+        if new.subject != old.subject:
+            return b""  # an earlier revision began this rotation, and no link would verify
+        key = self._signing_key()
+        builder = (
+            x509.CertificateBuilder()
+            .subject_name(new.subject)
+            .issuer_name(old.subject)
+            .public_key(new.public_key())
+            .serial_number(x509.random_serial_number())
+            .not_valid_before(old.not_valid_before_utc)
+            .not_valid_after(old.not_valid_after_utc)
+            .add_extension(
+                x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key()),
+                critical=False,
+            )
+        )
+        for extension in new.extensions:
+            builder = builder.add_extension(extension.value, extension.critical)
+        links = [_pem(builder.sign(key, hashes.SHA256())), *certificate.split(self.links)]
+        return b"".join(links[:MAX_LINKS])
 
     @property
     def fingerprint(self) -> str:
@@ -181,13 +245,10 @@ class Authority:
             ValueError: a name that cannot stand in a certificate.
         """
         from cryptography import x509
-        from cryptography.hazmat.primitives import hashes, serialization
-        from cryptography.hazmat.primitives.asymmetric import ec
+        from cryptography.hazmat.primitives import hashes
 
         ours = x509.load_pem_x509_certificate(self.cert)
-        signer = serialization.load_pem_private_key(self.key, password=None)
-        if not isinstance(signer, ec.EllipticCurvePrivateKey):
-            raise ValueError("the authority's key is not an elliptic curve key")
+        signer = self._signing_key()
         key = new_key(key_type)
         # A machine's clock may be years off: what it needs is signed all the same.
         now = min(max(_now(), ours.not_valid_before_utc), ours.not_valid_after_utc)
@@ -274,6 +335,8 @@ class Authorities:
         for domain, own in zip(stages.DOMAINS, (self.peer, self.client), strict=True):
             if own.trust:
                 content[f"{domain}-ca-trust"] = own.trust.decode()
+            if own.links:
+                content[f"{domain}-ca-links"] = own.links.decode()
             if own.rotation:
                 content[f"{domain}-ca-rotation"] = ROTATION.to_json(own.rotation)
             if own.successor:
@@ -328,11 +391,12 @@ def _load(content: Mapping[str, str], domain: str) -> Authority:
         content.get(f"{domain}-ca-trust", "").encode(),
         ROTATION.read_json(told) if told else None,
         Pair(coming, content[f"{domain}-ca-next-key"].encode()) if coming else None,
+        content.get(f"{domain}-ca-links", "").encode(),
     )
 
 
 def _name(application: str, domain: str) -> str:
-    """A name with a random part, so that a successor is another subject."""
+    """Return a CA name with a random suffix; `hook.deployment` relies on a new one for each CA."""
     return f"{application[:40]} {domain} CA {secrets.token_hex(4)}"
 
 

@@ -132,6 +132,8 @@ def read(held: store.Store) -> list[Entry]:
             continue
         own, *chain = details(published[0])
         found.append(Entry(name, own, _NEEDED_BY[name], renewal.due_at(facts)))
+        if name == "peer":
+            chain = []  # link certificates, which only machines with a retired CA use
         for authority in (*chain, *details(published[2])):
             known[authority.fingerprint] = authority
             names = verifies.setdefault(authority.fingerprint, [])

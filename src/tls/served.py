@@ -2,6 +2,11 @@
 
 The peer authority signs it and the handshake proves it. etcd compares addresses and host names
 only, and reads its certificate again at every handshake: saying something new needs no restart.
+
+A machine that missed a CA rotation verifies the peer through link certificates (`tls.authority`),
+but the peer rejects that machine's own certificate. This does not matter: the CA's signature on
+the peer's certificate is proof that the generation was committed. A certificate that cannot be
+verified proves nothing, and is ignored.
 """
 
 from __future__ import annotations
@@ -12,7 +17,7 @@ import socket
 import ssl
 import urllib.parse
 from concurrent import futures
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, cast
 
 import frozen
 
@@ -105,12 +110,36 @@ def _ask(url: str, context: ssl.SSLContext, timeout: float) -> Served | None:
         parts = urllib.parse.urlsplit(url)
         with (
             socket.create_connection((parts.hostname or "", parts.port or 2380), timeout) as raw,
-            context.wrap_socket(raw) as peer,
+            context.wrap_socket(raw, do_handshake_on_connect=False) as peer,
         ):
-            names = (peer.getpeercert() or {}).get("subjectAltName", ())
-            with contextlib.suppress(OSError):  # etcd logs connections that ask for nothing
-                peer.sendall(_REQUEST)
-                peer.recv(4096)
+            names = _verified_certificate(peer).get("subjectAltName", ())
     except (OSError, ValueError):
         return None
     return Served.read(str(value) for kind, value in names if kind == "URI")
+
+
+def _verified_certificate(peer: ssl.SSLSocket) -> dict[str, Any]:
+    """Perform the handshake and return the peer's certificate, even if the peer rejects ours.
+
+    Raises:
+        OSError: the peer presented no certificate that could be verified.
+    """
+    try:
+        peer.do_handshake()
+    except ssl.SSLError as error:
+        # With TLS 1.2, the only version of etcd before 3.4.25 and 3.5.8, the peer's rejection
+        # arrives within the handshake. OpenSSL has verified the peer's chain by then: a failed
+        # verification would have ended the handshake earlier, with another error.
+        if "_ALERT_" not in (getattr(error, "reason", None) or ""):
+            raise
+        # `getpeercert` requires a completed handshake. The public `get_verified_chain` needs
+        # Python 3.13 and returns undecoded bytes; this form of it exists from 3.10 on.
+        chain = cast("Any", peer)._sslobj.get_verified_chain()
+        if not chain:
+            raise
+        return chain[0].get_info()
+    verified = peer.getpeercert() or {}
+    with contextlib.suppress(OSError):  # etcd logs connections that ask for nothing
+        peer.sendall(_REQUEST)
+        peer.recv(4096)
+    return verified

@@ -12,6 +12,8 @@ import etcd_cluster
 import pytest
 
 import errors
+from cluster import stages
+from etcd import client as clients
 from etcd import config as etcd_config
 from etcd import data
 from etcd import stamp as stamps
@@ -49,7 +51,17 @@ class Members:
     def say(self, index: int, number: int, token: str) -> None:
         uris = [served.Served.of(number, token).uri] if number else []
         pair = self.ca.sign(f"etcd-{index}", ("127.0.0.1", "localhost"), uris=uris)
-        self.disks[index].publish("peer", pair.cert, pair.key, self.ca.ca)
+        chain = self.ca.with_links(pair.cert)
+        self.disks[index].publish("peer", chain, pair.key, self.ca.ca)
+
+    def rotate(self, until: stages.Stage | None = None) -> None:
+        """Replace the CA for certificates published from now on, up to a stage or completely."""
+        stage = None
+        while True:
+            self.ca = self.ca.rotated(stages.PEER, stage, "next peer CA", time.time())
+            stage = self.ca.rotation and self.ca.rotation.stage
+            if stage is until:
+                return
 
     def peer(self, index: int) -> pathlib.Path:
         return self.disks[index].path("peer")
@@ -91,9 +103,8 @@ def _refused_handshakes(node) -> list[str]:
     ]
 
 
-def test_given_an_old_majority_when_the_survivor_serves_a_later_generation_then_it_stops(
-    members, cluster, tmp_path
-):
+@pytest.mark.parametrize("rotations", [0, 2])
+def test_old_majority_stops_for_later_generation(members, cluster, tmp_path, rotations):
     old = members.found(3, 1, TOKENS[0])
     survivor = old[0].peer_url
     guards, roots = [], {}
@@ -121,6 +132,8 @@ def test_given_an_old_majority_when_the_survivor_serves_a_later_generation_then_
     assert all(node.process for node in old)
     # The survivor's data founds another generation at the same address.
     old[0].stop()
+    for _ in range(rotations):
+        members.rotate()
     members.say(0, 2, TOKENS[1])
     new = dataclasses.replace(old[0].config, data_dir=tmp_path / "new")
     old[0].config = new
@@ -150,3 +163,43 @@ def test_given_a_stranger_when_it_serves_a_later_generation_then_nobody_believes
     other = Members(cluster, tmp_path / "other", authority.Authority.create("another peer CA"))
     (stranger,) = other.found(1, 9, TOKENS[1])
     assert served.ask_all([stranger.peer_url], members.peer(0)) == {}
+
+
+def test_members_with_links_form_cluster_and_reject_old_ca(members, cluster):
+    """Cover the longest chain, and the stage in which two trusted CAs share one name."""
+    first = members.ca
+    for _ in range(authority.MAX_LINKS):
+        members.rotate()
+    members.rotate(until=stages.Stage.SHOW)
+    nodes = members.found(2, 1, TOKENS[0])
+    urls = [node.peer_url for node in nodes]
+    assert len(served.ask_all(urls, members.peer(0))) == 2
+    assert not [error for node in nodes for error in _refused_handshakes(node)]
+
+    # While client access is blocked, the client port presents the same chain to the charm.
+    nodes[1].stop()
+    nodes[1].config = etcd_config.closed_to_clients(nodes[1].config)
+    nodes[1].start()
+    with clients.Client([nodes[1].client_url], nodes[0].config.peer_tls) as online:
+        _wait_until(lambda: _responds(online))
+
+    # The holder of a retired CA's key can neither fence the members nor connect to them.
+    retired = Members(cluster, members.folder / "retired", first)
+    (old,) = retired.found(1, 9, TOKENS[1])
+    assert served.ask_all([old.peer_url], members.peer(0)) == {}
+    served.ask_all(urls[:1], retired.peer(0))
+    _wait_until(lambda: _refused_handshakes(nodes[0]))
+
+
+def _wait_until(condition) -> None:
+    deadline = time.monotonic() + waiting.NEVER
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.1)
+
+
+def _responds(online: clients.Client) -> bool:
+    try:
+        return online.revision() >= 1
+    except errors.EtcdError:
+        return False

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 GAP = 10.0
 """Seconds that a write may wait: a member restarts, and the raft leader's place is taken."""
-SUBJECT = "openssl x509 -noout -issuer -in /etc/etcd/tls/{}/cert.pem"
+SIGNER = "openssl x509 -noout -ext authorityKeyIdentifier -in /etc/etcd/tls/{}/cert.pem"
 
 
 def said(cluster: Cluster) -> list[str]:
@@ -31,7 +31,7 @@ def await_stage(cluster: Cluster, words: str) -> None:
 def test_given_clients_that_write_when_the_peer_authority_is_replaced_then_none_fails(
     cluster: Cluster, tmp_path: pathlib.Path
 ) -> None:
-    before = set(cluster.everywhere(SUBJECT.format("peer")).values())
+    before = set(cluster.everywhere(SIGNER.format("peer")).values())
     planned = cluster.run("rotate-ca", domain="peer").results
     assert planned["restarts"].startswith("6: ")
     assert planned["run"].endswith("rotate-ca domain=peer confirm=true")
@@ -45,7 +45,7 @@ def test_given_clients_that_write_when_the_peer_authority_is_replaced_then_none_
         cluster.wait_healthy(4)
     cluster.check(4, load)
     assert load.longest_gap() < GAP
-    after = set(cluster.everywhere(SUBJECT.format("peer")).values())
+    after = set(cluster.everywhere(SIGNER.format("peer")).values())
     assert len(after) == 1
     assert not after & before
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import errno
 import os
 import pathlib
@@ -18,6 +19,7 @@ import pytest
 
 import errors
 from cluster import generation as generations
+from cluster import stages
 from cluster import view as views
 from etcd import data
 from etcd import stamp as stamps
@@ -37,7 +39,7 @@ def certificate(folder: pathlib.Path, *uris: str, signer: authority.Authority = 
     """A peer's certificate as the charm publishes it; answers its directory."""
     pair = signer.sign("etcd-0", ["127.0.0.1"], uris=uris)
     disk = store.Store(folder, owner=None)
-    disk.publish("peer", pair.cert, pair.key, signer.ca)
+    disk.publish("peer", signer.with_links(pair.cert), pair.key, signer.ca)
     return disk.path("peer")
 
 
@@ -130,6 +132,50 @@ def test_given_peers_when_asked_then_only_those_of_this_authority_answer(peers, 
         )
         assert time.monotonic() - began < 5
     assert found == {later.url: served.Served.of(8, LATER), silent.url: served.Served()}
+
+
+def rotated(ca: authority.Authority, times: int) -> authority.Authority:
+    """Return the peer CA after complete rotations, each stage stored as the secret stores it."""
+    both = authority.Authorities(ca, OURS)
+    for stage in (None, *stages.ORDER[stages.PEER]) * times:
+        content = both.rotated(stages.PEER, stage, "etcd", time.time()).to_secret()
+        both = authority.Authorities.from_secret(content)
+    return both.peer
+
+
+TLS_VERSIONS = pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
+
+
+@TLS_VERSIONS
+@pytest.mark.parametrize("rotations", [1, authority.MAX_LINKS])
+def test_generation_is_read_across_ca_rotations(peers, tmp_path, rotations, version):
+    later = serving(peers, tmp_path, 8, LATER, signer=rotated(OURS, rotations))
+    later.context.maximum_version = version
+    found = served.ask_all([later.url], certificate(tmp_path / "own"))
+    assert found == {later.url: served.Served.of(8, LATER)}
+    assert later.asked == 0, "the peer rejected the old certificate"
+
+
+@TLS_VERSIONS
+def test_unverified_certificate_is_ignored(peers, tmp_path, version):
+    current = rotated(OURS, 1)
+    same_name = authority.Authority.create("peer CA")
+    signers = [
+        OURS,  # retired
+        rotated(same_name, 1),  # another cluster's, with links of its own
+        dataclasses.replace(same_name, links=rotated(current, 1).links),  # with copied links
+    ]
+    for signer in signers:
+        serving(peers, tmp_path, 8, LATER, signer=signer).context.maximum_version = version
+    own = certificate(tmp_path / "own", signer=current)
+    assert served.ask_all([peer.url for peer in peers], own) == {}
+
+
+def test_alert_without_certificate_is_ignored(peers, tmp_path):
+    later = serving(peers, tmp_path, 8, LATER)
+    later.context.maximum_version = ssl.TLSVersion.TLSv1_2
+    later.context.set_ciphers("ECDHE-RSA-AES128-GCM-SHA256")  # unusable with its EC key
+    assert served.ask_all([later.url], certificate(tmp_path / "own")) == {}
 
 
 # The keeper

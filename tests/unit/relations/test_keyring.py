@@ -17,6 +17,7 @@ from hypothesis import strategies as st
 from ops import testing
 
 from cluster import generation as generations
+from cluster import stages
 from hook import certificates as unit_certificates
 from relations import certificates, databag, peers
 from tls import authority, certificate, renewal, store
@@ -669,3 +670,16 @@ def test_given_any_history_when_it_ends_well_then_the_certificates_are_right(
     wanted = {cluster().client.cert, signer.cert}
     assert set(unit.believed("client")) == wanted
     assert unit.believed("gateway") == [cluster().client.cert]
+
+
+def test_peer_certificate_carries_links_after_rotation(unit):
+    cas = cluster()
+    for stage in (None, *stages.ORDER[stages.PEER]):
+        cas = cas.rotated(stages.PEER, stage, "etcd", time.time())
+        unit.ensure(authorities=cas)
+    leaf, link = certificate.split(unit.disk.read("peer")[0])
+    assert certificate.parse(leaf + link, cluster().peer.cert).common_name == "etcd-0"
+    assert unit.believed("peer") == [cas.peer.cert]
+    published = unit.disk.path("peer").readlink()
+    unit.ensure(authorities=cas)
+    assert unit.disk.path("peer").readlink() == published
