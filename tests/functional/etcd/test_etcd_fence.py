@@ -97,7 +97,7 @@ def _refused_handshakes(node) -> list[str]:
     closed network connection", and says nothing of certificates.
     """
     lines = node.log.read_text(errors="replace").splitlines()
-    refused = [json.loads(line) for line in lines if '"rejected connection"' in line]
+    refused = [json.loads(line) for line in lines if '"rejected connection' in line]
     return [
         line["error"] for line in refused if re.search(r"tls:|x509:|certificate", line["error"])
     ]
@@ -167,8 +167,9 @@ def test_given_a_stranger_when_it_serves_a_later_generation_then_nobody_believes
 
 def test_members_with_links_form_cluster_and_reject_old_ca(members, cluster):
     """Cover the longest chain, and the stage in which two trusted CAs share one name."""
-    first = members.ca
-    for _ in range(authority.MAX_LINKS):
+    members.rotate()
+    oldest_linked = members.ca
+    for _ in range(authority.MAX_LINKS - 1):
         members.rotate()
     members.rotate(until=stages.Stage.SHOW)
     nodes = members.found(2, 1, TOKENS[0])
@@ -184,10 +185,10 @@ def test_members_with_links_form_cluster_and_reject_old_ca(members, cluster):
         _wait_until(lambda: _responds(online))
 
     # The holder of a retired CA's key can neither fence the members nor connect to them.
-    retired = Members(cluster, members.folder / "retired", first)
+    retired = Members(cluster, members.folder / "retired", oldest_linked)
     (old,) = retired.found(1, 9, TOKENS[1])
     assert served.ask_all([old.peer_url], members.peer(0)) == {}
-    served.ask_all(urls[:1], retired.peer(0))
+    assert served.ask_all(urls[:1], retired.peer(0)) == {urls[0]: served.Served.of(1, TOKENS[0])}
     _wait_until(lambda: _refused_handshakes(nodes[0]))
 
 
