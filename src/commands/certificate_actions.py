@@ -6,6 +6,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 import errors
+from cluster import stages
 from commands import answering, operations, rotate_ca
 from etcd import report
 from hook import certificates as unit_certificates
@@ -114,6 +115,8 @@ class CertificateActions(answering.Actions):
         if problem := rotate_ca.why_not(node, domain):
             raise answering.RefusedError(f"{problem}; nothing was changed")
         planned = rotate_ca.plan(node, domain)
+        if domain == stages.CLIENT and (remote := self._charm.db.cross_model_numbers):
+            planned["warning"] = rotate_ca.cross_model_warning(remote)
         if not event.params["confirm"]:
             command = f"juju run {node.unit} rotate-ca domain={domain} confirm=true"
             return {**planned, "message": "nothing was changed", "run": command}

@@ -10,6 +10,8 @@ from hook import authorities, client_access
 from tls import certificate
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from hook import unit as units
 
 
@@ -45,6 +47,17 @@ def plan(node: units.Node, domain: str) -> dict[str, Any]:
         if state == "believed"
     ]
     return {**found, "clients": _clients(handed, node.settings.authority_overlap)}
+
+
+def cross_model_warning(relation_ids: Sequence[int]) -> str:
+    """Return what to check before a client CA rotation, given cross-model `db` relations."""
+    relations = ", ".join(f"db:{each}" for each in relation_ids)
+    return (
+        f"Consumers in other models ({relations}) can be locked out by this rotation. On Juju 4 "
+        "they may still read the old credentials of a unit that was removed with --force. In each "
+        "consumer's model, run `juju show-unit CONSUMER/0`. If related-units lists a removed etcd "
+        "unit, remove the relation and add it again before the rotation."
+    )
 
 
 def _clients(handed: list[str], overlap: float) -> str:

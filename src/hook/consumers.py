@@ -101,6 +101,7 @@ def publish(node: units.Node, relation: db.Db, *, leader: bool) -> None:
             ),
             number,
         )
+        relation.publish_first_unit((unit.name for unit in units), number)
 
 
 def _tell_reached(node: units.Node, relation: db.Db) -> None:

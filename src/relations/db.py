@@ -2,6 +2,11 @@
 
 A consumer reads the databag of an arbitrary unit of ours, so every unit publishes the same
 values, all of them or none.
+
+On Juju 4, a unit that was removed with `--force` can stay visible to a consumer in another model,
+with its last databag. Nothing on this side can change that databag. Each unit therefore also
+publishes `first_unit`, the lowest unit number still in use, by which the charm library finds a
+unit that is certain to exist.
 """
 
 from __future__ import annotations
@@ -84,6 +89,15 @@ class Db:
         """The relations by Juju's numbers: one for each consumer."""
         return tuple(sorted(each.id for each in self._relations))
 
+    @property
+    def cross_model_numbers(self) -> tuple[int, ...]:
+        """Return the numbers of the relations whose consumer is in another model."""
+        return tuple(sorted(each.id for each in self._cross_model_relations))
+
+    @property
+    def _cross_model_relations(self) -> list[ops.Relation]:
+        return [r for r in self._relations if r.app and _OTHER_MODEL.fullmatch(r.app.name)]
+
     def reached(self) -> dict[str, str]:
         """Where consumers in other models reach this unit, by the relation's number.
 
@@ -92,8 +106,7 @@ class Db:
         """
         hosts = {
             str(each.id): each.data[self._charm.unit].get("ingress-address", "")
-            for each in self._relations
-            if each.app and _OTHER_MODEL.fullmatch(each.app.name)
+            for each in self._cross_model_relations
         }
         return {of: host for of, host in hosts.items() if host and network.source(host) != host}
 
@@ -127,6 +140,14 @@ class Db:
                     bag[key] = value
                     changed = True
         return changed
+
+    def publish_first_unit(self, units: Iterable[str], number: int) -> None:
+        """Publish the lowest number among `units`, the names of the units that are staying."""
+        first = min(int(unit.rpartition("/")[2]) for unit in units)
+        for relation in (each for each in self._relations if each.id == number):
+            bag = relation.data[self._charm.unit]
+            if bag.get("first_unit", "0") != str(first):
+                bag["first_unit"] = str(first)
 
     def authorities(self) -> tuple[bytes, ...]:
         """What this unit tells each consumer to verify the servers by, where it has told it."""

@@ -11,18 +11,15 @@ import types
 from collections.abc import Callable
 
 import pytest
-import yaml
 from ops import testing
 
 from cluster import stages
 from cluster import view as views
 from etcd import service
-from hook import consumers
+from hook import consumers, deployment
 from relations import db, peers
-from tls import authority, certificate, client_archive, revocation
+from tls import authority, certificate, revocation
 
-ROOT = pathlib.Path(__file__).resolve().parents[3]
-ACTIONS = yaml.safe_load((ROOT / "actions.yaml").read_text())
 STARTED = {"client_url": "https://198.18.0.11:2379", "started": True}
 
 
@@ -314,5 +311,10 @@ def test_given_no_credentials_yet_when_a_follower_is_settled_then_nothing_is_tol
 
 def test_given_no_name_when_a_person_asks_then_it_is_not_the_one_of_the_consumers(unit):
     told = certificate.parse(unit.hook()[12]["client_cert"].encode(), cluster().client.ca)
-    schema = ACTIONS["generate-client-certificates"]["params"]["common-name"]
-    assert client_archive.check_common_name(schema["default"]) != told.common_name
+    assert told.common_name != deployment.COMMON_NAME
+
+
+def test_first_unit_is_published_once_unit_zero_is_gone(unit, juju):
+    assert "first_unit" not in unit.hook()[12]
+    juju.goals = {"etcd/0": "dying", "etcd/1": "active", "etcd/2": "active"}
+    assert unit.hook()[12]["first_unit"] == "1"

@@ -87,3 +87,10 @@ def test_given_no_consumer_when_published_then_nothing_happens(juju):
 
 def test_given_credentials_when_printed_then_the_key_is_not_shown():
     assert "key=" not in repr(GOOD)
+
+
+def test_cross_model_relations_are_recognised(juju):
+    remote = testing.Relation("db", id=5, remote_app_name=f"remote-{'0a' * 16}")
+    local = testing.Relation("db", id=6, remote_app_name="remote-control")
+    with juju.hook(testing.State(relations=[remote, local])) as charm:
+        assert db.Db(charm).cross_model_numbers == (5,)

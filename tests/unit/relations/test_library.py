@@ -64,3 +64,18 @@ def test_given_credentials_when_written_twice_then_only_the_first_changes_anythi
     assert files["client.key"].read_text() == "key"
     assert files["client.key"].stat().st_mode & 0o777 == 0o600
     assert ask(write, {**PUBLISHED.to_databag(), "client_ca": "new"}) == [True, False]
+
+
+@pytest.mark.parametrize("removed", [{0}, {2}, {0, 1}, {0, 2}])
+def test_databag_of_removed_unit_is_ignored(removed):
+    first = min({0, 1, 2} - removed)
+    current = {**PUBLISHED.to_databag(), "first_unit": str(first)}
+    stale = {**PUBLISHED.to_databag(), "client_cert": "old"}
+    bags = [stale if number in removed else current for number in range(3)]
+    assert ask(lambda cluster: cluster.credentials(), *bags).client_cert == "cert"
+
+
+@pytest.mark.parametrize("first", ["", "x", "-1", "9"])
+def test_unusable_first_unit_still_gives_credentials(first):
+    bag = {**PUBLISHED.to_databag(), "first_unit": first}
+    assert ask(lambda cluster: cluster.credentials(), bag).client_cert == "cert"

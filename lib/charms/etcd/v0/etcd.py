@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 LIBID = "0f08006877854638a6e873735b0bda94"
 LIBAPI = 0
-LIBPATCH = 1
+LIBPATCH = 2
 
 FILES = ("ca.crt", "client.crt", "client.key")
 
@@ -83,8 +83,7 @@ class EtcdRequirer:
         relation = self._relation
         if relation is None:
             return None
-        # Every unit of the provider says the same once it is started; any one will do.
-        for unit in sorted(relation.units, key=lambda unit: unit.name):
+        for unit in _units_by_preference(relation):
             bag = relation.data[unit]
             endpoints = tuple(filter(None, bag.get("connection_string", "").split(",")))
             pems = [bag.get(key, "") for key in ("client_cert", "client_key", "client_ca")]
@@ -116,6 +115,23 @@ class EtcdRequirer:
     def _relation(self) -> ops.Relation | None:
         relations = self._charm.model.relations[self._endpoint]
         return next((each for each in relations if each.active), None)
+
+
+def _units_by_preference(relation: ops.Relation) -> list[ops.Unit]:
+    """Return the provider's units, beginning with the oldest unit that still exists.
+
+    All units publish the same credentials. But Juju 4 can keep showing a unit that was removed
+    with `--force`, and its databag goes out of date. The provider publishes the lowest unit number
+    in use as `first_unit`. That number only grows, so the highest value is the current one.
+    """
+    published = (relation.data[unit].get("first_unit", "") for unit in relation.units)
+    first = max((int(text) for text in published if text.isdecimal()), default=0)
+
+    def rank(unit: ops.Unit) -> tuple[bool, int]:
+        number = int(unit.name.rpartition("/")[2])
+        return number < first, number
+
+    return sorted(relation.units, key=rank)
 
 
 def _write(path: pathlib.Path, content: str) -> bool:
