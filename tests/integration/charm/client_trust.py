@@ -1,0 +1,66 @@
+"""Checks on which clients a cluster trusts, and on the name that it gives them by default."""
+
+from __future__ import annotations
+
+import json
+import ssl
+import urllib.request
+from typing import TYPE_CHECKING
+
+from cluster_under_test import eventually
+
+from tls import certificate
+
+if TYPE_CHECKING:
+    import pathlib
+
+    from cluster_under_test import Cluster
+
+
+def easyrsa_client(cluster: Cluster, folder: pathlib.Path) -> ssl.SSLContext:
+    """Return a TLS context with the global client certificate of the related EasyRSA."""
+    unit = cluster.leader()
+
+    def provider_databag() -> dict[str, str] | None:
+        shown = json.loads(cluster.juju.cli("show-unit", unit, "--format", "json"))[unit]
+        relations = (r for r in shown["relation-info"] if r["endpoint"] == "certificates")
+        bags = (u["data"] for r in relations for u in r.get("related-units", {}).values())
+        return next((bag for bag in bags if "client.cert" in bag), None)
+
+    bag, pair = eventually(provider_databag), folder / f"{cluster.app}-easyrsa-client.pem"
+    pair.write_bytes(certificate.cut(bag["client.cert"]) + certificate.cut(bag["client.key"]))
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.load_verify_locations(cadata=certificate.cut(bag["ca"]).decode())
+    context.load_cert_chain(pair)
+    return context
+
+
+def gateway_access(cluster: Cluster, client: ssl.SSLContext) -> set[bool]:
+    """Return, over all units, whether the client can read through etcd's JSON gateway."""
+    opener = urllib.request.build_opener(
+        urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=client)
+    )
+
+    def can_read(endpoint: str) -> bool:
+        try:
+            with opener.open(f"{endpoint}/v3/kv/range", b'{"key": "YQ=="}', 10) as response:
+                return "revision" in json.load(response)["header"]
+        except OSError:
+            return False
+
+    return {can_read(endpoint) for endpoint in cluster.endpoints()}
+
+
+def check_inherited_defaults(cluster: Cluster, client: ssl.SSLContext, *, inherited: bool) -> None:
+    """Assert that a refreshed cluster behaves as the first release did, or as later ones do.
+
+    Args:
+        cluster: a healthy cluster that is related to EasyRSA.
+        client: the result of `easyrsa_client`.
+        inherited: whether the cluster was deployed with the first release.
+    """
+    eventually(lambda: gateway_access(cluster, client) == {inherited}, timeout=60)
+    assert ("client-trust" in cluster.run("certificates").results) is inherited
+    for unit in cluster.units():
+        issued = cluster.run("generate-client-certificates", unit).results
+        assert issued["common-name"] == ("client" if inherited else "operator")

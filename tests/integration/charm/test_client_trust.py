@@ -1,0 +1,101 @@
+"""Client trust and client credentials on clusters that the first release deployed."""
+
+from __future__ import annotations
+
+import json
+import pathlib
+import shlex
+import subprocess
+
+import client_trust
+import pytest
+import release
+import released_charms
+from cluster_under_test import Cluster, eventually
+
+from tls import inventory
+
+FIRST, SECOND = released_charms.RELEASED[:2]
+ETCD_3_4 = release.PACKAGED.with_name("etcd-3.4")
+
+
+@pytest.fixture(scope="module")
+def clusters(juju, etcd_charm, easyrsa_charm, tmp_path_factory) -> dict[str, Cluster]:
+    """Two single units of the first release with one EasyRSA; `etcd` runs etcd 3.4."""
+    if not (ETCD_3_4 / "etcd").exists():
+        pytest.skip("etcd 3.4 has not been fetched")
+    first = released_charms.pack(FIRST, etcd_charm)
+    tarball = release.packed(tmp_path_factory.mktemp("release") / "etcd.tar.gz", ETCD_3_4)
+    juju.deploy(easyrsa_charm, "easyrsa")
+    juju.deploy(first, "etcd", resources={"etcd": str(tarball)})
+    juju.deploy(first, "twice")
+    found = {name: Cluster(juju, name) for name in ("etcd", "twice")}
+    for name in found:
+        juju.integrate(f"{name}:certificates", "easyrsa:client")
+    return {name: cluster.wait_healthy(1) for name, cluster in found.items()}
+
+
+def trusted_client(cluster: Cluster, folder: pathlib.Path):
+    client = client_trust.easyrsa_client(cluster, folder)
+    eventually(lambda: client_trust.gateway_access(cluster, client) == {True})
+    return client
+
+
+def test_refresh_keeps_trust_and_gateway_on_etcd_3_4(clusters, etcd_charm, tmp_path):
+    cluster = clusters["etcd"]
+    client = trusted_client(cluster, tmp_path)
+    released_charms.refresh(cluster, etcd_charm)
+    assert all(version.startswith("3.4.") for version in release.versions(cluster))
+    client_trust.check_inherited_defaults(cluster, client, inherited=True)
+
+
+def test_refresh_through_second_release_keeps_trust(clusters, etcd_charm, tmp_path):
+    """The second release never completes a refresh from the first, so the trust never ended."""
+    cluster = clusters["twice"]
+    client = trusted_client(cluster, tmp_path)
+    cluster.juju.refresh(cluster.app, path=released_charms.pack(SECOND, etcd_charm))
+    cluster.says(cluster.leader(), "another program listens")
+    assert client_trust.gateway_access(cluster, client) == {True}
+    released_charms.refresh(cluster, etcd_charm)
+    client_trust.check_inherited_defaults(cluster, client, inherited=True)
+
+
+def test_option_ends_inherited_trust(clusters, tmp_path):
+    cluster = clusters["twice"]
+    client = trusted_client(cluster, tmp_path)
+    cluster.juju.config(cluster.app, {"trust-client-authority": False})
+    eventually(lambda: client_trust.gateway_access(cluster, client) == {False})
+    cluster.wait_healthy(1)
+    assert client_trust.gateway_access(cluster, client) == {False}
+    assert "client-trust" not in cluster.run("certificates").results
+
+
+def test_generated_certificate_matches_results(clusters, tmp_path):
+    cluster = clusters["twice"]
+    results = cluster.run("generate-client-certificates", common_name="/CN=alice").results
+    fetch(cluster, results, tmp_path)
+    (issued,) = inventory.details((tmp_path / "client.crt").read_bytes())
+    assert (issued.subject, issued.serial) == ("alice", results["serial"])
+    assert results["common-name"] == "alice"
+    assert results["expires"].replace("T", " ").startswith(inventory.date(issued.not_after))
+
+
+def test_classic_credentials_reach_etcd(clusters, tmp_path):
+    cluster = clusters["twice"]
+    results = cluster.run("package-client-credentials").results
+    assert fetch(cluster, results, tmp_path) == "etcd_credentials.tar.gz"
+    etcdctl = shlex.quote(str(release.PACKAGED / "etcdctl"))
+    command = ["sh", "-c", f". ./env && {etcdctl} put greeting hello"]
+    subprocess.run(command, cwd=tmp_path / "etcd_credentials", check=True, timeout=60)
+    assert cluster.get("greeting") == "hello"
+    listed = cluster.run("list-client-certificates", format="json").results["certificates"]
+    assert results["serial"] in {each["serial"] for each in json.loads(listed)}
+
+
+def fetch(cluster: Cluster, results: dict, folder: pathlib.Path) -> str:
+    """Copy and unpack the tarball that an action's results name, and return its file name."""
+    source = shlex.split(results["copy"]["cmd"])[2]
+    cluster.juju.scp(source, str(folder))
+    name = pathlib.Path(source.partition(":")[2]).name
+    subprocess.run(["tar", "xzf", name], cwd=folder, check=True)
+    return name
