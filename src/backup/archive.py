@@ -28,6 +28,11 @@ log = logging.getLogger(__name__)
 
 FOLDER = "archive"
 KIND = "segment"  # what a segment's code is made for
+NEWEST_LISTED = 150_000
+"""Segments: `moments.MOST`, and the most that lead up to them from a backup, with a margin."""
+OLDEST_LISTED = 10_000
+"""Segments: more than are written between two rounds of pruning."""
+_BATCH = 1000  # segments deleted at once: for more, rclone would list the folder into memory
 _LARGEST = 512 << 20  # bytes: the archiver ends one at 16 MiB, or behind one write of 256 MiB
 _BROKEN = (rclone_errors.Kind.LOST, rclone_errors.Kind.CORRUPT, rclone_errors.Kind.OTHER)
 _NAME = re.compile(
@@ -141,16 +146,18 @@ class Archive:
     def read(self, cluster_id: int | None = None) -> tuple[Segment, ...]:
         """All segments, or those of one cluster, in the order of their names; see `believed`.
 
+        Of an archive that has outgrown its limit, only the newest and the oldest are returned.
+
         Raises:
             rclone_errors.RemoteError: the remote cannot be read.
         """
         place = f"{cluster_id:x}" if cluster_id is not None else ""
-        entries = self.remote.list(place)
-        self._left = _left(entries, place)
-        found = _segments(entries, place)
+        listed = _list_segments(self.remote, place)
+        self._left = listed.leftovers()
+        found = listed.segments()
         if self._copy:
             try:
-                found |= _segments(self._copy.list(place), place)
+                found |= _list_segments(self._copy, place).segments()
             except rclone_errors.RemoteError as error:
                 log.warning("the archive is read without its copy: %s", error)
         return believed([found[name] for name in sorted(found)], self._keys)
@@ -160,6 +167,7 @@ class Archive:
 
         On an encrypted remote a part of one reads as a connection that breaks off. So what breaks
         off twice is none where the remote gives back something else in between.
+        A segment in an archive storage class cannot be checked, and is assumed to be whole.
 
         Raises:
             rclone_errors.RemoteError: it cannot be had, which says nothing of it.
@@ -170,6 +178,8 @@ class Archive:
                 self.remote.get(segment.name, path, size=size, largest=segment.largest)
                 return compression.digest(path).sha256.startswith(segment.digest)
             except rclone_errors.RemoteError as error:  # noqa: PERF203 - twice at most
+                if error.kind is rclone_errors.Kind.ARCHIVED:
+                    return True
                 if error.kind not in _BROKEN or (again and not self._gives_back()):
                     raise
         return False
@@ -223,7 +233,10 @@ class Archive:
         if missing and refused and refused.kind is not rclone_errors.Kind.CORRUPT:
             if refused.kind not in _BROKEN:
                 raise refused
-            missing = [each for each in missing if not self.is_whole(each, folder / each.file)]
+            paths = {each: folder / each.file for each in missing}
+            missing = [
+                s for s, path in paths.items() if not (self.is_whole(s, path) and path.exists())
+            ]
         return tuple(segment for segment in segments if segment not in missing)
 
     def _download(
@@ -257,7 +270,7 @@ class Archive:
         with rclone_errors.held():
             while done < len(names):  # more at a time as long as they go: each refusal takes time
                 self.remote.delete_all(names[done : done + count])
-                done, count = min(done + count, len(names)), 10 * count
+                done, count = min(done + count, len(names)), min(10 * count, _BATCH)
         return done
 
 
@@ -289,23 +302,62 @@ def digest(segments: Iterable[Segment]) -> str:
     return hashlib.sha256(names.encode()).hexdigest() if names else ""
 
 
-def _segments(entries: Iterable[rclone_listing.Entry], place: str) -> dict[str, Segment]:
-    """The segments among the objects below a folder, by their names.
+class _BoundedListing:
+    """The segments of a listing of any length, in bounded memory.
 
-    Whoever may write there could fill the disk of whoever reads them: a larger one is none.
+    If the store refuses deletes, the archive grows without limit. Only the newest segments are
+    kept here, for restores, and the oldest ones, for pruning: where objects are locked, the
+    oldest become deletable first. Callers see the segments in between as a gap.
     """
-    before = f"{place}/" if place else ""
-    small = (entry for entry in entries if entry.size <= _LARGEST)
-    found = (Segment.read(before + e.name, e.size, e.modified) for e in small)
-    return {segment.name: segment for segment in found if segment}
+
+    def __init__(self, place: str) -> None:
+        self._prefix = f"{place}/" if place else ""
+        self._segments: list[Segment] = []
+        self._partial: list[tuple[str, float]] = []  # name, and when it was stored
+        self._store_clock = 0.0
+        self.skipped = 0
+
+    def add(self, entry: rclone_listing.Entry) -> None:
+        """Add an object. An oversized one is ignored: it could fill the disk of its reader."""
+        name = self._prefix + entry.name
+        self._store_clock = max(self._store_clock, entry.modified)
+        if entry.size <= _LARGEST and (segment := Segment.read(name, entry.size, entry.modified)):
+            self._segments.append(segment)
+            if len(self._segments) >= NEWEST_LISTED + 2 * OLDEST_LISTED:
+                self._trim()
+        elif _PART.fullmatch(name) and len(self._partial) < OLDEST_LISTED:
+            self._partial.append((name, entry.modified))
+
+    def segments(self) -> dict[str, Segment]:
+        """Return the segments by name."""
+        self._trim()
+        return {segment.name: segment for segment in self._segments}
+
+    def leftovers(self) -> tuple[str, ...]:
+        """Return the names of unfinished uploads that are over a day old by the store's clock."""
+        limit = self._store_clock - listings.LEFTOVER
+        return tuple(sorted(name for name, stored in self._partial if 0 < stored < limit))
+
+    def _trim(self) -> None:
+        excess = len(self._segments) - NEWEST_LISTED - OLDEST_LISTED
+        if excess > 0:
+            self._segments.sort(key=lambda segment: (segment.ended, segment.last))
+            del self._segments[OLDEST_LISTED : OLDEST_LISTED + excess]
+            self.skipped += excess
 
 
-def _left(entries: Sequence[rclone_listing.Entry], place: str) -> tuple[str, ...]:
-    """What uploads left that broke off: over a day old by the clock of the remote."""
-    before = f"{place}/" if place else ""
-    late = max((entry.modified for entry in entries), default=0.0) - listings.LEFTOVER
-    old = (before + entry.name for entry in entries if 0 < entry.modified < late)
-    return tuple(name for name in old if _PART.fullmatch(name))
+def _list_segments(remote: rclone.Remote, place: str) -> _BoundedListing:
+    """List the segments below a folder of an archive."""
+    listed = _BoundedListing(place)
+    remote.scan(place, listed.add)
+    if listed.skipped:
+        log.warning(
+            "%s has more than %d segments, so older ones are ignored. Allow deletes there, or "
+            "expire old segments with a lifecycle rule.",
+            remote.words,
+            NEWEST_LISTED + OLDEST_LISTED,
+        )
+    return listed
 
 
 def _missing(segments: Iterable[Segment], folder: pathlib.Path) -> list[Segment]:

@@ -1,9 +1,9 @@
 """What lies on the remote: names, manifests, and how a backup becomes and stays visible.
 
-One folder per cluster (docs/backups.md). In it `snapshots/<id>.db[.zst|.gz]` and its manifest
-`snapshots/<id>.json`, uploaded last and deleted first: a backup exists when both do. `archive/` is
-left for a continuous archive of changes, `snapshots/owner.json` says whose folder it is. The pure
-part knows names and manifests; `Catalog` moves them.
+Each cluster has one folder (docs/reference/formats.md). It holds `snapshots/<id>.db[.zst|.gz]` and
+its manifest `snapshots/<id>.json`, which is uploaded last and deleted first: a backup exists when
+both do. `archive/` holds the archive of changes, and `snapshots/owner.json` names the application
+that owns the folder.
 
 What a manifest says is the store's word until its code is compared (`backup.seal`). Within a
 cluster, backups are ordered by generation and revision, which no clock moves.
@@ -129,7 +129,7 @@ class Catalog:
             # A manifest that stays, though it was not said to be stored, needs its file. So does
             # that of another unit, which took over the copying and stored the same meanwhile.
             with contextlib.suppress(rclone_errors.RemoteError):
-                if len(sent) > 1 or not self._snapshots.list(f"{manifest.id}.json"):
+                if len(sent) > 1 or not self._snapshots.find(f"{manifest.id}.json"):
                     for name in sent:
                         self._snapshots.delete(name)
             raise
@@ -210,7 +210,7 @@ class Catalog:
             rclone_errors.RemoteError: it could not be written, or the backup is gone: a manifest
                 without its file would stay for ever.
         """
-        if not self._snapshots.list(manifest.file):
+        if not self._snapshots.find(manifest.file):
             raise rclone_errors.RemoteError(
                 rclone_errors.Kind.NOT_FOUND, f"{manifest.id} was removed while it was proven"
             )
@@ -256,7 +256,7 @@ class Catalog:
             rclone_errors.RemoteError: it is still there, or its file is left over; of kind LOCKED
                 where somebody pinned it, also since it was listed.
         """
-        if self._snapshots.list(f"{manifest.id}{pins.SUFFIX}"):
+        if self._snapshots.find(f"{manifest.id}{pins.SUFFIX}"):
             raise rclone_errors.RemoteError(
                 rclone_errors.Kind.LOCKED, f"{manifest.id} is pinned: unpin-backup lets it go"
             )

@@ -235,6 +235,12 @@ def judge(
             problems.append(f"{name} has no manifest: left by an upload that did not end")
         else:
             problems.append(f"{name} has no manifest yet: an upload is under way, or broke off")
+    problems += (
+        f"{m.id} is in the storage class {there[m.file].archive_class}: retrieve {m.file} in the "
+        "store before you restore or verify it"
+        for m in found
+        if there[m.file].archive_class
+    )
     times = {m.id: manifests.taken(m, there[m.file].modified) for m in found}
     problems += filter(None, (_misdated(m, times[m.id], now) for m in found))
     if len(problems) > _TOLD:
@@ -324,6 +330,11 @@ def _listed(
     Raises:
         ValueError: it is not, and why.
     """
+    if name not in texts and there[name].archive_class:
+        raise _UnreadError(
+            f"its manifest is in the storage class {there[name].archive_class}. Retrieve it in "
+            "the store, and exclude this folder from the bucket's lifecycle transitions"
+        )
     if name not in texts:
         raise _UnreadError("its manifest cannot be read")
     try:

@@ -18,6 +18,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import os
+import re
 import secrets
 import time
 from collections.abc import Callable
@@ -42,6 +43,13 @@ _UNCOMPARED = ("--ignore-checksum",)  # by MD5: sizes are compared all the same
 UPLOADS = ("--no-check-dest", "--copy-links", *_UNCOMPARED)
 """Options of every upload: each object has a name of its own."""
 _UPLOAD = ("copyto", *UPLOADS)
+_LIST = ("lsjson", "--files-only", "--no-mimetype", "--use-server-modtime")
+_OLD_PROBES = (  # a probe of today may belong to a check that another unit is running
+    *("--max-depth", "1", "--include", "/.probe-" + "[0-9a-f]" * 16),
+    *("--min-age", "24h", "--use-server-modtime"),
+)
+_NO_ACCESS = (rclone_errors.Kind.UNREACHABLE, rclone_errors.Kind.TIMEOUT, rclone_errors.Kind.CA)
+_FEW = 1000  # objects: up to this many are requested by name, without a listing of their folder
 
 
 class Remote(rclone_process.Process):
@@ -72,6 +80,27 @@ class Remote(rclone_process.Process):
             RemoteError: what is wrong, in one sentence.
         """
         name = f".probe-{secrets.token_hex(8)}"
+        try:
+            self._write_and_read_probe(name)
+        except rclone_errors.RemoteError as error:
+            # Do not wait for the same failure again. A later check removes what stays behind.
+            if error.kind not in _NO_ACCESS:
+                with contextlib.suppress(rclone_errors.RemoteError):
+                    self._run(["delete", *self._select(name)])  # needs no right to read it
+            raise
+        try:
+            self.delete(name)
+        except rclone_errors.RemoteError as error:
+            if error.stays:
+                return str(error)
+            raise rclone_errors.RemoteError(
+                error.kind, f"{self.words} does not let objects be deleted: {error}"
+            ) from error
+        with contextlib.suppress(rclone_errors.RemoteError):
+            self._run(["delete", *_OLD_PROBES, self._path("")])
+        return ""
+
+    def _write_and_read_probe(self, name: str) -> None:
         content = secrets.token_hex(32).encode()
         try:
             self.put_bytes(name, content)
@@ -82,22 +111,19 @@ class Remote(rclone_process.Process):
         try:
             back = self.get_bytes(name)
         except rclone_errors.RemoteError as error:
-            raise rclone_errors.RemoteError(
-                error.kind, f"{self.words} takes objects but does not give them back: {error}"
-            ) from error
+            if error.kind is rclone_errors.Kind.TOOL:
+                raise
+            message = f"{self.words} takes objects but does not give them back: {error}"
+            if error.kind is rclone_errors.Kind.ARCHIVED:
+                message = (
+                    f"{self.words} puts new objects in an archive storage class, so backups could "
+                    "not be read back. Choose a class such as STANDARD"
+                )
+            raise rclone_errors.RemoteError(error.kind, message) from error
         if back != content:
             raise rclone_errors.RemoteError(
                 rclone_errors.Kind.CORRUPT, f"{self.words} gives back other bytes than it took"
             )
-        try:
-            self.delete(name)
-        except rclone_errors.RemoteError as error:
-            if error.stays:
-                return str(error)
-            raise rclone_errors.RemoteError(
-                error.kind, f"{self.words} does not let objects be deleted: {error}"
-            ) from error
-        return ""
 
     def put(
         self,
@@ -134,7 +160,8 @@ class Remote(rclone_process.Process):
                         descriptors=(file.fileno(),),
                     )
             except rclone_errors.RemoteError as error:
-                if not error.stays or [entry.size for entry in self.list(name)] != [total]:
+                stored = self.find(name) if error.stays else None
+                if stored is None or stored.size != total:
                     raise
         tell(total)
 
@@ -171,8 +198,6 @@ class Remote(rclone_process.Process):
                 try:
                     self._get_from(name, target, before, most)
                     got = os.fstat(target.fileno()).st_size
-                    if got == before:
-                        self._must_exist(name)
                     if size is not None and got < size:
                         raise rclone_errors.RemoteError(
                             rclone_errors.Kind.CORRUPT,
@@ -198,18 +223,36 @@ class Remote(rclone_process.Process):
         command = ["cat", "--offset", str(offset)]
         if most is not None:  # one byte more shows that it is longer
             command += ["--count", str(most - offset + 1)]
-        self._transfer(
-            [*command, self._path(name)],
-            stdout=target.fileno(),
-            moved=lambda: os.fstat(target.fileno()).st_size,
-        )
 
-    def _must_exist(self, name: str) -> None:
-        """Object stores take a missing object for an empty folder, which reads as no bytes."""
-        if not self._run(["lsf", "--files-only", self._path(name)]).strip():
+        def size() -> int:
+            return os.fstat(target.fileno()).st_size
+
+        def download(source: Sequence[str]) -> bool:
+            self._transfer([*command, *source], stdout=target.fileno(), moved=size)
+            return size() > offset
+
+        self._download(name, download)
+
+    def _download(self, name: str, download: Callable[[Sequence[str]], bool]) -> None:
+        """Download an object by its path, or through a listing if that returns no data.
+
+        rclone sends HEAD to learn whether a path is an object. If HEAD fails for any reason, it
+        treats the path as an empty folder, and `cat` succeeds without output.
+
+        Args:
+            name: the object.
+            download: runs `cat` with the given source arguments, and returns whether data came.
+
+        Raises:
+            RemoteError: of kind NOT_FOUND if the object does not exist.
+        """
+        if download([self._path(name)]):
+            return
+        if self.find(name) is None:
             raise rclone_errors.RemoteError(
                 rclone_errors.Kind.NOT_FOUND, f"{self.words} has no {name}"
             )
+        download(self._select(name))
 
     def put_bytes(self, name: str, data: bytes) -> None:
         """Upload a small object.
@@ -247,32 +290,85 @@ class Remote(rclone_process.Process):
         Raises:
             RemoteError: what is wrong, in one sentence; of kind NOT_FOUND when it is not there.
         """
-        data = self._run(["cat", "--count", str(limit), self._path(name)])
-        if not data:
-            self._must_exist(name)
-        return data
+        data = bytearray()
+
+        def download(source: Sequence[str]) -> bool:
+            data.extend(self._run(["cat", "--count", str(limit), *source]))
+            return bool(data)
+
+        self._download(name, download)
+        return bytes(data)
 
     def list(self, prefix: str = "") -> tuple[rclone_listing.Entry, ...]:
-        """All objects below a folder, sorted by name; a folder that is not there is empty.
+        """Return all objects below a folder, sorted by name. An absent folder is empty.
+
+        To learn whether a single object exists, use `find`.
 
         Raises:
             RemoteError: what is wrong, in one sentence.
         """
-        command = ["lsjson", "--recursive", "--files-only", "--no-mimetype"]
-        command += ["--use-server-modtime", self._path(prefix)]
+        return self._list(["--recursive", self._path(prefix)])
+
+    def find(self, name: str) -> rclone_listing.Entry | None:
+        """Return an object's entry, or None if a listing of its folder does not contain it.
+
+        A listing is slower than HEAD, but rclone reports a failed HEAD as "no such object".
+
+        Raises:
+            RemoteError: the folder cannot be listed, so the object may exist.
+        """
+        return next(iter(self._list(self._select(name))), None)
+
+    def scan(self, prefix: str, on_entry: Callable[[rclone_listing.Entry], object]) -> None:
+        """Call `on_entry` for each object below a folder, in any order. An absent folder is empty.
+
+        Unlike `list`, this does not hold the listing in memory, and accepts one of any size.
+
+        Raises:
+            RemoteError: the listing failed, and `on_entry` may have seen only a part of it.
+        """
+        count, deadline = 0, time.monotonic() + _LONG
+
+        def progress() -> int:
+            """Return a number that changes while entries arrive, until the deadline."""
+            return count if time.monotonic() < deadline else -1
+
+        def on_line(line: bytes) -> None:
+            nonlocal count
+            if entry := rclone_listing.read_line(line):
+                count += 1
+                on_entry(entry)
+
+        command = [*_LIST, "--recursive", self._path(prefix)]
         try:
-            raw = self._run(command, timeout=rclone_process.SHORT * 4, limit=_LISTING)
+            self._run(command, timeout=rclone_process.SHORT * 4, check=progress, on_line=on_line)
+        except outside.OutsideError as error:
+            raise self._malformed_listing(error) from error
         except rclone_errors.RemoteError as error:
-            if error.kind is rclone_errors.Kind.NOT_FOUND:
-                return ()
-            raise
+            if count or not error.folder_absent:
+                raise
+
+    def _list(self, source: Sequence[str]) -> tuple[rclone_listing.Entry, ...]:
         try:
+            raw = self._run([*_LIST, *source], timeout=rclone_process.SHORT * 4, limit=_LISTING)
             return rclone_listing.read(raw, _LISTING)
         except outside.OutsideError as error:
-            raise rclone_errors.RemoteError(
-                rclone_errors.Kind.OTHER,
-                f"the listing of {self.words} cannot be understood: {error}",
-            ) from error
+            raise self._malformed_listing(error) from error
+        except rclone_errors.RemoteError as error:
+            if error.folder_absent:
+                return ()
+            raise
+
+    def _malformed_listing(self, error: outside.OutsideError) -> rclone_errors.RemoteError:
+        return rclone_errors.RemoteError(
+            rclone_errors.Kind.OTHER, f"the listing of {self.words} cannot be understood: {error}"
+        )
+
+    def _select(self, name: str) -> Sequence[str]:
+        """Return the arguments that make rclone pick one object from a listing of its folder."""
+        folder, _, leaf = name.rpartition("/")
+        pattern = re.sub(r"([\\*?\[\]{}])", r"\\\1", leaf)
+        return ["--max-depth", "1", "--include", f"/{pattern}", self._path(folder)]
 
     def refuse_unseen(self) -> None:
         """Refuse what `list` takes for an empty folder: one that is not there, or hides all names.
@@ -288,7 +384,7 @@ class Remote(rclone_process.Process):
         try:
             listed = self._run(command, limit=_LISTING, heed=said.append)
         except rclone_errors.RemoteError as error:
-            if error.kind is not rclone_errors.Kind.NOT_FOUND:
+            if not error.folder_absent:
                 raise
             if self.settings.folders:
                 raise rclone_errors.RemoteError(
@@ -320,7 +416,12 @@ class Remote(rclone_process.Process):
         endless: list[str] = []
         while len(endless) < _PATIENCE:
             command = [*rclone_mirror.arguments(pattern, largest, endless), *_UNCOMPARED]
-            longer = self._mirror(command, local, largest)
+            try:
+                longer = self._mirror(command, local, largest)
+            except rclone_errors.RemoteError as error:
+                if error.kind is not rclone_errors.Kind.ARCHIVED:
+                    raise
+                return  # rclone has copied the other objects
             if not longer:
                 return
             endless.append(longer)
@@ -337,7 +438,7 @@ class Remote(rclone_process.Process):
         Raises:
             RemoteError: what is wrong, in one sentence.
         """
-        command = ["copy", "--transfers", "8", *_UNCOMPARED, "--files-from-raw", "-"]
+        command = ["copy", "--transfers", "8", *_UNCOMPARED, *_named_on_stdin(names)]
         largest = max([largest, *(path.stat().st_size for path in local.iterdir())])
         if names and (longer := self._mirror(command, local, largest, "\n".join(names).encode())):
             raise rclone_errors.RemoteError(
@@ -410,9 +511,11 @@ class Remote(rclone_process.Process):
         try:
             self._run(["deletefile", self._path(name)])
         except rclone_errors.RemoteError as error:
-            if error.kind is rclone_errors.Kind.NOT_FOUND:
+            if error.kind is not rclone_errors.Kind.NOT_FOUND:
+                raise
+            if self.find(name) is None:
                 return False
-            raise
+            self._run(["delete", *self._select(name)])  # it exists, and only its HEAD failed
         return True
 
     def delete_all(self, names: Sequence[str]) -> None:
@@ -423,7 +526,7 @@ class Remote(rclone_process.Process):
         """
         if names:
             listed = "\n".join(names).encode()
-            self._run(["delete", "--files-from-raw", "-", self._path("")], listed, _LONG)
+            self._run(["delete", *_named_on_stdin(names), self._path("")], listed, _LONG)
 
     def abort_uploads(self, older: float) -> None:
         """Have an S3 store drop the parts of uploads that never ended.
@@ -448,6 +551,16 @@ class Remote(rclone_process.Process):
 
     def _path(self, name: str) -> str:
         return _join(self.settings.path, name)
+
+
+def _named_on_stdin(names: Sequence[str]) -> list[str]:
+    """Return the arguments that limit rclone to the objects named on its standard input.
+
+    By default rclone lists their whole folder into memory, and an archive that cannot be pruned
+    may have millions of segments. For many names, a listing still takes fewer requests.
+    """
+    by_name = ["--no-traverse", "--checkers", "8"] if len(names) <= _FEW else []
+    return ["--files-from-raw", "-", *by_name]
 
 
 def _join(path: str, name: str) -> str:

@@ -23,6 +23,7 @@ class Kind(enum.Enum):
     UNREACHABLE = "unreachable"
     READ_ONLY = "read-only"
     LOCKED = "locked"
+    ARCHIVED = "archived"  # in a storage class, such as Glacier, that cannot be read directly
     CLOCK = "clock"
     FULL = "full"
     CREDENTIALS = "credentials"
@@ -42,11 +43,15 @@ class RemoteError(errors.Error):
 
     Attributes:
         kind: what is wrong.
+        folder_absent: rclone reported that the folder does not exist. Only then may a failed
+            listing be treated as empty. `Kind.NOT_FOUND` is not enough: it is also derived from
+            the text of an error, which may be about any file.
     """
 
-    def __init__(self, kind: Kind, sentence: str) -> None:
+    def __init__(self, kind: Kind, sentence: str, *, folder_absent: bool = False) -> None:
         super().__init__(sentence)
         self.kind = kind
+        self.folder_absent = folder_absent
 
     @property
     def passing(self) -> bool:
@@ -85,6 +90,8 @@ _PASSING = {Kind.LOST, Kind.SERVER, Kind.UNREACHABLE, Kind.TIMEOUT, Kind.OTHER}
 _CAUSES: tuple[tuple[Kind, str], ...] = (
     (Kind.CA, r"x509:|certificate (is|has|signed)|unknown authority|tls: .*certificate"),
     (Kind.CA, r"server gave HTTP response to HTTPS|first record does not look like a TLS"),
+    (Kind.CA, r"Failed to add certificates from --ca-cert"),
+    (Kind.CONFIG, r"(read|parse) private key|create file system.*\bopen .*: no such file"),
     (Kind.FULL, r"no space left|quota ?exceeded|insufficient ?storage|disk quota"),
     (
         Kind.FULL,
@@ -118,6 +125,11 @@ _CAUSES: tuple[tuple[Kind, str], ...] = (
     (Kind.NOT_FOUND, _http("404")),
 )
 
+_FOLDER_NOT_FOUND = 3  # rclone's exit code
+_ARCHIVED = re.compile(r"InvalidObjectState|Object in GLACIER|BlobArchived|blob in archive tier")
+_CONFIG_NOT_SAVED = re.compile(r"Failed to save config")
+"""rclone logs this whenever it tries to update its configuration, and then continues."""
+
 _NUMBERS = re.compile(r"status code: \d+, request id: ")
 """Begins the line below the cause in which older clients of S3 give a request's numbers."""
 
@@ -125,6 +137,7 @@ _PHRASES = {
     Kind.UNREACHABLE: "cannot be reached: ",
     Kind.READ_ONLY: "does not permit this: ",
     Kind.LOCKED: "keeps it locked: ",
+    Kind.ARCHIVED: "has the object in an archive storage class, which cannot be read directly: ",
     Kind.CLOCK: "finds that the clock of this unit is wrong (set it): ",
     Kind.FULL: "is full: ",
     Kind.CREDENTIALS: "refuses the credentials: ",
@@ -140,7 +153,7 @@ _PHRASES = {
 }
 
 
-def refusal(words: str, code: int, said: str, config: str) -> RemoteError:
+def refusal(words: str, code: int, said: str, config: str, *, listed: bool = False) -> RemoteError:
     """The error for what rclone said as it failed.
 
     Args:
@@ -148,9 +161,12 @@ def refusal(words: str, code: int, said: str, config: str) -> RemoteError:
         code: rclone's exit code.
         said: what it wrote on standard error.
         config: its configuration, of which no secret is shown.
+        listed: rclone printed entries before it failed, so the folder exists.
     """
     kind, reason = classify(code, said, words)
-    return RemoteError(kind, f"{words} {_PHRASES[kind]}{_scrub(reason, config)}")
+    absent = kind is Kind.NOT_FOUND and code == _FOLDER_NOT_FOUND and not listed
+    message = f"{words} {_PHRASES[kind]}{_scrub(reason, config)}"
+    return RemoteError(kind, message, folder_absent=absent)
 
 
 def classify(code: int, said: str, place: str = "") -> tuple[Kind, str]:
@@ -164,14 +180,19 @@ def classify(code: int, said: str, place: str = "") -> tuple[Kind, str]:
     messages: list[str] = []
     for line in said.splitlines():
         _, words = heard(line)
-        if words:
+        if words and not _CONFIG_NOT_SAVED.search(words):
             messages.append(words)
+    # Callers may skip archived objects, so any other cause in the same run takes precedence.
+    archived = [words for words in messages if _ARCHIVED.search(words)]
+    messages = [words for words in messages if not _ARCHIVED.search(words)]
     text = "\n".join(messages).replace(place, "")
     causes = [words for words in messages if not _NUMBERS.match(words)] or messages
     reason = _reason(causes[-1] if causes else f"rclone ended with code {code}")
     for kind, pattern in _CAUSES:
         if re.search(pattern, text, re.IGNORECASE):
             return kind, reason
+    if archived:
+        return Kind.ARCHIVED, _reason(archived[-1])
     if code in (3, 4):
         return Kind.NOT_FOUND, reason
     return (Kind.LOST if code == 5 else Kind.OTHER), reason

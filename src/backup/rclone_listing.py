@@ -10,6 +10,8 @@ import frozen
 from machine import outside
 
 _ENTRIES = 500_000
+# Those of S3 and of Azure. Google's ARCHIVE and S3's GLACIER_IR can be read directly.
+_ARCHIVE_CLASSES = ("GLACIER", "DEEP_ARCHIVE", "Archive")
 
 
 @frozen.dataclass
@@ -20,11 +22,14 @@ class Entry:
         name: relative to what was listed.
         size: bytes.
         modified: seconds since the epoch, by the remote's clock; 0 when it does not say.
+        archive_class: its storage class, if that is one whose objects must be retrieved in the
+            store before they can be read; otherwise "". A retrieved object keeps its class.
     """
 
     name: str
     size: int
     modified: float
+    archive_class: str = ""
 
 
 def read(raw: bytes, largest: int) -> tuple[Entry, ...]:
@@ -37,6 +42,16 @@ def read(raw: bytes, largest: int) -> tuple[Entry, ...]:
     return tuple(sorted(found, key=lambda entry: entry.name))
 
 
+def read_line(line: bytes) -> Entry | None:
+    """Return the object on one line of a listing, or None for a line without one.
+
+    Raises:
+        outside.OutsideError: the line is not valid JSON.
+    """
+    text = line.strip(b"[], \r")
+    return _entry(outside.json_value(text)) if text else None
+
+
 def _entry(raw: Any) -> Entry | None:
     """One object of a listing, None when that can be none."""
     if not isinstance(raw, dict):
@@ -45,7 +60,9 @@ def _entry(raw: Any) -> Entry | None:
     name, size = found.get("Path"), found.get("Size")
     if not isinstance(name, str) or not isinstance(size, int) or not 0 < len(name) <= 4096:
         return None
-    return Entry(name, size, _seconds(str(found.get("ModTime", ""))))
+    tier = str(found.get("Tier", ""))
+    modified = _seconds(str(found.get("ModTime", "")))
+    return Entry(name, size, modified, tier if tier in _ARCHIVE_CLASSES else "")
 
 
 def _seconds(stamp: str) -> float:

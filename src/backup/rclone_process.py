@@ -13,7 +13,7 @@ import selectors
 import time
 from typing import TYPE_CHECKING
 
-from backup import rclone_errors, remote_settings
+from backup import rclone_defaults, rclone_errors, remote_settings
 from machine import processes
 
 if TYPE_CHECKING:
@@ -27,6 +27,7 @@ _CONNECT = "15s"
 _IDLE = "60s"
 LIMIT = 1 << 20
 _SAID = 64 * 1024  # bytes of rclone's last words
+_GOOGLE_S3_SINCE = (1, 63)  # the first rclone whose signatures Google's S3 API accepts
 # Backends whose default upload buffers exceed what a backup may take of a machine's memory.
 _SMALL = {
     "RCLONE_S3_CHUNK_SIZE": "5Mi",
@@ -78,6 +79,7 @@ class Process:
         check: Callable[[], int] | None = None,
         descriptors: tuple[int, ...] = (),
         heed: Callable[[str], object] | None = None,
+        on_line: Callable[[bytes], object] | None = None,
     ) -> bytes:
         """Run rclone to its end and return what it printed, at most `limit` bytes.
 
@@ -90,13 +92,15 @@ class Process:
                 answers something else, `timeout` begins anew.
             descriptors: what it inherits besides.
             heed: told what it said on standard error, where it ended well.
+            on_line: called with each line of output, which is then not returned. `limit` applies
+                to a single line.
         """
         with self._prepared(arguments, descriptors) as (command, inherited, environment):
             with memory("input", data) as stdin:
                 os.lseek(stdin, 0, os.SEEK_SET)
                 process = self._start(command, inherited, environment, stdin=stdin)
             try:
-                out, said = self._read(process, timeout, limit, check)
+                out, said = self._read(process, timeout, limit, check, on_line)
                 code = process.wait(timeout=30)
             except TimeoutError as error:
                 raise rclone_errors.RemoteError(
@@ -106,7 +110,8 @@ class Process:
             finally:
                 end(process)
         if code:
-            raise self._refusal(code, said.decode(errors="replace"))
+            listed = bool(out.strip(b"[]\n"))
+            raise self._refusal(code, said.decode(errors="replace"), listed=listed)
         if heed:
             heed(said.decode(errors="replace"))
         return out
@@ -143,6 +148,7 @@ class Process:
         timeout: float,
         limit: int,
         check: Callable[[], int] | None,
+        on_line: Callable[[bytes], object] | None,
     ) -> tuple[bytes, bytes]:
         """Standard output, and the end of standard error, until both are closed."""
         assert process.stdout and process.stderr  # noqa: S101
@@ -160,6 +166,10 @@ class Process:
                         said = (said + chunk)[-_SAID:]
                     else:
                         out += chunk
+                if on_line:
+                    *lines, out = out.split(b"\n")
+                    for line in lines:
+                        on_line(bytes(line))
                 if len(out) > limit:
                     raise rclone_errors.RemoteError(
                         rclone_errors.Kind.CORRUPT,
@@ -233,7 +243,8 @@ class Process:
         """The command, the descriptors it inherits and its environment."""
         settings = self.settings
         with contextlib.ExitStack() as stack:
-            config = stack.enter_context(memory("rclone", settings.config.encode()))
+            text = rclone_defaults.with_defaults(settings.config)
+            config = stack.enter_context(memory("rclone", text.encode()))
             descriptors = [config, *more]
             command = [str(self._binary or binary()), "--config", through(config)]
             # Nothing is ever written there: the folder need not exist.
@@ -244,6 +255,7 @@ class Process:
             command += ["--multi-thread-streams", "0", "--ask-password=false"]
             if settings.bandwidth:
                 command += ["--bwlimit", settings.bandwidth]
+            command += [f"--header-upload={k}: {v}" for k, v in settings.upload_headers]
             if settings.ca:
                 ca = stack.enter_context(memory("ca", settings.ca.encode() + b"\n"))
                 descriptors.append(ca)
@@ -259,8 +271,23 @@ class Process:
         """Whether rclone needs no folder and no file of this machine: anyone can run it."""
         return not self.settings.folders and not self.settings.files
 
-    def _refusal(self, code: int, said: str) -> rclone_errors.RemoteError:
-        return rclone_errors.refusal(self.words, code, said, self.settings.config)
+    def _refusal(self, code: int, said: str, *, listed: bool = False) -> rclone_errors.RemoteError:
+        # Google rewrites the Accept-Encoding header, which older versions of rclone sign.
+        if "SignatureDoesNotMatch" in said and self.settings.uses_google_s3:
+            version = self._version()
+            if version and version < _GOOGLE_S3_SINCE:
+                return rclone_errors.RemoteError(
+                    rclone_errors.Kind.TOOL,
+                    f"Google's S3 API needs rclone 1.63, and this unit has {version[0]}."
+                    f"{version[1]}. Set backup-remote to a remote of rclone's native type `google "
+                    "cloud storage` instead, with a service account in rclone-config",
+                )
+        return rclone_errors.refusal(self.words, code, said, self.settings.config, listed=listed)
+
+    def _version(self) -> tuple[int, int] | None:
+        """Return rclone's major and minor version, or None if it does not print one."""
+        match = re.match(rb"rclone v([0-9]+)\.([0-9]+)", self._run(["version"]))
+        return (int(match[1]), int(match[2])) if match else None
 
 
 def binary() -> pathlib.Path:

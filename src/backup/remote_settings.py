@@ -8,14 +8,14 @@ import re
 from typing import TYPE_CHECKING
 
 import frozen
-from backup import rclone_errors
+from backup import rclone_errors, remote_path
 from machine import codec, outside
 
 if TYPE_CHECKING:
     import configparser
 
-_LARGEST = 64 * 1024  # characters of an rclone configuration
-_BUCKETS = ("s3", "google cloud storage", "azureblob", "b2", "swift", "oracleobjectstorage")
+_LARGEST = 1_000_000  # characters of an rclone configuration: the most that a Juju secret holds
+_AWS_ARCHIVE_CLASSES = ("GLACIER", "DEEP_ARCHIVE")
 _ENCRYPTIONS = ("AES256", "aws:kms")  # as S3's x-amz-server-side-encryption has them
 _KMS_KEY = re.compile(r"[A-Za-z0-9:/_.+=@-]{1,2048}")
 _OF_FILES = re.compile(r"file|path|socket|cert|ccache|command|credentials$|^ssh$", re.IGNORECASE)
@@ -35,6 +35,8 @@ class Settings:
         environment: variables for rclone, as a role or the file of a token takes them.
         proxies: the model's proxies, as variables: the way to a remote. Whatever is reached
             without settings of a remote, as other units are, is reached directly.
+        upload_headers: HTTP headers for each upload, as pairs of name and value.
+        warnings: a sentence for each setting that was requested but is not applied.
     """
 
     config: str = dataclasses.field(repr=False)
@@ -43,13 +45,18 @@ class Settings:
     bandwidth: str = ""
     environment: tuple[tuple[str, str], ...] = dataclasses.field(default=(), repr=False)
     proxies: tuple[tuple[str, str], ...] = dataclasses.field(default=(), repr=False)
+    upload_headers: tuple[tuple[str, str], ...] = dataclasses.field(default=(), repr=False)
+    warnings: tuple[str, ...] = dataclasses.field(default=(), repr=False)
 
     def __post_init__(self) -> None:
-        """Refuse what rclone could never use, or what would put a secret on a command line.
+        """Normalise the path, and reject settings that cannot work or would expose a secret.
 
         Raises:
             RemoteError: of kind CONFIG.
         """
+        # Here rather than in `from_config`, because earlier revisions stored paths as typed.
+        if len(self.config) <= _LARGEST:
+            object.__setattr__(self, "path", remote_path.normalise(self.path, self.type))
         problem = _problem(self)
         if problem:
             raise rclone_errors.RemoteError(rclone_errors.Kind.CONFIG, problem)
@@ -64,7 +71,21 @@ class Settings:
         """The kind of remote in rclone's words, such as `s3`; "" for a local folder."""
         parser = _parsed(self.config)
         name = self.path.partition(":")[0]
-        return parser.get(name, "type", fallback="") if parser else ""
+        return (parser.get(name, "type", fallback="") or "") if parser else ""
+
+    @property
+    def uses_google_s3(self) -> bool:
+        """Whether this is Google's S3 API, directly or below a remote such as `crypt`."""
+        parser, name = _parsed(self.config), self.path.partition(":")[0]
+        visited: set[str] = set()
+        while parser and parser.has_section(name) and name not in visited:
+            visited.add(name)
+            section = parser[name]
+            if section.get("type") == "s3":
+                endpoint = section.get("endpoint") or ""
+                return section.get("provider") == "GCS" or "googleapis.com" in endpoint
+            name = (section.get("remote") or "").partition(":")[0]
+        return False
 
     @property
     def folders(self) -> tuple[str, ...]:
@@ -107,7 +128,7 @@ class Settings:
             RemoteError: of kind CONFIG.
         """
         try:
-            return _SETTINGS.read_json(text)
+            return _SETTINGS.read_json(text, 8 * _LARGEST)
         except outside.OutsideError as error:
             raise rclone_errors.RemoteError(
                 rclone_errors.Kind.CONFIG, "the remote's settings on this unit cannot be read"
@@ -128,11 +149,15 @@ class S3:
         endpoint: URL, "" for AWS.
         region: "" for the endpoint's default.
         path: folder in the bucket, "" for its root.
-        uri_style: `path` or `host`.
+        uri_style: `path` or `host`; "" for host style at AWS and path style elsewhere.
         storage_class: "" for the bucket's default.
         encryption: how the store encrypts, `AES256` or `aws:kms`; "" for the bucket's default.
         kms_key: the key for `aws:kms`, "" for the store's own.
         ca_chain: PEM certificates of the endpoint's authority, empty for the system's.
+        signature_v2: sign requests with version 2 of the signature instead of version 4.
+        acl: the canned ACL of new objects, "" for rclone's default.
+        upload_headers: as in `Settings`.
+        warnings: as in `Settings`.
     """
 
     bucket: str
@@ -141,11 +166,15 @@ class S3:
     endpoint: str = ""
     region: str = ""
     path: str = ""
-    uri_style: str = "path"
+    uri_style: str = ""
     storage_class: str = ""
     encryption: str = ""
     kms_key: str = ""
     ca_chain: tuple[str, ...] = dataclasses.field(default=(), repr=False)
+    signature_v2: bool = False
+    acl: str = ""
+    upload_headers: tuple[tuple[str, str], ...] = ()
+    warnings: tuple[str, ...] = ()
 
 
 def from_s3(s3: S3) -> Settings:
@@ -167,10 +196,22 @@ def from_s3(s3: S3) -> Settings:
         raise rclone_errors.RemoteError(rclone_errors.Kind.CONFIG, problem)
     amazon = not s3.endpoint or "amazonaws.com" in s3.endpoint
     google = "googleapis.com" in s3.endpoint
+    # Other stores use these names for classes that can be read, so there `Remote.check` decides.
+    if amazon and s3.storage_class.upper() in _AWS_ARCHIVE_CLASSES:
+        raise rclone_errors.RemoteError(
+            rclone_errors.Kind.CONFIG,
+            f"backups in the storage class {s3.storage_class} cannot be read back. Choose a class "
+            "such as STANDARD, STANDARD_IA or GLACIER_IR",
+        )
+    # With the provider AWS, rclone ignores force_path_style.
+    aws_path_style = amazon and s3.uri_style == "path"
     options = {
         "type": "s3",
         # Google alters a header that rclone signs for all others.
-        "provider": "GCS" if google else "AWS" if amazon else "Other",
+        "provider": "GCS" if google else "AWS" if amazon and not aws_path_style else "Other",
+        "list_version": "2" if aws_path_style else "",
+        "v2_auth": "true" if s3.signature_v2 else "",
+        "acl": s3.acl,
         "access_key_id": s3.access_key,
         "secret_access_key": s3.secret_key,
         "env_auth": "false" if s3.access_key else "true",
@@ -198,6 +239,8 @@ def from_s3(s3: S3) -> Settings:
         config="\n".join(lines) + "\n",
         path=f"s3:{s3.bucket}" + (f"/{folder}" if folder else ""),
         ca="\n".join(part.strip() for part in s3.ca_chain if part.strip()),
+        upload_headers=s3.upload_headers,
+        warnings=s3.warnings,
     )
 
 
@@ -261,12 +304,11 @@ def from_config(
 def _problem(settings: Settings) -> str:
     """Why settings cannot be used, "" when nothing speaks against them."""
     path, config = settings.path, settings.config
-    if len(config) > _LARGEST or "RCLONE_ENCRYPT_V0" in config:
-        return (
-            f"rclone-config is encrypted or longer than {_LARGEST >> 10} KiB: give it in plain "
-            "text, a Juju secret protects it"
-        )
-    if _unwritable(path) or path != path.strip():
+    if len(config) > _LARGEST:
+        return f"rclone-config is longer than {_LARGEST} characters: remove the unused remotes"
+    if "RCLONE_ENCRYPT_V0" in config:
+        return "rclone-config is encrypted: give it in plain text, a Juju secret protects it"
+    if re.search(r'[\x00-\x1f\x7f]|^["`]|%\(', path) or path != path.strip():
         return "backup-remote has characters not allowed"
     if settings.bandwidth and not re.fullmatch(
         r"off|\d+(\.\d+)?[bkmgtpBKMGTP]?", settings.bandwidth
@@ -286,32 +328,31 @@ def _path_problem(settings: Settings) -> str:
     path, config = settings.path, settings.config
     if path.startswith(":"):
         return "backup-remote names options in its path: put them in rclone-config instead"
+    remotes = _remote_types(config)
+    if problem := remote_path.url_problem(path, remotes or {}):
+        return problem
     name, colon, below = path.partition(":")
     if not colon or not name:
         return f"backup-remote {path!r} is not of the form name:path"
     if "," in name:
         return "backup-remote names options in its path: put them in rclone-config instead"
-    names = section_names(config)
-    if names is None:
+    if remotes is None:
         return "rclone-config is not an rclone configuration: it has no [section] with options"
-    if name not in names:
+    if name not in remotes:
         return f"rclone-config has no section [{name}], which backup-remote names"
-    if settings.type in _BUCKETS and not below.strip("/"):
+    if remotes[name] in remote_path.BUCKET_TYPES and not below.strip("/"):
         return (
             f"backup-remote {path!r} names no bucket: write {name}:BUCKET, or {name}:BUCKET/FOLDER"
-        )
-    if "//" in below:
-        return (
-            f"backup-remote {path!r} has a folder without a name ('//'): write one '/' between "
-            "names"
         )
     return ""
 
 
-def section_names(config: str) -> tuple[str, ...] | None:
-    """The remotes that an rclone configuration defines, None when it is not one."""
+def _remote_types(config: str) -> dict[str, str] | None:
+    """Return the type of each remote by name, or None if `config` cannot be parsed."""
     parser = _parsed(config)
-    return None if parser is None else tuple(parser.sections())
+    if parser is None:
+        return None
+    return {name: parser.get(name, "type", fallback="") or "" for name in parser.sections()}
 
 
 def _parsed(config: str) -> configparser.RawConfigParser | None:

@@ -9,13 +9,13 @@ import dataclasses
 import json
 import logging
 import os
-import re
 from typing import TYPE_CHECKING, Any, cast
 
 import ops
 
 from backup import rclone_errors, remote_choice, remote_settings
 from machine import outside
+from relations import s3_attributes
 from tls import certificate
 
 if TYPE_CHECKING:
@@ -26,9 +26,6 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 ENDPOINT = "s3-credentials"
-_SSE = "x-amz-server-side-encryption"
-_KMS_KEY = "x-amz-server-side-encryption-aws-kms-key-id"
-_ATTRIBUTES = 100
 _SECRETS = ("access-key", "secret-key")
 
 
@@ -105,7 +102,12 @@ class S3:
             )
         if not given.get("access-key") and self._charm.unit.is_leader():
             self._ask(relation, given)
-        return read(given, relation.app.name if relation.app else "the provider")
+        choice = read(given, relation.app.name if relation.app else "the provider")
+        hook = os.environ.get("JUJU_DISPATCH_PATH", "").rpartition("/")[2]
+        if choice.settings and hook in (f"{self._endpoint}-relation-changed", "upgrade-charm"):
+            for warning in choice.settings.warnings:
+                log.warning("%s", warning)
+        return choice
 
     def _ask(self, relation: ops.Relation, told: Mapping[str, str]) -> None:
         """Leader: ask for credentials where no leader did.
@@ -147,8 +149,8 @@ def read(given: dict[str, str], provider: str) -> remote_choice.Choice:
             remote_choice.State.WRONG,
             sentence=f"{provider} names no bucket: set its bucket option",
         )
+    attributes = s3_attributes.parse(given.get("attributes", ""))
     try:
-        headers = _headers(given.get("attributes", ""))
         made = remote_settings.from_s3(
             remote_settings.S3(
                 bucket=given["bucket"],
@@ -157,11 +159,15 @@ def read(given: dict[str, str], provider: str) -> remote_choice.Choice:
                 endpoint=given.get("endpoint", ""),
                 region=given.get("region", ""),
                 path=given.get("path", ""),
-                uri_style=given.get("s3-uri-style", "") or "path",
-                storage_class=given.get("storage-class", ""),
-                encryption=headers.get(_SSE, ""),
-                kms_key=headers.get(_KMS_KEY, ""),
+                uri_style=given.get("s3-uri-style", "").strip().lower(),
+                storage_class=given.get("storage-class", "") or attributes.storage_class,
+                encryption=attributes.encryption,
+                kms_key=attributes.kms_key,
                 ca_chain=_chain(given.get("tls-ca-chain", "")),
+                signature_v2=_signature_version(given) == "2",
+                acl=attributes.acl,
+                upload_headers=attributes.upload_headers,
+                warnings=(*attributes.warnings, *_unapplied_settings(given)),
             )
         )
     except (rclone_errors.RemoteError, ValueError) as error:
@@ -171,24 +177,23 @@ def read(given: dict[str, str], provider: str) -> remote_choice.Choice:
     return remote_choice.Choice(remote_choice.State.READY, made)
 
 
-def _headers(text: str) -> dict[str, str]:
-    """The `attributes`: HTTP headers, a JSON list of `name: value` or `name=value`, names lower.
+def _signature_version(given: Mapping[str, str]) -> str:
+    """Return `s3-api-version` without a prefix such as `S3v`; "4" if it is not set."""
+    version = given.get("s3-api-version", "").strip().lower()
+    return version.removeprefix("s3").removeprefix("v") or "4"
 
-    Raises:
-        ValueError: it is no such list.
-    """
-    if not text.strip():
-        return {}
-    try:
-        items = outside.json_list(text, _ATTRIBUTES)
-    except outside.OutsideError as error:
-        raise ValueError(f"attributes: {error}") from error
-    found: dict[str, str] = {}
-    for item in items:
-        name, separator, value = re.sub(r"[=:]", "\n", str(item), count=1).partition("\n")
-        if separator:
-            found[name.strip().lower()] = value.strip()
-    return found
+
+def _unapplied_settings(given: Mapping[str, str]) -> Generator[str]:
+    """Yield a warning for each setting of the provider that the charm does not apply."""
+    if _signature_version(given) not in ("2", "4"):
+        yield "The s3 relation's s3-api-version is neither 2 nor 4. Version 4 is used."
+    # The provider may serve other applications too, so its setting must not delete our backups.
+    if days := given.get("delete-older-than-days", "").strip():
+        age = f"{days}d" if days.isascii() and days.isdigit() and len(days) < 8 else "DAYSd"
+        yield (
+            "The s3 relation's delete-older-than-days is not applied. To delete backups by age, "
+            f"add age={age} to backup-retention."
+        )
 
 
 def _chain(text: str) -> tuple[str, ...]:
@@ -218,8 +223,10 @@ def _pem(text: str) -> str:
             text = base64.b64decode("".join(text.split()), validate=True).decode()
         except (binascii.Error, UnicodeDecodeError) as error:
             raise ValueError("tls-ca-chain has an entry that is no certificate") from error
+    # The certificates are not parsed here: rclone skips any that it cannot use, and accepts some
+    # that the charm would not allow for etcd, such as those with short keys.
     try:
-        found = certificate.authorities(text.encode(errors="replace")).decode()
+        found = certificate.bundle(text.encode(errors="replace")).decode()
     except certificate.CertificateError as error:
         raise ValueError(f"tls-ca-chain: {error}") from error
     if not found:

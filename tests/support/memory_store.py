@@ -14,7 +14,7 @@ from backup import rclone_errors, rclone_listing, seal
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
 DAY = 86400.0
 SNAPSHOT = b"snapshot"
@@ -31,7 +31,7 @@ class Store:
     """
 
     words = "store"
-    settings = types.SimpleNamespace(folders=("/store",))
+    settings = types.SimpleNamespace(folders=("/store",), warnings=())
 
     def __init__(self) -> None:
         self.objects: dict[str, bytes] = {}
@@ -63,6 +63,13 @@ class Store:
             for name, data in sorted(self.objects.items())
             if name.startswith(place)
         )
+
+    def find(self, name: str) -> rclone_listing.Entry | None:
+        return next((entry for entry in self.list() if entry.name == name), None)
+
+    def scan(self, prefix: str, on_entry: Callable[[rclone_listing.Entry], object]) -> None:
+        for entry in self.list(prefix):
+            on_entry(entry)
 
     def mirror(self, _: str, local: pathlib.Path, __: int) -> None:
         for entry in self.list():

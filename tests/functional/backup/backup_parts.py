@@ -15,16 +15,24 @@ import threading
 import time
 from typing import TYPE_CHECKING
 
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ed25519
+
 from backup import remote_settings
 from etcd import config as etcd_config
 from etcd import scratch
 from support import waiting
 
 if TYPE_CHECKING:
+    from collections.abc import Generator
+
     from functional import signing
 
 ACCESS = "AKIDEXAMPLEFORTESTS"
 SECRET = "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY"
+
+DEBIAN_RCLONE = pathlib.Path(__file__).parents[3] / "build" / "rclone-debian" / "rclone"
+"""The rclone that units run: 1.60.1 in Ubuntu and Debian. `scripts/setup` unpacks it."""
 
 
 def port() -> int:
@@ -84,6 +92,40 @@ def s3_server(folder: pathlib.Path, authority: signing.Authority) -> S3Server:
     )
     wait_for(number, process)
     return S3Server(data, number, authority.pem.read_text(), process)
+
+
+@contextlib.contextmanager
+def sftp_server(folder: pathlib.Path, behind: remote_settings.Settings) -> Generator[int]:
+    """Serve another remote over SFTP on loopback, to the key `folder/id`; yield the port.
+
+    The server fails whenever the remote behind it does, which lets a test make listings fail.
+    """
+    key = ed25519.Ed25519PrivateKey.generate()
+    ssh = serialization.Encoding.OpenSSH, serialization.PublicFormat.OpenSSH
+    (folder / "id.pub").write_bytes(key.public_key().public_bytes(*ssh) + b"\n")
+    private = serialization.Encoding.PEM, serialization.PrivateFormat.OpenSSH
+    (folder / "id").write_bytes(key.private_bytes(*private, serialization.NoEncryption()))
+    (folder / "behind.conf").write_text(behind.config)
+    (folder / "behind.pem").write_text(behind.ca)
+    number = port()
+    process = subprocess.Popen(
+        [
+            str(modern_rclone()),
+            *("serve", "sftp", "--config", "behind.conf", "--ca-cert", "behind.pem"),
+            *("--addr", f"127.0.0.1:{number}", "--key", "id", "--authorized-keys", "id.pub"),
+            *("--cache-dir", "cache", "--dir-cache-time", "1ms", "--low-level-retries", "1"),
+            behind.path,
+        ],
+        cwd=folder,
+        env={"PATH": os.environ["PATH"]},
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+    )
+    try:
+        wait_for(number, process)
+        yield number
+    finally:
+        end(process)
 
 
 class FaultProxy:

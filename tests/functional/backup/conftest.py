@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import backup_parts as parts
 import pytest
+import store_proxy
 
 from backup import rclone, remote_settings
 from etcd import scratch, service
@@ -27,6 +28,27 @@ if TYPE_CHECKING:
 def worker(monkeypatch: pytest.MonkeyPatch) -> None:
     """Another user of the machine reads what stores send, as on a unit."""
     monkeypatch.setattr(processes, "WORKER", "nobody")
+
+
+def _use_rclone(build: str, monkeypatch: pytest.MonkeyPatch) -> str:
+    """Put one build of rclone first on the PATH: `debian`, or `latest` from the environment."""
+    if build == "debian":
+        if not parts.DEBIAN_RCLONE.exists():
+            pytest.skip("the distribution's rclone is missing: run scripts/setup")
+        monkeypatch.setattr(processes, "PATH", f"{parts.DEBIAN_RCLONE.parent}:{processes.PATH}")
+    return build
+
+
+@pytest.fixture(params=["debian", pytest.param("latest", marks=pytest.mark.slow)])
+def rclone_build(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> str:
+    """Run a test with the rclone that units have, and in the slow suite with the latest too."""
+    return _use_rclone(request.param, monkeypatch)
+
+
+@pytest.fixture(params=["latest", pytest.param("debian", marks=pytest.mark.slow)])
+def also_debian_rclone(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> str:
+    """Run a test with the latest rclone, and in the slow suite with the distribution's too."""
+    return _use_rclone(request.param, monkeypatch)
 
 
 @pytest.fixture
@@ -73,6 +95,16 @@ def proxy(s3_server: parts.S3Server) -> Iterator[parts.FaultProxy]:
     proxy = parts.FaultProxy(s3_server.port)
     yield proxy
     proxy.close()
+
+
+@pytest.fixture
+def odd(
+    s3_server: parts.S3Server, authority: signing.Authority
+) -> Iterator[store_proxy.StoreProxy]:
+    """A proxy in front of the S3 server that responds as other stores do."""
+    made = store_proxy.StoreProxy(s3_server.port, authority)
+    yield made
+    made.close()
 
 
 @pytest.fixture

@@ -47,6 +47,9 @@ class StoreProxy:
         refusals: what is refused.
         ahead: seconds by which the store's own clock is ahead of the server's behind it.
         seen: headers of all uploads, names in lower case.
+        versioned: uploads are answered with a version ID, as in a bucket with versioning.
+        google: `Accept-Encoding` is rewritten before the signature is checked, as Google does.
+        archived: a pattern for the keys that are in Glacier: they are listed, but cannot be read.
     """
 
     def __init__(self, behind: int, authority: signing.Authority) -> None:
@@ -55,6 +58,9 @@ class StoreProxy:
         self.refusals: list[Refusal] = []
         self.ahead = 0.0
         self.seen: list[dict[str, str]] = []
+        self.versioned = False
+        self.google = False
+        self.archived = ""
         self._real: dict[str, str] = {}
         self.ca = authority.pem.read_text()
         self._trust = ssl.create_default_context(cadata=self.ca)
@@ -80,8 +86,22 @@ class StoreProxy:
         self._thread.join(5)
 
     def refusal(self, method: str, key: str) -> Refusal | None:
+        if method == "GET" and self._is_archived(key.partition("?")[0]):
+            message = "The operation is not valid for the object's storage class"
+            return Refusal(method, 403, "InvalidObjectState", message)
         fitting = (r for r in self.refusals if r.method == method and re.search(r.key, key))
         return next(fitting, None)
+
+    def _is_archived(self, key: str) -> bool:
+        return bool(self.archived and re.search(self.archived, key))
+
+    def _with_storage_class(self, match: re.Match[bytes]) -> bytes:
+        """Return an entry of a listing, with the class GLACIER if its key is archived."""
+        key = re.search(rb"<Key>(.*?)</Key>", match[1])
+        if not key or not self._is_archived(key[1].decode()):
+            return match[0]
+        rest = re.sub(rb"<StorageClass>.*?</StorageClass>", b"", match[1])
+        return b"<Contents>%s<StorageClass>GLACIER</StorageClass></Contents>" % rest
 
     def ask(
         self, method: str, path: str, headers: dict[str, str], body: bytes
@@ -114,7 +134,7 @@ class StoreProxy:
             )
         if self.ahead:
             body = re.sub(rb"<LastModified>(.*?)</LastModified>", self._moved, body)
-        return body
+        return re.sub(rb"(?s)<Contents>(.*?)</Contents>", self._with_storage_class, body)
 
     def _no_md5(self, value: str) -> str:
         """What the store calls it instead, known again when a client names it."""
@@ -154,7 +174,11 @@ class _Handler(http.server.BaseHTTPRequestHandler):
             return
         if self.command == "POST":
             body = self.proxy.restored(body)
+        if self.proxy.google and "Accept-Encoding" in headers:
+            headers["Accept-Encoding"] += ",gzip(gfe)"
         status, given, body = self.proxy.ask(self.command, self.path, headers, body)
+        if self.proxy.versioned and self.command in ("PUT", "POST"):
+            given.append(("x-amz-version-id", "version-1"))
         told = [(n, self.proxy.altered(n, v)) for n, v in given if n.lower() not in _HOP]
         lengths = [v for n, v in given if n.lower() == "content-length"]
         if self.command == "HEAD":
@@ -170,7 +194,7 @@ class _Handler(http.server.BaseHTTPRequestHandler):
         if body is not None:
             self.send_header("Content-Length", str(len(body)))
         self.end_headers()
-        if body:
+        if body and self.command != "HEAD":
             self.wfile.write(body)
 
     def log_message(self, *_: object) -> None:

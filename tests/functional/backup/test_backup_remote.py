@@ -21,6 +21,8 @@ from backup import peer_transfer, rclone, rclone_errors, rclone_process, remote_
 from functional import signing
 from machine import processes
 
+pytestmark = pytest.mark.usefixtures("also_debian_rclone")
+
 
 def blob(path: pathlib.Path, size: int) -> bytes:
     data = os.urandom(size)
@@ -52,10 +54,13 @@ def test_given_an_object_when_put_again_then_the_new_content_stands(any_remote):
     assert any_remote.get_bytes("m.json") == b"two"
 
 
-def test_given_links_in_a_folder_that_others_write_to_when_stored_then_root_follows_none(tmp_path):
+def test_given_links_in_a_folder_that_others_write_to_when_stored_then_root_follows_none(
+    tmp_path, also_debian_rclone
+):
     """As rclone 1.60 does, which writes to the name itself."""
+    inplace = "--inplace" if also_debian_rclone == "latest" else ""
     older, place, source = tmp_path / "rclone", tmp_path / "backups", tmp_path / "source"
-    older.write_text(f'#!/bin/sh\nexec {processes.which("rclone")} "$@" --inplace\n')
+    older.write_text(f'#!/bin/sh\nexec {processes.which("rclone")} "$@" {inplace}\n')
     older.chmod(0o755)
     place.mkdir()
     source.mkdir()
@@ -315,8 +320,10 @@ xmlns="https://sts.amazonaws.com/doc/2011-06-15/"><AssumeRoleWithWebIdentityResu
 
 
 def test_given_the_file_of_an_oidc_token_when_checked_then_its_role_is_taken(
-    s3_server, bucket, tmp_path
+    s3_server, bucket, tmp_path, also_debian_rclone
 ):
+    if also_debian_rclone == "debian":
+        pytest.skip("rclone 1.60 ignores AWS_ENDPOINT_URL_STS, so it cannot use the local service")
     asked: list[str] = []
 
     class TokenService(http.server.BaseHTTPRequestHandler):

@@ -18,18 +18,8 @@ from support import memory_store
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Iterator
 
-    from functional import signing
-
-
-@pytest.fixture
-def odd(
-    s3_server: parts.S3Server, authority: signing.Authority
-) -> Iterator[store_proxy.StoreProxy]:
-    made = store_proxy.StoreProxy(s3_server.port, authority)
-    yield made
-    made.close()
+pytestmark = pytest.mark.usefixtures("also_debian_rclone")
 
 
 def reach(odd: store_proxy.StoreProxy, bucket: str, **changes: str) -> rclone.Remote:

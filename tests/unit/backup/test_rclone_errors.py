@@ -76,3 +76,34 @@ def test_given_words_with_a_secret_of_the_configuration_when_refused_then_it_is_
     assert str(error) == "vault:b refuses the credentials: InvalidToken: *** of eu-west"
     assert error.kind is rclone_errors.Kind.CREDENTIALS
     assert not error.passing
+
+
+NOT_SAVED = "Failed to save config after 4 tries: open /proc/self/fd/x: no such file or directory"
+GLACIER = 'Failed to copy: Object in GLACIER, restore first: bucket="b", key="a.json"'
+
+
+@pytest.mark.parametrize(
+    ("code", "said", "listed", "absent"),
+    [
+        (3, "directory not found", False, True),
+        (3, f"{NOT_SAVED}\ndirectory not found", False, True),
+        (3, "directory not found", True, False),
+        (1, f'{NOT_SAVED}\nsftp: "Failure" (SSH_FX_FAILURE)', False, False),
+        (1, "failed to read private key file: open /id: no such file or directory", False, False),
+        (1, "404 Not Found", False, False),
+        (4, "object not found", False, False),
+    ],
+)
+def test_folder_is_absent_only_by_exit_code(code, said, listed, absent):
+    assert rclone_errors.refusal("box:", code, said, "", listed=listed).folder_absent is absent
+
+
+@pytest.mark.parametrize(
+    ("said", "kind"),
+    [
+        (GLACIER, rclone_errors.Kind.ARCHIVED),
+        (f"ExpiredToken: expired\n{GLACIER}", rclone_errors.Kind.CREDENTIALS),
+    ],
+)
+def test_archived_object_hides_no_other_cause(said, kind):
+    assert rclone_errors.classify(1, said)[0] is kind

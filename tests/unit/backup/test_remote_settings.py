@@ -61,9 +61,7 @@ def test_given_bad_configuration_when_made_into_settings_then_one_sentence(path,
     [
         ("s3:", "names no bucket: write s3:BUCKET"),
         ("s3:/", "names no bucket"),
-        ("s3:backups//deep", "folder without a name"),
-        ("s3:backups//deep//", "folder without a name"),
-        ("s3://backups", "folder without a name"),
+        ("s3:s3://", "names no bucket"),
     ],
 )
 def test_given_a_path_that_no_bucket_has_when_configured_then_the_sentence_says_what_to_write(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import dataclasses
 import json
 
 import ops
@@ -157,10 +158,89 @@ def test_given_headers_of_an_encryption_when_read_then_uploads_ask_for_it(separa
     assert "sse_kms_key_id = k-1\n" in found.settings.config
 
 
-@pytest.mark.parametrize("text", ["{", "5", '["x-amz-server-side-encryption: rot13"]'])
-def test_given_attributes_that_cannot_be_used_when_read_then_wrong_with_one_sentence(text):
-    found = s3.read({**V0, "attributes": text}, "s3-integrator")
-    assert found.state is remote_choice.State.WRONG and "s3-integrator" in found.sentence
+def settings_with(**databag: str) -> remote_settings.Settings:
+    """Return the settings for a provider that sends these keys, with `_` for `-`."""
+    more = {key.replace("_", "-"): value for key, value in databag.items()}
+    found = s3.read({**V0, **more}, "s3-integrator")
+    assert found.settings is not None, found.sentence
+    assert remote_settings.Settings.from_json(found.settings.to_json()) == found.settings
+    return found.settings
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        '["x-amz-server-side-encryption=AES256", "X-Amz-Meta-Team: db"]',
+        "x-amz-server-side-encryption=AES256,x-amz-meta-team=db",
+        " X-Amz-Server-Side-Encryption: aes256 , X-Amz-Meta-Team: db, ",
+    ],
+)
+def test_attributes_are_read_as_list_or_string(text):
+    settings = settings_with(attributes=text)
+    assert "server_side_encryption = AES256" in settings.config.splitlines()
+    assert (settings.upload_headers, settings.warnings) == ((("x-amz-meta-team", "db"),), ())
+
+
+def test_kms_key_implies_kms_encryption():
+    settings = settings_with(attributes="x-amz-server-side-encryption-aws-kms-key-id=arn:aws:k/1")
+    lines = set(settings.config.splitlines())
+    assert {"server_side_encryption = aws:kms", "sse_kms_key_id = arn:aws:k/1"} <= lines
+
+
+@pytest.mark.parametrize(
+    "databag",
+    [
+        {"attributes": "{"},
+        {"attributes": "5"},
+        {"attributes": "[5"},
+        {"attributes": "a=" + "b" * 20_000},
+        {"attributes": '["x-amz-server-side-encryption: rot13"]'},
+        {"attributes": '["x-amz-acl=private\\ntype = sftp"]'},
+        {"attributes": '["x-amz-meta-a=b\\r\\nHost: c"]'},
+        {"attributes": "content-encoding=gzip"},
+        {"attributes": "x-amz-server-side-encryption-customer-key=hunter22"},
+        {"s3_api_version": "3"},
+        {"delete_older_than_days": "30"},
+    ],
+)
+def test_unapplied_setting_warns_and_changes_nothing_else(databag):
+    settings = settings_with(**databag)
+    (warning,) = settings.warnings
+    assert warning.isprintable() and "hunter22" not in warning
+    assert dataclasses.replace(settings, warnings=()) == settings_with()
+
+
+def test_unapplied_setting_is_logged_when_the_relation_changes(caplog):
+    found = see(relation(**V0, **{"delete-older-than-days": "30"}), "changed")
+    assert found.settings.warnings[0] in caplog.messages
+
+
+@pytest.mark.parametrize(
+    ("version", "v2"), [("2", True), ("S3v2", True), ("4", False), ("", False)]
+)
+def test_api_version_selects_the_signature(version, v2):
+    settings = settings_with(s3_api_version=version)
+    assert ("v2_auth = true" in settings.config, settings.warnings) == (v2, ())
+
+
+@pytest.mark.parametrize("endpoint", ["", "https://s3.eu-west-1.amazonaws.com"])
+@pytest.mark.parametrize(("style", "provider"), [("", "AWS"), ("host", "AWS"), ("Path", "Other")])
+def test_explicit_path_style_avoids_the_provider_that_ignores_it(endpoint, style, provider):
+    settings = settings_with(endpoint=endpoint, s3_uri_style=style)
+    assert f"provider = {provider}" in settings.config.splitlines()
+
+
+@pytest.mark.parametrize(
+    "databag", [{"storage-class": "GLACIER"}, {"attributes": "x-amz-storage-class=DEEP_ARCHIVE"}]
+)
+def test_archive_storage_class_is_rejected_at_aws(databag):
+    assert s3.read({**V0, **databag, "endpoint": ""}, "s3").state is remote_choice.State.WRONG
+    assert settings_with(endpoint="", storage_class="GLACIER_IR")
+
+
+def test_ca_chain_keeps_certificates_that_only_rclone_can_judge():
+    odd = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----"
+    assert PEM in settings_with(tls_ca_chain=json.dumps([odd, PEM])).ca
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,85 @@
+"""The spellings of `backup-remote`: equivalent ones are normalised, and URLs get advice."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+BUCKET_TYPES = ("s3", "google cloud storage", "azureblob", "b2", "swift", "oracleobjectstorage")
+"""Types of rclone remote whose paths begin with a bucket."""
+_SCHEME_TYPES = {
+    **dict.fromkeys(("s3", "s3a"), "s3"),
+    **dict.fromkeys(("gs", "gcs"), "google cloud storage"),
+    **dict.fromkeys(("az", "azure", "azblob"), "azureblob"),
+    "b2": "b2",
+    "swift": "swift",
+}
+"""URL schemes that are followed by a bucket, and the type of remote that each stands for."""
+_URL = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*)://(.*)")
+
+
+def normalise(path: str, remote_type: str) -> str:
+    """Return the path that rclone is given for a spelling of `backup-remote`.
+
+    Repeated slashes are collapsed. rclone 1.60 does so when it writes an object, while later
+    versions keep them in its key, so only the collapsed form finds the same backups with both.
+
+    `NAME:s3://bucket/path` becomes `NAME:bucket/path`, but only for a remote with buckets. On any
+    other remote, `s3:` is a valid name for a folder, which may already hold backups.
+
+    Args:
+        path: `NAME:folder`, or an absolute path.
+        remote_type: the type of the remote NAME, "" if it is not known.
+    """
+    if path.startswith("/"):
+        return re.sub("//+", "/", path)
+    if not remote_type:
+        return path
+    name, colon, folder = path.partition(":")
+    if remote_type in BUCKET_TYPES:
+        url = _URL.fullmatch(folder)
+        if url and url[1].lower() in _SCHEME_TYPES:
+            folder = url[2]
+        folder = folder.lstrip("/")
+    return name + colon + re.sub("//+", "/", folder)
+
+
+def url_problem(path: str, remotes: Mapping[str, str]) -> str:
+    """Return what to type instead of a URL, or "" if `path` is not a URL.
+
+    `s3://bucket` is a valid rclone path if a remote is named `s3`, so it is not treated as a URL.
+
+    Args:
+        path: a path as returned by `normalise`.
+        remotes: the type of each remote in rclone-config, by name.
+    """
+    name, _, folder = path.partition(":")
+    if remotes.get(name) in BUCKET_TYPES and re.match("https?:/", folder, re.IGNORECASE):
+        return (
+            f"backup-remote contains a URL. Write {name}:BUCKET/FOLDER, and set the URL as "
+            f"`endpoint` in the section [{name}] of rclone-config"
+        )
+    url = _URL.fullmatch(path)
+    if not url or name in remotes:
+        return ""
+    scheme, rest = url[1].lower(), url[2]
+    if scheme == "file":
+        return f"backup-remote is a URL. For a local folder, write /{rest.lstrip('/')}"
+    wanted_type = _SCHEME_TYPES.get(scheme)
+    # Do not repeat a URL that may hold a password or a signature.
+    if wanted_type is None or re.search("[@?]", rest):
+        return (
+            "backup-remote is a URL. Write NAME:FOLDER, and put the server and its credentials "
+            "in a section [NAME] of rclone-config"
+        )
+    if fitting := [each for each, kind in remotes.items() if kind == wanted_type]:
+        return (
+            f"backup-remote is a URL. Write {fitting[0]}:{rest} to use the remote [{fitting[0]}]"
+        )
+    return (
+        f"backup-remote is a URL. Write NAME:{rest}, and add a section [NAME] with "
+        f"`type = {wanted_type}` to rclone-config"
+    )

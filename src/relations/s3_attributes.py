@@ -1,0 +1,105 @@
+"""The `attributes` of the `s3` interface: HTTP headers that the provider wants on each upload."""
+
+from __future__ import annotations
+
+import re
+
+import frozen
+from backup import remote_settings
+from machine import outside
+
+_MAX_HEADERS = 100
+_MAX_LENGTH = 16 * 1024  # characters; S3 allows 8 KiB of headers
+_NAME = r"[A-Za-z][A-Za-z0-9_.-]{0,127}"
+_HEADER = re.compile(rf"({_NAME})\s*[=:](.*)", re.DOTALL)
+# A comma may also be part of a value, as in `Cache-Control=no-cache,max-age=0`.
+_SEPARATOR = re.compile(r",(?!\s*(?:max-age|s-maxage|stale-[a-z-]+)=)(?=\s*[\w.-]{1,128}\s*[=:])")
+_VALUE = re.compile(r"[ -~]{1,2048}")
+_TOKEN = re.compile(r"[A-Za-z0-9_-]{1,64}")
+
+_ENCRYPTION = "x-amz-server-side-encryption"
+_KMS_KEY = "x-amz-server-side-encryption-aws-kms-key-id"
+# The headers that rclone can add to an upload. Content-Encoding is left out, because rclone would
+# then try to decode the object on download.
+_UPLOAD_HEADER = re.compile(
+    r"cache-control|content-(disposition|language|type)|x-amz-tagging|x-amz-meta-.+"
+)
+
+
+@frozen.dataclass
+class Attributes:
+    """The headers, sorted by how they are applied. "" means that a header is not given.
+
+    Attributes:
+        encryption: the server-side encryption.
+        kms_key: its key.
+        storage_class: the class of new objects.
+        acl: the canned ACL of new objects.
+        upload_headers: other headers that rclone can send, as pairs of name and value.
+        warnings: a sentence for each part that is not applied.
+    """
+
+    encryption: str = ""
+    kms_key: str = ""
+    storage_class: str = ""
+    acl: str = ""
+    upload_headers: tuple[tuple[str, str], ...] = ()
+    warnings: tuple[str, ...] = ()
+
+
+def parse(text: str) -> Attributes:
+    """Parse `attributes`. Anything that cannot be applied becomes a warning, never an error.
+
+    s3-integrator 1/stable sends a JSON list, and later tracks send a comma-separated string. Each
+    entry is `name=value` or `name: value`.
+    """
+    headers, warnings = _read_headers(text.strip())
+    encryption, kms_key = headers.pop(_ENCRYPTION, ""), headers.pop(_KMS_KEY, "")
+    encryption = encryption or ("aws:kms" if kms_key else "")
+    encryption = "AES256" if encryption.upper() == "AES256" else encryption.lower()
+    if problem := remote_settings.encryption_problem(encryption, kms_key):
+        warnings.append(
+            f"The encryption in the s3 relation's attributes is not applied: {problem}. The "
+            "bucket's default encryption is used unless s3-encryption is set."
+        )
+        encryption = kms_key = ""
+    storage_class, acl = (
+        headers.pop(name) if _TOKEN.fullmatch(headers.get(name, "")) else ""
+        for name in ("x-amz-storage-class", "x-amz-acl")
+    )
+    upload = {
+        name: value
+        for name, value in headers.items()
+        if _UPLOAD_HEADER.fullmatch(name) and _VALUE.fullmatch(value)
+    }
+    if ignored := sorted(headers.keys() - upload.keys()):  # names only: a value may be a key
+        warnings.append(
+            "These headers in the s3 relation's attributes are not supported, and are not sent: "
+            f"{outside.printable(', '.join(ignored), 400)}."
+        )
+    return Attributes(
+        encryption, kms_key, storage_class, acl, tuple(upload.items()), tuple(warnings)
+    )
+
+
+def _read_headers(text: str) -> tuple[dict[str, str], list[str]]:
+    """Return the headers by lower-case name, and a warning if any entry is malformed."""
+    malformed = [
+        "The s3 relation's attributes have entries that are not of the form name=value. Those "
+        "entries are ignored."
+    ]
+    if text in ("", "null", '""'):
+        return {}, []
+    if len(text) > _MAX_LENGTH:
+        return {}, ["The s3 relation's attributes are too long, and are ignored."]
+    if text.startswith("["):
+        try:
+            entries = [str(entry) for entry in outside.json_list(text, _MAX_HEADERS)]
+        except outside.OutsideError:
+            return {}, malformed
+    else:
+        entries = _SEPARATOR.split(text)
+    entries = [entry.strip(", \t\n") for entry in entries]
+    matches = [_HEADER.fullmatch(entry) for entry in entries if entry]
+    headers = {match[1].lower(): match[2].strip() for match in matches[:_MAX_HEADERS] if match}
+    return headers, [] if all(matches) and len(matches) <= _MAX_HEADERS else malformed
