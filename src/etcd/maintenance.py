@@ -92,12 +92,11 @@ class Maintenance(keys.Keys):
         if not endpoints:
             return {}
         with concurrent.futures.ThreadPoolExecutor(min(len(endpoints), 16)) as pool:
-            found = pool.map(
-                lambda id_: self._read_revision(id_, endpoints[id_], timeout), endpoints
-            )
-            return {
-                id_: revision for id_, revision in zip(endpoints, found, strict=True) if revision
+            reads = {
+                member_id: pool.submit(self._read_revision, member_id, endpoint, timeout)
+                for member_id, endpoint in endpoints.items()
             }
+        return {member_id: read.result() for member_id, read in reads.items() if read.result()}
 
     def _read_revision(self, member_id: int, endpoint: str, timeout: float) -> int:
         """Return a member's revision after a linearizable read, or 0 if the read fails."""

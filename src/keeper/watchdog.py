@@ -187,6 +187,10 @@ class DataWatchdog:
         self._hashed_at = time.monotonic()
         timeout = 2 * sum(consistency.hash_timeout(m.size) for m in comparison.voters)
         command = processes.python("keeper.hash_check", str(self._config))
-        verdict, seconds = processes.checked(command, timeout).split()
+        try:
+            verdict, seconds = processes.checked(command, timeout).split()
+        except errors.ToolError as error:
+            log.warning("The hashes of the members were not compared: %s", error.output or error)
+            return None
         self._hash_interval = max(_HASH_INTERVAL, _HASH_COST * float(seconds))
         return next((fault for fault in views.Fault if fault.value == verdict), None)
