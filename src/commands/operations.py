@@ -322,7 +322,8 @@ def _changes(
         for each in changes
     ]
     columns = ("REVISION", "CAME AT", "WHAT", "KEY")
-    records = [dict(zip(("revision", "at", "what", "key"), row, strict=True)) for row in rows]
+    names = ("revision", "at", "what", "key")
+    records = [dict[str, Any](zip(names, row, strict=True)) for row in rows]
     table = report.table(columns, rows)
     return Answer(f"{table}\n{words}", _with_summary(records, summary), results, "changes")
 
