@@ -168,6 +168,7 @@ def _propose_survivor(view: views.View, unit: views.Unit) -> Steps | None:
         size=told.size if told is not None else 0,
         high=revisions.of_view(view),
         revision=facts.revision if facts is not None else 0,
+        ordered="yes" if view.recover is not None else "",
     )
     return (
         steps.Propose(

@@ -64,6 +64,8 @@ class Detail:
         previous_number: of its generation.
         number: PREVIOUS: the generation that it returns to.
         reason: PREVIOUS: why it did, one sentence.
+        ordered: SURVIVOR: `yes` if an operator confirmed the recovery. Only then may a survivor
+            with a damaged write-ahead log be recovered from its database file alone.
     """
 
     source: str = ""
@@ -85,6 +87,7 @@ class Detail:
     previous_number: int = 0
     number: int = 0
     reason: str = ""
+    ordered: str = ""
 
 
 @frozen.dataclass

@@ -92,6 +92,29 @@ def nowhere(others: Sequence[str]) -> str:
     )
 
 
+def damage_warning(node: units.Node, unit: str, facts: views.DiskFacts) -> str:
+    """Return what a recovery from the damaged data of `unit` loses, or "" if it is not damaged."""
+    from etcd import offline
+
+    if unit == node.unit:
+        damaged = node.me.broken or offline.log_broken(node.root.etcd_dir)
+    else:
+        damaged = any(each.broken for each in node.peers.units() if each.name == unit)
+    if not damaged:
+        return ""
+    if not facts.revision:
+        return (
+            f"The database file of {unit} cannot be read, so this recovery will probably fail. "
+            "Choose another unit, or restore a backup"
+        )
+    return (
+        f"etcd cannot start on the data of {unit}. If only its write-ahead log is damaged, the "
+        f"recovery uses its database file, which is at revision {facts.revision}. Later writes "
+        "are lost: none after a clean stop, and normally less than a second of them after a "
+        "crash. The damaged data is kept on the unit"
+    )
+
+
 def loss(unit: str, disks: Mapping[str, views.DiskFacts], silent: Sequence[str]) -> str:
     """What a recovery from `unit` keeps and loses, in words.
 

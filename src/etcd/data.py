@@ -407,7 +407,7 @@ class Root:
                 read = disk_facts.disk_facts(self.etcd_dir)
             except errors.DataError as error:
                 broken = broken or str(error)
-                read = views.DiskFacts(0, 0, 0)
+                read = disk_facts.database_facts(self.etcd_dir)
         kept = tuple(dict.fromkeys(k.stamp.token for k in self.kept() if k.stamp))
         fence = self.fenced() if token else None
         return views.Disk(

@@ -94,7 +94,6 @@ def disk_facts(data_dir: pathlib.Path) -> views.DiskFacts | None:
         errors.DataError: the log or the database cannot be read.
         errors.UnreadError: the machine lacks what it takes to read them.
     """
-    from etcd import bolt
     from etcd import wal as wals
 
     database = _database(data_dir)
@@ -104,6 +103,25 @@ def disk_facts(data_dir: pathlib.Path) -> views.DiskFacts | None:
         term, index = wals.last_entry(data_dir)
     except (ValueError, OSError) as error:
         raise _unread(f"the log of {data_dir}", error) from error
+    return views.DiskFacts(term, index, _revision(database), database_size(data_dir))
+
+
+def database_facts(data_dir: pathlib.Path) -> views.DiskFacts:
+    """Return what the database file alone holds; all zeros if it cannot be read.
+
+    Raises:
+        errors.UnreadError: the machine lacks the resources to read it.
+    """
+    try:
+        return views.DiskFacts(0, 0, _revision(_database(data_dir)), database_size(data_dir))
+    except errors.DataError:
+        return views.DiskFacts(0, 0, 0)
+
+
+def _revision(database: pathlib.Path) -> int:
+    """Return the revision in a database file, or 0 if there is no such file."""
+    from etcd import bolt
+
     revision = 0
     for attempt in range(3):  # a running etcd may change pages under our eyes
         try:
@@ -115,7 +133,7 @@ def disk_facts(data_dir: pathlib.Path) -> views.DiskFacts | None:
         except (bolt.FormatError, OSError, struct.error) as error:
             if attempt == 2:
                 raise _unread(f"the database {database}", error) from error
-    return views.DiskFacts(term, index, revision, database_size(data_dir))
+    return revision
 
 
 def _unread(what: str, error: Exception) -> errors.EtcdError:

@@ -42,7 +42,8 @@ class Failure:
             wrong: it gives up for one.
         last_index: the last one of its log by etcd's words, where it was told of later ones.
         retrying: systemd has started etcd again since. That one has the data open and may come
-            up on it, so this is told to people and is no verdict on the data.
+            up on it, so this is told to people and is no verdict on the data, except where
+            `last_index` is set.
     """
 
     kind: FailureKind
@@ -54,7 +55,9 @@ class Failure:
     @property
     def data_broken(self) -> bool:
         """No etcd can use the data any more, if the disk says the same (`offline.confirms`)."""
-        return not (self.differs or self.retrying) and self.kind in (
+        # A log that lost acknowledged entries stays unsafe, even if a later start succeeds.
+        undecided = self.retrying and self.last_index is None
+        return not (self.differs or undecided) and self.kind in (
             FailureKind.REMOVED,
             FailureKind.CORRUPT,
             FailureKind.BAD_WAL,
@@ -107,6 +110,7 @@ _COMPARED = re.compile(r"data inconsistency|checkInitialHashKV failed")
 _BEHIND = re.compile(r"tocommit\(\d+\) is out of range \[lastIndex\((\d{1,20})\)\]")
 _DYING = ("panic: ", "fatal error: ", "unexpected fault address", "[signal ")
 _KILLED = re.compile(r"etcd\.service: .*(oom-kill|killed by the OOM killer)")
+_ATTEMPT = 10.0  # seconds to wait for a start that is in progress
 _STARTING = ("Starting etcd", f"Starting {service.UNIT}")
 _ENDED = (f"{service.UNIT}: Main process exited", f"{service.UNIT}: Failed with result")
 
@@ -205,7 +209,21 @@ def why_failed() -> Failure | None:
     """Why etcd ended the last time, from its journal; None when the journal does not tell.
 
     A large one on a slow disk may not tell in time: etcd is started again all the same.
+
+    If etcd blamed its data and systemd is already starting it again, wait briefly for the outcome.
+    Each crash triggers a hook, which takes about as long to begin as systemd takes to restart
+    etcd, so without the wait every hook could find an attempt in progress and decide nothing.
     """
+    found = _read_journal()
+    if found is None or found.data_broken or not found.retrying:
+        return found
+    if not dataclasses.replace(found, retrying=False).data_broken:
+        return found
+    return _read_journal() if service.await_exit(_ATTEMPT) else found
+
+
+def _read_journal() -> Failure | None:
+    """Return why etcd last exited, according to the end of its journal."""
     command = ["journalctl", "--unit", service.UNIT, "--output", "cat", "--no-pager"]
     try:
         completed = processes.completed([*command, "--lines", "300"], timeout=20)

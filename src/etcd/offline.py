@@ -37,7 +37,7 @@ def confirms(
 
     Args:
         failure: one whose `data_broken` is true.
-        data_dir: etcd's `--data-dir`; etcd does not run on it.
+        data_dir: etcd's `--data-dir`; etcd does not run on it, unless `failure.retrying`.
         listed: IDs of all members, None when no quorum tells.
 
     Raises:
@@ -50,6 +50,10 @@ def confirms(
             return False
         return listed is not None and written is not None and written[0] not in listed
     with contextlib.suppress(OSError):
+        if failure.retrying:  # etcd has the files open: only the end of its log can be compared
+            with contextlib.suppress(ValueError):
+                return wals.last_entry(data_dir)[1] == failure.last_index
+            return False
         if failure.kind is failures.FailureKind.CORRUPT:
             try:
                 return database_broken(data_dir) or log_broken(data_dir)

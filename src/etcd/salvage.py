@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import errors
 from etcd import client as clients
-from etcd import disk_facts, scratch
+from etcd import disk_facts, offline, scratch
 from etcd import snapshot as snapshots
 from etcd import wal as wals
 from machine import files
@@ -20,7 +20,11 @@ if TYPE_CHECKING:
 
 
 def salvage(
-    data_dir: pathlib.Path, workdir: pathlib.Path, timeout: float = 600.0
+    data_dir: pathlib.Path,
+    workdir: pathlib.Path,
+    timeout: float = 600.0,
+    *,
+    allow_damaged_log: bool = False,
 ) -> snapshots.SnapshotInfo:
     """Make a snapshot of a stopped member's data, its log included; the original is only read.
 
@@ -33,10 +37,14 @@ def salvage(
         workdir: where to work; the snapshot is `salvage.db` in it. Needs room for two copies.
         timeout: seconds for the copy to come up, beside reading its database, and for the snapshot
             beside reading and writing it.
+        allow_damaged_log: if the write-ahead log is damaged or missing, use the database file
+            alone. That loses the writes which had reached only the log.
 
     Raises:
         errors.EtcdError: the data cannot be started from.
     """
+    if allow_damaged_log and disk_facts.database_size(data_dir) and offline.log_broken(data_dir):
+        return _copy_database(data_dir, workdir)
     if not disk_facts.has_data(data_dir):
         raise errors.DataError(f"there is no etcd data in {data_dir} to recover from")
     workdir.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -60,6 +68,29 @@ def salvage(
     finally:
         shutil.rmtree(folder, ignore_errors=True)
     return snapshots.verify(target)
+
+
+def _copy_database(data_dir: pathlib.Path, workdir: pathlib.Path) -> snapshots.SnapshotInfo:
+    """Copy a member's database file to `salvage.db` and verify every page of the copy."""
+    workdir.mkdir(mode=0o700, parents=True, exist_ok=True)
+    snapshots.refuse_full(workdir, 2 * disk_facts.database_size(data_dir))
+    folder, target = workdir / "scratch", workdir / "salvage.db"
+    files.remove(folder)
+    try:
+        # The etcd user controls everything below data_dir, so no link there is followed.
+        with files.folder(data_dir) as top, files.folder("member", top) as member:
+            files.copy_tree("snap", folder, source_fd=member)
+        (folder / "db").replace(target)
+        return snapshots.verify(target, allow_missing_hash=True)
+    except (errors.SnapshotError, OSError) as error:
+        target.unlink(missing_ok=True)
+        raise errors.DataError(
+            f"The write-ahead log in {data_dir} is damaged, and its database file cannot be used "
+            f"either: {error}. The data is unchanged. Recover from another unit, or restore a "
+            "backup"
+        ) from error
+    finally:
+        files.remove(folder)
 
 
 @contextlib.contextmanager

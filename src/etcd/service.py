@@ -36,6 +36,7 @@ HOME = pathlib.Path(__file__).resolve().parents[3]
 DATA_ROOT = pathlib.Path("/var/lib/etcd")
 GRACE = 1.0  # seconds for an etcd to end by itself whose cluster ends with it
 STOP_SECONDS = 120  # over 5 s and two elections of 50 s, the longest that etcd allows
+_STARTING = ("condition", "start-pre", "start")  # systemd's substates before etcd is ready
 
 
 def is_closed() -> bool:
@@ -305,6 +306,16 @@ def await_active(wait: float) -> None:
         if _properties("ActiveState").get("ActiveState") in ("active", "failed"):
             return
         time.sleep(0.1)
+
+
+def await_exit(wait: float) -> bool:
+    """Wait up to `wait` seconds for a starting etcd to exit; return whether it did."""
+    until = time.monotonic() + wait
+    while (phase := _properties("SubState").get("SubState", "")) in _STARTING:
+        if time.monotonic() > until:
+            return False
+        time.sleep(0.2)
+    return phase != "running"
 
 
 def _systemctl(
