@@ -3,184 +3,199 @@ options:
     type: int
     default: 2379
     description: |
-      TCP port for clients, 1024 to 65535: etcd may bind no lower one. Not the same as peer-port or
-      metrics-port.
+      TCP port for clients, 1 to 65535. It must differ from peer-port and metrics-port. etcd runs
+      unprivileged, so most machines do not let it use a port below 1024.
   peer-port:
     type: int
     default: 2380
     description: |
-      TCP port between members, 1024 to 65535: etcd may bind no lower one. Not the same as port or
-      metrics-port.
+      TCP port for traffic between members, 1 to 65535. It must differ from port and metrics-port.
+      etcd runs unprivileged, so most machines do not let it use a port below 1024.
   metrics-port:
     type: int
     default: 2381
     description: |
-      TCP port on loopback, of the machine itself only, 1024 to 65535, where each unit serves the
-      metrics of etcd and of its backups over TLS. 0 turns it off.
+      TCP port, 1 to 65535, on which each unit serves etcd and backup metrics over TLS. It listens
+      on the loopback address only. 0 turns metrics off.
   heartbeat-interval:
     type: int
     default: 100
     description: |
-      Time between two heartbeats of the raft leader, in milliseconds, 10 to 10000. Half to one and
-      a half times the round trip between members is good.
+      Time between the raft leader's heartbeats, in milliseconds, 10 to 10000. Use 0.5 to 1.5 times
+      the round-trip time between members.
   election-timeout:
     type: int
     default: 1000
     description: |
-      Time without a heartbeat after which a member stands for election, in milliseconds, 50 to 50000,
-      and at least five times heartbeat-interval.
+      How long a member waits for a heartbeat before it starts an election, in milliseconds, 50 to
+      50000. It must be at least five times heartbeat-interval.
   quota-backend-bytes:
     type: int
     default: 8589934592
     description: |
-      Database size at which writes are refused, in bytes, 67108864 (64 MiB) to 68719476736 (64 GiB);
-      8589934592 is 8 GiB, the most that etcd recommends. It cannot be lowered to what the
-      database has already: that is taken once the actions compact and defrag have made it smaller.
+      Database size at which etcd rejects writes, in bytes, 67108864 (64 MiB) to 68719476736 (64
+      GiB). The default is 8 GiB, the most that etcd recommends. A quota below the current database
+      size is not applied until you shrink the database with the compact and defrag actions.
   auto-compaction-mode:
     type: string
     default: periodic
-    description: What auto-compaction-retention counts, either periodic (time) or revision.
+    description: |
+      How auto-compaction-retention is measured: periodic (a duration) or revision (a number of
+      revisions).
   auto-compaction-retention:
     type: string
     default: "0"
     description: |
-      How much history is kept before old revisions are compacted: with mode periodic a duration such
-      as 30m or 1h30m, or a number of hours, at most 87600h (ten years); with mode revision a number of
-      revisions, at most 1000000000000. 0 turns it off, which is right under Kubernetes, whose API
-      server compacts by itself.
+      How much key history etcd keeps before it compacts old revisions. In periodic mode, give a
+      duration such as 30m, 1h30m or 7d; a number without a unit means hours. In revision mode,
+      give a number of revisions. 0 or off disables automatic compaction. Leave it off for
+      Kubernetes, whose API server does its own compaction.
   max-request-bytes:
     type: int
     default: 1572864
     description: |
-      Largest request that etcd takes, in bytes, 65536 (64 KiB) to 10485760 (10 MiB); 1572864 is 1.5
-      MiB. Large requests hold up all others.
+      Largest request that etcd accepts, in bytes, 65536 (64 KiB) to 10485760 (10 MiB). The default
+      is 1.5 MiB. Large requests delay all other requests.
   max-txn-ops:
     type: int
     default: 128
-    description: Most operations in one transaction, a number, 1 to 65536.
+    description: |
+      Maximum number of operations in one transaction, 1 to 65536.
   snapshot-count:
     type: int
     default: 10000
     description: |
-      Committed transactions after which etcd writes its raft state to the disk and shortens its log, a
-      number, 1 to 1000000. More of them take more memory.
+      Maximum number of committed transactions before etcd saves its raft state and truncates its
+      raft log, 1 to 1000000. Higher values use more memory. This option does not affect backups.
   watch-progress-notify-interval:
     type: string
     default: 5s
     description: |
-      Time after which etcd tells an idle watch that asks for it how far it is, in seconds (5s), minutes
-      (10m) or hours, 1s to 1h. The API server of Kubernetes reads from its cache with 5s.
+      How often etcd sends the current revision to an idle watch that asked for progress
+      notifications. Give a duration from 1s to 1h, such as 5s or 10m. The default lets the
+      Kubernetes API server serve reads from its cache.
   log-level:
     type: string
     default: info
     description: |
-      Least important lines that etcd writes to its log, one of debug, info and warn. The charm reads
-      warnings, so that no higher level can be chosen.
+      etcd's log level, one of debug, info and warn. Higher levels are not allowed, because the
+      charm detects some faults from etcd's warnings.
   tls-min-version:
     type: string
     default: TLS1.2
     description: |
-      Lowest version of TLS that etcd speaks with clients and between members, and that the metrics
-      are served by, one of TLS1.2 and TLS1.3. TLS1.3 takes etcd 3.5.8, or 3.4.25, or later: with an
-      earlier one it is refused. In TLS 1.2 only ciphers with forward secrecy and authenticated
-      encryption are spoken.
+      Lowest TLS version for client, peer and metrics connections, one of TLS1.2 and TLS1.3. TLS1.3
+      needs at least etcd 3.4.25 or 3.5.8, and is not applied on older releases. With TLS 1.2, only
+      cipher suites with forward secrecy and authenticated encryption are used.
   backup-remote:
     type: string
     default: ""
     description: |
-      Where backups go, as rclone writes it: a remote's name from rclone-config and a path, such as
-      vault:etcd/production. Empty: no backups, unless s3-credentials is related. Not both.
+      Where backups are stored, as an rclone path: the name of a remote in rclone-config, a colon
+      and a path, such as vault:etcd/production. Use either this option or the s3-credentials
+      relation, not both. With neither, no backups are taken.
   rclone-config:
     type: secret
     description: |
-      A user secret, granted to this application, whose field rclone-conf holds the text of an rclone
-      configuration with the remote that backup-remote names. Its field environment may hold variables
-      for rclone, a NAME=value a line, such as AWS_ROLE_ARN and AWS_WEB_IDENTITY_TOKEN_FILE.
+      A Juju user secret that you have granted to this application. Its rclone-conf field holds an
+      rclone configuration file that defines the remotes in backup-remote and backup-copy-remote.
+      Its optional environment field holds environment variables for rclone, one NAME=value per
+      line, such as AWS_ROLE_ARN and AWS_WEB_IDENTITY_TOKEN_FILE.
   backup-interval:
     type: string
     default: 1h
     description: |
-      Time between two backups, in seconds (30s), minutes (15m), hours (6h), days (1d) or weeks (2w), 30s
-      to 365d. 0 turns the schedule off.
+      When backups are taken. Give a duration of at least 10s, such as 15min, 1h30m or daily; a
+      number without a unit means seconds. For fixed times, give a five-field cron expression in
+      UTC, such as "30 2 * * *". 0 or off disables scheduled backups.
   backup-retention:
     type: string
     default: last=24 hourly=24 daily=7 weekly=4 monthly=12
     description: |
-      Which backups stay: the last so many of all (last=24), and the newest of each of so many hours
-      (hourly=24), days (daily=7), weeks (weekly=4) and months (monthly=12). age=90d drops what is older,
-      in hours (36h), days or weeks (12w). Words apart by spaces or commas, each at most once; none: all
-      stay. The newest backup and the newest proven one are never removed.
+      Which backups are kept, as rules separated by spaces or commas. last=24 keeps the 24 newest
+      backups. hourly=24, daily=7, weekly=4, monthly=12 and yearly=3 each keep the newest backup
+      from that many hours, days, weeks, months or years. age=90d deletes older backups even if
+      another rule would keep them; a number without a unit means days. The value none keeps every
+      backup. The newest backup, the newest verified backup and pinned backups are always kept.
   archive:
     type: boolean
     default: false
     description: |
-      Archive every change of the cluster on the remote of the backups, so that restore takes any moment:
-      time= or revision=. It needs a backup-interval.
+      Whether to archive every change to the backup remote, so that the restore action can go to
+      any point in time with its time or revision parameter. Scheduled backups must be on (see
+      backup-interval).
   archive-interval:
     type: string
     default: 10s
     description: |
-      Time between two uploads of changes, in seconds (1s), minutes (5m), hours (1h), days (1d) or weeks
-      (1w), 1s to 365d: about what a loss of every machine costs. 0 is no archive.
+      Time between uploads of archived changes, as a duration from 1s to 365d. If every machine is
+      lost, you lose about this much of the latest writes. A number without a unit means seconds. 0
+      or off disables the archive.
   archive-retention:
     type: string
     default: 7d
     description: |
-      How far back every moment can be restored, in hours (36h), days (7d) or weeks (4w), 1s to 365d. The
-      backup that the oldest moment needs stays whatever backup-retention says. 0: the archive only grows.
+      How far back a point-in-time restore can go, as a duration from 1s to 365d, such as 36h, 7d
+      or 4w. Include the unit. Older changes are deleted. The backup that the oldest point in time
+      needs is kept regardless of backup-retention. 0 keeps archived changes forever.
   backup-bandwidth:
     type: int
     default: 0
     description: |
-      Most that a transfer to or from the remote may use, in KiB per second, 1 to 10000000. 0 is no
-      limit.
+      Bandwidth limit for each transfer to or from the backup remote, in KiB per second, 1 to
+      10000000. 0 means no limit.
   backup-copy-remote:
     type: string
     default: ""
     description: |
-      A second place for backups, as an rclone path; a remote of rclone-config, such as far:etcd. Each
-      backup that was proven is copied there. Empty: nowhere.
+      A second location for backups, as an rclone path with a remote from rclone-config, such as
+      far:etcd. Every verified backup is copied there. If empty, no copies are made.
   backup-compact:
     type: boolean
     default: false
     description: |
-      Leave out of backups the pages of the database that hold nothing any more, as after compactions.
-      The unit that takes the backup does it; the member is not defragmented.
+      Whether to leave the database's free pages out of backups, which makes them smaller after a
+      compaction. Only the backup is affected: the member is not defragmented.
   s3-encryption:
     type: string
     default: ""
     description: |
-      How the bucket of s3-credentials encrypts what is stored: AES256 or aws:kms. Empty: as the
-      relation's attributes say, or as the bucket does by itself. With backup-remote, the option
-      server_side_encryption of rclone-config says it.
+      Server-side encryption for the bucket on the s3-credentials relation: AES256 or aws:kms. If
+      empty, the relation's attributes apply, or else the bucket's default. With backup-remote, set
+      server_side_encryption in rclone-config instead.
   s3-kms-key-id:
     type: string
     default: ""
-    description: Id or ARN of the key for s3-encryption=aws:kms. Empty is the store's own key.
+    description: |
+      ID or ARN of the KMS key for s3-encryption=aws:kms. If empty, the object store uses its
+      default key.
   cluster-name:
     type: string
     default: ""
     description: |
-      Folder of this cluster's backups on the remote. Empty: made from the model's and the
-      application's names. Tell a new deployment the old one's, and restore, to continue from its
-      backups. One application writes to a folder, others read it.
+      Folder for this cluster's backups on the remote. If empty, it is derived from the model and
+      the application name. To continue from another deployment's backups, set this option to that
+      deployment's folder and run the restore action. Only one application can write to a folder,
+      but others can read it.
   certificate-extra-sans:
     type: string
     default: ""
     description: |
-      Names and addresses that the servers' certificates hold besides those that Juju knows: of a load
-      balancer, in DNS, behind NAT. Apart by spaces or commas, at most 32; a name may begin with *. as a
-      wildcard. {unit} stands for the unit's name as a host has it (etcd-0), {hostname} for its machine's.
-      The authority on certificates is asked for them, too.
+      Additional host names and IP addresses for the server certificates, such as a load balancer,
+      a DNS alias or a NAT address. Give up to 32, separated by spaces or commas, or as a YAML
+      list. The prefixes DNS: and IP: are optional, and *.example.com is a wildcard. {unit} is
+      replaced by the unit's name in the form etcd-0, and {hostname} by the machine's host name.
+      The names are also requested from the CA on the certificates relation.
   authority-overlap:
     type: string
     default: 1d
     description: |
-      How long an authority stays believed once another one signs, so that clients learn the new one in
-      time, in seconds (30s), minutes (15m), hours (6h), days (1d) or weeks (2w), 30s to 365d. 0: it goes as
-      soon as no member shows a certificate of it. People who were handed a client certificate have as long
-      to learn a new authority on certificates before members show what it signed. The action finish-rotation
-      ends both earlier.
+      How long the old CA stays trusted after a new CA starts signing, which gives clients time to
+      switch. Give a duration from 30s to 365d, such as 6h or 2w, and include the unit. With 0, the
+      old CA is dropped as soon as no member presents a certificate from it. If client certificates
+      were issued with generate-client-certificates, members also wait this long before they
+      present certificates from a new CA on the certificates relation. The finish-rotation action
+      ends both waits early.
   certificate-key-type:
     type: string
     default: rsa
@@ -200,19 +215,22 @@ options:
     type: string
     default: patch
     description: |
-      Which releases of etcd take over by themselves once they are attached or the distribution has
-      them: patch for those of the minor version that runs, minor for the next minor version as well,
-      or none. All others wait for the upgrade action.
+      Which etcd releases are installed automatically once they are attached as a resource or
+      offered by the distribution. patch allows releases of the running minor version, minor also
+      allows the next minor version, and none allows no release. Any other release waits for the
+      upgrade action.
   recover-quorum-loss:
     type: boolean
     default: false
     description: |
-      When Juju itself says that the majority of the units is gone for good, found the cluster anew from
-      the surviving disk that holds most, without being asked. False: blocked until the recover action.
+      Whether to recover automatically when Juju reports that a majority of the units is
+      permanently gone. The cluster is rebuilt from the surviving unit with the newest data. If
+      false, the units stay blocked until you run the recover action.
   recover-total-loss:
     type: boolean
     default: false
     description: |
-      When no disk of the cluster is left, found it anew from the newest backup that this application
-      sealed and proved, and all that it archived since, without being asked. False, or without such a
-      backup: blocked until the restore action.
+      Whether to recover automatically when no unit has the cluster's data any more. The cluster is
+      restored from the newest backup that this application signed and verified, plus the changes
+      archived since. If false, or if there is no such backup, the units stay blocked until you run
+      the restore action.

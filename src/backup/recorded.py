@@ -1,18 +1,18 @@
-"""What the archive tells of one moment: which revision it was, and the changes around it."""
+"""Queries on the change archive: the revision at a point in time, and the changes around it."""
 
 from __future__ import annotations
 
 import collections
 import dataclasses
-import datetime
 import itertools
-import re
 from typing import TYPE_CHECKING
 
 import frozen
 from backup import manifest as manifests
 from backup import moments
 from etcd import segment as segments
+from values import times
+from values.invalid import InvalidValueError, quote
 
 if TYPE_CHECKING:
     import pathlib
@@ -20,19 +20,17 @@ if TYPE_CHECKING:
 
     from backup import archive
 
-_AGO = re.compile(r"([0-9]{1,9})\s*([smhd])(?:\s+ago)?")
-_AT_ONCE = 50  # segments on the disk
-_UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
+_AT_ONCE = 50  # segments downloaded at a time
 
 
 @frozen.dataclass
 class Found:
-    """A revision: the newest at a time, or one that was named.
+    """A recovery point: the newest revision at a given time, or a revision given by number.
 
     Attributes:
-        revision: that, by when its changes came to the archive.
-        cluster_id: its timeline; None for the newest that has it.
-        error: seconds before and after in which a write may have been on the other side.
+        revision: the revision. A time is matched against when each change reached the archiver.
+        cluster_id: the cluster whose history it is in, or None for the newest one that has it.
+        error: the uncertainty in seconds. A write this close to the time may be on either side.
     """
 
     revision: int
@@ -42,12 +40,12 @@ class Found:
 
 @frozen.dataclass
 class Change:
-    """One key's change.
+    """A change to one key.
 
     Attributes:
-        revision: the write that it belongs to.
-        at: when it came to the archive, seconds since the epoch.
-        deleted: the key was deleted; otherwise it was put.
+        revision: the revision of the write.
+        at: the Unix time at which it reached the archiver.
+        deleted: True for a delete, False for a put.
         key: the key.
     """
 
@@ -58,56 +56,46 @@ class Change:
 
 
 def time_of(text: str, now: float) -> float:
-    """A time that an operator names: `2026-12-18T19:00:00Z`, with any zone, or `10m` ago.
-
-    Args:
-        text: what was named.
-        now: seconds since the epoch.
+    """Return the Unix time that an operator names, in any form that `values.times` accepts.
 
     Raises:
-        moments.MomentError: it is no time, or lies in the future.
+        moments.MomentError: the text is not a time, is ambiguous, or is in the future.
     """
-    text = text.strip()
-    if match := _AGO.fullmatch(text):
-        return max(now - int(match[1]) * _UNITS[match[2]], 0.0)
     try:
-        named = datetime.datetime.fromisoformat(re.sub("[Zz]$", "+00:00", text))
-    except ValueError:
-        named = None
-    if named is None or named.tzinfo is None:
+        at = times.parse(text, now)
+    except InvalidValueError as error:
+        raise moments.MomentError(f"Cannot read the time {quote(text)}. {error}") from error
+    if at > now:
         raise moments.MomentError(
-            f"{text[:40]!r} is no time with a zone: name it as {manifests.stamp(now)}, as "
-            "2026-12-18T20:00:00+01:00, or as 10m for ten minutes ago"
+            f"The time {quote(text)} is in the future. It is now {manifests.stamp(now)}"
         )
-    if named.timestamp() > now:
-        raise moments.MomentError(f"{text[:40]} is still to come")
-    return max(named.timestamp(), 0.0)
+    return at
 
 
 class Records:
-    """What an archive tells of its moments.
+    """Reads the segments of an archive to answer queries.
 
-    Each method may raise `errors.ArchiveError`, where what was recorded cannot be read, and
-    `rclone_errors.RemoteError`, where it cannot be had.
+    Every method can raise `errors.ArchiveError` if a segment is damaged, and
+    `rclone_errors.RemoteError` if it cannot be downloaded.
     """
 
     def __init__(self, found: moments.Moments, place: archive.Archive, folder: pathlib.Path):
-        """Remember where to look.
+        """Prepare to read an archive.
 
         Args:
-            found: what there is.
-            place: where it is.
-            folder: to work in, where nobody else can enter.
+            found: the backups and segments on the remote.
+            place: the archive to download segments from.
+            folder: a private directory for the downloads.
         """
         self.found = found
         self._place = place
         self._folder = folder
 
     def at(self, time: float) -> Found:
-        """The newest revision at a time, seconds since the epoch.
+        """Return the newest revision at a Unix time.
 
         Raises:
-            moments.MomentError: nothing was recorded then.
+            moments.MomentError: the archive does not cover that time.
         """
         held = self.found.recorded_at(time)
         (path,) = self._place.get([held], self._folder)
@@ -126,9 +114,9 @@ class Records:
         return Found(revision, held.cluster_id, max(until - since, 0.0))
 
     def leave_out_damaged(self, moment: Found) -> None:
-        """Forget the segment of a moment where that one is damaged.
+        """Drop the segment that holds a recovery point from `found` if it is damaged.
 
-        A later backup may have the revision all the same.
+        The revision may still be restorable from a later backup.
         """
         held = self._holding(moment)
         damaged = {*held} - {*self._place.get_sound(held, self._folder)}
@@ -136,17 +124,17 @@ class Records:
         self.found = dataclasses.replace(self.found, segments=left)
 
     def auth_revision(self, moment: Found) -> int:
-        """Etcd's count of changes of users and roles by then, 0 where the archive has it not."""
+        """Return etcd's auth revision at a recovery point, or 0 if the archive lacks it."""
         for path in self._place.get(self._holding(moment), self._folder):
             with path.open("rb") as file:
                 return segments.read_header(file).auth_revision
         return 0
 
     def around(self, moment: Found, count: int) -> tuple[Change, ...]:
-        """The last changes up to a moment and the first ones after it, so many of each.
+        """Return the last `count` changes up to a recovery point, and the next `count`.
 
         Raises:
-            moments.MomentError: the archive does not have it.
+            moments.MomentError: the archive does not cover the recovery point.
         """
         before: collections.deque[Change] = collections.deque(maxlen=count)
         after: list[Change] = []
@@ -161,12 +149,12 @@ class Records:
         return (*before, *after)
 
     def history(self, prefix: bytes, since: float, count: int) -> tuple[Change, ...]:
-        """The last changes of keys, in the order in which they came.
+        """Return the most recent changes, oldest first.
 
         Args:
-            prefix: of the keys.
-            since: seconds since the epoch.
-            count: how many.
+            prefix: include only keys with this prefix.
+            since: include only changes from this Unix time on.
+            count: the most changes to return.
         """
         chosen = [s for own in self.found.timelines.values() for s in own if s.ended >= since]
         changes = (
@@ -177,14 +165,14 @@ class Records:
         return tuple(collections.deque(changes, maxlen=count))
 
     def _holding(self, moment: Found) -> tuple[archive.Segment, ...]:
-        """The segment that tells of a moment, nothing where the archive has it not."""
+        """Return the segment that holds a recovery point, or () if the archive lacks it."""
         try:
             return self.found.around(moment.revision, 0, moment.cluster_id)[-1:]
         except moments.MomentError:
             return ()
 
     def _changes(self, chosen: Iterable[archive.Segment]) -> Iterator[Change]:
-        """Each change once, from segments that may overlap; a few lie on the disk at a time."""
+        """Yield each change once, although segments may overlap. Download them in batches."""
         for _, own in itertools.groupby(chosen, key=lambda segment: segment.cluster_id):
             last = 0
             while some := list(itertools.islice(own, _AT_ONCE)):

@@ -1,58 +1,87 @@
-"""When a backup is due, and which old ones go: pure functions of times and settings."""
+"""The backup schedule and the retention policy, as pure functions of times and settings.
+
+All times are Unix times, and all durations are in seconds.
+"""
 
 from __future__ import annotations
 
-import dataclasses
 import datetime
 import hashlib
 import re
 from typing import TYPE_CHECKING
 
 import frozen
+from values import cron as cron_expressions
+from values import durations
+from values.invalid import InvalidValueError, quote
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable, Iterable
 
-_UNITS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400, "w": 7 * 86400}
-LEAST, MOST = 30.0, 365 * 86400.0  # seconds; below, a backup would hardly end before the next
-SKEW = 60.0  # seconds that a time may lie in the future: two clocks are never one
-FORCED = 86400.0  # seconds after which an unchanged store is backed up all the same
-_JITTER = 0.1  # of the interval, always early: the interval is the worst case
-# Bytes per second that those who write to etcd hardly notice. What goes up takes two machines'
-# time and is sent in bursts; what is read holds pages that etcd cannot use again until its end.
+LEAST = 10.0  # shortest interval; a backup could hardly finish in less
+SKEW = 60.0  # clock difference between machines that is tolerated
+FORCED = 86400.0  # age at which a backup is replaced even if no key has changed
+_JITTER = 0.1  # share of the interval by which a backup may start early; it never starts late
+# Bytes per second that have little effect on etcd's writes. Uploads are slower, because they come
+# in bursts and load two machines. While a snapshot is read, etcd cannot reuse its pages.
 _READ, _MOVED = 16 << 20, 4 << 20
-_SHARE = 0.25  # of the interval, which a backup may take
-_RETRY = (15.0, 900.0)  # seconds to wait after the first failure, and at most
-_RETRY_LEAST = 10.0  # seconds
+_SHARE = 0.25  # share of the interval that a backup may take
+_RETRY = (15.0, 900.0)  # delay after the first failure, and the longest delay
+_RETRY_LEAST = 10.0
+_PERIODS = {
+    "hourly": durations.HOUR,
+    "daily": durations.DAY,
+    "weekly": durations.WEEK,
+    "monthly": durations.MONTH,
+    "yearly": durations.YEAR,
+}
+_RULES = ("last", *_PERIODS, "age")
+_NEXT_RULE = re.compile(r"[\s,;]+(?=[a-z]+ ?=)")
 
 
-class ScheduleError(ValueError):
-    """A setting that cannot be used; the text is the sentence for `juju status`."""
+class ScheduleError(InvalidValueError):
+    """`backup-retention` cannot be parsed."""
 
 
-def interval(text: str, option: str = "backup-interval", least: float = LEAST) -> float:
-    """Seconds of an option: `30s`, `15m`, `6h`, `1d`, `90`; 0 is off.
+@frozen.dataclass
+class Schedule:
+    """When backups are taken.
 
-    Raises:
-        ScheduleError: it is none of these, or not between `least` and `MOST`.
+    Attributes:
+        interval: time between two backups, or 0 if backups are off. With `cron`, it is the longest
+            time between two runs, which is what lateness and alerts are measured against.
+        cron: a cron expression in UTC, or "" for a fixed interval.
     """
-    match = re.fullmatch(r"([0-9]{1,9})([smhdw]?)", text.strip())
-    seconds = float(int(match[1]) * _UNITS[match[2]]) if match else -1.0
-    if seconds and not least <= seconds <= MOST:
-        raise ScheduleError(
-            f"{option} is {text!r}: set it to a number with s, m, h, d or w, such as 6h, "
-            f"from {least:.0f}s to {MOST / 86400:.0f}d, or to 0"
-        )
-    return seconds
+
+    interval: float
+    cron: str = ""
+
+    @classmethod
+    def parse(cls, text: str) -> Schedule:
+        """Parse `backup-interval`: a duration, a number of seconds, a cron expression or `off`.
+
+        Raises:
+            InvalidValueError: it is none of these, or the interval is too short.
+        """
+        if durations.is_off(text):
+            return cls(0.0)
+        if cron_expressions.looks_like(text):
+            expression = cron_expressions.parse(text)
+            return cls(cron_expressions.longest_gap(expression), expression)
+        # `15M` has always meant minutes in this option.
+        seconds = durations.parse(text, bare_unit=1, months_in="")
+        if 0 < seconds < LEAST:
+            raise InvalidValueError(f"Use at least {LEAST:.0f}s, or off")
+        return cls(seconds)
 
 
 @frozen.dataclass
 class Pace:
-    """How fast a scheduled backup goes, bytes per second.
+    """The rate limits of a scheduled backup, in bytes per second.
 
     Attributes:
-        read: from etcd.
-        moved: to the remote, and back for its proof.
+        read: for reading the snapshot from etcd.
+        moved: for the upload, and for the download that verifies it.
     """
 
     read: float
@@ -60,100 +89,93 @@ class Pace:
 
 
 def pace(size: int, every: float) -> Pace:
-    """Slow, as nobody waits for it, but over well before the next one.
+    """Return low rate limits that still let a backup finish well before the next one.
 
     Args:
-        size: bytes of the database.
-        every: seconds between two.
+        size: the database size in bytes.
+        every: the backup interval.
     """
     least = 2 * size / (every * _SHARE) if every else 0.0
     return Pace(max(_READ, least), max(_MOVED, least))
 
 
 def due(last: float | None, every: float, seed: str, cron: str = "") -> float | None:
-    """When the next backup is due, seconds since the epoch; None when the schedule is off.
+    """Return when the next backup is due, or None if backups are off.
 
-    Several clusters on one remote do not all come at once: the time is drawn from the last tenth
-    of the interval, the same for everybody who asks.
+    The first backup is due at once. With a fixed interval, later backups fall in the last tenth
+    of the interval, so that clusters which share a remote do not all upload together. Every unit
+    computes the same time. With cron, runs that were missed are made up by a single backup.
 
     Args:
-        last: when the newest backup was taken or found not needed, None before the first.
-        every: seconds between two, 0 is off.
-        seed: the cluster's identity.
-        cron: a cron expression in UTC that replaces the interval, or "".
+        last: when a backup was last taken or skipped as unchanged. None if there is no backup.
+        every: the backup interval, or 0 if backups are off.
+        seed: identifies the cluster.
+        cron: a cron expression that replaces the interval, or "".
     """
     if every <= 0:
         return None
     if last is None:
         return 0.0
     if cron:
-        import cronsim
-
-        after = datetime.datetime.fromtimestamp(last, tz=datetime.timezone.utc)
-        return next(cronsim.CronSim(cron, after)).timestamp()
+        return cron_expressions.next_run(cron, last)
     digest = hashlib.sha256(f"{seed} {last}".encode()).digest()
     share = int.from_bytes(digest[:4], "big") / 2**32
     return last + every * (1 - _JITTER * share)
 
 
 def retry(failed: float, failures: int, every: float) -> float:
-    """When to try again after a failure: soon at first, then slower, never beyond the interval.
+    """Return when to retry a failed backup. The delay doubles, but never exceeds the interval.
 
     Args:
-        failed: when the last try ended, seconds since the epoch.
-        failures: how many failed in a row, at least 1.
-        every: seconds between two backups.
+        failed: when the last attempt ended.
+        failures: the number of consecutive failures, at least 1.
+        every: the backup interval.
     """
     first, most = _RETRY
     return failed + min(first * 2.0 ** (min(failures, 16) - 1), most, max(every, _RETRY_LEAST))
 
 
 def last(times: Iterable[float], now: float) -> float | None:
-    """The latest of these times that may be true, None without any: of the future nobody knows.
-
-    Args:
-        times: when backups were taken or found not needed, 0 for never.
-        now: seconds since the epoch, like them.
-    """
+    """Return the latest of the times, ignoring 0 (never) and the future. None if none is left."""
     return max((at for at in times if 0 < at <= now + SKEW), default=None)
 
 
 def unchanged(
     before: tuple[int, int] | None, now: tuple[int, int], taken: float, clock: float
 ) -> bool:
-    """Nothing was written since the last backup, and it is not over a day old.
+    """Return whether a scheduled backup can be skipped because nothing was written.
 
-    Users and members change without a new revision: hence the day. One from the future is no
-    last one.
+    Users and members change without a new revision, so a backup is taken at least once a day.
+    A backup that is dated in the future does not count.
 
     Args:
-        before: cluster ID and revision of the newest backup, None without one.
-        now: those of the cluster.
-        taken: when the newest backup was taken, seconds since the epoch.
-        clock: now, seconds since the epoch.
+        before: the cluster ID and revision of the newest backup, or None if there is no backup.
+        now: the current cluster ID and revision.
+        taken: when the newest backup was taken.
+        clock: the current time.
     """
     return before == now and -SKEW <= clock - taken < FORCED
 
 
 def prove_now(every_nth: int, since: int, any_proven: bool) -> bool:
-    """Whether it is the newest backup's turn to be proven.
+    """Return whether the newest backup should be verified.
 
     Args:
-        every_nth: prove each so many, 0 for none.
-        since: backups taken since the last that was proven.
-        any_proven: there is a proven one at all; the first is proven without counting.
+        every_nth: verify one in this many backups, or none if 0.
+        since: the number of backups taken since the last verified backup.
+        any_proven: whether any backup is verified. If none is, the newest is verified at once.
     """
     return every_nth > 0 and (not any_proven or since >= every_nth)
 
 
 @frozen.dataclass
 class Point:
-    """One backup as retention sees it.
+    """The facts about a backup that retention needs.
 
     Attributes:
-        id: its id.
-        at: when it was taken, seconds since the epoch.
-        proven: it was restored once, and held what it should.
+        id: the backup ID.
+        at: when it was taken.
+        proven: whether a test restore verified it.
     """
 
     id: str
@@ -163,15 +185,16 @@ class Point:
 
 @frozen.dataclass
 class Retention:
-    """Which backups stay. All zero: every one.
+    """Which backups are kept. If every field is zero, all backups are kept.
 
     Attributes:
-        last: the newest so many.
-        hourly: the newest of each of so many hours that have one; likewise the others.
-        daily: days, in UTC.
-        weekly: ISO weeks.
-        monthly: months.
-        age: seconds; older ones go whatever else is said, 0 for no limit.
+        last: keep this many of the newest backups.
+        hourly: keep the newest backup of each of the last so many hours that have a backup.
+        daily: the same for days, in UTC.
+        weekly: the same for ISO weeks.
+        monthly: the same for calendar months.
+        age: delete older backups even if another rule keeps them. 0 means no limit.
+        yearly: as `hourly`, for calendar years.
     """
 
     last: int = 0
@@ -180,49 +203,54 @@ class Retention:
     weekly: int = 0
     monthly: int = 0
     age: float = 0.0
+    yearly: int = 0
 
     @classmethod
     def parse(cls, text: str) -> Retention:
-        """Read `last=24 hourly=24 daily=7 weekly=4 monthly=12 age=90d`, in any order.
+        """Parse rules such as `last=24 daily=7 age=90d`, in any order, or `none`.
 
-        `count` is another word for `last`, and an age without a unit is one in days.
+        `count` is an alias of `last`. An age without a unit is in days.
 
         Raises:
-            ScheduleError: it is not of this form.
+            ScheduleError: a rule is unknown, malformed or repeated.
         """
-        values: dict[str, float] = {}
-        for word in re.split(r"[\s,]+", text.strip()):
-            if not word:
-                continue
-            name, _, value = word.partition("=")
-            name = {"count": "last"}.get(name, name)
-            pattern = r"([0-9]{1,9})([hdw]?)" if name == "age" else r"([0-9]{1,9})()"
-            match = re.fullmatch(pattern, value)
-            known = name in {field.name for field in dataclasses.fields(cls)}
-            if not known or not match or name in values:
+        text = " ".join(text.lower().split()).strip(" ,;")
+        if text in ("", "all") or durations.is_off(text):
+            return cls()
+        rules: dict[str, str] = {}
+        for rule in _NEXT_RULE.split(text):
+            name, equals, value = (part.strip() for part in rule.partition("="))
+            name = "last" if name == "count" else name
+            if name not in _RULES or not equals:
                 raise ScheduleError(
-                    f"backup-retention has {word!r}: give each of last, hourly, daily, weekly, "
-                    "monthly a number at most once, and age a time such as 36h, 90d or 12w"
+                    f"{quote(rule)} is not a rule. Use NAME=VALUE with {', '.join(_RULES)}"
                 )
-            if name == "age":
-                values[name] = float(int(match[1]) * _UNITS[match[2] or "d"])
-            else:
-                values[name] = int(match[1])
-        return cls(
-            last=int(values.get("last", 0)),
-            hourly=int(values.get("hourly", 0)),
-            daily=int(values.get("daily", 0)),
-            weekly=int(values.get("weekly", 0)),
-            monthly=int(values.get("monthly", 0)),
-            age=values.get("age", 0.0),
+            if name in rules:
+                raise ScheduleError(f"{name} is given twice. Keep only one")
+            rules[name] = value
+        age = _parse_age(rules.pop("age", "0"))
+        return cls(age=age, **{name: _parse_count(name, value) for name, value in rules.items()})
+
+    def overridden(self, interval: float) -> tuple[str, ...]:
+        """Return the rules, such as `monthly=12`, that ask for backups older than `age` allows.
+
+        Args:
+            interval: the time between two backups, or 0 if it varies.
+        """
+        counts: dict[str, int] = {name: getattr(self, name) for name in ("last", *_PERIODS)}
+        return tuple(
+            f"{name}={count}"
+            for name, count in counts.items()
+            if 0 < self.age < (count - 1) * _PERIODS.get(name, interval)
         )
 
     def doomed(self, points: Iterable[Point], now: float) -> frozenset[str]:
-        """The ids to remove: never the newest, never the newest proven one.
+        """Return the IDs to delete. The newest backup and the newest verified backup always stay.
 
         Args:
-            points: all backups of the folder, newest first. What order that is no clock decides.
-            now: seconds since the epoch.
+            points: all backups in the folder, newest first. The caller orders them without
+                relying on their times, which a wrong clock may have set.
+            now: the current time.
         """
         newest_first = tuple(points)
         keep: set[str] = set()
@@ -230,8 +258,9 @@ class Retention:
             (self.last, lambda point: point.id),
             (self.hourly, lambda point: int(point.at // 3600)),
             (self.daily, lambda point: int(point.at // 86400)),
-            (self.weekly, lambda point: _moment(point).isocalendar()[:2]),
-            (self.monthly, lambda point: (_moment(point).year, _moment(point).month)),
+            (self.weekly, lambda point: _utc(point).isocalendar()[:2]),
+            (self.monthly, lambda point: (_utc(point).year, _utc(point).month)),
+            (self.yearly, lambda point: _utc(point).year),
         )
         for count, period in rules:
             seen: set[Hashable] = set()
@@ -250,5 +279,20 @@ class Retention:
         return frozenset(point.id for point in newest_first if point.id not in keep)
 
 
-def _moment(point: Point) -> datetime.datetime:
+def _parse_count(name: str, text: str) -> int:
+    count = durations.whole_number(text)
+    if count is None:
+        raise ScheduleError(f"{name} must be a whole number, as in {name}=7")
+    return count
+
+
+def _parse_age(text: str) -> float:
+    try:
+        # `age=6m` more likely means months, and reading it as minutes would delete the backups.
+        return durations.parse(text, bare_unit=durations.DAY, months_in="mM")
+    except InvalidValueError as error:
+        raise ScheduleError(f"Cannot read the age. {error}") from error
+
+
+def _utc(point: Point) -> datetime.datetime:
     return datetime.datetime.fromtimestamp(point.at, tz=datetime.timezone.utc)

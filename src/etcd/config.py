@@ -1,4 +1,4 @@
-"""Etcd's configuration: its files, what is in them, and where it listens by them."""
+"""Renders and writes etcd's configuration files, and reads values back from them."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ from tls import pem_files
 CONFIG = pathlib.Path("/etc/etcd/etcd.conf.yaml")
 CLOSED_CONFIG = pathlib.Path("/etc/etcd/etcd-closed.conf.yaml")
 GATEWAY = "gateway"
-"""Name of what etcd's JSON gateway shows to the client port; its `ca.pem` is who is a client."""
+"""Directory of the JSON gateway's client certificate. Its `ca.pem` holds the client CAs."""
 OWN_GATEWAY = (3, 5, 0)
-"""From this version on the gateway has a certificate of its own; before, it shows the server's."""
+"""The first version whose gateway can have its own certificate instead of the server's."""
 CLOSED_TLS = "founder"
-"""Name of the administrator's certificate that an etcd believes which is closed to clients."""
+"""Directory of the admin certificate that etcd trusts while client access is blocked."""
 TLS = pathlib.Path("/etc/etcd/tls")
 REVOKED = TLS / "revoked.crl"
-"""Certificates that etcd refuses: read at every handshake, and believed to be there."""
+"""The CRL. etcd reads it at every handshake, so it must exist once it is configured."""
 LISTENING = pathlib.Path("/run/etcd/listening")
 TEMPLATES = pathlib.Path(__file__).resolve().parent.parent / "templates"
 CIPHERS = tuple(
@@ -34,32 +34,32 @@ CIPHERS = tuple(
     for key in ("ECDSA", "RSA")
     for cipher in ("128_GCM_SHA256", "256_GCM_SHA384")
 )
-"""What etcd speaks in TLS 1.2, by names that 3.4 to 3.7 know."""
+"""The TLS 1.2 cipher suites, under names that etcd 3.4 to 3.7 all accept."""
 OPENSSL_CIPHERS = "ECDHE+AESGCM"
-"""The same for servers of ours."""
+"""The same cipher suites for the charm's own servers."""
 TLS_1_2 = "TLS1.2"
 TLS_1_3_FROM = {(3, 4): (3, 4, 25), (3, 5): (3, 5, 8)}
-"""From which patch of a minor version on etcd can be kept to TLS 1.3; later minors all can."""
+"""The first release of 3.4 and of 3.5 that has `tls-min-version`. Later versions all have it."""
 GiB = 1024**3
 
 
 class Initial(enum.Enum):
-    """`initial-cluster-state`: whether an empty data directory founds or joins."""
+    """`initial-cluster-state`: whether a member without data bootstraps or joins."""
 
     NEW = "new"
     EXISTING = "existing"
 
 
 def tls_files(name: str, root: pathlib.Path | None = None) -> pem_files.TLSFiles:
-    """The published certificate directory `name` (`peer`, `server`, `client`) of this unit."""
+    """Return the paths in one of this unit's certificate directories, such as `peer`."""
     folder = (root or TLS) / name
     return pem_files.TLSFiles(folder / "ca.pem", folder / "cert.pem", folder / "key.pem")
 
 
 def served_tls(root: pathlib.Path | None = None) -> pem_files.TLSFiles:
-    """What the client port shows, and the authorities whose clients it believes.
+    """Return the server certificate and key, with the CAs that clients are verified against.
 
-    Who signed what it shows is another matter: an outside authority signs servers, not clients.
+    The CA that signed the server certificate is not necessarily trusted for clients.
     """
     shown = tls_files("server", root)
     return dataclasses.replace(shown, ca=tls_files(GATEWAY, root).ca)
@@ -67,37 +67,37 @@ def served_tls(root: pathlib.Path | None = None) -> pem_files.TLSFiles:
 
 @frozen.dataclass
 class Config:
-    """Everything that etcd is told.
+    """The values in etcd's configuration file.
 
     Attributes:
-        name: member name, `etcd-0`.
+        name: the member name, such as `etcd-0`.
         data_dir: etcd's `--data-dir`.
-        version: of the etcd that will read it; chooses the names of some options.
+        version: the etcd version that will read the file. Some option names depend on it.
         listen_client_urls: where to serve clients.
-        advertise_client_urls: where clients are told to go.
+        advertise_client_urls: the URLs advertised to clients.
         listen_peer_urls: where to serve peers.
-        advertise_peer_urls: where peers are told to go.
-        server_tls: what clients see, and the CAs that sign clients.
-        gateway_tls: what the JSON gateway shows to the client port, None for what clients see.
-        peer_tls: this member among its peers, and their CA.
+        advertise_peer_urls: the URLs advertised to peers.
+        server_tls: the server certificate, and the CAs that clients are verified against.
+        gateway_tls: the JSON gateway's client certificate, or None to use the server's.
+        peer_tls: the peer certificate and the peer CA.
         token: `initial-cluster-token`.
         initial_cluster: `etcd-0=https://...,etcd-1=https://...`; "" once data exists.
-        initial: whether an empty data directory founds or joins.
+        initial: whether a member without data bootstraps or joins.
         heartbeat_ms: milliseconds between heartbeats.
         election_ms: milliseconds without a heartbeat until an election, at least 5 heartbeats.
-        quota_bytes: database size that arms the NOSPACE alarm.
+        quota_bytes: the database size that raises the NOSPACE alarm.
         auto_compaction_mode: `periodic` or `revision`.
         auto_compaction_retention: hours or a duration, or a number of revisions; "0" is off.
         snapshot_count: raft entries between two raft snapshots.
         max_request_bytes: largest request.
         max_txn_ops: most operations of a transaction.
-        watch_progress: seconds after which an idle watch that asks is told how far it is.
+        watch_progress: seconds between progress notifications to an idle watch.
         log_level: debug, info, warn, error.
         tls_min_version: `TLS1.2` or `TLS1.3`, see `unknown`.
         gateway: serve the JSON gateway.
-        compare: compare the keys with the peers' before serving (initial corruption check).
-        metrics_urls: further URLs for metrics and health only; never plaintext.
-        revoked: the list of certificates to refuse, None for no list.
+        compare: run the initial corruption check against the peers before serving.
+        metrics_urls: additional HTTPS URLs that serve only metrics and health.
+        revoked: the path of the CRL, or None for no CRL.
     """
 
     name: str
@@ -130,7 +130,7 @@ class Config:
     revoked: pathlib.Path | None = None
 
     def __post_init__(self) -> None:
-        """Refuse plaintext: there is no road to it."""
+        """Reject any URL that would serve plaintext."""
         for address in (
             *self.listen_client_urls,
             *self.advertise_client_urls,
@@ -139,20 +139,20 @@ class Config:
             *self.metrics_urls,
         ):
             if not address.startswith("https://"):
-                raise errors.EtcdError(f"{address} is not an https URL: etcd only serves TLS")
+                raise errors.EtcdError(f"{address} is not an https URL. etcd only serves TLS")
 
 
 def url(host: str, port: int) -> str:
-    """`https://host:port`, an IPv6 address in brackets."""
+    """Return `https://host:port`, with an IPv6 address in brackets."""
     return f"https://[{host}]:{port}" if ":" in host else f"https://{host}:{port}"
 
 
 def render(config: Config, force_new_cluster: bool = False) -> str:
-    """The configuration file's text.
+    """Return the text of the configuration file.
 
     Args:
-        config: what to say.
-        force_new_cluster: start a one-member cluster from existing data; for copies only.
+        config: the values to render.
+        force_new_cluster: start a one-member cluster from existing data. Use only on a copy.
     """
     values = {field.name: getattr(config, field.name) for field in dataclasses.fields(config)}
     values |= {
@@ -172,25 +172,24 @@ def render(config: Config, force_new_cluster: bool = False) -> str:
 
 
 def unknown(config: Config) -> str:
-    """Why this etcd would not do what it is told, "" when it would.
+    """Return why this etcd version cannot apply the configuration, or "" if it can.
 
-    Versions before 3.5 pass over what they do not know in their file.
+    A test start would not show this, because old versions ignore unknown options in the file.
     """
     version = config.version
     first = TLS_1_3_FROM.get(version[:2], TLS_1_3_FROM[3, 5])
     if config.tls_min_version == TLS_1_2 or version >= first:
         return ""
     here = ".".join(map(str, version))
-    return (
-        f"etcd {here} cannot be kept to {config.tls_min_version}: 3.5.8, or 3.4.25, or later can"
-    )
+    needed = ".".join(map(str, first))
+    return f"requiring {config.tls_min_version} needs etcd {needed} or later, and this is {here}"
 
 
 def ensure_config(config: Config) -> bool:
-    """Write the configuration, and the one for data that is closed to clients.
+    """Write the configuration, and its variant that blocks client access.
 
     Returns:
-        Whether anything changed. A running etcd does not notice.
+        Whether a file changed. etcd reads the files only at start-up.
     """
     CONFIG.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
     wrote = files.write(CLOSED_CONFIG, render(closed_to_clients(config)), 0o644)
@@ -198,27 +197,30 @@ def ensure_config(config: Config) -> bool:
 
 
 def digest(config: Config) -> str:
-    """Tells configurations apart that etcd would not start alike with; see `in_place`."""
+    """Return a hash of the configuration, ignoring the options that `lasting` removes."""
     return hashlib.sha256(lasting(render(config)).encode()).hexdigest()
 
 
 def in_place(config: Config) -> bool:
-    """Whether the file that the next start reads says the same, but for what is for one start."""
+    """Return whether the file on disk matches, ignoring the options that `lasting` removes."""
     with contextlib.suppress(OSError):
         return lasting(CONFIG.read_text()) == lasting(render(config))
     return False
 
 
 def lasting(text: str) -> str:
-    """A configuration without what is for one start."""
+    """Return the text without the options that matter only at start-up.
+
+    These are the `initial-*` options and the initial corruption check.
+    """
     lines = (x for x in text.splitlines(keepends=True) if not re.match(FOUNDING, x))
     return "".join(re.sub(COMPARING, "", line) for line in lines)
 
 
 def closed_to_clients(config: Config) -> Config:
-    """The same, but the client port is the peers': their authority signed no client's certificate.
+    """Return a configuration that blocks clients, by trusting only the peer CA on their port.
 
-    It shows the peer certificate, with which etcd's gateway then dials etcd itself.
+    The client port presents the peer certificate, which the JSON gateway also connects with.
     """
     return dataclasses.replace(config, server_tls=config.peer_tls, gateway_tls=None, gateway=True)
 
@@ -228,14 +230,14 @@ _PLACE = re.compile(r"https://[0-9A-Za-z.:\[\]-]{1,260}:([0-9]{1,5})")
 
 
 def listening() -> frozenset[str]:
-    """URLs that the running etcd listens on, by what it was started with; none where none runs."""
+    """Return the URLs that the running etcd was started with. Empty if etcd is not running."""
     return frozenset(url for urls in _places(LISTENING).values() for url in urls)
 
 
 def client_port() -> int | None:
-    """Port on which the etcd of this unit serves clients, as it was started, or else will be.
+    """Return the client port of the running etcd, or else the port for its next start.
 
-    None where none was configured yet.
+    Return None if etcd is not configured yet.
     """
     urls = (_places(LISTENING) or _places(CONFIG)).get("client", ())
     found = _PLACE.fullmatch(urls[-1]) if urls else None
@@ -243,7 +245,7 @@ def client_port() -> int | None:
 
 
 def quota() -> int:
-    """Bytes at which the etcd that was configured here refuses writes, 0 where none was."""
+    """Return the configured quota in bytes, or 0 if etcd is not configured yet."""
     with contextlib.suppress(OSError):
         found = re.search(r"^quota-backend-bytes: ([0-9]+)$", CONFIG.read_text(), re.MULTILINE)
         return int(found[1]) if found else 0
@@ -251,7 +253,7 @@ def quota() -> int:
 
 
 def _places(path: pathlib.Path) -> dict[str, tuple[str, ...]]:
-    """Where a configuration says to listen; etcd's user may have put anything there."""
+    """Return the listen URLs in a file. It is untrusted, as the `etcd` user may write to it."""
     with contextlib.suppress(OSError, ValueError):
         found = {kind: tuple(urls.split(",")) for kind, urls in _LISTEN.findall(files.read(path))}
         if all(_PLACE.fullmatch(url) for urls in found.values() for url in urls):
@@ -261,8 +263,8 @@ def _places(path: pathlib.Path) -> dict[str, tuple[str, ...]]:
 
 @functools.cache
 def template(name: str) -> Any:
-    """One of the charm's templates, a `jinja2.Template`."""
-    import jinja2  # costly, and most hooks render nothing
+    """Return one of the charm's templates as a `jinja2.Template`."""
+    import jinja2  # Slow to import, and most hooks render nothing.
 
     environment = jinja2.Environment(
         loader=jinja2.FileSystemLoader(TEMPLATES),

@@ -1,4 +1,4 @@
-"""What an operator does to members by hand, with the same refusals as the charm's own policy."""
+"""Manual membership changes, with the same safety checks as the charm's own policy."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ from typing import TYPE_CHECKING
 
 import errors
 from cluster import queries
+from values import members as member_references
+from values.invalid import InvalidValueError, quote
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -15,60 +17,60 @@ if TYPE_CHECKING:
 
 
 class OperatorError(errors.EtcdError):
-    """What was asked for is not done; the sentence says why, and what to do."""
+    """The operator's request was rejected. The message says why, and what to do."""
 
 
 def find(members: Sequence[views.Member], which: str) -> views.Member:
-    """The member with this name or hexadecimal ID.
+    """Return the member that a member name, a unit name or an ID refers to.
 
     Raises:
-        OperatorError: there is none.
+        OperatorError: no member fits, or several do.
     """
-    for member in members:
-        if which and which in (member.name, f"{member.id:x}", f"0x{member.id:x}"):
-            return member
-    known = ", ".join(f"{m.name or 'unstarted'} ({m.id:x})" for m in members)
-    raise OperatorError(f"there is no member {which!r}: there are {known}")
+    try:
+        found = member_references.parse(which, {member.id: member.name for member in members})
+    except InvalidValueError as error:
+        raise OperatorError(f"Cannot find the member {quote(which)}. {error}") from error
+    return next(member for member in members if member.id == found)
 
 
 def remove(online: clients.Client, which: str, units: Iterable[views.Unit]) -> views.Member:
-    """Remove a member, unless a unit has it or what is left would have no quorum.
+    """Remove a member, unless it belongs to a unit or the others would lose quorum.
 
     Args:
         online: a client of the cluster.
-        which: name or hexadecimal ID.
-        units: those that Juju has.
+        which: the member, in any form that `find` accepts.
+        units: the application's units.
 
     Raises:
-        OperatorError: it would cost the quorum or join again, or there is no such member.
-        errors.EtcdError: etcd refused, or does not answer.
+        OperatorError: the member does not exist, belongs to a unit, or is needed for quorum.
+        errors.EtcdError: etcd rejected the request, or did not respond.
     """
     members = online.observe().members
     member = find(members, which)
     unit = next((u for u in units if u.alive and queries.is_member_of(member, u)), None)
     if unit is not None:
         raise OperatorError(
-            f"{which} was not removed: it is the member of {unit.name}, which would join again; "
-            f"run `juju remove-unit {unit.name}`"
+            f"{which} was not removed. It belongs to the unit {unit.name}, which would rejoin. "
+            f"Run `juju remove-unit {unit.name}` instead"
         )
     left = [m for m in members if not m.learner and m.id != member.id]
     healthy = sum(m.healthy for m in left)
     needed = len(left) // 2 + 1
     if not member.learner and healthy < needed:
         raise OperatorError(
-            f"{member.name or which} was not removed: {healthy} healthy voters would be left and "
-            f"{needed} are needed; bring a member back first"
+            f"{member.name or which} was not removed. Quorum would need {needed} healthy voting "
+            f"members, and only {healthy} would remain. Bring an unhealthy member back first"
         )
     online.remove(member.id)
     return member
 
 
 def move_leader(online: clients.Client, which: str = "") -> views.Member:
-    """Hand raft leadership to a member, by default to the most advanced other voter.
+    """Transfer raft leadership to a member, by default the most up-to-date other voter.
 
     Raises:
-        OperatorError: no such member, or it cannot lead.
-        errors.EtcdError: etcd refused, or does not answer.
+        OperatorError: the member does not exist, or cannot become leader.
+        errors.EtcdError: etcd rejected the request, or did not respond.
     """
     members = online.observe().members
     leader = online.leader()
@@ -78,10 +80,12 @@ def move_leader(online: clients.Client, which: str = "") -> views.Member:
         if chosen.id == leader:
             return chosen
         if chosen not in able:
-            raise OperatorError(f"{which} cannot lead: it is a learner or does not answer")
+            raise OperatorError(
+                f"{which} cannot become leader, because it is a learner or is not responding"
+            )
     elif able:
         chosen = max(able, key=lambda m: m.raft_index)
     else:
-        raise OperatorError("there is no other healthy voter to hand leadership to")
+        raise OperatorError("Leadership was not moved. No other voting member is healthy")
     online.move_leader(chosen.id)
     return chosen

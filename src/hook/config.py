@@ -1,11 +1,10 @@
-"""The application's configuration, read once into a frozen value; pure."""
+"""Parses the application's options into an immutable `Settings`. No I/O."""
 
 from __future__ import annotations
 
 import contextlib
 import dataclasses
 import hashlib
-import ipaddress
 import itertools
 import json
 import re
@@ -17,6 +16,8 @@ import frozen
 from backup import catalog as catalogs
 from backup import remote_settings, schedule
 from cluster import view as views
+from values import choices, durations, sans
+from values.invalid import InvalidValueError, quote
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -26,9 +27,10 @@ Value: TypeAlias = "bool | int | float | str"
 Raw: TypeAlias = "Mapping[str, Value]"
 
 RANGES: Mapping[str, tuple[int, int]] = {
-    "port": (1024, 65535),
-    "peer-port": (1024, 65535),
-    "metrics-port": (1024, 65535),
+    # Whether etcd may bind a port below 1024 depends on the machine, so each unit checks that.
+    "port": (1, 65535),
+    "peer-port": (1, 65535),
+    "metrics-port": (1, 65535),
     "heartbeat-interval": (10, 10_000),
     "election-timeout": (50, 50_000),
     "quota-backend-bytes": (64 * 1024**2, 64 * 1024**3),
@@ -37,7 +39,9 @@ RANGES: Mapping[str, tuple[int, int]] = {
     "snapshot-count": (1, 1_000_000),
     "backup-bandwidth": (1, 10_000_000),
 }
-"""What a whole number may be, by option; `config.yaml` says the same."""
+"""The lowest and highest value of each integer option. `config.yaml` states the same limits."""
+OFF = ("metrics-port", "backup-bandwidth")
+"""Integer options that also accept 0, which turns them off."""
 ETCD: Mapping[str, str] = {
     "port": "port",
     "peer-port": "peer_port",
@@ -53,68 +57,83 @@ ETCD: Mapping[str, str] = {
     "log-level": "log_level",
     "tls-min-version": "tls_min_version",
 }
-"""Options that etcd is told at its start, and their attributes."""
-OFF = ("metrics-port", "backup-bandwidth")
-"""Options whose 0 stands for none."""
-LOG_LEVELS = ("debug", "info", "warn")
-"""Why a member ends that was removed, and that members differ, etcd says by warnings."""
-UPGRADES = ("patch", "minor", "none")
-TLS_VERSIONS = ("TLS1.2", "TLS1.3")
-LONGEST_HISTORY = 87600 * 3600  # seconds of auto-compaction-retention; etcd cannot count 300 years
-MOST_REVISIONS = 10**12
-PROGRESS = (1, 3600)  # seconds between two notes of a watch's progress
-MOST_SANS = 32
-_WORD = re.compile(r"[A-Za-z0-9]([A-Za-z0-9_-]{0,61}[A-Za-z0-9])?")  # of a host name
-_SECONDS = {"h": 3600, "m": 60, "s": 1}
-_WHOLE = re.compile("[0-9]{1,18}")
-_DURATION = re.compile(r"(?:[0-9]{1,9}[hms]){1,3}")
+"""The options that etcd reads at start-up, each with its attribute of `Settings`."""
+CHOICES: Mapping[str, Mapping[str, Sequence[str]]] = {
+    "auto-compaction-mode": {"periodic": (), "revision": ()},
+    # No higher level: etcd reports a removed member and diverged data only as warnings.
+    "log-level": {"debug": (), "info": (), "warn": ("warning",)},
+    "tls-min-version": {
+        "TLS1.2": ("TLSv1.2", "1.2", "TLS12", "VersionTLS12"),
+        "TLS1.3": ("TLSv1.3", "1.3", "TLS13", "VersionTLS13"),
+    },
+    "upgrade-policy": {"patch": (), "minor": (), "none": ("off",)},
+    "s3-encryption": {"AES256": ("AES-256",), "aws:kms": (), "": ()},
+    "certificate-key-type": {"rsa": (), "ec": ("ecdsa",)},
+}
+"""The options that take one of a few words: each canonical word, with its aliases."""
+MOST_REVISIONS = 2**63 - 1
+LONGEST_HISTORY = (2**63 - 1) // 10**9  # seconds; etcd counts nanoseconds in 64 bits
+PROGRESS = (1, 3600)  # limits of watch-progress-notify-interval, in seconds
+_FALLBACKS: Raw = {
+    "archive-interval": "10s",
+    "archive-retention": "7d",
+    "authority-overlap": "1d",
+    "certificate-key-type": "rsa",
+}
+"""The defaults of options that may be empty, or missing from an earlier revision's record."""
+_NEED_UNIT = ("archive-retention", "authority-overlap")
+"""Options that delete data or lock clients out if a number of days is read as seconds."""
+_ETCD_DURATION = re.compile(r"[0-9]+|(?:[0-9]+[hms])+")
 
 
 class SettingsError(errors.Error):
-    """A value that cannot be used; the text is the sentence for `juju status`."""
+    """The options cannot be used. The message is shown in `juju status`."""
 
 
 @frozen.dataclass
 class Settings:
-    """What the operator chose.
+    """The parsed options. Durations are in seconds unless the name says otherwise.
 
     Attributes:
-        port: client port.
-        peer_port: peer port.
-        metrics_port: port of the metrics on loopback, 0 for none.
-        heartbeat_ms: raft heartbeat, milliseconds.
-        election_ms: raft election timeout, milliseconds.
-        quota_bytes: size at which the database stops taking writes.
+        port: the client port.
+        peer_port: the peer port.
+        metrics_port: the metrics port on loopback, or 0 for none.
+        heartbeat_ms: the raft heartbeat interval.
+        election_ms: the raft election timeout.
+        quota_bytes: the database size at which etcd rejects writes.
         compaction_mode: `periodic` or `revision`.
-        compaction_retention: as etcd takes it, `0` off.
-        max_request_bytes: largest request.
-        max_txn_ops: most operations of a transaction.
+        compaction_retention: in etcd's own syntax. `0` turns auto-compaction off.
+        max_request_bytes: the size limit of a request.
+        max_txn_ops: the most operations in a transaction.
         snapshot_count: raft entries between two raft snapshots.
-        watch_progress: seconds after which an idle watch is told how far it is.
-        log_level: one of `LOG_LEVELS`.
-        tls_min_version: one of `TLS_VERSIONS`.
-        backup_remote: an rclone path, "" for none.
-        backup_interval: seconds between two backups, 0 off.
-        backup_retention: which backups stay, as `backup.schedule.Retention` reads it.
-        backup_bandwidth: KiB per second, 0 for no limit.
-        backup_compact: leave free pages of the database out of backups.
+        watch_progress: time between progress notifications to an idle watch.
+        log_level: `debug`, `info` or `warn`.
+        tls_min_version: `TLS1.2` or `TLS1.3`.
+        backup_remote: an rclone path, or "" for none.
+        backup_interval: time between two backups, or 0 if off. See `schedule.Schedule`.
+        backup_cron: a cron expression for backups, or "" for a fixed interval.
+        backup_retention: the text that `schedule.Retention` parses.
+        backup_bandwidth: KiB per second, or 0 for no limit.
+        backup_compact: whether backups omit the database's free pages.
         archive: whether every change is archived.
-        archive_interval: seconds between two segments of the archive, 0 off.
-        archive_retention: seconds for which every moment can be restored, 0 for ever.
-        backup_copy_remote: an rclone path for copies of backups, "" for none.
-        s3_encryption: how the related bucket encrypts, `AES256` or `aws:kms`, "" as it does.
-        s3_kms_key: its KMS key, "" for the store's own.
-        cluster_name: folder on the remote, "" for one made of model and application.
-        extra_sans: further names and addresses of the servers' certificates, see `sans`.
-        authority_overlap: seconds that an authority stays believed once another one signs.
-        trust_client_authority: clients of the authority on `certificates` are believed, too.
+        archive_interval: time between two archive segments, or 0 if off.
+        archive_retention: how far back a point-in-time restore can go, or 0 for no limit.
+        backup_copy_remote: an rclone path for copies of backups, or "" for none.
+        s3_encryption: `AES256`, `aws:kms`, or "" for the related bucket's default.
+        s3_kms_key: the KMS key, or "" for the store's default key.
+        cluster_name: the folder on the remote, or "" to derive it from model and application.
+        extra_sans: additional SANs of the server certificates, with placeholders. See `sans`.
+        authority_overlap: how long the old CA stays trusted after a new CA starts signing.
+        trust_client_authority: whether the related CA's client certificates are trusted.
+        certificate_key_type: `rsa` or `ec`, for signing requests to the related CA.
         upgrades: see `cluster.view.Policy`.
         recover_quorum_loss: see `cluster.view.Policy`.
         recover_total_loss: see `cluster.view.Policy`.
-        raw: the options as Juju has them.
-        problem: why other values are in use than Juju has, one sentence, "" when they are not.
-        wanted: fingerprint of what Juju has.
-        refused: what Juju has, where etcd cannot start with it.
+        raw: the options that these settings were parsed from, in canonical spelling.
+        problem: why the options set in Juju are not in use, or "". It blocks the unit.
+        notice: advice on options that are in use, or "". It does not block the unit.
+        wanted: the fingerprint of the options set in Juju.
+        refused: the settings that the operator asked for, if etcd cannot start with them.
     """
 
     port: int = 2379
@@ -159,90 +178,75 @@ class Settings:
 
     @classmethod
     def parse(cls, raw: Raw) -> Settings:
-        """Read `config-get`'s answer.
+        """Parse the output of `config-get`.
 
         Raises:
-            SettingsError: a value is out of range, or two exclude each other.
+            SettingsError: a value is invalid, or two values conflict.
         """
+        raw = _canonical(raw)
+        backups = _parse(raw, "backup-interval", schedule.Schedule.parse)
         settings = cls(
-            port=_number(raw, "port"),
-            peer_port=_number(raw, "peer-port"),
-            metrics_port=_number(raw, "metrics-port"),
-            heartbeat_ms=_number(raw, "heartbeat-interval"),
-            election_ms=_number(raw, "election-timeout"),
-            quota_bytes=_number(raw, "quota-backend-bytes"),
-            compaction_mode=_one_of(raw, "auto-compaction-mode", ("periodic", "revision")),
+            port=_integer(raw, "port"),
+            peer_port=_integer(raw, "peer-port"),
+            metrics_port=_integer(raw, "metrics-port"),
+            heartbeat_ms=_integer(raw, "heartbeat-interval"),
+            election_ms=_integer(raw, "election-timeout"),
+            quota_bytes=_integer(raw, "quota-backend-bytes"),
+            compaction_mode=str(raw["auto-compaction-mode"]),
             compaction_retention=str(raw["auto-compaction-retention"]),
-            max_request_bytes=_number(raw, "max-request-bytes"),
-            max_txn_ops=_number(raw, "max-txn-ops"),
-            snapshot_count=_number(raw, "snapshot-count"),
-            watch_progress=_progress(raw),
-            log_level=_one_of(raw, "log-level", LOG_LEVELS),
-            tls_min_version=_one_of(raw, "tls-min-version", TLS_VERSIONS),
+            max_request_bytes=_integer(raw, "max-request-bytes"),
+            max_txn_ops=_integer(raw, "max-txn-ops"),
+            snapshot_count=_integer(raw, "snapshot-count"),
+            watch_progress=int(_parse(raw, "watch-progress-notify-interval", durations.parse)),
+            log_level=str(raw["log-level"]),
+            tls_min_version=str(raw["tls-min-version"]),
             backup_remote=str(raw.get("backup-remote", "")),
-            backup_interval=_scheduled(raw, "backup-interval", schedule.interval),
+            backup_interval=backups.interval,
+            backup_cron=backups.cron,
             backup_retention=" ".join(str(raw["backup-retention"]).split()),
-            backup_bandwidth=_number(raw, "backup-bandwidth"),
+            backup_bandwidth=_integer(raw, "backup-bandwidth"),
             backup_compact=bool(raw.get("backup-compact", False)),
             archive=bool(raw.get("archive", False)),
-            archive_interval=_archived(raw, "archive-interval", "10s"),
-            archive_retention=_archived(raw, "archive-retention", "7d"),
+            archive_interval=_parse(raw, "archive-interval", _archive_interval),
+            archive_retention=_parse(raw, "archive-retention", _up_to_a_year),
             backup_copy_remote=str(raw.get("backup-copy-remote", "")),
-            s3_encryption=str(raw.get("s3-encryption", "")).strip(),
+            s3_encryption=str(raw["s3-encryption"]),
             s3_kms_key=str(raw.get("s3-kms-key-id", "")).strip(),
-            cluster_name=str(raw.get("cluster-name", "")),
-            extra_sans=_extra_sans(str(raw.get("certificate-extra-sans", ""))),
-            authority_overlap=_scheduled(raw, "authority-overlap", _overlap),
+            cluster_name=_cluster_name(raw),
+            extra_sans=_parse(raw, "certificate-extra-sans", sans.parse),
+            authority_overlap=_parse(raw, "authority-overlap", lambda t: _up_to_a_year(t, 30)),
             trust_client_authority=bool(raw.get("trust-client-authority", False)),
-            certificate_key_type=_one_of(
-                {"certificate-key-type": "rsa", **raw}, "certificate-key-type", ("rsa", "ec")
-            ),
-            upgrades=_one_of(raw, "upgrade-policy", UPGRADES),
+            certificate_key_type=str(raw["certificate-key-type"]),
+            upgrades=str(raw["upgrade-policy"]),
             recover_quorum_loss=bool(raw.get("recover-quorum-loss", False)),
             recover_total_loss=bool(raw.get("recover-total-loss", False)),
             raw={key: value for key, value in raw.items() if key != "rclone-config"},
+            notice=_retention_notice(raw, backups),
             wanted=_fingerprint(raw),
         )
-        _scheduled(raw, "backup-retention", schedule.Retention.parse)
-        _scheduled(raw, "cluster-name", lambda name: catalogs.folder(cluster_name=name or "x"))
-        _refuse_shared_port(settings)
-        problem = remote_settings.encryption_problem(settings.s3_encryption, settings.s3_kms_key)
-        if problem:
-            raise SettingsError(f"s3-encryption and s3-kms-key-id cannot be used: {problem}")
-        if settings.election_ms < 5 * settings.heartbeat_ms:
-            # etcd refuses to start below this (etcd docs, tuning: at least five heartbeats).
-            raise SettingsError(
-                f"election-timeout is {settings.election_ms} ms, under five heartbeats of "
-                f"{settings.heartbeat_ms} ms: set it to {5 * settings.heartbeat_ms} or more"
-            )
-        _refuse_retention(settings)
+        _check_conflicts(settings)
         return settings
 
     @property
     def fingerprint(self) -> str:
-        """Tells apart what etcd is told; the same on all units."""
+        """A hash of the options that etcd reads. It is the same on all units."""
         return _fingerprint(self.raw)
 
     def sans(self, unit: str, hostname: str) -> tuple[str, ...]:
-        """`extra_sans` of one unit.
-
-        Args:
-            unit: `etcd/0`.
-            hostname: its machine's.
-        """
-        return tuple(_expanded(each, unit.replace("/", "-"), hostname) for each in self.extra_sans)
+        """Return `extra_sans` for a unit, such as `etcd/0`, and the host name of its machine."""
+        return tuple(sans.expand(entry, unit, hostname) for entry in self.extra_sans)
 
     @property
     def usual(self) -> bool:
-        """Whether etcd is told what it is told where an operator has chosen nothing."""
-        usual = Settings()
-        return all(getattr(self, name) == getattr(usual, name) for name in ETCD.values())
+        """Whether every option that etcd reads has its default value."""
+        defaults = Settings()
+        return all(getattr(self, name) == getattr(defaults, name) for name in ETCD.values())
 
     @property
     def policy(self) -> views.Policy:
-        """The part that membership policy reads."""
+        """The settings that the planner reads."""
         return views.Policy(
-            # Members that start stand for election within two timeouts.
+            # A member that has just started calls an election within two timeouts.
             answer_wait=max(views.Policy.answer_wait, 3 * self.election_ms / 1000),
             recover_quorum_loss=self.recover_quorum_loss,
             recover_total_loss=self.recover_total_loss,
@@ -251,172 +255,230 @@ class Settings:
 
 
 def resolve(raw: Raw, agreed: Raw, refused: Mapping[str, str], application: str) -> Settings:
-    """What is in use: what Juju has, or what was in use before where that cannot be.
+    """Return the settings to use: those set in Juju, or the previous ones if those are unusable.
 
     Args:
-        raw: `config-get`'s answer.
-        agreed: what all units last ran with, {} where that is not known.
-        refused: why etcd cannot start with options, by their fingerprint.
-        application: its name.
+        raw: the output of `config-get`.
+        agreed: the options that all units last ran with, or {} if none are recorded.
+        refused: for each fingerprint that etcd cannot start with, the reason.
+        application: the application's name, for the commands in messages.
 
     Raises:
-        SettingsError: the values cannot be used, and none were before.
+        SettingsError: the options are unusable, and there are no previous ones.
     """
-    raw = {**raw, **_in_words_of_before(raw, agreed)}
+    raw, problems, notices = _require_units(raw, agreed, application)
+    settings = _choose(raw, agreed, refused, application)
+    return dataclasses.replace(
+        settings,
+        problem=settings.problem or next(iter(problems), ""),
+        notice="; ".join(filter(None, [*notices, settings.notice])),
+    )
+
+
+def _require_units(raw: Raw, agreed: Raw, application: str) -> tuple[Raw, list[str], list[str]]:
+    """Replace dangerous numbers without a unit by the previous value, or else by the default.
+
+    A number of a day or more can only be meant as seconds, and is accepted. A smaller number that
+    is already in use stays in use, so that a refresh does not block the cluster.
+
+    Returns:
+        The options to parse, the problems that block the unit, and the notices that do not.
+    """
+    usable = dict(raw)
+    problems: list[str] = []
+    notices: list[str] = []
+    for key in _NEED_UNIT:
+        number = durations.whole_number(_text(raw, key))
+        if not number or number >= durations.DAY:
+            continue
+        previous = _text(agreed, key)
+        if durations.whole_number(previous) == number:
+            notices.append(f"{key}={number} means {number} seconds: add a unit, such as s or d")
+            continue
+        usable[key] = previous
+        example = f"{number}d" if number <= 365 else f"{number}s"
+        problems.append(
+            f"{key}={number} needs a unit. Still using {previous}. "
+            f"Run, for example, `juju config {application} {key}={example}`"
+        )
+    return usable, problems, notices
+
+
+def _choose(raw: Raw, agreed: Raw, refused: Mapping[str, str], application: str) -> Settings:
+    """Return the parsed options, or the previous ones with a problem. See `resolve`."""
     try:
-        wanted = Settings.parse(raw)
+        wanted = _keep_agreed_spelling(Settings.parse(raw), agreed)
     except SettingsError as error:
-        if (kept := _before(raw, agreed)) is None:
+        if (kept := _previous(raw, agreed)) is None:
             raise
-        problem = f"{error}; what was configured before stays in use"
+        problem = f"{error}. Still using the previous options"
         return dataclasses.replace(kept, problem=problem, wanted=_fingerprint(raw))
-    if (why := refused.get(wanted.fingerprint)) is None:
+    if (reason := refused.get(wanted.fingerprint)) is None:
         return wanted
-    kept = _before(raw, {key: agreed[key] for key in ETCD if key in agreed})
+    kept = _previous(raw, {key: agreed[key] for key in ETCD if key in agreed})
     if kept is None or kept.fingerprint == wanted.fingerprint:
         raise SettingsError(
-            f"etcd cannot start with these options: {why}; nothing was changed: "
-            f"choose other values with `juju config {application}`"
+            f"etcd cannot start with these options: {reason}. Nothing was changed. "
+            f"Set other values with `juju config {application}`"
         )
-    changed = [key for key in ETCD if kept.raw[key] != raw[key]]
-    now, back = (_assigned(each, changed) for each in (raw, kept.raw))
+    changed = [key for key in ETCD if kept.raw[key] != wanted.raw[key]]
+    new, old = (_assignments(each.raw, changed) for each in (wanted, kept))
     problem = (
-        f"etcd cannot start with {now}: {why}; {back} stays in use: choose another value, or run "
-        f"`juju config {application} {back}`"
+        f"etcd cannot start with {new}: {reason}. Still using the previous options. "
+        f"Set another value, or run `juju config {application} {old}`"
     )
     return dataclasses.replace(kept, problem=problem, wanted=wanted.fingerprint, refused=wanted)
 
 
-def _in_words_of_before(raw: Raw, agreed: Raw) -> Raw:
-    """A duration as etcd has it already where it is only written anew, `1h` for `1`.
+def _keep_agreed_spelling(settings: Settings, agreed: Raw) -> Settings:
+    """Keep the previous text of `auto-compaction-retention` if it means the same duration.
 
-    Another text in etcd's configuration restarts every member.
+    The text goes into etcd's configuration, so a change from `1` to `1h` would restart all members.
     """
     key = "auto-compaction-retention"
-    if key not in agreed or raw["auto-compaction-mode"] != "periodic":
-        return {}
-    now, before = (_history(str(options[key])) for options in (raw, agreed))
-    return {key: agreed[key]} if now is not None and now == before else {}
+    previous, current = str(agreed.get(key, "")), settings.compaction_retention
+    if settings.compaction_mode == "periodic" and previous != current:
+        with contextlib.suppress(InvalidValueError):
+            if _history_seconds(previous) == _history_seconds(current):
+                return Settings.parse({**settings.raw, key: previous})
+    return settings
 
 
-def _before(raw: Raw, agreed: Raw) -> Settings | None:
+def _previous(raw: Raw, agreed: Raw) -> Settings | None:
     try:
         return Settings.parse({**raw, **agreed}) if agreed else None
     except SettingsError:
         return None
 
 
-def _assigned(raw: Raw, keys: Sequence[str]) -> str:
+def _assignments(raw: Raw, keys: Sequence[str]) -> str:
     return " ".join(f"{key}={shlex.quote(str(raw[key]))}" for key in keys)
 
 
 def _fingerprint(raw: Raw) -> str:
-    told = json.dumps({key: raw.get(key) for key in ETCD})
-    return hashlib.sha256(told.encode()).hexdigest()[:16]
+    text = json.dumps({key: raw.get(key) for key in ETCD})
+    return hashlib.sha256(text.encode()).hexdigest()[:16]
 
 
-def _refuse_shared_port(settings: Settings) -> None:
-    ports = {"port": settings.port, "peer-port": settings.peer_port}
-    ports["metrics-port"] = settings.metrics_port
-    for (one, first), (other, second) in itertools.combinations(ports.items(), 2):
-        if first == second:
-            raise SettingsError(f"{one} and {other} are both {first}: choose two ports")
+def _canonical(raw: Raw) -> Raw:
+    """Return the options with choices, and the durations that etcd reads, in canonical spelling.
+
+    A spelling that etcd itself understands is never changed. Units of different charm revisions
+    compare fingerprints of these texts, and a changed text restarts etcd.
+    """
+    result = dict(raw)
+    for key, words in CHOICES.items():
+        result[key] = _parse(raw, key, lambda text, words=words: choices.parse(text, words))
+    periodic = result["auto-compaction-mode"] == "periodic"
+    for key, convert in {
+        "auto-compaction-retention": _periodic_retention if periodic else _revision_retention,
+        "watch-progress-notify-interval": _watch_progress,
+    }.items():
+        result[key] = _parse(raw, key, convert)
+    return result
 
 
-def _scheduled(raw: Raw, key: str, read: Callable[[str], T]) -> T:
+def _text(raw: Raw, key: str) -> str:
+    return str(raw.get(key, "")).strip() or str(_FALLBACKS.get(key, ""))
+
+
+def _parse(raw: Raw, key: str, parser: Callable[[str], T]) -> T:
+    """Parse one option. Raise a SettingsError that names the option and its value."""
+    text = _text(raw, key)
     try:
-        return read(str(raw.get(key, "")))
+        return parser(text)
+    except InvalidValueError as error:
+        raise SettingsError(f"Invalid {key}={quote(text)}. {error}") from error
+
+
+def _integer(raw: Raw, key: str) -> int:
+    value, (low, high) = raw[key], RANGES[key]
+    number = value if isinstance(value, int) and not isinstance(value, bool) else -1
+    if low <= number <= high or (number == 0 and key in OFF):
+        return number
+    off = ", or 0 to turn it off" if key in OFF else ""
+    raise SettingsError(f"Invalid {key}={value}. Use a whole number from {low} to {high}{off}")
+
+
+def _cluster_name(raw: Raw) -> str:
+    name = _text(raw, "cluster-name")
+    try:
+        return name and catalogs.folder(cluster_name=name)
     except ValueError as error:
         raise SettingsError(str(error)) from error
 
 
-def _overlap(text: str) -> float:
-    return schedule.interval(text or "1d", "authority-overlap")  # "": before it was an option
-
-
-def _archived(raw: Raw, key: str, usual: str) -> float:
-    """Seconds of an option; what is usual where an earlier revision did not have it."""
-    return _scheduled(raw, key, lambda text: schedule.interval(text or usual, key, 1.0))
-
-
-def _number(raw: Raw, key: str) -> int:
-    value, (low, high) = raw[key], RANGES[key]
-    whole = value if isinstance(value, int) and not isinstance(value, bool) else -1
-    if low <= whole <= high or (whole == 0 and key in OFF):
-        return whole
-    none = ", or to 0 for none" if key in OFF else ""
-    raise SettingsError(f"{key} is {value}: set it to a whole number from {low} to {high}{none}")
-
-
-def _one_of(raw: Raw, key: str, choices: tuple[str, ...]) -> str:
-    value = str(raw[key])
-    if value not in choices:
-        words = f"{', '.join(choices[:-1])} or {choices[-1]}"
-        raise SettingsError(f"{key} is {value!r}: set it to {words}")
-    return value
-
-
-def _extra_sans(text: str) -> tuple[str, ...]:
-    words = tuple(dict.fromkeys(filter(None, re.split(r"[\s,]+", text))))
-    wrong = [each for each in words if not _is_san(_expanded(each, "etcd-0", "machine-0"))]
-    if wrong or len(words) > MOST_SANS:
-        which = f"has {wrong[0]!r}" if wrong else f"has {len(words)} names"
-        raise SettingsError(
-            f"certificate-extra-sans {which}: set it to at most {MOST_SANS} host names and "
-            "addresses, apart by spaces or commas; {unit} and {hostname} may stand in them"
-        )
-    return words
-
-
-def _expanded(san: str, unit: str, hostname: str) -> str:
-    return san.replace("{unit}", unit).replace("{hostname}", hostname)
-
-
-def _is_san(text: str) -> bool:
-    with contextlib.suppress(ValueError):
-        # A certificate cannot hold the interface of fe80::1%eth0: every hook would sign it anew.
-        return bool(ipaddress.ip_address(text.strip("[]"))) and "%" not in text
-    labels = text.removeprefix("*.").split(".")
-    numbers = all(label.isdigit() for label in labels)  # an address that is none
-    return len(text) <= 253 and not numbers and all(map(_WORD.fullmatch, labels))
-
-
-def _progress(raw: Raw) -> int:
-    text, (low, high) = str(raw["watch-progress-notify-interval"]), PROGRESS
-    seconds = _seconds(text)
-    if seconds is None or not low <= seconds <= high:
-        raise SettingsError(
-            f"watch-progress-notify-interval is {text!r}: set it to a time such as 5s or 10m, "
-            f"from {low}s to {high}s"
-        )
+def _up_to_a_year(text: str, least: int = 1) -> float:
+    seconds = durations.parse(text, bare_unit=1)
+    if seconds and not least <= seconds <= durations.YEAR:
+        raise InvalidValueError(f"Use a duration from {least}s to 365d, or 0")
     return seconds
 
 
-def _refuse_retention(settings: Settings) -> None:
-    text = settings.compaction_retention
-    if settings.compaction_mode == "revision":
-        if not _WHOLE.fullmatch(text) or int(text) > MOST_REVISIONS:
-            raise SettingsError(
-                f"auto-compaction-retention is {text!r}: with auto-compaction-mode revision, set "
-                f"it to a number of revisions up to {MOST_REVISIONS}, or to 0"
-            )
-        return
-    seconds = _history(text)
-    if seconds is None or seconds > LONGEST_HISTORY:
+def _archive_interval(text: str) -> float:
+    return 0.0 if durations.is_off(text) else _up_to_a_year(text)
+
+
+def _history_seconds(text: str) -> float:
+    return durations.parse(text, bare_unit=durations.HOUR)
+
+
+def _periodic_retention(text: str) -> str:
+    if durations.is_off(text):
+        return "0"
+    seconds = _history_seconds(text)
+    if seconds > LONGEST_HISTORY:
+        raise InvalidValueError(f"Use at most {LONGEST_HISTORY // 3600}h, or 0 to keep all history")
+    return _etcd_duration(text, seconds)
+
+
+def _revision_retention(text: str) -> str:
+    revisions = 0 if durations.is_off(text) else durations.whole_number(text)
+    if revisions is None or revisions > MOST_REVISIONS:
+        raise InvalidValueError("With auto-compaction-mode=revision, use a number of revisions")
+    return text if _ETCD_DURATION.fullmatch(text) else str(revisions)
+
+
+def _watch_progress(text: str) -> str:
+    seconds, (low, high) = durations.parse(text), PROGRESS
+    if not low <= seconds <= high:
+        raise InvalidValueError(f"Use a duration from {low}s to {durations.format_seconds(high)}")
+    return _etcd_duration(text, seconds)
+
+
+def _etcd_duration(text: str, seconds: float) -> str:
+    """Return a duration in etcd's syntax, which has no days and no spaces."""
+    if not seconds.is_integer():
+        raise InvalidValueError("Use a whole number of seconds")
+    if _ETCD_DURATION.fullmatch(text):
+        return text
+    return durations.format_seconds(seconds, days=False)
+
+
+def _retention_notice(raw: Raw, backups: schedule.Schedule) -> str:
+    """Validate `backup-retention`, and return a notice if its age cuts other rules short."""
+    retention = _parse(raw, "backup-retention", schedule.Retention.parse)
+    rules = retention.overridden(0.0 if backups.cron else backups.interval)
+    if not rules:
+        return ""
+    age = durations.format_seconds(retention.age)
+    return f"age={age} in backup-retention deletes backups that {' '.join(rules)} would keep"
+
+
+def _check_conflicts(settings: Settings) -> None:
+    """Raise SettingsError if two valid options cannot be combined."""
+    ports = {
+        "port": settings.port,
+        "peer-port": settings.peer_port,
+        "metrics-port": settings.metrics_port,
+    }
+    for (one, first), (other, second) in itertools.combinations(ports.items(), 2):
+        if first == second:
+            raise SettingsError(f"{one} and {other} are both {first}. Use different ports")
+    if problem := remote_settings.encryption_problem(settings.s3_encryption, settings.s3_kms_key):
+        raise SettingsError(f"Invalid s3-encryption or s3-kms-key-id: {problem}")
+    if settings.election_ms < 5 * settings.heartbeat_ms:  # etcd would not start
         raise SettingsError(
-            f"auto-compaction-retention is {text!r}: with auto-compaction-mode periodic, set it "
-            f"to hours such as 1, or a time such as 30m, up to {LONGEST_HISTORY // 3600}h, or to 0"
+            f"election-timeout={settings.election_ms} is less than five times "
+            f"heartbeat-interval={settings.heartbeat_ms}. Use at least {5 * settings.heartbeat_ms}"
         )
-
-
-def _history(text: str) -> int | None:
-    """Seconds of auto-compaction-retention with the mode periodic, whose numbers are hours."""
-    return int(text) * 3600 if _WHOLE.fullmatch(text) else _seconds(text)
-
-
-def _seconds(text: str) -> int | None:
-    """A time as etcd takes it, `1h30m`; None for anything else."""
-    if not _DURATION.fullmatch(text):
-        return None
-    parts = re.findall("([0-9]+)([hms])", text)
-    return sum(int(number) * _SECONDS[unit] for number, unit in parts)

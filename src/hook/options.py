@@ -1,8 +1,9 @@
-"""Etcd's options on their way to etcd: tried first, agreed on by all, put back where refused.
+"""Applies the options that etcd reads: checks them first, and reverts them if etcd rejects them.
 
-What all units run with is kept in the application's databag, and so is what etcd cannot start with
-on some unit, until Juju has other values or that unit can have it: no unit puts that in place
-meanwhile, and those that did go back.
+The leader records two things in the application databag: the options that all units last ran
+with, and any options that etcd cannot start with on some unit. While a rejection is recorded, no
+unit applies those options, and units that already did revert. It is cleared when the operator
+changes the options, or when the unit that rejected them can use them after all.
 """
 
 from __future__ import annotations
@@ -22,17 +23,20 @@ from hook import config as configs
 from machine import files, outside
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from hook import unit as units
     from relations import peers
 
 log = logging.getLogger(__name__)
 
 AGREED = "options"
-REFUSED = "refused-options"
-FAILED = files.MEMORY / "failed-options"  # fingerprint of those that etcd failed with in its turn
-RETRY = 60.0  # seconds until what could not be tried is tried again
+REFUSED = "refused-options"  # "FINGERPRINT REASON"
+REFUSED_BY = "refused-options-by"  # "FINGERPRINT UNIT"
+FAILED = files.MEMORY / "failed-options"  # fingerprint of options that failed at a restart
+RETRY = 60.0  # seconds before a configuration check that could not run is repeated
 _OPTIONS = (failures.FailureKind.ADDRESS, failures.FailureKind.OTHER)
-"""How etcd fails where its options may be why."""
+"""The kinds of start-up failure that new options can cause."""
 
 
 def read(
@@ -41,23 +45,23 @@ def read(
     application: str,
     own: views.Failure | None = None,
 ) -> configs.Settings:
-    """The configuration in use.
+    """Return the settings that this unit should use.
 
     Args:
-        raw: `config-get`'s answer.
+        raw: the output of `config-get`.
         peers: the peer relation.
-        application: its name.
-        own: what etcd just refused on this unit, and why.
+        application: the application's name.
+        own: a rejection by this unit's etcd that is not yet published.
 
     Raises:
-        configs.SettingsError: it cannot be used, and there is none of before.
+        configs.SettingsError: the options are unusable, and there are no previous ones.
         peers.PeerError: the peer relation cannot be read.
     """
     state = peers.state()
-    mark, _, why = state.get(REFUSED, "").partition(" ")
-    refused = {mark: why} if mark else {}
-    told = [unit.refused for unit in peers.units()]
-    refused |= {each.of: each.reason for each in (*told, own) if each}
+    fingerprint, _, reason = state.get(REFUSED, "").partition(" ")
+    refused = {fingerprint: reason} if fingerprint else {}
+    published = [unit.refused for unit in peers.units()]
+    refused |= {each.of: each.reason for each in (*published, own) if each}
     return configs.resolve(raw, _agreed(state.get(AGREED, "")), refused, application)
 
 
@@ -67,19 +71,19 @@ def _agreed(text: str) -> configs.Raw:
     try:
         return cast("configs.Raw", outside.json_object(text))
     except outside.OutsideError:
-        log.warning("what all units last ran with cannot be read")
+        log.warning("Ignoring the record of the previous options, because it is malformed")
         return {}
 
 
 def put_in_place(node: units.Node, *, told: bool) -> None:
-    """Put in place what etcd is to start with, or leave what is there where etcd refuses that.
+    """Write etcd's configuration, or keep the current one if etcd rejects the new options.
 
     Args:
         node: this unit.
-        told: nothing that etcd is told has changed but, perhaps, the options.
+        told: whether the options are the only part of the configuration that can have changed.
 
     Raises:
-        configs.SettingsError: there are no options of before.
+        configs.SettingsError: etcd rejects the options, and there are no previous ones.
     """
     if node.me.refused and node.me.refused.of != node.settings.wanted:
         node.me = dataclasses.replace(node.me, refused=None)
@@ -93,17 +97,17 @@ def put_in_place(node: units.Node, *, told: bool) -> None:
             node.try_options()
     except errors.OptionsError as error:
         if node.settings.fingerprint == node.me.options:
-            log.warning("etcd's configuration stays as it was: %s", error)
-            return  # it has these: something else has changed
-        log.warning("etcd cannot have these options: %s", error)
+            log.warning("Keeping etcd's current configuration: %s", error)
+            return  # etcd already runs with these options, so they are not the cause.
+        log.warning("etcd cannot start with the new options: %s", error)
         node.refuse_options(str(error))
         node.keep_configured()
     except errors.EtcdError as error:
         if not started:
             raise
-        log.warning("etcd's configuration could not be tried: %s", error)
+        log.warning("Cannot check etcd's new configuration, will retry: %s", error)
         if node.reread is not None:
-            # Else its peers are told of a port on which etcd does not listen.
+            # Revert the settings, or this unit would publish a port that etcd does not listen on.
             with contextlib.suppress(configs.SettingsError):
                 node.settings = node.reread(views.Failure(node.settings.fingerprint, str(error)))
         node.settings = dataclasses.replace(node.settings, problem=str(error))
@@ -111,10 +115,11 @@ def put_in_place(node: units.Node, *, told: bool) -> None:
 
 
 def try_again(node: units.Node) -> None:
-    """Take back this unit's refusal of options that etcd can have by now, since nobody else does.
+    """Check rejected options again, and withdraw this unit's rejection if they now pass.
 
-    Its database is smaller again, another etcd is installed, or a port is free. What etcd failed
-    with in its turn, after a trial that went well, would cost a restart each time.
+    The cause may be gone: the database has shrunk, etcd was upgraded, or a port is free. Options
+    that passed the check but failed at the restart are not retried, because every retry would
+    cost another restart.
     """
     used, wanted = node.settings, node.settings.refused
     if wanted is None or node.me.refused is None or _failed() == wanted.fingerprint:
@@ -124,7 +129,7 @@ def try_again(node: units.Node) -> None:
         node.try_options()
         node.me = dataclasses.replace(node.me, refused=None)
     except errors.EtcdError as error:
-        log.info("etcd still cannot have these options: %s", error)
+        log.info("etcd still cannot start with the new options: %s", error)
     finally:
         node.settings = used
 
@@ -137,11 +142,11 @@ def _failed() -> str:
 
 
 def judge(node: units.Node, wait: float) -> None:
-    """After a restart in this unit's turn: an etcd that fails with new options gets the old ones.
+    """Revert to the previous options if etcd failed at its rolling restart with new ones.
 
     Args:
         node: this unit.
-        wait: seconds for it to be ready with those.
+        wait: seconds to wait for etcd to be ready with the previous options.
     """
     if node.me.options in ("", node.settings.fingerprint):
         return
@@ -150,35 +155,64 @@ def judge(node: units.Node, wait: float) -> None:
     failure = failures.why_failed()
     if failure is None or failure.kind not in _OPTIONS:
         return
-    log.warning("etcd failed with new options, and gets those of before: %s", failure.sentence)
+    log.warning("Reverting the options, because etcd failed with them: %s", failure.sentence)
     files.write(FAILED, node.settings.fingerprint)
     try:
         node.refuse_options(failure.sentence)
     except configs.SettingsError as error:
-        log.warning("there are none of before: %s", error)
-        node.me = dataclasses.replace(node.me, refused=None)  # no unit would have any
+        log.warning("Cannot revert, because there are no previous options: %s", error)
+        # A published rejection would leave every unit without usable options.
+        node.me = dataclasses.replace(node.me, refused=None)
         return
     node.configure()
     service.restart(wait)
 
 
 def agree(node: units.Node, *, healthy: bool) -> None:
-    """Juju's leader: keep for all what every unit runs with, and what etcd cannot have.
+    """Record the options that all units run with, and any options that a unit rejected.
 
     Args:
-        node: this unit; nothing is kept where it does not lead.
-        healthy: all members are well.
+        node: this unit. Nothing is recorded unless it is the Juju leader.
+        healthy: whether all members are healthy.
     """
     if not node.leads:
         return
     used = node.settings
     living = [node.me, *(u for u in node.peers.units() if u.alive and u.name != node.unit)]
-    refused = {u.refused.of: u.refused.reason for u in living if u.refused}
-    mark, _, why = node.peers.state().get(REFUSED, "").partition(" ")
-    if used.wanted in refused:
-        node.peers.set_state(REFUSED, f"{used.wanted} {refused[used.wanted]}")
-    elif mark and (mark != used.wanted or any(why.endswith(f"({u.name})") for u in living)):
-        node.peers.set_state(REFUSED, "")  # Juju has others, or that unit has taken it back
+    _record_rejection(node.peers, used.wanted, living)
     same = all(u.options == used.fingerprint and not u.stale for u in living)
     if healthy and same and not used.problem:
         node.peers.set_state(AGREED, json.dumps(dict(used.raw), sort_keys=True))
+
+
+def _record_rejection(peers: peers.Peers, wanted: str, living: list[views.Unit]) -> None:
+    """Record or clear the rejection of the options with the fingerprint `wanted`.
+
+    A rejection outlives its unit. Otherwise, removing that unit would roll the options out.
+    """
+    for unit in sorted(living, key=lambda unit: unit.name):
+        if unit.refused and unit.refused.of == wanted:
+            peers.set_state(REFUSED, f"{wanted} {unit.refused.reason}")
+            peers.set_state(REFUSED_BY, f"{wanted} {unit.name}")
+            return
+    state = peers.state()
+    if REFUSED not in state and REFUSED_BY not in state:
+        return
+    outdated = state.get(REFUSED, "").partition(" ")[0] != wanted
+    withdrawn = _rejecting_unit(state) in (unit.name for unit in living)
+    if outdated or withdrawn:
+        peers.set_state(REFUSED, "")
+        peers.set_state(REFUSED_BY, "")
+
+
+def _rejecting_unit(state: Mapping[str, str]) -> str:
+    """Return the unit whose rejection is recorded.
+
+    A leader of an earlier charm revision neither writes nor clears `REFUSED_BY`. It names the
+    unit only at the end of the reason, as `(etcd/1)`.
+    """
+    fingerprint, _, reason = state.get(REFUSED, "").partition(" ")
+    recorded_for, _, unit = state.get(REFUSED_BY, "").partition(" ")
+    if recorded_for == fingerprint:
+        return unit
+    return reason.rpartition("(")[2].removesuffix(")")

@@ -61,9 +61,9 @@ def test_given_tls_1_3_as_the_lowest_when_asked_in_1_2_then_no_port_answers(clus
 @pytest.mark.parametrize(
     ("version", "told"),
     [
-        ((3, 4, 24), "etcd 3.4.24 cannot be kept to TLS1.3: 3.5.8, or 3.4.25, or later can"),
+        ((3, 4, 24), "3.4.25"),
         ((3, 4, 25), ""),
-        ((3, 5, 7), "etcd 3.5.7 cannot be kept to TLS1.3"),
+        ((3, 5, 7), "3.5.8"),
         ((3, 5, 8), ""),
         ((3, 6, 0), ""),
     ],

@@ -107,7 +107,7 @@ def test_given_a_port_of_the_systems_when_configured_then_the_options_own_senten
 ):
     before = cluster.everywhere(PID)
     cluster.juju.config("etcd", {"port": 443})
-    eventually(lambda: says(cluster, "port is 443: set it to a whole number from 1024"))
+    eventually(lambda: says(cluster, "port=443", "`juju config etcd port=2379`"))
     assert cluster.everywhere(PID) == before
     cluster.juju.config("etcd", reset="port")
     cluster.wait_healthy(3)

@@ -48,16 +48,7 @@ retentions = st.builds(
     ],
 )
 def test_given_an_interval_when_read_then_seconds(text, seconds):
-    assert schedule.interval(text) == seconds
-
-
-@pytest.mark.parametrize(
-    "text", ["", "1", "9s", "29s", "366d", "1 d", "1D", "-1s", "1.5h", "soon", "1h30m", "1y"]
-)
-def test_given_a_bad_interval_when_read_then_one_sentence(text):
-    with pytest.raises(schedule.ScheduleError) as caught:
-        schedule.interval(text)
-    assert repr(text) in str(caught.value)
+    assert schedule.Schedule.parse(text).interval == seconds
 
 
 @pytest.mark.parametrize(
@@ -66,7 +57,7 @@ def test_given_a_bad_interval_when_read_then_one_sentence(text):
         "last",
         "last=-1",
         "last=1 last=2",
-        "yearly=1",
+        "secondly=1",
         "age=1m",
         "age=x",
         "last=1d",

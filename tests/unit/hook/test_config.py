@@ -1,4 +1,4 @@
-"""The configuration: what is taken, and the one sentence for what is not."""
+"""Parsing of the charm's options, and their descriptions in config.yaml."""
 
 from __future__ import annotations
 
@@ -35,46 +35,133 @@ def test_given_a_long_election_timeout_when_no_quorum_answers_then_it_is_waited_
 
 
 @pytest.mark.parametrize(
-    ("change", "words"),
+    "change",
     [
-        ({"port": 443}, "port is 443: set it to a whole number from 1024 to 65535"),
-        ({"peer-port": 70000}, "peer-port is 70000"),
-        ({"metrics-port": 1}, "set it to a whole number from 1024 to 65535, or to 0 for none"),
-        ({"max-request-bytes": 20 << 20}, "max-request-bytes is 20971520"),
-        ({"max-txn-ops": 0}, "max-txn-ops is 0: set it to a whole number from 1 to 65536"),
-        ({"snapshot-count": True}, "snapshot-count is True"),
-        ({"watch-progress-notify-interval": "0s"}, "a time such as 5s or 10m, from 1s to 3600s"),
-        ({"watch-progress-notify-interval": "5"}, "watch-progress-notify-interval is '5'"),
-        ({"log-level": "error"}, "log-level is 'error': set it to debug, info or warn"),
-        ({"tls-min-version": "1.3"}, "tls-min-version is '1.3': set it to TLS1.2 or TLS1.3"),
-        ({"auto-compaction-retention": "9999999999h"}, "or a time such as 30m, up to 87600h"),
-        ({"auto-compaction-retention": "87601"}, "auto-compaction-retention is '87601'"),
-        ({"auto-compaction-retention": "1h1h87600h"}, "up to 87600h"),
-        (
-            {"auto-compaction-mode": "revision", "auto-compaction-retention": "9" * 18},
-            "a number of revisions up to 1000000000000",
-        ),
-        (
-            {"authority-overlap": "soon"},
-            "authority-overlap is 'soon': set it to a number with s, m",
-        ),
-        ({"port": 2380}, "port and peer-port are both 2380"),
-        ({"election-timeout": 499}, "election-timeout is 499 ms, under five heartbeats of 100 ms"),
-        ({"heartbeat-interval": 201}, "set it to 1005 or more"),
-        ({"quota-backend-bytes": -1}, "quota-backend-bytes is -1"),
-        ({"auto-compaction-mode": "daily"}, "set it to periodic or revision"),
-        ({"auto-compaction-retention": "soon"}, "auto-compaction-retention is 'soon'"),
-        (
-            {"auto-compaction-mode": "revision", "auto-compaction-retention": "1h"},
-            "auto-compaction-retention is '1h'",
-        ),
+        {"port": 0},
+        {"peer-port": 70000},
+        {"metrics-port": -1},
+        {"max-request-bytes": 20 << 20},
+        {"max-txn-ops": 0},
+        {"snapshot-count": True},
+        {"watch-progress-notify-interval": "0s"},
+        {"watch-progress-notify-interval": "5"},
+        {"watch-progress-notify-interval": "1.5s"},
+        {"log-level": "error"},
+        {"tls-min-version": "1.1"},
+        {"auto-compaction-retention": "9999999999h"},
+        {"auto-compaction-retention": "2562048"},
+        {"auto-compaction-retention": "soon"},
+        {"auto-compaction-retention": "1M"},
+        {"auto-compaction-mode": "revision", "auto-compaction-retention": str(2**63)},
+        {"auto-compaction-mode": "revision", "auto-compaction-retention": "1h"},
+        {"authority-overlap": "soon"},
+        {"authority-overlap": "29s"},
+        {"archive-retention": "1M"},
+        {"archive-retention": "off"},
+        {"archive-retention": "366d"},
+        {"backup-interval": "61 * * * *"},
+        {"backup-retention": "last=x"},
+        {"cluster-name": "a b"},
+        {"port": 2380},
+        {"election-timeout": 499},
+        {"heartbeat-interval": 201},
+        {"quota-backend-bytes": -1},
+        {"auto-compaction-mode": "daily"},
+        {"s3-kms-key-id": "key"},
+    ],
+    ids=str,
+)
+def test_invalid_value_names_its_option(change):
+    with pytest.raises(configs.SettingsError, match=list(change)[-1]) as caught:
+        configs.Settings.parse({**DEFAULTS, **change})
+    assert str(caught.value).isprintable()
+
+
+@pytest.mark.parametrize(
+    ("key", "typed", "clean"),
+    [
+        ("log-level", " INFO ", "info"),
+        ("log-level", "warning", "warn"),
+        ("tls-min-version", "TLSv1.3", "TLS1.3"),
+        ("tls-min-version", "1.3", "TLS1.3"),
+        ("tls-min-version", "tls 1.2", "TLS1.2"),
+        ("upgrade-policy", "None", "none"),
+        ("s3-encryption", "aes256", "AES256"),
+        ("certificate-key-type", "EC", "ec"),
+        ("auto-compaction-mode", "Revision", "revision"),
+        ("auto-compaction-retention", "7d", "168h"),
+        ("auto-compaction-retention", "1w", "168h"),
+        ("auto-compaction-retention", "1.5 hours", "1h30m"),
+        ("auto-compaction-retention", " 12\n", "12"),
+        ("auto-compaction-retention", "off", "0"),
+        ("watch-progress-notify-interval", "10 min", "10m"),
+        ("backup-interval", "@hourly", "1h"),
+        ("backup-interval", "off", "0"),
+        ("archive-interval", "off", "0"),
+        ("archive-retention", "7D", "7d"),
+        ("authority-overlap", "1 week", "7d"),
+        ("certificate-extra-sans", "[DNS:Etcd.lan., IP:10.0.0.1]", "etcd.lan 10.0.0.1"),
+        ("cluster-name", " Prod\n", "Prod"),
     ],
 )
-def test_given_a_value_that_cannot_be_used_when_parsed_then_one_sentence_says_so(change, words):
-    with pytest.raises(configs.SettingsError) as caught:
-        configs.Settings.parse({**DEFAULTS, **change})
-    assert words in str(caught.value)
-    assert "\n" not in str(caught.value)
+def test_variation_equals_clean_form(key, typed, clean):
+    one, other = (configs.Settings.parse({**DEFAULTS, key: text}) for text in (typed, clean))
+    assert one == other
+    assert one.fingerprint == other.fingerprint, "etcd would restart"
+
+
+def test_cron_schedule_sets_the_longest_gap_as_interval():
+    parsed = configs.Settings.parse({**DEFAULTS, "backup-interval": "0 6,12 * * *"})
+    assert (parsed.backup_cron, parsed.backup_interval) == ("0 6,12 * * *", 18 * 3600)
+
+
+def test_age_that_overrides_a_rule_gives_a_notice():
+    raw = {**DEFAULTS, "backup-retention": "daily=7 monthly=12 age=90d"}
+    settings = configs.resolve(raw, {}, {}, "etcd")
+    assert "monthly=12" in settings.notice
+    assert "daily" not in settings.notice
+    assert settings.problem == ""
+    assert configs.resolve(DEFAULTS, {}, {}, "etcd").notice == ""
+
+
+NEED_UNIT = pytest.mark.parametrize(
+    ("key", "number"), [("archive-retention", "7"), ("authority-overlap", "90")]
+)
+
+
+def seconds_of(settings: configs.Settings, key: str) -> float:
+    return getattr(settings, key.replace("-", "_"))
+
+
+@NEED_UNIT
+def test_number_without_unit_keeps_previous_value(key, number):
+    raw = {**DEFAULTS, key: number, "backup-interval": "2h"}
+    settings = configs.resolve(raw, {**DEFAULTS, key: "30d"}, {}, "db")
+    assert seconds_of(settings, key) == 30 * 86400
+    assert f"`juju config db {key}={number}d`" in settings.problem
+    assert settings.backup_interval == 7200, "other options still apply"
+
+
+@NEED_UNIT
+def test_number_without_unit_at_deployment_uses_default(key, number):
+    settings = configs.resolve({**DEFAULTS, key: number}, {}, {}, "etcd")
+    assert settings == configs.Settings()
+    assert key in settings.problem
+
+
+@NEED_UNIT
+def test_number_without_unit_already_in_use_does_not_block(key, number):
+    raw = {**DEFAULTS, key: number}
+    settings = configs.resolve(raw, raw, {}, "etcd")
+    assert (seconds_of(settings, key), settings.problem) == (int(number), "")
+    assert key in settings.notice
+
+
+@pytest.mark.parametrize("key", ["archive-retention", "authority-overlap"])
+@pytest.mark.parametrize(("text", "seconds"), [("0", 0), ("90s", 90), ("604800", 604800)])
+def test_unambiguous_duration_needs_no_confirmation(key, text, seconds):
+    settings = configs.resolve({**DEFAULTS, key: text}, DEFAULTS, {}, "etcd")
+    assert (seconds_of(settings, key), settings.problem, settings.notice) == (seconds, "", "")
 
 
 @given(st.integers(1, 100_000), st.integers(1, 100_000))
@@ -127,16 +214,14 @@ def test_given_extra_names_when_parsed_then_they_are_those_of_each_unit(text, na
 def test_given_extra_names_that_are_none_when_parsed_then_one_sentence_says_so(text):
     with pytest.raises(configs.SettingsError) as caught:
         configs.Settings.parse({**DEFAULTS, "certificate-extra-sans": text})
-    assert str(caught.value).startswith("certificate-extra-sans has ")
-    assert "set it to at most 32 host names and addresses" in str(caught.value)
+    assert "certificate-extra-sans" in str(caught.value)
     assert str(caught.value).isprintable()
 
 
 LIMITS = {
     **configs.RANGES,
     "watch-progress-notify-interval": configs.PROGRESS,
-    "auto-compaction-retention": (configs.LONGEST_HISTORY // 3600, configs.MOST_REVISIONS),
-    "backup-interval": (schedule.LEAST, schedule.MOST / 86400),
+    "backup-interval": (schedule.LEAST,),
 }
 
 
@@ -154,7 +239,7 @@ def test_given_an_option_that_counts_when_described_then_its_unit_or_its_choices
     chosen = ("log-level", "tls-min-version")
     if option["type"] != "int" and name not in (*LIMITS, *chosen):
         return
-    units = r"milliseconds|seconds|bytes|KiB per second|a number|TCP port|hours|one of"
+    units = r"milliseconds|seconds|bytes|KiB per second|number|TCP port|duration|one of"
     described = re.sub(r"\s+", " ", option["description"])
     assert re.search(units, described), described
 
@@ -163,7 +248,7 @@ def test_given_an_option_that_counts_when_described_then_its_unit_or_its_choices
 def test_given_a_number_when_at_its_bounds_then_taken_and_beyond_them_refused(name):
     low, high = configs.RANGES[name]
     for value in (low - 1, high + 1):
-        with pytest.raises(configs.SettingsError, match=f"^{name} is {value}: "):
+        with pytest.raises(configs.SettingsError, match=f"{name}={value}"):
             configs.Settings.parse({**DEFAULTS, name: value})
     for value in (low, high):
         other = {"election-timeout": 50_000} if name == "heartbeat-interval" else {}

@@ -119,10 +119,8 @@ def test_given_options_that_etcd_refuses_when_told_then_its_next_start_reads_tho
     with application.hook("etcd/1") as made:
         options.put_in_place(made, told=False)
         assert made.settings.peer_port == 2380
-        assert made.settings.problem == (
-            f"etcd cannot start with peer-port=2390: {TAKEN} (etcd/1); peer-port=2380 stays in "
-            "use: choose another value, or run `juju config etcd peer-port=2380`"
-        )
+        assert TAKEN in made.settings.problem
+        assert "`juju config etcd peer-port=2380`" in made.settings.problem
     assert application.text("etcd/1") == before
     assert application.told["etcd/1"].refused is not None
 
@@ -165,6 +163,38 @@ def test_given_a_refusal_when_its_unit_goes_then_it_stays_known_until_the_option
     assert options.REFUSED not in application.state
 
 
+def test_rejection_is_withdrawn_whatever_its_wording(application):
+    application.raw["max-txn-ops"] = 500
+    wanted = configs.Settings.parse(application.raw).fingerprint
+    unit = application.told["etcd/1"]
+    rejection = views.Failure(wanted, "too much (etcd/9)")
+    application.told["etcd/1"] = dataclasses.replace(unit, refused=rejection)
+    application.all_agree()
+    assert application.state[options.REFUSED_BY] == f"{wanted} etcd/1"
+    application.told["etcd/1"] = unit
+    application.all_agree()
+    assert application.state.keys() == {options.AGREED}
+
+
+@pytest.mark.parametrize("leftover", [{}, {options.REFUSED_BY: "0123456789abcdef etcd/2"}])
+@pytest.mark.parametrize(("unit", "stays"), [("etcd/1", False), ("etcd/9", True)])
+def test_rejection_recorded_by_earlier_revision_is_read(application, leftover, unit, stays):
+    application.raw["max-txn-ops"] = 500
+    wanted = configs.Settings.parse(application.raw).fingerprint
+    application.state |= {options.REFUSED: f"{wanted} too much (really) ({unit})", **leftover}
+    application.all_agree()
+    assert (options.REFUSED in application.state) is stays
+
+
+def test_number_without_unit_never_becomes_the_agreed_value(application):
+    application.raw["archive-retention"] = "7"
+    for _ in range(2):
+        application.all_agree()
+        with application.hook("etcd/1") as made:
+            assert made.settings.archive_retention == 7 * 86400
+            assert "archive-retention" in made.settings.problem
+
+
 def test_given_a_refusal_when_a_unit_is_added_then_it_starts_with_what_the_others_have(
     application,
 ):
@@ -185,11 +215,8 @@ def test_given_an_etcd_that_would_pass_over_an_option_when_told_then_it_is_refus
     with application.hook("etcd/1") as made:
         options.put_in_place(made, told=False)
         assert made.settings.tls_min_version == "TLS1.2"
-        assert made.settings.problem == (
-            "etcd cannot start with tls-min-version=TLS1.3: etcd 3.4.23 cannot be kept to TLS1.3: "
-            "3.5.8, or 3.4.25, or later can (etcd/1); tls-min-version=TLS1.2 stays in use: choose "
-            "another value, or run `juju config etcd tls-min-version=TLS1.2`"
-        )
+        assert "3.4.25" in made.settings.problem
+        assert "`juju config etcd tls-min-version=TLS1.2`" in made.settings.problem
     assert "tls-min-version" not in application.text("etcd/1")
 
 
@@ -257,7 +284,7 @@ def test_given_no_options_of_before_when_etcd_refuses_then_nothing_is_written(
     first.raw["max-txn-ops"] = 500
     first.problems["etcd/0"] = "it is too much"
     with (
-        pytest.raises(configs.SettingsError, match=r"it is too much.*nothing was changed: "),
+        pytest.raises(configs.SettingsError, match="it is too much"),
         first.hook("etcd/0") as made,
     ):
         options.put_in_place(made, told=False)
@@ -267,14 +294,11 @@ def test_given_no_options_of_before_when_etcd_refuses_then_nothing_is_written(
 def test_given_a_value_out_of_range_when_read_then_what_was_configured_before_stays_in_use(
     application,
 ):
-    application.raw |= {"port": 443, "backup-interval": "2h"}
+    application.raw |= {"port": 70000, "backup-interval": "2h"}
     with application.hook("etcd/2") as made:
         options.put_in_place(made, told=False)
         assert (made.settings.port, made.settings.backup_interval) == (2379, 3600.0)
-        assert made.settings.problem == (
-            "port is 443: set it to a whole number from 1024 to 65535; what was configured before "
-            "stays in use"
-        )
+        assert "port=70000" in made.settings.problem
     application.all_agree()
     assert json.loads(application.state[options.AGREED])["port"] == 2379
 
@@ -322,6 +346,7 @@ def test_given_a_port_that_cannot_be_tried_now_when_told_then_peers_hear_of_the_
         ("1", "1h", "periodic", True),
         ("1h30m", "90m", "periodic", True),
         ("0", "0h", "periodic", True),
+        ("168", "1 week", "periodic", True),
         ("1", "2h", "periodic", False),
         ("3600", "1h", "revision", False),
         ("1", "1h", "revision", False),

@@ -1,0 +1,28 @@
+"""Values that must be one of a few words."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from values.invalid import InvalidValueError
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+
+def parse(text: str, choices: Mapping[str, Sequence[str]]) -> str:
+    """Return the canonical spelling of a choice. Letter case and spaces are ignored.
+
+    Args:
+        text: the operator's input.
+        choices: each canonical spelling, with its aliases.
+
+    Raises:
+        InvalidValueError: the text matches no choice.
+    """
+    wanted = "".join(text.split()).lower()
+    for choice, aliases in choices.items():
+        if wanted in (spelling.lower() for spelling in (choice, *aliases)):
+            return choice
+    *others, last = (choice or "an empty value" for choice in choices)
+    raise InvalidValueError(f"Use {', '.join(others)} or {last}")

@@ -1,0 +1,82 @@
+"""Cron expressions with five fields, evaluated in UTC."""
+
+from __future__ import annotations
+
+import datetime
+import itertools
+import re
+from typing import TYPE_CHECKING
+
+from values.durations import DAY, YEAR
+from values.invalid import InvalidValueError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+_FIELDS = "minute hour day month weekday"
+# Gaps are measured from a fixed date, so that every unit and every hook gets the same result.
+_START = datetime.datetime(2024, 1, 1, tzinfo=datetime.timezone.utc).timestamp()
+_LEAP_CYCLE = 4 * YEAR + DAY
+
+
+def looks_like(text: str) -> bool:
+    """Return whether the text is meant as a cron expression rather than as a duration."""
+    words = text.split()
+    return "*" in text or (
+        len(words) >= 5 and all(re.fullmatch(r"[0-9,/-]+", word) for word in words[:2])
+    )
+
+
+def parse(text: str) -> str:
+    """Return the expression with single spaces between its fields.
+
+    Raises:
+        InvalidValueError: the expression is malformed, or never matches.
+    """
+    fields = text.split()
+    if fields and "=" in fields[0]:
+        raise InvalidValueError("Cron expressions are in UTC. Remove the time zone")
+    if len(fields) != 5:
+        raise InvalidValueError(f"A cron expression has five fields: {_FIELDS}")
+    expression = " ".join(fields)
+    if next(_runs(expression, _START), None) is None:
+        raise InvalidValueError("No date matches this cron expression")
+    return expression
+
+
+def next_run(expression: str, after: float) -> float:
+    """Return the first run of a parsed expression after a time. Both are Unix times."""
+    return next(_runs(expression, after))
+
+
+def longest_gap(expression: str) -> float:
+    """Return the longest time between two consecutive runs of a parsed expression, in seconds.
+
+    The times of day and the dates are independent, so they are enumerated separately: one day of
+    times, and four years of dates.
+    """
+    minute, hour, dates = expression.split(" ", 2)
+    times = list(
+        itertools.takewhile(
+            lambda run: run < _START + DAY, _runs(f"{minute} {hour} * * *", _START - 1)
+        )
+    )
+    between_dates = float(DAY)
+    if dates != "* * *":
+        for earlier, later in itertools.pairwise(_runs(f"0 0 {dates}", _START - 1)):
+            between_dates = max(between_dates, later - earlier)
+            if later > _START + _LEAP_CYCLE:
+                break
+    overnight = between_dates - (times[-1] - times[0])
+    return max([overnight, *(later - earlier for earlier, later in itertools.pairwise(times))])
+
+
+def _runs(expression: str, after: float) -> Iterator[float]:
+    import cronsim  # Most deployments use an interval, and never need it.
+
+    start = datetime.datetime.fromtimestamp(after, tz=datetime.timezone.utc)
+    try:
+        runs = cronsim.CronSim(expression, start)
+    except (cronsim.CronSimError, ValueError) as error:
+        raise InvalidValueError(f"{error} in the cron expression ({_FIELDS})") from error
+    return (run.timestamp() for run in runs)

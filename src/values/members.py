@@ -1,0 +1,46 @@
+"""References to etcd members: a member name, a unit name or a member ID."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING
+
+from values.invalid import AmbiguousValueError, InvalidValueError
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+
+def parse(text: str, names: Mapping[int, str]) -> int:
+    """Return the ID of the member that the text refers to.
+
+    A name or a hexadecimal ID, spelled as `member-list` prints it, takes precedence. Otherwise
+    the text may be a unit name, a name in other letter case, a hexadecimal ID in upper case or
+    with leading zeros, or a decimal ID as `etcdctl -w json` prints it.
+
+    Args:
+        text: the operator's input.
+        names: the name of each member by its ID. A member that never started has an empty name.
+
+    Raises:
+        AmbiguousValueError: the text fits several members.
+        InvalidValueError: the text fits no member.
+    """
+    text = text.strip()
+    for member, name in names.items():
+        if text and text in (name, f"{member:x}", f"0x{member:x}"):
+            return member
+    text = text.lower()
+    found = {m for m, name in names.items() if name and name.lower() == text.replace("/", "-")}
+    if re.fullmatch(r"(0x)?[0-9a-f]{1,32}", text):
+        found.add(int(text, 16))
+    if re.fullmatch(r"[0-9]{1,32}", text):
+        found.add(int(text))
+    found &= names.keys()
+    if len(found) == 1:
+        return found.pop()
+    if found:
+        ids = " or ".join(f"0x{member:x}" for member in sorted(found))
+        raise AmbiguousValueError(f"It fits several members. Write {ids}")
+    known = ", ".join(f"{name or 'unstarted'} ({member:x})" for member, name in names.items())
+    raise InvalidValueError(f"The members are {known}")

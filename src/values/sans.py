@@ -1,0 +1,66 @@
+"""Lists of subject alternative names (SANs): host names and IP addresses."""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+
+from values.invalid import InvalidValueError, quote
+
+MOST = 32
+_LABEL = re.compile(r"[A-Za-z0-9]([A-Za-z0-9_-]{0,61}[A-Za-z0-9])?")
+_COMMENT = re.compile(r"(?:^|(?<=\s))#.*")
+_TYPE = re.compile(r"\b(dns|ip)(?: address)?:[ \t]*", re.IGNORECASE)
+
+
+def parse(text: str) -> tuple[str, ...]:
+    """Return the names and addresses in a list, without duplicates.
+
+    Entries are separated by spaces or commas, or form a YAML list. An entry may have OpenSSL's
+    `DNS:` or `IP:` prefix, and a host name may end in a dot. The placeholders `{unit}` and
+    `{hostname}` are kept for `expand`.
+
+    A YAML parser cannot be used: it would read `{unit}` as a mapping and `*.lan` as an alias.
+
+    Raises:
+        InvalidValueError: an entry is malformed, or there are too many.
+    """
+    text = _TYPE.sub(lambda match: f"{match[1]}:", _COMMENT.sub("", text))
+    words = (word.strip("[]\"'") for word in re.split(r"[\s,]+", text))
+    entries = tuple(dict.fromkeys(_parse_entry(word) for word in words if word not in ("", "-")))
+    if len(entries) > MOST:
+        raise InvalidValueError(f"It has {len(entries)} entries. Use at most {MOST}")
+    return entries
+
+
+def expand(entry: str, unit: str, hostname: str) -> str:
+    """Return an entry with its placeholders filled in. The unit `etcd/0` becomes `etcd-0`."""
+    return entry.replace("{unit}", unit.replace("/", "-")).replace("{hostname}", hostname)
+
+
+def _parse_entry(word: str) -> str:
+    prefix = _TYPE.match(word)
+    kind = prefix[1].lower() if prefix else ""
+    value = word[prefix.end() :].strip("[]") if prefix else word
+    if kind != "dns" and _is_address(value):
+        return value
+    name = value.removesuffix(".")
+    if kind != "ip" and _is_host_name(expand(name, "etcd/0", "machine-0")):
+        return name.lower()
+    expected = {"dns": "a host name", "ip": "an IP address", "": "a host name or an IP address"}
+    raise InvalidValueError(f"{quote(word)} is not {expected[kind]}")
+
+
+def _is_address(text: str) -> bool:
+    try:
+        ipaddress.ip_address(text)
+    except ValueError:
+        return False
+    # A certificate cannot hold the zone of fe80::1%eth0, so every hook would issue it again.
+    return "%" not in text
+
+
+def _is_host_name(text: str) -> bool:
+    labels = text.removeprefix("*.").split(".")
+    mistyped_address = all(label.isdigit() for label in labels)
+    return len(text) <= 253 and not mistyped_address and all(map(_LABEL.fullmatch, labels))

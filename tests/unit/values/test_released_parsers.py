@@ -1,0 +1,246 @@
+"""Every value that a released commit accepted is still accepted, with the same meaning.
+
+The released parsers are imported from git, so these tests need a clone with history.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import importlib
+import io
+import pathlib
+import re
+import subprocess
+import sys
+import types
+import unittest.mock
+import zipfile
+
+import pytest
+import yaml
+from hypothesis import assume, example, given, settings
+from hypothesis import strategies as st
+
+from backup import moments, recorded, schedule
+from cluster import view
+from etcd import membership
+from hook import config
+from values import durations
+
+ROOT = pathlib.Path(__file__).parents[3]
+OPTIONS = yaml.safe_load((ROOT / "config.yaml").read_text())["options"]
+DEFAULTS = {key: option["default"] for key, option in OPTIONS.items() if "default" in option}
+NOW = 1_800_000_000.0
+MODULES = {
+    "1175b61": {"config": "settings", "membership": "etcd.membership"},
+    "efea249": {
+        "config": "hook.config",
+        "membership": "etcd.membership",
+        "recorded": "backup.recorded",
+    },
+}
+
+
+def load(commit: str, folder: pathlib.Path) -> types.SimpleNamespace:
+    """Import the parsers of a commit, and leave today's modules in `sys.modules`."""
+    command = ["git", "-C", str(ROOT), "archive", "--format=zip", "-0", commit, "src"]
+    archive = subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout
+    zipfile.ZipFile(io.BytesIO(archive)).extractall(folder)
+    names = {path.stem for path in (folder / "src").iterdir()}
+
+    def unload() -> dict[str, types.ModuleType]:
+        ours = [name for name in sys.modules if name.partition(".")[0] in names]
+        return {name: sys.modules.pop(name) for name in ours}
+
+    current = unload()
+    try:
+        with unittest.mock.patch.object(sys, "path", [str(folder / "src"), *sys.path]):
+            wanted = {"schedule": "backup.schedule", **MODULES[commit]}
+            modules = {key: importlib.import_module(name) for key, name in wanted.items()}
+    finally:
+        unload()
+        sys.modules.update(current)
+    assert all(str(module.__file__).startswith(str(folder)) for module in modules.values())
+    return types.SimpleNamespace(**modules)
+
+
+@pytest.fixture(scope="module")
+def releases(tmp_path_factory) -> dict[str, types.SimpleNamespace]:
+    return {commit: load(commit, tmp_path_factory.mktemp(commit)) for commit in MODULES}
+
+
+def joined(*parts: st.SearchStrategy[str]) -> st.SearchStrategy[str]:
+    return st.tuples(*parts).map("".join)
+
+
+def one_of(*texts: str) -> st.SearchStrategy[str]:
+    return st.sampled_from(texts)
+
+
+SPACE = one_of("", "", "", " ", "\t", "\n")
+NUMBER = st.one_of(
+    st.integers(0, 400).map(str),
+    st.integers(0, 10**6).map(str),
+    st.integers(0, 10**20).map(str),
+    one_of("007", "0" * 20 + "5", "\u0664\u0662"),
+)
+DURATION = joined(SPACE, NUMBER, SPACE, one_of("", *"smhdwSMHDW"), SPACE)
+GO_DURATION = NUMBER | st.lists(joined(NUMBER, one_of(*"hms")), min_size=1, max_size=3).map(
+    "".join
+)
+RULE = joined(one_of("last=", "count=", "hourly=", "daily=", "weekly=", "monthly="), NUMBER) | (
+    joined(one_of("age="), NUMBER, one_of("", *"hdw"))
+)
+RETENTION = joined(SPACE, st.lists(joined(RULE, one_of(" ", ",", " ,\n")), max_size=4).map("".join))
+SAN = one_of(
+    *("etcd.Example.com", "{unit}.lb", "{hostname}", "*.lan", "a_b", "dns", "ip", "ip.dns"),
+    *("10.0.0.1", "[10.0.0.2", "10.0.0.3]", "fd00::1", "[FD00::2]", "::1", "::ffff:10.0.0.1"),
+)
+STRINGS = {
+    "backup-interval": DURATION,
+    "backup-retention": RETENTION,
+    "archive-interval": DURATION | one_of(""),
+    "archive-retention": DURATION | one_of(""),
+    "authority-overlap": DURATION | one_of(""),
+    "auto-compaction-retention": GO_DURATION,
+    "watch-progress-notify-interval": GO_DURATION,
+    "certificate-extra-sans": st.lists(joined(SAN, one_of(" ", ",", "\n"))).map("".join),
+    "cluster-name": one_of("", "a", "Prod/etcd-1", "a.b_c"),
+    "log-level": one_of("debug", "info", "warn"),
+    "tls-min-version": one_of("TLS1.2", "TLS1.3"),
+    "upgrade-policy": one_of("patch", "minor", "none"),
+    "s3-encryption": one_of("", "AES256", " aws:kms "),
+}
+INTEGERS = {
+    key: st.integers(0, 70_000) | st.integers(0, 2**37)
+    for key, option in OPTIONS.items()
+    if option["type"] == "int"
+}
+
+
+def meaning(parsed, retention_class) -> dict:
+    """Return the settings in a form that does not depend on spelling."""
+    found = {f.name: getattr(parsed, f.name) for f in dataclasses.fields(parsed) if f.compare}
+    retention = dataclasses.asdict(retention_class.parse(parsed.backup_retention))
+    found["backup_retention"] = {
+        rule: min(value, durations.LONGEST) for rule, value in retention.items() if value
+    }
+    found["backup_interval"] = min(parsed.backup_interval, durations.LONGEST)
+    found["extra_sans"] = {san.strip("[]").lower() for san in found.get("extra_sans", ())}
+    return found
+
+
+def etcd_could_use(parsed) -> bool:
+    """Return whether etcd reads the retention correctly. It needs ASCII digits and 64 bits."""
+    text = parsed.compaction_retention
+    if not text.isascii():
+        return False
+    if parsed.compaction_mode == "revision":
+        return int(text) < 2**63
+    units = {"": 3600, "h": 3600, "m": 60, "s": 1}
+    seconds = sum(int(n) * units[unit] for n, unit in re.findall("([0-9]+)([hms]?)", text))
+    return seconds * 10**9 < 2**63
+
+
+def compare(release: types.SimpleNamespace, change: dict) -> bool:
+    """Assert that a refresh keeps the options' meaning. Return whether the release took them."""
+    raw = {**DEFAULTS, **change}
+    try:
+        before = release.config.Settings.parse(raw)
+    except release.config.SettingsError:
+        return False
+    if not etcd_could_use(before):
+        return False
+    agreed = getattr(before, "raw", {})  # 1175b61 recorded no options
+    after = config.resolve(raw, agreed, {}, "etcd")
+    assert after.problem == ""
+    old, new = meaning(before, release.schedule.Retention), meaning(after, schedule.Retention)
+    assert {name: new[name] for name in old} == old
+    if agreed:
+        assert after.fingerprint == before.fingerprint, "a refresh would restart etcd"
+    return True
+
+
+FIRST_OPTIONS = (
+    *("port", "peer-port", "metrics-port", "heartbeat-interval", "election-timeout"),
+    *("quota-backend-bytes", "auto-compaction-retention", "backup-interval", "backup-retention"),
+    *("backup-bandwidth", "cluster-name"),
+)
+
+
+@pytest.mark.parametrize(
+    ("commit", "key"),
+    [("1175b61", key) for key in FIRST_OPTIONS] + [("efea249", k) for k in (*STRINGS, *INTEGERS)],
+)
+def test_option_keeps_meaning(releases, commit, key):
+    accepted = []
+
+    @settings(max_examples=100 if key in STRINGS else 20)
+    @given({**STRINGS, **INTEGERS}[key])
+    @example(DEFAULTS[key])
+    def check(value):
+        accepted.append(compare(releases[commit], {key: value}))
+
+    check()
+    assert any(accepted)
+
+
+@pytest.mark.parametrize("commit", MODULES)
+@given(text=NUMBER)
+def test_revision_retention_keeps_meaning(releases, commit, text):
+    change = {"auto-compaction-mode": "revision", "auto-compaction-retention": text}
+    assume(compare(releases[commit], change))
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        *({"backup-interval": text} for text in ("1H", "15M", "1 h", "10s", "29", "400d")),
+        {"backup-retention": "last=9999999999"},
+        {"auto-compaction-retention": "100000h"},
+        {"auto-compaction-mode": "revision", "auto-compaction-retention": "9" * 18},
+        {"metrics-port": 900},
+        {"port": 443},
+    ],
+    ids=str,
+)
+def test_value_that_only_the_first_release_accepted_works_again(releases, change):
+    assert compare(releases["1175b61"], change)
+    assert not compare(releases["efea249"], change)
+
+
+ISO = st.builds(
+    lambda at, date, separator, clock, zone: at.strftime(date + separator + clock) + zone,
+    st.datetimes(datetime.datetime(1960, 1, 1), datetime.datetime(2027, 1, 1)),
+    one_of("%Y-%m-%d", "%Y%m%d", "%G-W%V-%u"),
+    one_of("T", "t", " ", "_", "-", "."),
+    one_of("%H", "%H:%M", "%H%M", "%H:%M:%S", "%H%M%S", "%H:%M:%S.%f", "%H%M%S,%f123"),
+    one_of("Z", "z", "+00:00", "-0330", "+09", "+05:45:30", " +01:00"),
+)
+
+
+@settings(max_examples=400)
+@given(text=ISO | joined(SPACE, NUMBER, SPACE, one_of(*"smhd"), one_of("", " ago", "\t ago ")))
+def test_time_keeps_meaning(releases, text):
+    old = releases["efea249"].recorded
+    try:
+        before = old.time_of(text, NOW)
+    except old.moments.MomentError:
+        return
+    assert recorded.time_of(text, NOW) == before
+
+
+def test_time_with_a_dot_for_a_colon_is_no_longer_misread():
+    with pytest.raises(moments.MomentError):
+        recorded.time_of("2026-12-27T12.30Z", NOW)
+
+
+@pytest.mark.parametrize("commit", MODULES)
+@given(ids=st.lists(st.integers(1, 40), min_size=1, max_size=5, unique=True), data=st.data())
+def test_member_keeps_meaning(releases, commit, ids, data):
+    """The IDs are small, so that one member's hexadecimal ID is often another's decimal ID."""
+    members = [view.Member(id=each, name=f"etcd-{each}", peer_urls=()) for each in ids]
+    form = data.draw(one_of("{:x}", "0x{:x}", "etcd-{}"))
+    text = form.format(data.draw(st.sampled_from(ids)))
+    assert membership.find(members, text) is releases[commit].membership.find(members, text)
