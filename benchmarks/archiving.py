@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 import archives
 import bucket
 
-from backup import archive
+from backup.pitr import archive
 from benchmarks import bench, steady, watching
 from benchmarks.bench import Cluster, Figure, say
 from machine import processes

@@ -20,7 +20,7 @@ import jubilant
 from cluster_under_test import Cluster
 
 from benchmarks import ROOT
-from etcd import client as clients
+from etcd.client.api import Client
 from tls import pem_files
 
 if TYPE_CHECKING:
@@ -158,7 +158,7 @@ def fill(cluster: Cluster, size: int, *, packs: bool = True) -> None:
     with tempfile.TemporaryDirectory() as folder:
         where = next(cluster.credentials(pathlib.Path(folder)).rglob("ca.crt")).parent
         urls = [f"https://{unit.public_address}:2379" for unit in cluster.units().values()]
-        with clients.Client(urls, tls(where), timeout=60) as online:
+        with Client(urls, tls(where), timeout=60) as online:
             for number in range(size // (MIB // 2)):
                 value = b"v" * (MIB // 2) if packs else os.urandom(MIB // 2)
                 online.put(f"fill/{number}", value)

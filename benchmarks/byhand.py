@@ -10,7 +10,7 @@ import tempfile
 from typing import TYPE_CHECKING
 
 from benchmarks import bench
-from etcd import client as clients
+from etcd.client.api import Client
 from tls import pem_files
 
 if TYPE_CHECKING:
@@ -58,10 +58,10 @@ class ByHand:
             members = {member.id: member.name for member in online.members().members}
             return members[online.leader() or 0].replace("-", "/")
 
-    def client(self) -> clients.Client:
+    def client(self) -> Client:
         """A client of it."""
         urls = [f"https://{address}:{CLIENT}" for address in self.addresses]
-        return clients.Client(urls, self.tls, timeout=5)
+        return Client(urls, self.tls, timeout=5)
 
     def etcdctl(self, unit: str, *addresses: str) -> str:
         """How etcdctl is called on a unit's machine to ask members, by default all."""

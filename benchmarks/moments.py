@@ -14,9 +14,10 @@ from typing import TYPE_CHECKING
 
 from benchmarks import ROOT, bench
 from benchmarks.bench import MIB, Figure, say
-from etcd import config as etcd_config
-from etcd import scratch, segment
-from etcd import snapshot as snapshots
+from etcd.changelog import segment
+from etcd.offline import snapshot
+from etcd.server import temporary
+from etcd.server.config import Initial
 from machine import processes
 from support import watch_messages
 
@@ -84,10 +85,10 @@ def measure() -> Iterator[Figure]:
 def _empty(folder: pathlib.Path) -> tuple[pathlib.Path, int, int]:
     """The snapshot of a cluster that nobody wrote to, its revision, and the cluster's ID."""
     folder.mkdir()
-    config = scratch.config("bench", folder, token="bench")
+    config = temporary.config("bench", folder, token="bench")
     founders = f"bench={config.advertise_peer_urls[0]}"
-    new = {"initial_cluster": founders, "initial": etcd_config.Initial.NEW}
-    member = scratch.start(dataclasses.replace(config, **new))
+    new = {"initial_cluster": founders, "initial": Initial.NEW}
+    member = temporary.start(dataclasses.replace(config, **new))
     try:
         with member.client() as online:
             member.await_healthy(online, lambda: None)
@@ -122,14 +123,14 @@ def _made(
     command = [sys.executable, "-c", _CHILD, str(ROOT / "src"), *words]
     done = subprocess.run(command, check=True, capture_output=True)
     took, peak = json.loads(done.stdout)
-    assert snapshots.verify(path).revision == revision
+    assert snapshot.verify(path).revision == revision
     return took, peak / MIB
 
 
 def _restored(path: pathlib.Path) -> float:
     """Seconds of etcd's own restore of a file, with its hash check."""
     began = time.monotonic()
-    snapshots.restore(
+    snapshot.restore(
         path, path.with_name("restored"), "bench", "bench=http://127.0.0.1:1", "bench",
         "http://127.0.0.1:1",
     )  # fmt: skip

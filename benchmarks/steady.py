@@ -21,7 +21,8 @@ from typing import TYPE_CHECKING
 import hpack
 
 from benchmarks import bench, watching
-from etcd import gateway, protowire
+from etcd import protowire
+from etcd.client import http_gateway
 
 if TYPE_CHECKING:
     import pathlib
@@ -97,7 +98,7 @@ class _Line:
 
     def __init__(self, url: str, tls: pem_files.TLSFiles) -> None:
         parts = urllib.parse.urlsplit(url)
-        context = gateway.context(tls.ca, tls.cert, tls.key)
+        context = http_gateway.context(tls.ca, tls.cert, tls.key)
         context.set_alpn_protocols(["h2"])
         assert parts.port, url
         plain = socket.create_connection((parts.hostname, parts.port))

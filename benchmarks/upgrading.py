@@ -19,9 +19,9 @@ from load import Load
 import errors
 from benchmarks import bench, byhand
 from benchmarks.bench import Cluster, Figure, say
-from cluster import upgrading
-from etcd import client as clients
-from etcd import downgrade
+from cluster.upgrade import rollout
+from etcd.client.api import Client
+from etcd.release import downgrade
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -88,7 +88,7 @@ def _ordinary(load: Load) -> Iterator[list[errors.EtcdError]]:
     """What fails for a client that has all endpoints, and turns to the next where one is away."""
     failed, ended = list[errors.EtcdError](), threading.Event()
 
-    def write(online: clients.Client) -> None:
+    def write(online: Client) -> None:
         while not ended.wait(0.05):
             try:
                 online.put("ordinary", "written")
@@ -96,7 +96,7 @@ def _ordinary(load: Load) -> Iterator[list[errors.EtcdError]]:
                 failed.append(error)
 
     with (
-        clients.Client(load.endpoints, load.tls) as online,
+        Client(load.endpoints, load.tls) as online,
         concurrent.futures.ThreadPoolExecutor(1) as pool,
     ):
         writes = pool.submit(write, online)
@@ -172,7 +172,7 @@ def _by_hand(hand: byhand.ByHand, program: str, *, lower: bool = False) -> float
         others = [unit for unit in hand.where if unit != leader]
         for unit in others:
             hand.switch(unit, program)
-            time.sleep(upgrading.STAYS)
+            time.sleep(rollout.STAYS)
         hand.move_leader(others[0])
         hand.switch(leader, program)
         return seconds()

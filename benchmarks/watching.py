@@ -12,7 +12,7 @@ import time
 from typing import TYPE_CHECKING
 
 from benchmarks import bench
-from etcd import client as clients
+from etcd.client.api import Client
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -46,7 +46,7 @@ class Writes:
     def __init__(self, cluster: Cluster, folder: pathlib.Path) -> None:
         where = next(cluster.credentials(folder).rglob("ca.crt")).parent
         urls = [f"https://{unit.public_address}:2379" for unit in cluster.units().values()]
-        self._online = clients.Client(urls, bench.tls(where), timeout=60)
+        self._online = Client(urls, bench.tls(where), timeout=60)
 
     @contextlib.contextmanager
     def timed(self, into: list[Write]) -> Iterator[None]:

@@ -19,8 +19,8 @@ ROOT = pathlib.Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT / "src"))
 
 import errors  # noqa: E402
-from cluster import versions  # noqa: E402
-from etcd import release  # noqa: E402
+from cluster.model import versions  # noqa: E402
+from etcd.release import tarball as release_tarball  # noqa: E402
 
 
 def make(tarball: pathlib.Path, sums: pathlib.Path, target: pathlib.Path) -> str:
@@ -38,8 +38,8 @@ def make(tarball: pathlib.Path, sums: pathlib.Path, target: pathlib.Path) -> str
         )
     with tempfile.TemporaryDirectory(dir=target.parent) as name:
         folder = pathlib.Path(name)
-        release.unpack(tarball, folder)
-        version = versions.dotted(release.check(folder))
+        release_tarball.unpack(tarball, folder)
+        version = versions.dotted(release_tarball.check(folder))
         if wrong := versions.outdated(version):
             raise errors.InstallError(
                 f"This release must not be published with the charm: {wrong}"

@@ -90,7 +90,7 @@ def options() -> Iterator[str]:
 
 def statuses() -> Iterator[str]:
     """Yield a section for each status reason."""
-    from cluster import reasons
+    from cluster.status import reasons
 
     for key, reason in reasons.REASONS.items():
         yield f"## {key}"
@@ -159,15 +159,16 @@ def _leaves(parser: argparse.ArgumentParser) -> list[argparse.ArgumentParser]:
 
 def metrics() -> Iterator[str]:
     """Yield a table of the charm's metrics, rendered from a state in which all are present."""
-    from backup import archive_status, keeper_files
-    from keeper import alarms, metrics
+    from backup import archiver_status, keeper_files
+    from keeper import metrics
+    from keeper.monitor import Sight
 
     settings = {"copy": "x", "archive_interval": 1.0, "certificates": {"peer": 0.0}}
     config = keeper_files.Config("", "", (), "", "", "", "", 0, "", "", 1.0, "", **settings)
     seen = metrics.Seen('etcd_server_version{server_version="3.6.0"} 1', 1, 0, {})
-    sight = alarms.Sight({"": True}, (), 1, 1)
+    sight = Sight({"": True}, (), 1, 1)
     status = keeper_files.Status(error="x", window_since=1.0)
-    archived = archive_status.Status(at=1.0)
+    archived = archiver_status.Status(at=1.0)
     text = metrics.render(
         config, status, seen, 0.0, sight=sight, reason="x", archived=archived, free=1
     )

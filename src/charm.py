@@ -18,14 +18,28 @@ if __name__ == "__main__":
 import ops
 
 import errors
-from cluster import view as views
-from etcd import data, service
-from hook import backups as unit_backups
-from hook import config as configs
-from hook import course, deployment, idle, launcher, notes, options, owner, packages, shown
-from hook import unit as units
-from machine import files, juju_exec, outside
-from relations import certificates, cos, databag, db, juju_units, peers, s3
+from cluster.model.view import Service
+from commands import actions
+from etcd.datadir import root as data_root
+from etcd.datadir.root import Root
+from etcd.server import service
+from hook import run, unit_status
+from hook.backups.manager import Backups
+from hook.context import config_rollout, deployment
+from hook.context import unit as unit_context
+from hook.context.local_state import Notes
+from hook.context.settings import SettingsError
+from hook.context.unit import Node
+from hook.lifecycle import admin_command, install, machine_owner
+from hook.lifecycle.machine_owner import ForeignError
+from hook.reconcile import fast_path
+from hook.reconcile.driver import StaysError
+from hook.unit_status import Shown
+from machine import files, juju_exec, untrusted
+from relations import certificates, cos, db, s3
+from relations.peer import goal_state
+from relations.peer.relation import Peers
+from relations.peer.schema import PeerError
 from tls import store
 
 
@@ -34,13 +48,13 @@ class EtcdCharm(ops.CharmBase):
 
     def __init__(self, framework: ops.Framework):
         super().__init__(framework)
-        outside.guard_logs()
-        self.peers = peers.Peers(self)
+        untrusted.guard_logs()
+        self.peers = Peers(self)
         self.certificates = certificates.Certificates(self)
         self.db = db.Db(self)
         self.s3 = s3.S3(self)
         self.cos = cos.Cos(self)
-        self._shown: shown.Shown | None = None
+        self._shown: Shown | None = None
         for event in (
             self.on.install,
             self.on.start,
@@ -67,9 +81,7 @@ class EtcdCharm(ops.CharmBase):
         framework.observe(self.on.secret_remove, self._on_secret_remove)
         framework.observe(self.on.collect_unit_status, self._on_collect_unit_status)
         framework.observe(framework.on.pre_commit, self._on_pre_commit)
-        if "JUJU_ACTION_NAME" in os.environ or launcher.RESTORE in os.environ:
-            from commands import actions  # costly, and most hooks run none
-
+        if "JUJU_ACTION_NAME" in os.environ or admin_command.RESTORE in os.environ:
             self.actions = actions.Actions(self, self)
 
     # Events
@@ -78,39 +90,39 @@ class EtcdCharm(ops.CharmBase):
         if isinstance(event, ops.StorageAttachedEvent) and not self.peers.related:
             return  # before `install`
         try:
-            fresh = owner.claim(self._me(), lambda: self.peers.told)
-        except owner.ForeignError as error:
-            self._shown = shown.fault(error)
+            fresh = machine_owner.claim(self._me(), lambda: self.peers.told)
+        except ForeignError as error:
+            self._shown = unit_status.fault(error)
             return
         if isinstance(event, ops.UpdateStatusEvent) and self._check_idle():
             return
-        idle.forget()
+        fast_path.forget()
         if isinstance(event, ops.RemoveEvent):
-            self._shown = shown.Shown("", "maintenance", packages.remove(self._me()))
+            self._shown = Shown("", "maintenance", install.remove(self._me()))
             return
         try:
             if isinstance(event, ops.InstallEvent):
-                with contextlib.suppress(databag.PeerError):  # said below: packages go in first
+                with contextlib.suppress(PeerError):  # said below: packages go in first
                     self.peers.ensure_authorities()  # the others want them in their next hook
-            if fresh or packages.wanted(event):
-                packages.ensure(self, event, fresh)
+            if fresh or install.wanted(event):
+                install.ensure(self, event, fresh)
             if isinstance(event, ops.StorageDetachingEvent) and not self.peers.dying:
                 self._detach(event.storage.full_id)
             elif self.peers.related:
                 self._reconcile(event)
-        except tuple(shown.FAULTS) as error:
-            self._shown = shown.fault(error)
+        except tuple(unit_status.FAULTS) as error:
+            self._shown = unit_status.fault(error)
             self._look_again(event, error)
-        if problem := packages.problem():
-            idle.forget()  # there is something left to do
+        if problem := install.problem():
+            fast_path.forget()  # there is something left to do
             if self._shown is None or self._shown.status == "active" or not service.installed():
-                self._shown = shown.Shown("packages", "blocked", problem)
+                self._shown = Shown("packages", "blocked", problem)
 
     def _check_idle(self) -> bool:
         """Run the quick periodic checks; return whether the unit is healthy and unchanged."""
-        packages.restart_outdated_keeper()
-        if message := idle.still():
-            self._shown = shown.Shown("healthy", "active", message)
+        install.restart_outdated_keeper()
+        if message := fast_path.still():
+            self._shown = Shown("healthy", "active", message)
         return bool(message)
 
     def _detach(self, storage: str) -> None:
@@ -140,22 +152,20 @@ class EtcdCharm(ops.CharmBase):
         Raises:
             reconcile.StaysError: the others may lose their quorum with the member.
         """
-        if isinstance(error, (configs.SettingsError, owner.ForeignError)):
+        if isinstance(error, (SettingsError, ForeignError)):
             return
         with contextlib.suppress(errors.EtcdError):
-            juju_exec.wake(units.WAKE_LONGEST, self.unit.name, self.charm_dir)
+            juju_exec.wake(unit_context.WAKE_LONGEST, self.unit.name, self.charm_dir)
         if isinstance(event, ops.UpdateStatusEvent):
             return
         try:
             leaves = self.peers.dying and self.peers.planned() > 0
-            needed = leaves and service.state() is views.Service.RUNNING
-        except (databag.PeerError, errors.EtcdError):
-            needed = juju_units.is_removed(self.unit.name)
+            needed = leaves and service.state() is Service.RUNNING
+        except (PeerError, errors.EtcdError):
+            needed = goal_state.is_removed(self.unit.name)
         if needed:
-            from hook import reconcile  # costly, and most ticks do not come here
-
-            self.unit.status = ops.BlockedStatus(shown.fault(error).printable)
-            raise reconcile.StaysError(str(error)) from error
+            self.unit.status = ops.BlockedStatus(unit_status.fault(error).printable)
+            raise StaysError(str(error)) from error
 
     def _reconcile(self, event: ops.EventBase) -> None:
         node = self.node()
@@ -166,14 +176,14 @@ class EtcdCharm(ops.CharmBase):
 
     def reconcile(
         self,
-        node: units.Node,
+        node: Node,
         recover: str | None = None,
         *,
         event: ops.EventBase | None = None,
     ) -> None:
         """Bring everything in line that an event may have moved, see `hook.course`."""
-        self._shown = course.run(self, node, recover, event=event)
-        packages.report_version(self.unit)
+        self._shown = run.run(self, node, recover, event=event)
+        install.report_version(self.unit)
 
     def _on_secret_remove(self, event: ops.SecretRemoveEvent) -> None:
         """Have Juju forget keys that were replaced, and that no unit reads any more.
@@ -194,7 +204,7 @@ class EtcdCharm(ops.CharmBase):
 
     # Parts
 
-    def node(self) -> units.Node:
+    def node(self) -> Node:
         """This unit's parts, as they are now.
 
         Raises:
@@ -203,40 +213,40 @@ class EtcdCharm(ops.CharmBase):
             peers.PeerError: the peer relation cannot be read.
             errors.DataError: this unit's storage, or the disk of its data, is not mounted.
         """
-        owner.check(self._me(), lambda: self.peers.told)
+        machine_owner.check(self._me(), lambda: self.peers.told)
         attached = [storage.location for storage in self.model.storages["data"]]
-        noted = notes.Notes(self.unit.name)
+        noted = Notes(self.unit.name)
         mounted = noted.storage(attached[0]) if attached else None
         if not attached:
             noted.await_disk(service.DATA_ROOT)
-        root, storage = data.place(service.DATA_ROOT, mounted)
+        root, storage = data_root.place(service.DATA_ROOT, mounted)
         config = deployment.effective_config(
             self.config, self.peers, self.certificates.relation_id
         )
-        node = units.Node(
+        node = Node(
             unit=self.unit.name,
-            root=data.Root(root),
+            root=Root(root),
             storage=storage,
             peers=self.peers,
-            settings=options.read(config, self.peers, self.app.name),
+            settings=config_rollout.read(config, self.peers, self.app.name),
             certificates=store.Store(),
             charm_dir=self.charm_dir,
             me=self.peers.me(),
         )
         node.outside = self.certificates.related
         node.say = lambda text: setattr(self.unit, "status", ops.MaintenanceStatus(text))
-        node.reread = lambda own: options.read(config, self.peers, self.app.name, own)
+        node.reread = lambda own: config_rollout.read(config, self.peers, self.app.name, own)
         node.remote = lambda detail: self.backups(node).holding(detail)
         node.origin = lambda: self.backups(node).origin()
         return node
 
-    def backups(self, node: units.Node) -> unit_backups.Backups:
+    def backups(self, node: Node) -> Backups:
         """Where this application's backups go."""
         s3 = self.s3.choice(node.settings.s3_encryption, node.settings.s3_kms_key)
-        return unit_backups.Backups.of(self, node, s3)
+        return Backups.of(self, node, s3)
 
-    def _me(self) -> owner.Owner:
-        return owner.Owner(self.model.uuid, self.model.name, self.app.name, self.unit.name)
+    def _me(self) -> machine_owner.Owner:
+        return machine_owner.Owner(self.model.uuid, self.model.name, self.app.name, self.unit.name)
 
 
 if __name__ == "__main__":

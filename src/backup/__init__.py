@@ -1,1 +1,1 @@
-"""Backups: what leaves the machine, its catalog, its schedule, its proof and its way back."""
+"""Backups: taking, storing, verifying and restoring them."""

@@ -14,18 +14,22 @@ from typing import TYPE_CHECKING
 
 import errors
 import frozen
-from backup import catalog as catalogs
-from backup import compression, proof, source, worker
-from backup import manifest as manifests
-from etcd import bolt, live_pages, responses
-from etcd import snapshot as snapshots
-from machine import outside
+from backup import source, verify, worker
+from backup.catalog import compression
+from backup.catalog import manifest as backup_manifest
+from backup.catalog.manifest import Manifest
+from backup.catalog.repository import Catalog
+from cluster.model.view import Member
+from etcd.client import responses
+from etcd.client.api import Client
+from etcd.offline import snapshot as etcd_snapshot
+from etcd.storage import bbolt, bbolt_compact
+from etcd.storage.bbolt import FormatError
+from machine import untrusted
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
-    from cluster import view as views
-    from etcd import client as clients
 
 LOCK = pathlib.Path("/run/etcd-charm/member.lock")
 """In a directory of root's: nobody else can hold it, or lead it elsewhere."""
@@ -94,10 +98,10 @@ def not_defragmented(wait: float = 0.0) -> Generator[None]:
         yield
 
 
-def alone_on(name: str) -> Callable[[views.Member], contextlib.AbstractContextManager[bool]]:
+def alone_on(name: str) -> Callable[[Member], contextlib.AbstractContextManager[bool]]:
     """`member_alone` for this unit's member, by its name; others are not locked from here."""
 
-    def alone(member: views.Member) -> contextlib.AbstractContextManager[bool]:
+    def alone(member: Member) -> contextlib.AbstractContextManager[bool]:
         return member_alone() if member.name == name else contextlib.nullcontext(True)
 
     return alone
@@ -112,9 +116,9 @@ def _locked(file: int, shared: bool = False) -> bool:
 
 
 def create_backup(
-    client: clients.Client,
+    client: Client,
     cluster: worker.Cluster,
-    catalog: catalogs.Catalog,
+    catalog: Catalog,
     workdir: pathlib.Path,
     about: About,
     pace: float = 0.0,
@@ -122,7 +126,7 @@ def create_backup(
     lock: pathlib.Path = LOCK,
     patience: float = 600.0,
     compact: bool = False,
-) -> manifests.Manifest:
+) -> Manifest:
     """Take a snapshot of one member and store it, packed where that pays.
 
     Args:
@@ -166,10 +170,10 @@ def create_backup(
             stored = folder / "packed"
             found = compression.pack(snapshot.path, stored, method)
             snapshot.path.unlink()
-        name = manifests.new_id(taken_at, about.generation, facts.revision)
-        manifest = manifests.Manifest(
+        name = backup_manifest.new_id(taken_at, about.generation, facts.revision)
+        manifest = Manifest(
             id=name,
-            file=name + manifests.SUFFIXES[method],
+            file=name + backup_manifest.SUFFIXES[method],
             cluster_id=status.cluster_id,
             generation=about.generation,
             token=about.token,
@@ -184,7 +188,7 @@ def create_backup(
             compression=method,
             keys=0,
             # Whoever may add members names them as they like; no manifest is read with such names.
-            members=tuple(outside.printable(member.name, 256) for member in members),
+            members=tuple(untrusted.printable(member.name, 256) for member in members),
             taken_by=about.unit,
             taken_at=taken_at,
             duration=0.0,
@@ -226,7 +230,7 @@ def _sweep(workdir: pathlib.Path) -> None:
         with contextlib.suppress(OSError), _held(stale) as alone:
             if alone:
                 for place in stale.iterdir():
-                    proof.clear(place)  # some of it may be another user's
+                    verify.clear(place)  # some of it may be another user's
                 shutil.rmtree(stale, ignore_errors=True)
 
 
@@ -274,7 +278,7 @@ class _Told:
 
 
 def _snapshot(
-    client: clients.Client, take: Callable[[], responses.Download]
+    client: Client, take: Callable[[], responses.Download]
 ) -> tuple[responses.Download, _Facts]:
     """A snapshot that holds at least all that was committed when it was asked for."""
     floor = client.revision()
@@ -295,10 +299,10 @@ def _without_free_pages(
     """The snapshot with its live pages alone, or as it is where that would not be the same."""
     live = snapshot.path.with_name("live.db")
     try:
-        size, sha256 = live_pages.copy(snapshot.path, live)
-        if snapshots.examine(live) != snapshots.examine(snapshot.path):
+        size, sha256 = bbolt_compact.copy(snapshot.path, live)
+        if etcd_snapshot.examine(live) != etcd_snapshot.examine(snapshot.path):
             raise errors.BadHashError("without them it has another checksum")
-    except (bolt.FormatError, errors.EtcdError) as error:
+    except (FormatError, errors.EtcdError) as error:
         live.unlink(missing_ok=True)
         if say:
             say(f"the backup keeps the free pages of the database: {error}")
@@ -309,12 +313,12 @@ def _without_free_pages(
 
 def _read(path: pathlib.Path) -> _Facts:
     try:
-        with bolt.File(path) as file:
+        with bbolt.File(path) as file:
             version = file.get(file.bucket(b"meta"), b"storageVersion") or b""
             storage = version.decode(errors="replace")
-            carries, compacted = snapshots.carries(file), bolt.compacted(file)
+            carries, compacted = etcd_snapshot.carries(file), bbolt.compacted(file)
             return _Facts(
-                bolt.revision(file), storage, carries, compacted, bolt.auth_revision(file)
+                bbolt.revision(file), storage, carries, compacted, bbolt.auth_revision(file)
             )
     except (OSError, ValueError) as error:
         raise errors.BadHashError(f"the snapshot taken cannot be read: {error}") from error

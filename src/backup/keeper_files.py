@@ -8,11 +8,16 @@ import pathlib
 from typing import TYPE_CHECKING
 
 import frozen
-from backup import catalog as catalogs
-from backup import claimant as claimants
-from backup import listing as listings
-from backup import rclone, rclone_errors, remote_settings, schedule, seal
-from machine import codec, files, outside
+from backup import schedule
+from backup.catalog import listing
+from backup.catalog.repository import Catalog
+from backup.catalog.signing import Keys
+from backup.catalog.write_access import Claimant
+from backup.remote import error_map, rclone
+from backup.remote.error_map import RemoteError
+from backup.remote.settings import Settings
+from machine import codec, files, untrusted
+from machine.untrusted import OutsideError
 from tls import pem_files
 
 if TYPE_CHECKING:
@@ -45,7 +50,7 @@ _REMEMBERED = 86400.0  # seconds that a foreign hand on the keeper's key is told
 def reason() -> str:
     """The key in `reasons.REASONS` of what this unit shows, "" where that is not known."""
     with contextlib.suppress(OSError):
-        return outside.printable(REASON.read_text(), 40)
+        return untrusted.printable(REASON.read_text(), 40)
     return ""
 
 
@@ -151,7 +156,7 @@ class Config:
         """
         try:
             return _CONFIG.read_json(text)
-        except outside.OutsideError as error:
+        except OutsideError as error:
             raise ValueError(f"the keeper's configuration cannot be used: {error}") from error
 
     @classmethod
@@ -175,14 +180,14 @@ class Config:
             rclone_errors.RemoteError: there is none, or its settings cannot be read.
         """
         if not self.remote:
-            raise rclone_errors.RemoteError(rclone_errors.Kind.CONFIG, NO_REMOTE)
+            raise RemoteError(error_map.Kind.CONFIG, NO_REMOTE)
         try:
             text = pathlib.Path(self.remote).read_text()
         except OSError as error:
-            raise rclone_errors.RemoteError(
-                rclone_errors.Kind.CONFIG, f"{self.remote} cannot be read: {error.strerror}"
+            raise RemoteError(
+                error_map.Kind.CONFIG, f"{self.remote} cannot be read: {error.strerror}"
             ) from error
-        return rclone.Remote(remote_settings.Settings.from_json(text))
+        return rclone.Remote(Settings.from_json(text))
 
     def copy_root(self) -> rclone.Remote | None:
         """The remote for copies of backups, None where there is none.
@@ -192,35 +197,31 @@ class Config:
         """
         return dataclasses.replace(self, remote=self.copy).root() if self.copy else None
 
-    def seals(self) -> seal.Keys:
+    def seals(self) -> Keys:
         """The application's keys for manifests, none before it has any.
 
         Raises:
             rclone_errors.RemoteError: they cannot be read: what is written without is nobody's.
         """
-        found = keys(pathlib.Path(self.keys)) if self.keys else seal.Keys()
+        found = keys(pathlib.Path(self.keys)) if self.keys else Keys()
         if self.keys and not found:
-            raise rclone_errors.RemoteError(
-                rclone_errors.Kind.CONFIG, f"{self.keys} with the backups' keys cannot be read"
+            raise RemoteError(
+                error_map.Kind.CONFIG, f"{self.keys} with the backups' keys cannot be read"
             )
         return found
 
-    def catalog(
-        self, remote: rclone.Remote, cache: pathlib.Path | None = None
-    ) -> catalogs.Catalog:
+    def catalog(self, remote: rclone.Remote, cache: pathlib.Path | None = None) -> Catalog:
         """The cluster's folder on a remote.
 
         Raises:
             rclone_errors.RemoteError: as for `seals`.
         """
-        return catalogs.Catalog(remote, self.folder, cache, self.seals())
+        return Catalog(remote, self.folder, cache, self.seals())
 
     @property
-    def claimant(self) -> claimants.Claimant:
+    def claimant(self) -> Claimant:
         """Who wants to write there."""
-        return claimants.Claimant(
-            self.application, self.model, self.model_uuid, self.token, self.continues
-        )
+        return Claimant(self.application, self.model, self.model_uuid, self.token, self.continues)
 
     @property
     def tls(self) -> pem_files.TLSFiles:
@@ -353,7 +354,7 @@ class Status:
             return f"Backups are not taken: {self.foreign}"
         if self.newest_at > now + schedule.SKEW:
             return (
-                f"The newest backup lies {listings.duration(self.newest_at - now)} in the future: "
+                f"The newest backup lies {listing.duration(self.newest_at - now)} in the future: "
                 f"set the clock of this unit, or of the one that took {self.newest}"
             )
         covered = self.covered_at(now)
@@ -385,7 +386,7 @@ class Status:
             text += f", {lag} revisions behind" if lag else ", nothing was written since"
         proven = f"{_age(now, self.proven_at)} old" if self.proven else "none"
         text += (
-            f"; newest proven {proven}; at most {listings.duration(self.worst_case)} can be lost"
+            f"; newest proven {proven}; at most {listing.duration(self.worst_case)} can be lost"
         )
         return "; ".join([text, *self._remarks(now)])
 
@@ -437,19 +438,19 @@ def write(path: pathlib.Path, text: str) -> None:
     part.replace(path)
 
 
-def keys(path: pathlib.Path = KEYS) -> seal.Keys:
+def keys(path: pathlib.Path = KEYS) -> Keys:
     """The keys that the charm wrote there; none where they cannot be read."""
     try:
-        return seal.Keys.from_json(path.read_text())
+        return Keys.from_json(path.read_text())
     except (OSError, ValueError):
-        return seal.Keys()
+        return Keys()
 
 
 def _age(now: float, at: float) -> str:
     """How old something is; a time in the future is a fault, and no age."""
     if at > now + schedule.SKEW:
-        return f"{listings.duration(at - now)} in the future (a clock is wrong), not"
-    return listings.duration(max(now - at, 0.0))
+        return f"{listing.duration(at - now)} in the future (a clock is wrong), not"
+    return listing.duration(max(now - at, 0.0))
 
 
 _TOLD = codec.Form(told=True, count=100_000)  # a problem for each object of a remote

@@ -11,7 +11,7 @@ import re
 from typing import TYPE_CHECKING
 
 import frozen
-from values import cron as cron_expressions
+from values import cron as values_cron
 from values import durations
 from values.invalid import InvalidValueError, quote
 
@@ -65,9 +65,9 @@ class Schedule:
         """
         if durations.is_off(text):
             return cls(0.0)
-        if cron_expressions.looks_like(text):
-            expression = cron_expressions.parse(text)
-            return cls(cron_expressions.longest_gap(expression), expression)
+        if values_cron.looks_like(text):
+            expression = values_cron.parse(text)
+            return cls(values_cron.longest_gap(expression), expression)
         # `15M` has always meant minutes in this option.
         seconds = durations.parse(text, bare_unit=1, months_in="")
         if 0 < seconds < LEAST:
@@ -117,7 +117,7 @@ def due(last: float | None, every: float, seed: str, cron: str = "") -> float | 
     if last is None:
         return 0.0
     if cron:
-        return cron_expressions.next_run(cron, last)
+        return values_cron.next_run(cron, last)
     digest = hashlib.sha256(f"{seed} {last}".encode()).digest()
     share = int.from_bytes(digest[:4], "big") / 2**32
     return last + every * (1 - _JITTER * share)

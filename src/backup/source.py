@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import dataclasses
-from typing import TYPE_CHECKING
 
-from cluster import queries
-from cluster import view as views
-from etcd import consistency, fault_reports
-
-if TYPE_CHECKING:
-    from backup import worker
-    from etcd import responses
+from backup import worker
+from cluster.analysis import queries
+from cluster.model.view import Fault
+from etcd.client import responses
+from etcd.faults import consistency, fault_reports
 
 
 def restrict(cluster: worker.Cluster, membership: responses.Membership) -> worker.Cluster:
@@ -25,12 +22,12 @@ def restrict(cluster: worker.Cluster, membership: responses.Membership) -> worke
         consistency.DivergedError: members hold different data, and none is known to be right.
     """
     report = fault_reports.read(fault_reports.DATA)
-    fault = report.fault if membership.by_id(report.member_id) else views.Fault.NONE
+    fault = report.fault if membership.by_id(report.member_id) else Fault.NONE
     diverged = {m.id for m in membership.members if m.diverged}
-    if fault is views.Fault.DIVERGED:
+    if fault is Fault.DIVERGED:
         diverged.add(report.member_id)
     good = [m for m in membership.members if queries.counts_for_quorum(m) and m.id not in diverged]
-    if membership.disputed or fault is views.Fault.DISPUTED or (diverged and not good):
+    if membership.disputed or fault is Fault.DISPUTED or (diverged and not good):
         raise consistency.DivergedError(
             "No backup was taken: the members hold different data, and no majority shows which "
             "is right. Run the `health` action for details"

@@ -21,18 +21,21 @@ from typing import TYPE_CHECKING, Any
 
 import errors
 import frozen
-from backup import manifest as manifests
-from backup import proof, rclone_errors
-from etcd import client as clients
-from etcd import responses
+from backup import keeper_files, schedule, verify
+from backup.catalog.manifest import Manifest
+from backup.remote import error_map
+from backup.remote.error_map import RemoteError
+from backup.restore import fetch
+from backup.verify import HinderedError, Limits, Proof, ProofError
+from etcd.changelog import kv_hash
+from etcd.client import responses
+from etcd.client.api import Client
 from machine import processes
 from tls import pem_files
 
 if TYPE_CHECKING:
     import subprocess
     from collections.abc import Callable
-
-    from backup import keeper_files
 
     Started = Callable[[subprocess.Popen[bytes]], object]
     """Told of a child: to kill it ends all that it started as well."""
@@ -60,9 +63,9 @@ class Cluster:
     local: str
     tls: pem_files.TLSFiles
 
-    def client(self) -> clients.Client:
+    def client(self) -> Client:
         """A connection."""
-        return clients.Client(self.endpoints, self.tls)
+        return Client(self.endpoints, self.tls)
 
 
 def reach(config: keeper_files.Config) -> Cluster:
@@ -98,11 +101,11 @@ def snapshot(
 
 def prove(
     config: keeper_files.Config,
-    manifest: manifests.Manifest,
+    manifest: Manifest,
     fetched: pathlib.Path,
     directory: pathlib.Path,
     started: Started | None = None,
-) -> proof.Proof:
+) -> Proof:
     """Fetch a backup, and do what `proof.prove` does, compared with this unit's member.
 
     Args:
@@ -116,7 +119,7 @@ def prove(
         proof.ProofError: it is not what it should be, in one sentence.
         proof.HinderedError: it could not be proven, which says nothing of it.
     """
-    limits = proof.Limits.of(manifest.size, config.memory)
+    limits = Limits.of(manifest.size, config.memory)
     request = {
         "work": "prove",
         "path": str(fetched),
@@ -128,14 +131,14 @@ def prove(
     seconds = limits.seconds + manifest.size / _SLOW_WAY
     answer = _child(request, reach(config), seconds, started=started)
     _refuse(answer)
-    return proof.Proof(**answer)
+    return Proof(**answer)
 
 
 def prove_archive(
     config: keeper_files.Config,
-    base: manifests.Manifest,
+    base: Manifest,
     segments: str,
-    target: manifests.Manifest,
+    target: Manifest,
     directory: pathlib.Path,
     cost: int,
     started: Started | None = None,
@@ -163,14 +166,14 @@ def prove_archive(
         "segments": segments,
         "manifest": target.to_json(),
     }
-    seconds = proof.Limits.seconds + cost / _SLOW_WAY
+    seconds = Limits.seconds + cost / _SLOW_WAY
     _refuse(_child(request, reach(config), seconds, started=started))
 
 
 def _refuse(answer: dict[str, Any]) -> None:
     """Raise what came of a proof that failed."""
     if "error" in answer:
-        kind = proof.HinderedError if answer.get("hindered") else proof.ProofError
+        kind = HinderedError if answer.get("hindered") else ProofError
         raise kind(answer["error"])
 
 
@@ -235,45 +238,42 @@ def _work(request: dict[str, Any], say: Callable[[dict[str, Any]], None]) -> dic
             source = local if request["pace"] else None
             download = online.snapshot(path, source, _SNAPSHOT, told, durable=False)
             return {**dataclasses.asdict(download), "path": str(path)}
-        manifest = manifests.Manifest.from_json(request["manifest"])
+        manifest = Manifest.from_json(request["manifest"])
 
         def theirs(revision: int) -> responses.HashKV | None:
             with contextlib.suppress(errors.EtcdError):
-                return online.hash_kv(local, revision, timeout=proof.patience(manifest.size))
+                return online.hash_kv(local, revision, timeout=verify.patience(manifest.size))
             return None  # compacted meanwhile, or busy: nothing to compare with
 
-        found = proof.prove(
+        found = verify.prove(
             path,
             pathlib.Path(request["directory"]),
             manifest,
             theirs,
-            proof.Limits(**request["limits"]),
+            Limits(**request["limits"]),
         )
         return dataclasses.asdict(found)
 
 
 def _fetch(request: dict[str, Any], directory: pathlib.Path) -> pathlib.Path:
-    from backup import fetch, keeper_files, schedule
 
     config = keeper_files.Config.from_json(request["config"])
-    manifest = manifests.Manifest.from_json(request["manifest"])
+    manifest = Manifest.from_json(request["manifest"])
     source = fetch.Stored.of(config.folder, manifest)
     remote = config.root().paced(schedule.pace(manifest.size, config.interval).moved)
     return fetch.fetch(source, directory, remote).path
 
 
 def _roll_forward(request: dict[str, Any], directory: pathlib.Path) -> dict[str, Any]:
-    from backup import fetch, keeper_files, schedule
-    from etcd import kv_hash
 
     config = keeper_files.Config.from_json(request["config"])
-    base, target = (manifests.Manifest.from_json(request[key]) for key in ("base", "manifest"))
+    base, target = (Manifest.from_json(request[key]) for key in ("base", "manifest"))
     place = (config.folder, base.id, base.sha256, base.size)
     source = fetch.Moment(*place, target.revision, request["segments"])
     remote = config.root().paced(schedule.pace(base.size, config.interval).moved)
     path = fetch.fetch(source, directory, remote, keys=config.seals()).path
     if not kv_hash.agrees(path, target.revision, target.hash_compacted, target.hash):
-        raise proof.ProofError(
+        raise ProofError(
             f"the archive does not lead from {base.id} to what {target.id} holds: restore one of "
             "them, and not a moment between"
         )
@@ -321,10 +321,10 @@ def main() -> int:
     processes.give_way()
     try:
         say(_work(json.load(sys.stdin), say))
-    except rclone_errors.RemoteError as error:
-        say({"error": str(error), "hindered": error.kind is not rclone_errors.Kind.CORRUPT})
+    except RemoteError as error:
+        say({"error": str(error), "hindered": error.kind is not error_map.Kind.CORRUPT})
     except (errors.EtcdError, OSError) as error:
-        blamed = isinstance(error, (proof.ProofError, errors.SnapshotError))
+        blamed = isinstance(error, (ProofError, errors.SnapshotError))
         say({"error": str(error), "hindered": not blamed})
     return 0
 

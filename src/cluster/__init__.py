@@ -1,1 +1,1 @@
-"""Membership policy: pure functions over frozen pictures, without any I/O."""
+"""Cluster policy: pure functions from a view of the cluster to steps. No I/O."""

@@ -10,14 +10,14 @@ import dataclasses
 from typing import TYPE_CHECKING, Any
 
 import frozen
-from cluster import generation as generations
-from cluster import plan as plans
-from cluster import steps
+from cluster import plan as planner
+from cluster.model import generation, steps
+from cluster.model.view import View
+from cluster.plan import Plan
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
-    from cluster import view as views
 
 ROUNDS = 12
 """Times that one hook looks, plans and acts."""
@@ -45,7 +45,7 @@ class Planned:
         now: the wall clock at which they begin that do not run yet, seconds.
     """
 
-    plan: plans.Plan
+    plan: Plan
     now: float
 
 
@@ -97,7 +97,7 @@ class Ended:
             so that Juju removes nothing and runs it again.
     """
 
-    plan: plans.Plan
+    plan: Plan
     stays: bool = False
 
 
@@ -106,7 +106,7 @@ def run(
     leaves: bool,
     leader: bool,
     read_at: float,
-    decide: Callable[[views.View], plans.Plan] | None = None,
+    decide: Callable[[View], Plan] | None = None,
 ) -> Generator[Request, Any, Ended]:
     """One hook, to be driven by `send`; answers what it came to.
 
@@ -155,21 +155,19 @@ def run(
     return Ended(plan, stays)
 
 
-def _round(
-    decide: Callable[[views.View], plans.Plan] | None, leader: bool
-) -> Generator[Request, Any, plans.Plan]:
-    view: views.View = yield _LOOK
+def _round(decide: Callable[[View], Plan] | None, leader: bool) -> Generator[Request, Any, Plan]:
+    view: View = yield _LOOK
     if leader and not view.leader:  # not all the while: the next hook may
         yield Again(RETRY)
-    plan = (decide or plans.plan)(view)
+    plan = (decide or planner.plan)(view)
     yield Planned(plan, view.now)
     return plan
 
 
 def _steps(
-    plan: plans.Plan,
+    plan: Plan,
     seen: float,
-    decide: Callable[[views.View], plans.Plan] | None,
+    decide: Callable[[View], Plan] | None,
     leader: bool,
 ) -> Generator[Request, Any, tuple[list[steps.Step], str]]:
     """Do the steps while what was seen for them is fresh: the rest is planned anew.
@@ -181,7 +179,7 @@ def _steps(
     """
     done: list[steps.Step] = []
     for step in plan.steps:
-        if (yield _TIME) - seen > plans.VALID and not isinstance(step, steps.Wake):
+        if (yield _TIME) - seen > planner.VALID and not isinstance(step, steps.Wake):
             break
         if step.final and step not in (yield from _round(decide, leader)).steps:
             break
@@ -192,12 +190,12 @@ def _steps(
     return done, ""
 
 
-def _begins(plan: plans.Plan) -> bool:
+def _begins(plan: Plan) -> bool:
     """Whether the plan brings data to life that the record names."""
     return any(step.by_record for step in plan.steps)
 
 
-def _follows_up(plan: plans.Plan) -> bool:
+def _follows_up(plan: Plan) -> bool:
     """Whether a unit has to act on what it wrote itself in its next hook.
 
     Nothing else would bring one. Nothing is left to do after the confirmation of a first
@@ -206,7 +204,7 @@ def _follows_up(plan: plans.Plan) -> bool:
     if any(isinstance(step, _FOLLOWED) for step in plan.steps):
         return True
     committed = [step.generation for step in plan.steps if isinstance(step, steps.Commit)]
-    return any(not g.confirmed or g.source is not generations.Source.NEW for g in committed)
+    return any(not g.confirmed or g.source is not generation.Source.NEW for g in committed)
 
 
 def founding(step: steps.Step) -> str:

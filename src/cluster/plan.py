@@ -9,34 +9,30 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import frozen
-from cluster import (
-    corruption,
-    founding,
-    joining,
-    leaving,
-    lending,
-    local,
-    problems,
-    queries,
-    restarting,
-    restoring,
-    rotation,
+from cluster.analysis import queries
+from cluster.ca import rotation
+from cluster.model import generation, steps
+from cluster.model.view import View
+from cluster.rules import (
+    alarms,
+    bootstrap,
+    join,
+    leave,
+    local_member,
+    restore,
+    rolling_restart,
     stalls,
-    status,
-    steps,
-    switching,
-    upgrading,
 )
-from cluster import generation as generations
-from cluster import view as views
+from cluster.status import degraded, messages
+from cluster.upgrade import direct_switch, release_transfer, rollout
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     Steps = tuple[steps.Step, ...]
-    Rule = Callable[[views.View], Steps | None]
+    Rule = Callable[[View], Steps | None]
 
-State = status.State
+State = messages.State
 QUICK, SLOW = 2.0, 15.0
 """Seconds between two looks at something that no Juju event will announce."""
 
@@ -86,80 +82,80 @@ class Plan:
 
 # Decisions of the Juju leader about the record: they end the hook.
 RECORD: tuple[Rule, ...] = (
-    restoring.withdraw,
-    restoring.commit,
-    restoring.roll_back,
-    restoring.confirm,
-    founding.bootstrap,
-    founding.bootstrap_again,
-    founding.survive,
-    founding.recover_all,
+    restore.withdraw,
+    restore.commit,
+    restore.roll_back,
+    restore.confirm,
+    bootstrap.bootstrap,
+    bootstrap.bootstrap_again,
+    bootstrap.survive,
+    bootstrap.recover_all,
     rotation.advance,
     rotation.begin,
-    upgrading.advance,
-    upgrading.begin,
-    upgrading.lower,
-    restarting.grant,
+    rollout.advance,
+    rollout.begin,
+    rollout.lower,
+    rolling_restart.grant,
 )
 # This unit's own data and service.
 LOCAL: tuple[Rule, ...] = (
-    local.halt,
-    local.replace,
-    restoring.open_,
-    switching.follow,
-    restoring.prepare,
-    restoring.give_up,
-    local.freeze,
-    upgrading.go_back,
-    switching.patch,
-    local.mend,
-    local.begin,
-    local.start,
-    restoring.discard,
+    local_member.halt,
+    local_member.replace,
+    restore.open_,
+    direct_switch.follow,
+    restore.prepare,
+    restore.give_up,
+    local_member.freeze,
+    rollout.go_back,
+    direct_switch.patch,
+    local_member.mend,
+    local_member.begin,
+    local_member.start,
+    restore.discard,
 )
 # The Juju leader's part in etcd's membership.
 MEMBERSHIP: tuple[Rule, ...] = (
-    leaving.remove_gone,
-    joining.remove_stuck,
-    corruption.compare,
-    upgrading.cancel,
+    leave.remove_gone,
+    join.remove_stuck,
+    alarms.compare,
+    rollout.cancel,
 )
 # This unit's part in it.
 OWN: tuple[Rule, ...] = (
     stalls.restart_hung,
-    corruption.disarm,
-    joining.promote,
-    joining.borrow,
-    joining.make_room,
-    joining.join,
-    upgrading.try_,
-    restarting.restart,
-    local.start_again,
+    alarms.disarm,
+    join.promote,
+    join.borrow,
+    join.make_room,
+    join.join,
+    rollout.try_,
+    rolling_restart.restart,
+    local_member.start_again,
     stalls.yield_leadership,
     # Last: these fail for as long as there is no room.
-    restoring.finish,
-    lending.lend,
+    restore.finish,
+    release_transfer.lend,
 )
 
 
-def plan(view: views.View) -> Plan:
+def plan(view: View) -> Plan:
     """Decide this unit's next steps."""
     steps, keys = decide(view), clocks(view)
-    state, message = status.describe(view)
+    state, message = messages.describe(view)
     if not steps and not view.dying and _waits(view, state):
         steps = _look_again(view, state)
     return Plan(steps, state, message, keys)
 
 
-def _waits(view: views.View, state: State) -> bool:
+def _waits(view: View, state: State) -> bool:
     """Whether this unit waits for something that no event announces."""
     quiet = state in (State.DEGRADED, State.UPGRADING) and (told_of_it(view) or _is_stuck(view))
     if state is not State.HEALTHY and not quiet:
         return True
-    return restarting.awaited(view) or upgrading.awaited(view) or rotation.awaited(view)
+    return rolling_restart.awaited(view) or rollout.awaited(view) or rotation.awaited(view)
 
 
-def _look_again(view: views.View, state: State) -> Steps:
+def _look_again(view: View, state: State) -> Steps:
     """A wake-up for what no event announces.
 
     Before the first record, databags hold all that counts, and only the leader has a bound. So
@@ -168,14 +164,14 @@ def _look_again(view: views.View, state: State) -> Steps:
     proposal = view.proposal
     if view.generation is None and proposal is None:
         return (steps.Wake(SLOW),) if view.leader else ()
-    told = proposal is not None and proposal.source is generations.Source.BACKUP
-    if state is State.UPGRADING and restarting.is_anothers(view):
+    told = proposal is not None and proposal.source is generation.Source.BACKUP
+    if state is State.UPGRADING and rolling_restart.is_anothers(view):
         return (steps.Wake(SLOW),)  # it tells when it has restarted
     seconds = SLOW if told or state in _SLOW else QUICK
-    return (steps.Wake(seconds, upgrading.settles_in(view)),)
+    return (steps.Wake(seconds, rollout.settles_in(view)),)
 
 
-def told_of_it(view: views.View) -> bool:
+def told_of_it(view: View) -> bool:
     """Whether nothing is amiss but units that are still to come: they tell when they have.
 
     Juju's leader looks after them meanwhile.
@@ -192,17 +188,17 @@ def told_of_it(view: views.View) -> bool:
     return settled and not own.learner and not view.etcd.alarms and bool(view.etcd.leader)
 
 
-def _is_stuck(view: views.View) -> bool:
+def _is_stuck(view: View) -> bool:
     """Whether nothing is amiss but units that Juju removes and whose members do not answer.
 
     Their machines have to come back, or they have to be removed by force: either is an event.
     """
     leaving = [u for u in view.units if not u.alive and u.name != view.me]
     silent = [m for u in leaving if (m := queries.member_of(view, u)) and not m.healthy]
-    return bool(silent) and len(problems.found(view)) == len(silent)
+    return bool(silent) and len(degraded.found(view)) == len(silent)
 
 
-def decide(view: views.View) -> Steps:
+def decide(view: View) -> Steps:
     """The steps of the first rule that has any and keeps quorum, () when none has."""
     for rule in _rules(view):
         steps = rule(view)
@@ -211,37 +207,37 @@ def decide(view: views.View) -> Steps:
     return ()
 
 
-def _rules(view: views.View) -> tuple[Rule, ...]:
+def _rules(view: View) -> tuple[Rule, ...]:
     if view.dying:
-        return (*RECORD, leaving.leave) if view.leader else (leaving.leave,)
+        return (*RECORD, leave.leave) if view.leader else (leave.leave,)
     if view.leader:
         return (*RECORD, *LOCAL, *MEMBERSHIP, *OWN)
     return (*LOCAL, *OWN)
 
 
-def clocks(view: views.View) -> tuple[str, ...]:
+def clocks(view: View) -> tuple[str, ...]:
     """Keys of the situations that hold now and have a bound, see `Plan.clocks`."""
     keys: list[str] = []
     generation = view.generation
     if generation is None and queries.published(view):
         keys.append("founding")
     if view.proposal is not None:
-        keys.append(restoring.proposal_key(view.proposal))
-        if restoring.some_ready(view):
-            keys.append(restoring.ready_key(view.proposal))
+        keys.append(restore.proposal_key(view.proposal))
+        if restore.some_ready(view):
+            keys.append(restore.ready_key(view.proposal))
     if generation is not None and not generation.confirmed:
         keys.append(queries.confirm_key(generation))
     if generation is not None and view.etcd.members is None:
         keys.append(queries.silent_key(generation))
     if view.proposal is None and any(u.failure for u in view.units):
-        keys.append(founding.RETRY)
+        keys.append(bootstrap.RETRY)
     learner = queries.learner(view)
     if learner is not None:
-        keys.append(joining.stuck_key(learner))
-        if joining.in_sync(view, learner):
-            keys.append(joining.sync_key(learner))
-    elif joining.may_join(view):
-        keys.append(joining.queue_key(view))
-    if restarting.is_unused(view):
+        keys.append(join.stuck_key(learner))
+        if join.in_sync(view, learner):
+            keys.append(join.sync_key(learner))
+    elif join.may_join(view):
+        keys.append(join.queue_key(view))
+    if rolling_restart.is_unused(view):
         keys.append(queries.turn_key(view))
-    return (*keys, *upgrading.clocks(view))
+    return (*keys, *rollout.clocks(view))

@@ -10,18 +10,28 @@ import sys
 from typing import TYPE_CHECKING, Any
 
 import errors
-from commands import answering, backup_actions, certificate_actions, operations, recover, restore
-from hook import idle, launcher
-from hook import restore as restores
+from commands import (
+    action_base,
+    backup_actions,
+    certificate_actions,
+    operations,
+    recover_preview,
+    restore,
+)
+from commands.action_base import Port, RefusedError
+from hook.backups import restore as backups_restore
+from hook.lifecycle import admin_command
+from hook.lifecycle.admin_command import Place
+from hook.reconcile import driver, fast_path
 
 if TYPE_CHECKING:
     import ops
 
 
-class Actions(answering.Actions):
+class Actions(action_base.Actions):
     """Answers what is asked of the cluster; the other kinds hang on it."""
 
-    def __init__(self, etcd: ops.CharmBase, port: answering.Port):
+    def __init__(self, etcd: ops.CharmBase, port: Port):
         super().__init__(etcd, port, "actions")
         self.backups = backup_actions.BackupActions(etcd, port)
         self.certificates = certificate_actions.CertificateActions(etcd, port)
@@ -46,126 +56,125 @@ class Actions(answering.Actions):
                 "resume-upgrade": self._on_resume_upgrade,
             }
         )
-        if launcher.RESTORE in os.environ:
+        if admin_command.RESTORE in os.environ:
             self.framework.observe(etcd.on.update_status, self._on_admin_request)
 
-    @answering.answers
+    @action_base.answers
     def _on_health(self, _: ops.ActionEvent) -> dict[str, Any]:
         node = self._charm.node()
         ends = {name: end for name, (_, end) in node.certificate_dates().items()}
         with node.client() as online:
             return operations.health(online, node.settings.quota_bytes, ends).as_results()
 
-    @answering.answers
+    @action_base.answers
     def _on_snapshot(self, event: ops.ActionEvent) -> dict[str, Any]:
         version = str(event.params.get("keys-version", "v3"))
         if version.strip().lower() not in ("v3", "3", ""):
-            raise answering.RefusedError(
+            raise RefusedError(
                 f"keys-version must be v3, not {version}: this cluster has no etcd 2 keys. No "
                 "snapshot was taken"
             )
-        info = restores.take(self._charm.node(), event.params["target"])
+        info = backups_restore.take(self._charm.node(), event.params["target"])
         return operations.snapshot_saved(info, self._charm.unit.name).as_results()
 
-    @answering.answers
+    @action_base.answers
     def _on_restore(self, event: ops.ActionEvent) -> dict[str, Any]:
         return self._restore(event.params)
 
     def _on_admin_request(self, _: ops.UpdateStatusEvent) -> None:
         """Run `etcd-admin restore` or `etcd-admin recover`, which reads the last printed line."""
-        params = json.loads(os.environ[launcher.RESTORE])
+        params = json.loads(os.environ[admin_command.RESTORE])
         command = self._recover if params.pop("action", "") == "recover" else self._restore
         try:
             answer = {"results": command(params)}
-        except answering.REFUSALS as error:
+        except action_base.REFUSALS as error:
             answer = {"refused": str(error)}
         else:
             with contextlib.suppress(OSError):  # the next hook writes it, or reports the error
                 node = self._charm.node()
-                launcher.ensure(node.charm_dir, launcher.Place.of(node))  # for `restore --wait`
+                admin_command.ensure(node.charm_dir, Place.of(node))  # for `restore --wait`
         sys.stdout.write(json.dumps(answer) + "\n")
 
     def _restore(self, params: dict[str, Any]) -> dict[str, Any]:
-        internal = (launcher.ASKING, launcher.CONFIRMED)
+        internal = (admin_command.ASKING, admin_command.CONFIRMED)
         self.refuse_without_lead("restore", {k: v for k, v in params.items() if k not in internal})
         return restore.run(self._charm, params)
 
-    @answering.answers
+    @action_base.answers
     def _on_member_list(self, event: ops.ActionEvent) -> dict[str, Any]:
         with self._charm.node().client() as online:
             return operations.member_list(online).as_results(event.params["format"])
 
-    @answering.answers
+    @action_base.answers
     def _on_endpoint_status(self, event: ops.ActionEvent) -> dict[str, Any]:
         with self._charm.node().client() as online:
             return operations.endpoint_status(online).as_results(event.params["format"])
 
-    @answering.answers
+    @action_base.answers
     def _on_member_remove(self, event: ops.ActionEvent) -> dict[str, Any]:
         node = self._charm.node()
         with node.client() as online:
             units = node.peers.units()
             return operations.member_remove(online, event.params["member"], units).as_results()
 
-    @answering.answers
+    @action_base.answers
     def _on_move_leader(self, event: ops.ActionEvent) -> dict[str, Any]:
         with self._charm.node().client() as online:
             return operations.move_leader(online, event.params["to"]).as_results()
 
-    @answering.answers
+    @action_base.answers
     def _on_alarm_list(self, _: ops.ActionEvent) -> dict[str, Any]:
         with self._charm.node().client() as online:
             return operations.alarm_list(online).as_results()
 
-    @answering.answers
+    @action_base.answers
     def _on_alarm_disarm(self, _: ops.ActionEvent) -> dict[str, Any]:
         with self._charm.node().client() as online:
             return operations.alarm_disarm(online).as_results()
 
-    @answering.answers
+    @action_base.answers
     def _on_compact(self, event: ops.ActionEvent) -> dict[str, Any]:
         revision, physical = (event.params[key] for key in ("revision", "physical"))
         with self._charm.node().client() as online:
             return operations.compact(online, revision, physical).as_results()
 
-    @answering.answers
+    @action_base.answers
     def _on_defrag(self, event: ops.ActionEvent) -> dict[str, Any]:
         node = self._charm.node()
         with node.client() as online:
             done = operations.defrag(online, event.params["member"], node.member, event.log)
         return done.as_results(event.params["format"])
 
-    @answering.answers
+    @action_base.answers
     def _on_upgrade(self, event: ops.ActionEvent) -> dict[str, Any]:
         return self._change_release("upgrade", event.params)
 
-    @answering.answers
+    @action_base.answers
     def _on_downgrade(self, event: ops.ActionEvent) -> dict[str, Any]:
         return self._change_release("downgrade", event.params)
 
-    @answering.answers
+    @action_base.answers
     def _on_pre_upgrade_check(self, event: ops.ActionEvent) -> dict[str, Any]:
         return self._change_release("pre-upgrade-check", event.params)
 
     def _change_release(self, action: str, params: dict[str, Any]) -> dict[str, Any]:
-        from hook import reconcile  # costly, and most actions plan nothing
 
         self.refuse_without_lead(action, params)
         node = self._charm.node()
         node.ready = True  # else nobody would be asked
-        view = reconcile.look(node, leader=True)
+        view = driver.look(node, leader=True)
         if not params.get("confirm"):
             return operations.check_release(view).as_results()
         node.peers.set_upgrade(operations.other_release(view, action))
         node.wake_in(0)
-        idle.forget()
+        fast_path.forget()
         return {"message": "every unit tries it on a copy of its data first: see juju status"}
 
-    @answering.answers
+    @action_base.answers
     def _on_pause_upgrade(self, _: ops.ActionEvent) -> dict[str, Any]:
         return self._pause("pause-upgrade", paused=True)
 
-    @answering.answers
+    @action_base.answers
     def _on_resume_upgrade(self, _: ops.ActionEvent) -> dict[str, Any]:
         return self._pause("resume-upgrade", paused=False)
 
@@ -173,13 +182,13 @@ class Actions(answering.Actions):
         self.refuse_without_lead(action)
         record = self._charm.peers.upgrade()
         if record is None or not record.phase.open:
-            raise answering.RefusedError("no upgrade is under way: nothing was changed")
+            raise RefusedError("no upgrade is under way: nothing was changed")
         self._charm.peers.set_upgrade(dataclasses.replace(record, paused=paused))
         self._charm.node().wake_in(0)
-        idle.forget()
+        fast_path.forget()
         return {"upgrade": "paused" if paused else "goes on"}
 
-    @answering.answers
+    @action_base.answers
     def _on_recover(self, event: ops.ActionEvent) -> dict[str, Any]:
         return self._recover(event.params)
 
@@ -192,9 +201,9 @@ class Actions(answering.Actions):
         except errors.EtcdError:
             pass
         else:
-            raise answering.RefusedError("the cluster answers: there is nothing to recover")
+            raise RefusedError("the cluster answers: there is nothing to recover")
         if (proposal := node.peers.proposal()) is not None:
-            raise answering.RefusedError(
+            raise RefusedError(
                 "a restore or a recovery is under way already, on "
                 f"{', '.join(each.unit for each in proposal.founders)}: juju status says what it "
                 "waits for"
@@ -212,27 +221,25 @@ class Actions(answering.Actions):
             if u.name not in disks and committed and u.token == committed.token
         ]
         if not disks:
-            raise answering.RefusedError(recover.nowhere(silent))
+            raise RefusedError(recover_preview.nowhere(silent))
         broken = {u.name for u in told if u.broken}  # etcd does not start from those
         best = max(disks, key=lambda name: (name not in broken, disks[name]))
         unit = params["unit"] or best
         if unit not in disks:
-            raise answering.RefusedError(
-                f"{unit} holds no data: choose one of {', '.join(sorted(disks))}"
-            )
+            raise RefusedError(f"{unit} holds no data: choose one of {', '.join(sorted(disks))}")
         held = {
             name.replace("/", "-"): f"revision {f.revision}, term {f.term}, index {f.index}"
             for name, f in disks.items()
         }
-        words = recover.loss(unit, disks, silent)
+        words = recover_preview.loss(unit, disks, silent)
         if not params["confirm"]:
             command = f"juju run {node.unit} recover unit={unit} confirm=true"
-            members, left = recover.left_behind_by(node)
+            members, left = recover_preview.left_behind_by(node)
             words = "; ".join(filter(None, (words, left)))
             return {"disks": held, "members": members, "message": words, "run": command}
         self._charm.reconcile(node, recover=unit)
         if node.peers.proposal() is None:  # something else came first
-            raise answering.RefusedError(
+            raise RefusedError(
                 f"the recovery from {unit} did not begin: juju status says why, try again then"
             )
         return {"disks": held, "message": f"recovering from {unit}; {words}"}

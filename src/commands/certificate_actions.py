@@ -6,20 +6,23 @@ import time
 from typing import TYPE_CHECKING, Any
 
 import errors
-from cluster import stages
-from commands import answering, operations, rotate_ca
-from etcd import report
-from hook import certificates as unit_certificates
-from hook import client_access, deployment, idle
+from cluster.model import rotation_record
+from commands import action_base, operations, rotate_ca_preview
+from commands.action_base import Actions, Port, RefusedError
+from etcd.admin import formatting
+from hook.certificates import manager as certificate_manager
+from hook.certificates import operator_clients
+from hook.context import deployment
+from hook.context.unit import Node
+from hook.reconcile import fast_path
 from tls import client_archive, inventory
+from tls.issued import Handed
 
 if TYPE_CHECKING:
     import pathlib
 
     import ops
 
-    from hook import unit as units
-    from tls import handed_out
 
 _ROOT_WARNING = (
     "authentication is on, or cannot be asked about: whoever holds this certificate is root, and "
@@ -28,10 +31,10 @@ _ROOT_WARNING = (
 _CLASSIC_COMMON_NAME = "client"  # the classic charm packs EasyRSA's global client certificate
 
 
-class CertificateActions(answering.Actions):
+class CertificateActions(Actions):
     """Answers what is asked of certificates."""
 
-    def __init__(self, etcd: ops.CharmBase, port: answering.Port):
+    def __init__(self, etcd: ops.CharmBase, port: Port):
         super().__init__(etcd, port, "certificate-actions")
         self.observe(
             {
@@ -45,27 +48,27 @@ class CertificateActions(answering.Actions):
             }
         )
 
-    @answering.answers
+    @action_base.answers
     def _on_generate_client_certificates(self, event: ops.ActionEvent) -> dict[str, Any]:
         params = event.params
         node = self._charm.node()
         name = params.get("common-name")
         if name is None:
             name = deployment.default_common_name(node.peers)
-        path, issued = client_access.hand_out(
+        path, issued = operator_clients.hand_out(
             node, name, params["validity-days"], params["key-type"]
         )
         return _credential_results(node, path, issued)
 
-    @answering.answers
+    @action_base.answers
     def _on_package_client_credentials(self, event: ops.ActionEvent) -> dict[str, Any]:
         node = self._charm.node()
-        path, issued = client_access.hand_out(
+        path, issued = operator_clients.hand_out(
             node, _CLASSIC_COMMON_NAME, event.params["validity-days"], "rsa", classic=True
         )
         return _credential_results(node, path, issued)
 
-    @answering.answers
+    @action_base.answers
     def _on_certificates(self, event: ops.ActionEvent) -> dict[str, Any]:
         found = operations.certificates(self._charm.node().certificates)
         results = found.as_results(event.params["format"])
@@ -78,7 +81,7 @@ class CertificateActions(answering.Actions):
             )
         return results
 
-    @answering.answers
+    @action_base.answers
     def _on_list_client_certificates(self, event: ops.ActionEvent) -> dict[str, Any]:
         records = [
             {
@@ -89,67 +92,67 @@ class CertificateActions(answering.Actions):
                 "unit": one.unit,
                 "state": state,
             }
-            for one, state in client_access.states(self._charm.node())
+            for one, state in operator_clients.states(self._charm.node())
         ]
         if event.params["format"] == "json":
-            return {"certificates": report.to_json(records)}
+            return {"certificates": formatting.to_json(records)}
         columns = ("SERIAL", "COMMON NAME", "MADE", "ENDS", "UNIT", "STATE")
-        return {"certificates": report.table(columns, [list(each.values()) for each in records])}
+        return {
+            "certificates": formatting.table(columns, [list(each.values()) for each in records])
+        }
 
-    @answering.answers
+    @action_base.answers
     def _on_revoke_client_certificate(self, event: ops.ActionEvent) -> dict[str, Any]:
         self.refuse_without_lead("revoke-client-certificate", event.params)
         node = self._charm.node()
         serial, name = (event.params[key] for key in ("serial", "common-name"))
-        found = client_access.take_back(node, str(serial), str(name))
+        found = operator_clients.take_back(node, str(serial), str(name))
         node.wake_in(0)  # this unit's own etcd hears of it, too
         return {
             "revoked": " ".join(one.serial for one in found),
             "common-name": found[0].name,
         }
 
-    @answering.answers
+    @action_base.answers
     def _on_rotate_ca(self, event: ops.ActionEvent) -> dict[str, Any]:
         self.refuse_without_lead("rotate-ca", event.params)
         node, domain = self._charm.node(), event.params["domain"]
-        if problem := rotate_ca.why_not(node, domain):
-            raise answering.RefusedError(f"{problem}; nothing was changed")
-        planned = rotate_ca.plan(node, domain)
-        if domain == stages.CLIENT and (remote := self._charm.db.cross_model_numbers):
-            planned["warning"] = rotate_ca.cross_model_warning(remote)
+        if problem := rotate_ca_preview.why_not(node, domain):
+            raise RefusedError(f"{problem}; nothing was changed")
+        planned = rotate_ca_preview.plan(node, domain)
+        if domain == rotation_record.CLIENT and (remote := self._charm.db.cross_model_numbers):
+            planned["warning"] = rotate_ca_preview.cross_model_warning(remote)
         if not event.params["confirm"]:
             command = f"juju run {node.unit} rotate-ca domain={domain} confirm=true"
             return {**planned, "message": "nothing was changed", "run": command}
         node.peers.rotate(domain)
-        idle.forget()
+        fast_path.forget()
         node.wake_in(0)  # no event tells this unit of its own record
         return {**planned, "message": "the rotation begins: juju status names its stages"}
 
-    @answering.answers
+    @action_base.answers
     def _on_finish_rotation(self, _: ops.ActionEvent) -> dict[str, Any]:
         self.refuse_without_lead("finish-rotation")
         node = self._charm.node()
         node.peers.end_overlap(time.time())
-        idle.forget()
+        fast_path.forget()
         node.wake_in(0)  # no event tells of it
         return {"message": "authorities that were replaced are dropped now: juju status tells"}
 
 
-def _credential_results(
-    node: units.Node, path: pathlib.Path, issued: handed_out.Handed
-) -> dict[str, Any]:
+def _credential_results(node: Node, path: pathlib.Path, issued: Handed) -> dict[str, Any]:
     results: dict[str, Any] = {
         "common-name": issued.name,
         "serial": issued.serial,
         "expires": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(issued.until)),
         "copy": {"cmd": client_archive.copy_command(node.unit, path)},
     }
-    if issued.name == unit_certificates.ADMIN and _authenticates(node):
+    if issued.name == certificate_manager.ADMIN and _authenticates(node):
         results["warning"] = _ROOT_WARNING
     return results
 
 
-def _authenticates(node: units.Node) -> bool:
+def _authenticates(node: Node) -> bool:
     """Whether etcd asks who a client is; where it does not say, it may."""
     try:
         with node.client() as online:

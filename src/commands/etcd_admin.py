@@ -13,15 +13,20 @@ import sys
 from typing import TYPE_CHECKING, Any
 
 import errors
-from backup import create, keeper_files, snapshot_file, worker
-from backup import operations as backups
-from cluster import generation as generations
-from cluster import queries
+from backup import create, keeper_files, worker
+from backup.admin.operations import BackupError, Operations
+from backup.restore import snapshot_file
+from cluster.analysis import queries
+from cluster.model import generation
 from commands import operations, restore_wait
 from commands.operations import Answer
-from etcd import data, report, service
-from hook import launcher
-from machine import juju_exec, outside
+from etcd.admin import formatting
+from etcd.datadir.root import Root
+from etcd.server import service
+from hook.backups import restore
+from hook.lifecycle import admin_command
+from hook.lifecycle.admin_command import Place
+from machine import juju_exec, untrusted
 from tls import store
 
 if TYPE_CHECKING:
@@ -45,7 +50,7 @@ class DeclinedError(errors.Error):
     """The person at the terminal did not confirm."""
 
 
-def _health(place: launcher.Place) -> Answer:
+def _health(place: Place) -> Answer:
     """With the certificates as the charm last told."""
     ends = dict[str, float]()
     with contextlib.suppress(ValueError):  # the charm has told the keeper nothing yet
@@ -54,21 +59,21 @@ def _health(place: launcher.Place) -> Answer:
         return operations.health(online, place.quota, ends)
 
 
-def _member_remove(place: launcher.Place, wanted: str) -> Answer:
+def _member_remove(place: Place, wanted: str) -> Answer:
     with place.client() as online:
         return operations.member_remove(online, wanted, place.units)
 
 
-def _defrag(place: launcher.Place, wanted: str) -> Answer:
+def _defrag(place: Place, wanted: str) -> Answer:
     with place.client() as online:
         return operations.defrag(online, wanted, place.member, _progress)
 
 
-def _certificates(_: launcher.Place) -> Answer:
+def _certificates(_: Place) -> Answer:
     return operations.certificates(store.Store())
 
 
-def _compact(place: launcher.Place, revision: int, physical: bool, yes: bool) -> Answer:
+def _compact(place: Place, revision: int, physical: bool, yes: bool) -> Answer:
     with place.client() as online:
         if _must_ask(yes):
             revision = revision or online.revision()
@@ -79,10 +84,8 @@ def _compact(place: launcher.Place, revision: int, physical: bool, yes: bool) ->
         return operations.compact(online, revision, physical)
 
 
-def _snapshot(place: launcher.Place, target: str, file: str = "") -> Answer:
+def _snapshot(place: Place, target: str, file: str = "") -> Answer:
     """Save a snapshot in the directory `target`, or as `file`."""
-    from hook import restore as restores
-
     name = ""
     if file and pathlib.Path(file).is_dir():
         target = file
@@ -92,18 +95,18 @@ def _snapshot(place: launcher.Place, target: str, file: str = "") -> Answer:
         target, name = os.path.split(file)
     previous = os.umask(0o022)  # `juju scp` must enter new directories; the file stays private
     try:
-        info = restores.save(place.client, _data_root(), target, name)
+        info = restore.save(place.client, _data_root(), target, name)
     finally:
         os.umask(previous)
-    return operations.snapshot_saved(info, generations.unit_name(place.member))
+    return operations.snapshot_saved(info, generation.unit_name(place.member))
 
 
-def _data_root() -> data.Root:
-    return data.Root(service.unit_root() or service.DATA_ROOT)
+def _data_root() -> Root:
+    return Root(service.unit_root() or service.DATA_ROOT)
 
 
 def _backup_diff(
-    place: launcher.Place,
+    place: Place,
     revision: int,
     named: str,
     prefix: str,
@@ -118,25 +121,25 @@ def _backup_diff(
     return operations.backup_diff(_backups(), revision, named, prefix, count, save_to)
 
 
-def _backup_list(own: backups.Operations, cluster_name: str) -> Answer:
+def _backup_list(own: Operations, cluster_name: str) -> Answer:
     answer = operations.backup_list(own, cluster_name)
     if not answer.data and "problems" in answer.results:  # an empty JSON list cannot carry them
         _progress(answer.results["problems"])
     return answer
 
 
-def _backup_create(own: backups.Operations, take_over: bool, force: bool) -> Answer:
+def _backup_create(own: Operations, take_over: bool, force: bool) -> Answer:
     del force  # fly-etcd needs it on a follower; here every unit may take a backup
     return operations.backup_create(own, _progress, take_over)
 
 
-def _backup_pin(own: backups.Operations, wanted: str, label: str) -> Answer:
+def _backup_pin(own: Operations, wanted: str, label: str) -> Answer:
     unit, person = _told().unit, os.environ.get("SUDO_USER", "")
     by = f"{person} on {unit}" if person.isprintable() and person else unit
     return operations.backup_pin(own, wanted, label, by)
 
 
-def _undelete(own: backups.Operations, prefix: str, confirm: bool, **moment: Any) -> Answer:
+def _undelete(own: Operations, prefix: str, confirm: bool, **moment: Any) -> Answer:
     """Without `--confirm`, it names the command that does it, for the same moment."""
     found = operations.undelete(own, prefix=prefix, confirm=confirm, **moment)
     if confirm:
@@ -146,14 +149,14 @@ def _undelete(own: backups.Operations, prefix: str, confirm: bool, **moment: Any
     return Answer(f"{found.words}, by `{command}`", {**found.data, "run": command})
 
 
-def _backups() -> backups.Operations:
+def _backups() -> Operations:
     """The backups of this cluster, on the remote that the actions use."""
     config = _told()
     if config.refusal:
-        raise backups.BackupError(config.refusal)
+        raise BackupError(config.refusal)
     if keeper_files.CHOSEN.exists():
         config = dataclasses.replace(config, remote=str(keeper_files.CHOSEN))
-    return backups.Operations(
+    return Operations(
         remote=config.root(),
         folder=config.folder,
         about=create.About(config.unit, config.generation, config.token, config.high)
@@ -166,7 +169,7 @@ def _backups() -> backups.Operations:
         compact=config.compact,
         archive_retention=config.archive_retention,
         copy=config.copy_root(),
-        cluster=dataclasses.replace(worker.reach(config), tls=launcher.admin_tls()),
+        cluster=dataclasses.replace(worker.reach(config), tls=admin_command.admin_tls()),
     )
 
 
@@ -174,19 +177,19 @@ def _told() -> keeper_files.Config:
     try:
         return keeper_files.Config.read()
     except ValueError as error:
-        raise backups.BackupError(str(error)) from error
+        raise BackupError(str(error)) from error
 
 
-def _open(_: launcher.Place) -> Answer:
+def _open(_: Place) -> Answer:
     """What the charm does once the restored cluster is confirmed, on this unit alone."""
     root = service.unit_root()
-    opened = root is not None and service.open_to_clients(data.Root(root), _START_WAIT)
+    opened = root is not None and service.open_to_clients(Root(root), _START_WAIT)
     words = "clients reach the etcd of this unit" + (" again" if opened else " already")
     return Answer(words, {"opened": opened})
 
 
 def _restore(
-    place: launcher.Place,
+    place: Place,
     path: str | None,
     named: str | None,
     *,
@@ -215,7 +218,7 @@ def _restore(
     return Answer(f"restored {words}", {**results, "outcome": "restored"})
 
 
-def _expected_size(path: str | None, place: launcher.Place) -> int:
+def _expected_size(path: str | None, place: Place) -> int:
     """Return how many bytes the charm may have to verify."""
     with contextlib.suppress(OSError):  # the charm says what is wrong with the file
         if path:
@@ -229,13 +232,13 @@ def _confirm_restore(params: dict[str, Any], seconds: float) -> dict[str, Any]:
 
     `latest` and `10m` may mean something else by the time the person has answered.
     """
-    planned = _ask_charm({**params, launcher.ASKING: True}, seconds)
+    planned = _ask_charm({**params, admin_command.ASKING: True}, seconds)
     kept = "deleted afterwards" if params["skip-backup"] else "kept on each unit"
     _confirm(
         f"This replaces all data on {planned['units']} with revision {planned['revision']}. The "
         f"current data is {kept}.\n- " + planned["message"].replace("; ", "\n- ")
     )
-    exact = {**params, launcher.CONFIRMED: planned["fingerprint"]}
+    exact = {**params, admin_command.CONFIRMED: planned["fingerprint"]}
     if params.get("backup-id"):
         exact["backup-id"] = planned["backup-id"]
     if exact.pop("time", ""):
@@ -243,7 +246,7 @@ def _confirm_restore(params: dict[str, Any], seconds: float) -> dict[str, Any]:
     return exact
 
 
-def _recover(_: launcher.Place, unit: str, confirm: bool) -> Answer:
+def _recover(_: Place, unit: str, confirm: bool) -> Answer:
     """Ask the charm to recover. Without `confirm`, it only says what would be lost."""
     results = _ask_charm({"action": "recover", "unit": unit, "confirm": confirm}, _RESTORE)
     lines = [f"{name}: {held}" for name, held in results["disks"].items()]
@@ -266,7 +269,7 @@ def _confirm(consequence: str) -> None:
     Raises:
         DeclinedError: the answer was not yes.
     """
-    shown = outside.printable(consequence, len(consequence), lines=True)
+    shown = untrusted.printable(consequence, len(consequence), lines=True)
     sys.stderr.write(f"{shown}\nContinue? [y/N] ")
     sys.stderr.flush()
     if sys.stdin.readline().strip().lower() not in ("y", "yes"):
@@ -276,7 +279,7 @@ def _confirm(consequence: str) -> None:
 def _ask_charm(request: dict[str, Any], seconds: float) -> dict[str, Any]:
     """Run the charm with a request, and return its results."""
     config = _told()
-    environment = {launcher.RESTORE: json.dumps(request)}
+    environment = {admin_command.RESTORE: json.dumps(request)}
     return _results(
         juju_exec.ask(config.unit, pathlib.Path(config.charm_dir), environment, seconds)
     )
@@ -291,22 +294,22 @@ def _results(printed: str) -> dict[str, Any]:
     try:
         told: dict[str, Any] = json.loads(printed.splitlines()[-1])
     except (IndexError, ValueError) as error:
-        raise backups.BackupError(
+        raise BackupError(
             "the charm did not answer. Check juju status and juju debug-log before you try again"
         ) from error
     if "refused" in told:
-        raise backups.BackupError(str(told["refused"]))
+        raise BackupError(str(told["refused"]))
     return told["results"]
 
 
 def _progress(words: str) -> None:
-    sys.stderr.write(f"{outside.printable(words)}\n")
+    sys.stderr.write(f"{untrusted.printable(words)}\n")
 
 
 def _etcd(call: Callable[..., Answer]) -> Callable[..., Answer]:
     """A verb that asks the cluster, and wants nothing else of this unit."""
 
-    def ask(place: launcher.Place, **given: Any) -> Answer:
+    def ask(place: Place, **given: Any) -> Answer:
         with place.client() as online:
             return call(online, **given)
 
@@ -316,7 +319,7 @@ def _etcd(call: Callable[..., Answer]) -> Callable[..., Answer]:
 def _remote(call: Callable[..., Answer]) -> Callable[..., Answer]:
     """A verb that asks the remote."""
 
-    def ask(_: launcher.Place, **given: Any) -> Answer:
+    def ask(_: Place, **given: Any) -> Answer:
         return call(_backups(), **given)
 
     return ask
@@ -526,14 +529,14 @@ def main(argv: Sequence[str] | None = None) -> int:
     try:
         answer = _answer(asked)
     except (errors.Error, OSError) as error:
-        sys.stderr.write(f"etcd-admin: {outside.printable(str(error))}\n")
+        sys.stderr.write(f"etcd-admin: {untrusted.printable(str(error))}\n")
         return 1
     except KeyboardInterrupt:
         sys.stderr.write("etcd-admin: interrupted, and what had begun may still go on\n")
         return _INTERRUPTED
-    words = report.to_json(answer.data) if asked.output == "json" else answer.words
+    words = formatting.to_json(answer.data) if asked.output == "json" else answer.words
     try:
-        sys.stdout.write(outside.printable(words, len(words), lines=True) + "\n")
+        sys.stdout.write(untrusted.printable(words, len(words), lines=True) + "\n")
         sys.stdout.flush()
     except BrokenPipeError:  # `head` has read enough; Python would try once more at its end
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
@@ -542,7 +545,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 def _answer(asked: argparse.Namespace) -> Answer:
     given = {name: value for name, value in vars(asked).items() if name not in ("call", "output")}
-    return asked.call(launcher.Place.read(), **given)
+    return asked.call(Place.read(), **given)
 
 
 if __name__ == "__main__":

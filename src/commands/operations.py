@@ -16,22 +16,29 @@ import time
 from typing import TYPE_CHECKING, Any
 
 import frozen
-from backup import archive_status, create, keeper_files
-from backup import manifest as manifests
-from backup import operations as backups
-from cluster import gates, upgrading
-from cluster import upgrade as upgrades
-from etcd import cluster_health, data, membership, report, service, upkeep
-from tls import certificate, client_archive, inventory
+from backup import archiver_status, create, keeper_files
+from backup.admin import diff, operations, restore_target
+from backup.admin.diff import Told
+from backup.admin.operations import BackupError, Operations
+from backup.catalog import manifest
+from backup.pitr.history import Change
+from backup.pitr.recovery_points import Window
+from cluster.model import upgrade_record
+from cluster.model.upgrade_record import Upgrade
+from cluster.model.view import Member, Unit, View
+from cluster.upgrade import preflight, rollout
+from etcd.admin import compact_defrag, formatting, membership
+from etcd.admin import health as admin_health
+from etcd.client.api import Client
+from etcd.datadir.root import Root
+from etcd.offline.snapshot import SnapshotInfo
+from etcd.server import service
+from hook.backups import restore
+from tls import certificate, client_archive, inventory, store
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
 
-    from backup import moments, past, recorded
-    from cluster import view as views
-    from etcd import client as clients
-    from etcd import snapshot as snapshots
-    from tls import store
 
 _LONG_JSON = 100_000  # characters; Juju accepts about 128 KiB in one result
 
@@ -58,7 +65,7 @@ class Answer:
 
     def as_results(self, form: str = "table") -> dict[str, Any]:
         """The results of an action, in the `format` that was asked for."""
-        text = report.to_json(self.data) if form == "json" else self.words
+        text = formatting.to_json(self.data) if form == "json" else self.words
         if form == "json" and len(text) > _LONG_JSON:
             text = json.dumps(self.data, separators=(",", ":"), sort_keys=True)
         return {**({self.shown: text} if self.shown else {}), **self.results}
@@ -77,7 +84,7 @@ def _with_summary(
 # The cluster.
 
 
-def health(online: clients.Client, quota: int, ends: Mapping[str, float]) -> Answer:
+def health(online: Client, quota: int, ends: Mapping[str, float]) -> Answer:
     """How the cluster is, and its backups, as the keeper of this unit last told.
 
     Args:
@@ -87,32 +94,34 @@ def health(online: clients.Client, quota: int, ends: Mapping[str, float]) -> Ans
     """
     now = time.time()
     kept = keeper_files.Status.read()
-    archived = archive_status.Status.read().words(now, kept.window_since, kept.archive_proven_at)
+    archived = archiver_status.Status.read().words(now, kept.window_since, kept.archive_proven_at)
     words = "; ".join(filter(None, (keeper_files.silence(now) or kept.words(now), archived)))
     days = {name: int((end - now) // certificate.DAY) for name, end in ends.items()}
     free = None
     with contextlib.suppress(ValueError):  # the keeper was told nothing yet
         free = keeper_files.Config.read().free_bytes
-    found = cluster_health.look(online, quota, days, {"backups": words}, free)
+    found = admin_health.look(online, quota, days, {"backups": words}, free)
     keys = {**found.keys(), **keeper_files.told_reason()}
     results = {**keys, "summary": found.words()}
     return Answer(found.words(), keys, results, well=found.healthy)
 
 
-def member_list(online: clients.Client) -> Answer:
+def member_list(online: Client) -> Answer:
     """The members that etcd knows."""
     found = online.observe().members
-    return Answer(report.member_table(found), report.member_records(found), shown="members")
+    return Answer(
+        formatting.member_table(found), formatting.member_records(found), shown="members"
+    )
 
 
-def endpoint_status(online: clients.Client) -> Answer:
+def endpoint_status(online: Client) -> Answer:
     """Version, size, leader and raft of every member."""
-    found = report.endpoints(online)
+    found = formatting.endpoints(online)
     version = {"cluster-version": found.cluster_version}
     return Answer(found.table(), found.records(), version, "endpoints")
 
 
-def member_remove(online: clients.Client, wanted: str, units: Iterable[views.Unit]) -> Answer:
+def member_remove(online: Client, wanted: str, units: Iterable[Unit]) -> Answer:
     """Remove a member, unless it costs the quorum or a living unit.
 
     Raises:
@@ -120,10 +129,10 @@ def member_remove(online: clients.Client, wanted: str, units: Iterable[views.Uni
     """
     member = membership.remove(online, wanted, units)
     words = f"removed {member.name} ({member.id:x})"
-    return Answer(words, report.member_records([member]), {"removed": _named(member)})
+    return Answer(words, formatting.member_records([member]), {"removed": _named(member)})
 
 
-def move_leader(online: clients.Client, wanted: str) -> Answer:
+def move_leader(online: Client, wanted: str) -> Answer:
     """Hand raft leadership to another voter, "" for any.
 
     Raises:
@@ -131,34 +140,34 @@ def move_leader(online: clients.Client, wanted: str) -> Answer:
     """
     member = membership.move_leader(online, wanted)
     words = f"{member.name} ({member.id:x}) leads"
-    return Answer(words, report.member_records([member]), {"leader": _named(member)})
+    return Answer(words, formatting.member_records([member]), {"leader": _named(member)})
 
 
-def _named(member: views.Member) -> dict[str, str]:
+def _named(member: Member) -> dict[str, str]:
     return {"name": member.name, "id": f"{member.id:x}"}
 
 
-def alarm_list(online: clients.Client) -> Answer:
+def alarm_list(online: Client) -> Answer:
     """Armed alarms."""
     alarms = online.alarms()
     records = [{"member": f"{alarm.member_id:x}", "alarm": alarm.kind} for alarm in alarms]
-    words = report.alarm_words(alarms)
+    words = formatting.alarm_words(alarms)
     return Answer(words, records, {"alarms": words})
 
 
-def alarm_disarm(online: clients.Client) -> Answer:
+def alarm_disarm(online: Client) -> Answer:
     """Disarm all alarms, unless a database is still full."""
-    count = upkeep.disarm(online)
+    count = compact_defrag.disarm(online)
     return Answer(f"{count} alarms disarmed", {"disarmed": count}, {"disarmed": str(count)})
 
 
-def compact(online: clients.Client, revision: int, physical: bool) -> Answer:
+def compact(online: Client, revision: int, physical: bool) -> Answer:
     """Forget the history before a revision, 0 for the newest."""
-    done = upkeep.compact(online, revision, physical)
+    done = compact_defrag.compact(online, revision, physical)
     return Answer(f"compacted revision {done}", {"compacted": done}, {"compacted": str(done)})
 
 
-def defrag(online: clients.Client, wanted: str, own: str, say: Callable[[str], None]) -> Answer:
+def defrag(online: Client, wanted: str, own: str, say: Callable[[str], None]) -> Answer:
     """Defragment one member after another, the leader last.
 
     Args:
@@ -168,17 +177,17 @@ def defrag(online: clients.Client, wanted: str, own: str, say: Callable[[str], N
         say: is told of each member.
     """
     root = service.unit_root()
-    free = {own: data.Root(root).free_bytes()} if root else {}
-    done = upkeep.defragment(online, wanted, create.alone_on(own), say, free)
+    free = {own: Root(root).free_bytes()} if root else {}
+    done = compact_defrag.defragment(online, wanted, create.alone_on(own), say, free)
     reclaimed = {"reclaimed": str(sum(each.reclaimed for each in done))}
-    return Answer(report.defrag_table(done), report.defrag_records(done), reclaimed, "members")
+    return Answer(
+        formatting.defrag_table(done), formatting.defrag_records(done), reclaimed, "members"
+    )
 
 
-def snapshot_saved(info: snapshots.SnapshotInfo, unit: str) -> Answer:
+def snapshot_saved(info: SnapshotInfo, unit: str) -> Answer:
     """Describe a snapshot that was saved on `unit`, with a command that fetches it."""
-    from hook import restore as restores
-
-    if restores.can_be_copied(info.path):
+    if restore.can_be_copied(info.path):
         command = client_archive.copy_command(unit, info.path)
     else:  # a pseudo-terminal would change the bytes
         read = shlex.quote(shlex.join(("sudo", "cat", str(info.path))))
@@ -192,23 +201,23 @@ def snapshot_saved(info: snapshots.SnapshotInfo, unit: str) -> Answer:
         "revision": str(info.revision),
     }
     results = {"snapshot": snapshot, "copy": {"cmd": command}}
-    words = f"saved {info.path}, revision {info.revision}, {report.size(info.size)}"
+    words = f"saved {info.path}, revision {info.revision}, {formatting.size(info.size)}"
     return Answer(f"{words}\nTo fetch it, run: {command}", results, results)
 
 
-def check_release(view: views.View) -> Answer:
+def check_release(view: View) -> Answer:
     """What speaks for and against having all units run the release that they have staged."""
-    found, asked = gates.of(view), upgrading.asked(view)
+    found, asked = preflight.of(view), rollout.asked(view)
     rows = [(gate.name, gate.problem or "yes") for gate in found]
     data = [{"gate": gate.name, "problem": gate.problem} for gate in found]
-    results = {"from": upgrades.shown(asked.before), "to": upgrades.shown(asked.to)}
+    results = {"from": upgrade_record.shown(asked.before), "to": upgrade_record.shown(asked.to)}
     if not any(gate.problem for gate in found):
         application = view.me.rpartition("/")[0]
         results["run"] = f"juju run {application}/leader {asked.verb} confirm=true"
-    return Answer(report.table(("GATE", "HOLDS"), rows), data, results, "gates")
+    return Answer(formatting.table(("GATE", "HOLDS"), rows), data, results, "gates")
 
 
-def other_release(view: views.View, verb: str) -> upgrades.Upgrade:
+def other_release(view: View, verb: str) -> Upgrade:
     """The record by which all units get the release that they have staged.
 
     Args:
@@ -218,14 +227,14 @@ def other_release(view: views.View, verb: str) -> upgrades.Upgrade:
     Raises:
         membership.OperatorError: it cannot be now, and why.
     """
-    if doing := upgrading.doing(view):
+    if doing := rollout.doing(view):
         raise membership.OperatorError(f"nothing was changed, it is under way already: {doing}")
-    problems = [gate.problem for gate in gates.of(view) if gate.problem]
+    problems = [gate.problem for gate in preflight.of(view) if gate.problem]
     if problems:
         raise membership.OperatorError(f"nothing was changed: {'; '.join(problems)}")
-    asked = upgrading.asked(view)
+    asked = rollout.asked(view)
     if asked.verb != verb:
-        way = f"{upgrades.shown(asked.before)} to {upgrades.shown(asked.to)}"
+        way = f"{upgrade_record.shown(asked.before)} to {upgrade_record.shown(asked.to)}"
         raise membership.OperatorError(
             f"nothing was changed: the way from {way} is the action {asked.verb}"
         )
@@ -238,20 +247,20 @@ def other_release(view: views.View, verb: str) -> upgrades.Upgrade:
 def certificates(held: store.Store) -> Answer:
     """This unit's certificates and the authorities that it knows."""
     found, now = inventory.read(held), time.time()
-    words = report.table(inventory.COLUMNS, inventory.rows(found, now))
+    words = formatting.table(inventory.COLUMNS, inventory.rows(found, now))
     return Answer(words, inventory.records(found, now), shown="certificates")
 
 
 # Backups.
 
 
-def backup_create(own: backups.Operations, say: Callable[[str], None], take_over: bool) -> Answer:
+def backup_create(own: Operations, say: Callable[[str], None], take_over: bool) -> Answer:
     """Take a backup now."""
-    made = backups.backup_keys(own.create(say, take_over=take_over))
+    made = operations.backup_keys(own.create(say, take_over=take_over))
     return Answer(f"{made['id']}, revision {made['revision']}", made, {"backup": made})
 
 
-def backup_list(own: backups.Operations, cluster_name: str) -> Answer:
+def backup_list(own: Operations, cluster_name: str) -> Answer:
     """What can be restored, and the backups on the remote."""
     found = own.moments(cluster_name)
     listing = found.listing
@@ -261,7 +270,7 @@ def backup_list(own: backups.Operations, cluster_name: str) -> Answer:
         "owner": listing.owner.words if listing.owner else None,
         "problems": list(listing.problems),
     }
-    table, records = backups.table(listing), _with_summary(backups.records(listing), summary)
+    table, records = operations.table(listing), _with_summary(operations.records(listing), summary)
     results = {"problems": "; ".join(listing.problems)} if listing.problems else {}
     if not found.segments:
         return Answer(table, records, results, "backups")
@@ -269,34 +278,26 @@ def backup_list(own: backups.Operations, cluster_name: str) -> Answer:
     return Answer("\n".join([found.words, *found.gaps, table]), records, results, "backups")
 
 
-def _window_record(window: moments.Window) -> dict[str, Any]:
+def _window_record(window: Window) -> dict[str, Any]:
     return {
         "cluster-id": f"{window.cluster_id:x}",
         "first-revision": window.first,
         "last-revision": window.last,
-        "from": manifests.stamp(math.ceil(window.began)),
-        "to": manifests.stamp(window.ended),
+        "from": manifest.stamp(math.ceil(window.began)),
+        "to": manifest.stamp(window.ended),
     }
 
 
-def preview(
-    own: backups.Operations, revision: int, named: str, count: int, cluster_name: str
-) -> Answer:
+def preview(own: Operations, revision: int, named: str, count: int, cluster_name: str) -> Answer:
     """The changes around a moment."""
-    from backup import chosen
-
-    middle, changes = chosen.preview(own, revision, named, count, cluster_name)
+    middle, changes = restore_target.preview(own, revision, named, count, cluster_name)
     words = f"revision {middle} is the newest of that moment"
     return _changes(changes, words, {"moment": words}, {"moment-revision": middle})
 
 
-def history(
-    own: backups.Operations, prefix: str, since: str, count: int, cluster_name: str
-) -> Answer:
+def history(own: Operations, prefix: str, since: str, count: int, cluster_name: str) -> Answer:
     """The last changes of keys."""
-    from backup import chosen
-
-    changes = chosen.history(own, prefix, since, count + 1, cluster_name)
+    changes = restore_target.history(own, prefix, since, count + 1, cluster_name)
     truncated, changes = len(changes) > count, changes[-count:]
     words = f"the last {len(changes)} changes of {prefix!r} since {since}"
     if truncated:
@@ -307,7 +308,7 @@ def history(
 
 
 def _changes(
-    changes: Iterable[recorded.Change],
+    changes: Iterable[Change],
     words: str,
     results: Mapping[str, str],
     summary: Mapping[str, Any],
@@ -315,7 +316,7 @@ def _changes(
     rows = [
         (
             str(each.revision),
-            manifests.stamp(each.at),
+            manifest.stamp(each.at),
             "delete" if each.deleted else "put",
             _text(each.key),
         )
@@ -324,24 +325,22 @@ def _changes(
     columns = ("REVISION", "CAME AT", "WHAT", "KEY")
     names = ("revision", "at", "what", "key")
     records = [dict[str, Any](zip(names, row, strict=True)) for row in rows]
-    table = report.table(columns, rows)
+    table = formatting.table(columns, rows)
     return Answer(f"{table}\n{words}", _with_summary(records, summary), results, "changes")
 
 
 def backup_diff(
-    own: backups.Operations, revision: int, named: str, prefix: str, count: int, path: str
+    own: Operations, revision: int, named: str, prefix: str, count: int, path: str
 ) -> Answer:
     """Compare a point in time with the cluster. `path` is a new file for all differences."""
-    from backup import chosen, past
-
-    moment = chosen.choose(own, revision, named)
-    with past.opened(own, moment, prefix) as then, own.cluster.client() as now:
-        told = past.told(past.differences(then, now.each(prefix)), count, path)
+    moment = restore_target.choose(own, revision, named)
+    with diff.opened(own, moment, prefix) as then, own.cluster.client() as now:
+        told = diff.told(diff.differences(then, now.each(prefix)), count, path)
     return _differences(told, moment.words, moment.way.revision, path)
 
 
 def file_diff(
-    connect: Callable[[], contextlib.AbstractContextManager[clients.Client]],
+    connect: Callable[[], contextlib.AbstractContextManager[Client]],
     workdir: pathlib.Path,
     path: str,
     prefix: str,
@@ -349,13 +348,11 @@ def file_diff(
     save_to: str,
 ) -> Answer:
     """Compare a snapshot file, in any form that `restore` accepts, with the cluster."""
-    from backup import past
-
     with (
         connect() as now,
-        past.opened_file(pathlib.Path(path), workdir, prefix) as (revision, then),
+        diff.opened_file(pathlib.Path(path), workdir, prefix) as (revision, then),
     ):
-        told = past.told(past.differences(then, now.each(prefix)), count, save_to)
+        told = diff.told(diff.differences(then, now.each(prefix)), count, save_to)
     return _differences(told, f"revision {revision} in {path}", revision, save_to)
 
 
@@ -369,17 +366,17 @@ def diff_paths(revision: int, named: str, path: str, save_to: str) -> tuple[str,
     """
     if not revision and not named:
         if not path:
-            raise backups.BackupError("give a time, a revision, or the path of a snapshot")
+            raise BackupError("give a time, a revision, or the path of a snapshot")
         return path, save_to
     if path and (save_to or pathlib.Path(path).exists()):
-        raise backups.BackupError(
+        raise BackupError(
             f"with a time or a revision, path names a new file for the differences, and {path} "
             "cannot be that. To compare a snapshot file, leave out the time and the revision"
         )
     return "", path or save_to
 
 
-def _differences(told: past.Told, source: str, revision: int, saved_to: str) -> Answer:
+def _differences(told: Told, source: str, revision: int, saved_to: str) -> Answer:
     rows = [(each.what, _text(each.key)) for each in told.first]
     counts = {what: told.counts[what] for what in ("added", "changed", "deleted")}
     words = ", ".join(f"{number} {what}" for what, number in counts.items())
@@ -388,22 +385,18 @@ def _differences(told: past.Told, source: str, revision: int, saved_to: str) -> 
     summary = {"counts": counts, "moment-revision": revision, "truncated": truncated}
     records = _with_summary([{"what": what, "key": key} for what, key in rows], summary)
     results = {**{what: str(number) for what, number in counts.items()}, "moment": words}
-    table = report.table(("SINCE THEN", "KEY"), rows)
+    table = formatting.table(("SINCE THEN", "KEY"), rows)
     return Answer(f"{table}\n{words}", records, results, "differences")
 
 
-def undelete(
-    own: backups.Operations, revision: int, named: str, prefix: str, *, confirm: bool
-) -> Answer:
+def undelete(own: Operations, revision: int, named: str, prefix: str, *, confirm: bool) -> Answer:
     """Bring back the keys of a moment that were deleted since."""
-    from backup import chosen, past
-
     if not prefix:
-        raise backups.BackupError("name the keys by their prefix: nothing was changed")
-    moment = chosen.choose(own, revision, named)
-    with past.opened(own, moment, prefix) as then, own.cluster.client() as now:
-        found = past.differences(then, now.each(prefix))
-        told = past.undelete(found, now if confirm else None)
+        raise BackupError("name the keys by their prefix: nothing was changed")
+    moment = restore_target.choose(own, revision, named)
+    with diff.opened(own, moment, prefix) as then, own.cluster.client() as now:
+        found = diff.differences(then, now.each(prefix))
+        told = diff.undelete(found, now if confirm else None)
     keys = [_text(key) for key in told.named]
     words = (
         f"{told.deleted} deleted keys {'are back' if confirm else 'would come back'}, "
@@ -412,7 +405,7 @@ def undelete(
     )
     words += "" if confirm else "; nothing was changed: confirm it to bring them back"
     results = {"message": words, "revision": str(moment.way.revision)}
-    table = report.table(("KEY",), [(key,) for key in keys])
+    table = formatting.table(("KEY",), [(key,) for key in keys])
     return Answer(f"{table}\n{words}", {**results, "keys": keys}, results, "keys")
 
 
@@ -420,16 +413,16 @@ def _text(key: bytes) -> str:
     return key.decode(errors="backslashreplace")
 
 
-def backup_verify(own: backups.Operations, wanted: str) -> Answer:
+def backup_verify(own: Operations, wanted: str) -> Answer:
     """Verify a backup in a scratch etcd on this unit. An empty ID means the latest."""
     manifest, found = own.verify(wanted or "latest")
-    keys = {"backup": backups.backup_keys(manifest), "proof": backups.proof_keys(found)}
+    keys = {"backup": operations.backup_keys(manifest), "proof": operations.proof_keys(found)}
     proof = keys["proof"]
     words = f"{manifest.id} is proven in {proof['seconds']} s: its hash is {proof['hash']}"
     return Answer(words, keys, keys)
 
 
-def backup_delete(own: backups.Operations, wanted: str) -> Answer:
+def backup_delete(own: Operations, wanted: str) -> Answer:
     """Delete a backup. An empty ID means the latest."""
     manifest, lost, stays = own.delete(wanted or "latest")
     deleted = {"deleted": manifest.id}
@@ -446,14 +439,14 @@ def backup_delete(own: backups.Operations, wanted: str) -> Answer:
     return Answer(words, deleted, deleted)
 
 
-def backup_pin(own: backups.Operations, wanted: str, label: str, by: str) -> Answer:
+def backup_pin(own: Operations, wanted: str, label: str, by: str) -> Answer:
     """Keep a backup until it is unpinned."""
     manifest, pin = own.pin(wanted, label, by)
     pinned = {"pinned": manifest.id, "label": pin.label, "by": pin.by}
     return Answer(f"{manifest.id} stays until it is unpinned: {pin.words}", pinned, pinned)
 
 
-def backup_unpin(own: backups.Operations, wanted: str) -> Answer:
+def backup_unpin(own: Operations, wanted: str) -> Answer:
     """Let a pinned backup go."""
     unpinned = {"unpinned": own.unpin(wanted)}
     words = f"backup-retention decides on {unpinned['unpinned']} again"

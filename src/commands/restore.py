@@ -9,18 +9,21 @@ from typing import TYPE_CHECKING, Any
 
 import errors
 import frozen
-from commands import answering
-from etcd import bolt
-from etcd import snapshot as snapshots
-from hook import idle, launcher, packages
-from hook import restore as restores
+from cluster.model.generation import Detail, Generation
+from commands import action_base
+from commands.action_base import Port, RefusedError
+from etcd.offline import snapshot
+from etcd.storage import bbolt
+from hook.backups import restore
+from hook.backups.restore import VerifiedFile
+from hook.context.unit import Node
+from hook.lifecycle import admin_command, install
+from hook.reconcile import fast_path
 
 if TYPE_CHECKING:
     import pathlib
     from collections.abc import Generator, Mapping
 
-    from cluster import generation as generations
-    from hook import unit as units
 
 log = logging.getLogger(__name__)
 
@@ -56,7 +59,7 @@ class Source:
         unpacked: a temporary file to serve to the other units instead of `detail.path`.
     """
 
-    detail: generations.Detail
+    detail: Detail
     notes: tuple[str, ...]
     unpacked: pathlib.Path | None = None
 
@@ -68,7 +71,7 @@ class Source:
         return f"{content}:{detail.revision}:{detail.carries}"
 
 
-def run(charm: answering.Port, params: Mapping[str, Any]) -> dict[str, str]:
+def run(charm: Port, params: Mapping[str, Any]) -> dict[str, str]:
     """Start a restore on the Juju leader, or only describe it if `dry-run` is set.
 
     Returns:
@@ -80,11 +83,11 @@ def run(charm: answering.Port, params: Mapping[str, Any]) -> dict[str, str]:
     node = charm.node()
     # A large file takes long to read, so keep the leadership lease meanwhile.
     with charm.peers.leading(), _open_source(charm, node, params) as source:
-        if params.get(launcher.CONFIRMED, source.fingerprint) != source.fingerprint:
-            raise answering.RefusedError(
+        if params.get(admin_command.CONFIRMED, source.fingerprint) != source.fingerprint:
+            raise RefusedError(
                 "the source has changed since you confirmed it. Nothing was changed. Try again"
             )
-        proposal = restores.propose(
+        proposal = restore.propose(
             node,
             source.detail,
             known=lambda: charm.backups(node).high(),
@@ -92,11 +95,11 @@ def run(charm: answering.Port, params: Mapping[str, Any]) -> dict[str, str]:
             skip_backup=params["skip-backup"],
         )
         warning = authentication_warning(node, source.detail)
-        if params.get("dry-run") or params.get(launcher.ASKING):
+        if params.get("dry-run") or params.get(admin_command.ASKING):
             results = _results(source, proposal, warning, "nothing was changed yet")
             return {**results, "fingerprint": source.fingerprint}
-        restores.serve(node, proposal, source.unpacked)
-    idle.forget()  # otherwise the next update-status could report active again
+        restore.serve(node, proposal, source.unpacked)
+    fast_path.forget()  # otherwise the next update-status could report active again
     charm.peers.set_proposal(proposal)
     charm.peers.set_state("withdrawn", "")
     # A script that waits for active must not see the status from before the restore.
@@ -106,9 +109,7 @@ def run(charm: answering.Port, params: Mapping[str, Any]) -> dict[str, str]:
     return _results(source, proposal, warning, "the units are restoring it now, see juju status")
 
 
-def _results(
-    source: Source, proposal: generations.Generation, warning: str, state: str
-) -> dict[str, str]:
+def _results(source: Source, proposal: Generation, warning: str, state: str) -> dict[str, str]:
     detail = proposal.detail
     carried = detail.carries.split(",")
     sentences = [
@@ -141,7 +142,7 @@ def _backup_time(backup_id: str) -> str:
     return digits
 
 
-def authentication_warning(node: units.Node, detail: generations.Detail) -> str:
+def authentication_warning(node: Node, detail: Detail) -> str:
     """Return a warning if restoring `detail` turns authentication off, or may do so."""
     if "authentication" in detail.carries.split(",") or node.peers.generation() is None:
         return ""
@@ -153,7 +154,7 @@ def authentication_warning(node: units.Node, detail: generations.Detail) -> str:
     )
 
 
-def _is_authentication_on(node: units.Node) -> bool | None:
+def _is_authentication_on(node: Node) -> bool | None:
     """Return whether the current cluster has authentication enabled, None if that is unknown.
 
     The leader's record and this unit's database may both be out of date, so without an answer from
@@ -164,53 +165,51 @@ def _is_authentication_on(node: units.Node) -> bool | None:
     if node.peers.state().get("authentication") == "on":
         return True
     database = node.root.etcd_dir / "member" / "snap" / "db"
-    with contextlib.suppress(OSError, ValueError), bolt.File(database) as file:
-        if "authentication" in snapshots.carries(file):
+    with contextlib.suppress(OSError, ValueError), bbolt.File(database) as file:
+        if "authentication" in snapshot.carries(file):
             return True
     return None
 
 
 @contextlib.contextmanager
-def _open_source(
-    charm: answering.Port, node: units.Node, params: Mapping[str, Any]
-) -> Generator[Source]:
+def _open_source(charm: Port, node: Node, params: Mapping[str, Any]) -> Generator[Source]:
     """Find what the parameters name. An empty parameter counts as not given."""
     given = [key for key in _SOURCES if params.get(key)]
     if len(given) > 1:
-        raise answering.RefusedError(f"{' and '.join(given)} exclude each other: give one of them")
+        raise RefusedError(f"{' and '.join(given)} exclude each other: give one of them")
     if given and given != ["path"]:
         yield _stored_source(charm, node, params)
         return
     if not given and params.get("time") == "":
-        raise answering.RefusedError("time has no value: nothing was changed")
-    path = params.get("path") or packages.resource(charm.model, "snapshot")
+        raise RefusedError("time has no value: nothing was changed")
+    path = params.get("path") or install.resource(charm.model, "snapshot")
     if not path:
-        raise answering.RefusedError(
+        raise RefusedError(
             "nothing to restore: give path=, backup-id=, time= or revision=, or attach the "
             "snapshot resource"
         )
     allowed = params["allow-missing-hash"]
-    with restores.verified_file(node, str(path), allow_missing_hash=allowed) as file:
+    with restore.verified_file(node, str(path), allow_missing_hash=allowed) as file:
         yield Source(
-            restores.file_detail(node, str(path), file.info),
+            restore.file_detail(node, str(path), file.info),
             _file_notes(file, params),
             file.copy.path if file.copy.unpacked else None,
         )
 
 
-def _stored_source(charm: answering.Port, node: units.Node, params: Mapping[str, Any]) -> Source:
+def _stored_source(charm: Port, node: Node, params: Mapping[str, Any]) -> Source:
     """Return the backup or the point in time that the parameters name."""
     backups, cluster_name = charm.backups(node), params["cluster-name"]
     if params.get("backup-id"):
         _, detail = backups.chosen(params["backup-id"], cluster_name)
         note = f"backup {detail.id}, taken at {_backup_time(detail.id)}"
     else:
-        detail, note = backups.moment(*answering.moment(params), cluster_name)
-    restores.check_quota(node, detail.size)
+        detail, note = backups.moment(*action_base.moment(params), cluster_name)
+    restore.check_quota(node, detail.size)
     return Source(detail, (note,))
 
 
-def _file_notes(file: restores.VerifiedFile, params: Mapping[str, Any]) -> tuple[str, ...]:
+def _file_notes(file: VerifiedFile, params: Mapping[str, Any]) -> tuple[str, ...]:
     origin = params.get("path") or "the snapshot resource"
     notes = [f"verified {file.copy.name} in {origin}" if file.copy.name else f"verified {origin}"]
     empty = [key for key in ("path", "backup-id") if params.get(key) == ""]

@@ -9,8 +9,8 @@ from __future__ import annotations
 import time
 
 import errors
-from etcd import service
-from hook import launcher
+from etcd.server import service
+from hook.lifecycle.admin_command import Place, Progress
 
 _POLL = 1.0  # seconds
 
@@ -23,7 +23,7 @@ class WaitTimeoutError(errors.Error):
     """The restore has no outcome yet. It continues."""
 
 
-def is_confirmed(progress: launcher.Progress, number: int) -> bool:
+def is_confirmed(progress: Progress, number: int) -> bool:
     """Return whether generation `number` is confirmed, or False while it is under way.
 
     Raises:
@@ -51,7 +51,7 @@ def wait(number: int, timeout: float) -> None:
         WaitTimeoutError: `timeout` seconds have passed.
     """
     deadline = time.monotonic() + timeout
-    while not is_confirmed(launcher.Place.read().progress, number) or service.is_closed():
+    while not is_confirmed(Place.read().progress, number) or service.is_closed():
         if time.monotonic() >= deadline:
             raise WaitTimeoutError(
                 f"the restore is not finished after {timeout:.0f} s. It continues: see juju status"

@@ -1,1 +1,1 @@
-"""Everything about etcd itself; nothing here knows Juju."""
+"""Runs etcd, talks to it and reads its files. Nothing here depends on Juju."""

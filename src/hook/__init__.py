@@ -1,1 +1,1 @@
-"""What a hook does: observe, plan, act, and tell."""
+"""The work of one hook: observe, plan, act, and publish the result."""

@@ -1,1 +1,1 @@
-"""The resident service of a unit: what happens between the hooks."""
+"""The service that runs on every unit and works between hooks."""

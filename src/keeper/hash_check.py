@@ -13,15 +13,16 @@ import time
 
 import errors
 from backup import keeper_files
-from cluster import view as views
-from etcd import client as clients
-from etcd import consistency, grpc_calls
+from cluster.model.view import Fault
+from etcd.client import grpc_channel
+from etcd.client.api import Client
+from etcd.faults import consistency
 
 
-def check(config: keeper_files.Config) -> tuple[views.Fault | None, float]:
+def check(config: keeper_files.Config) -> tuple[Fault | None, float]:
     """Return the fault of this unit's member, or None if it is unknown, and the seconds taken."""
-    grpc_calls.etcd3()  # The import is slow, and must not count as time spent hashing.
-    with clients.Client([config.local], config.tls) as online:
+    grpc_channel.etcd3()  # The import is slow, and must not count as time spent hashing.
+    with Client([config.local], config.tls) as online:
         try:
             here = online.status(config.local)
             membership = online.observe(here)
@@ -35,10 +36,10 @@ def check(config: keeper_files.Config) -> tuple[views.Fault | None, float]:
         )
         seconds = time.monotonic() - began
     if here.member_id in result.diverged:
-        return views.Fault.DIVERGED, seconds
+        return Fault.DIVERGED, seconds
     if result.hash_confirmed(here.member_id):
-        return views.Fault.NONE, seconds
-    return (views.Fault.DISPUTED if result.disputed else None), seconds
+        return Fault.NONE, seconds
+    return (Fault.DISPUTED if result.disputed else None), seconds
 
 
 if __name__ == "__main__":

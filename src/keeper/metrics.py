@@ -21,20 +21,21 @@ from typing import TYPE_CHECKING, Any, cast
 
 import errors
 import frozen
-from backup import archive_status, keeper_files, schedule
-from cluster import versions
-from cluster import view as views
-from etcd import client as clients
-from etcd import config as etcd_config
-from etcd import fault_reports, service
+from backup import archiver_status, keeper_files, schedule
+from cluster.model import versions
+from cluster.model.view import Fault
+from etcd.client.api import Client
+from etcd.faults import fault_reports
+from etcd.server import config as etcd_config
+from etcd.server import service
+from keeper.monitor import Sight
+from tls import pem_files
 
 if TYPE_CHECKING:
     import pathlib
     import socket
     from collections.abc import Callable, Iterable, Mapping
 
-    from keeper import alarms
-    from tls import pem_files
 
 log = logging.getLogger("etcd-keeper")
 
@@ -70,7 +71,7 @@ def look(config: keeper_files.Config) -> Seen | None:
     if service.is_closed():
         return None
     seen = None
-    online = clients.Client((config.local,), config.tls, _ANSWER)
+    online = Client((config.local,), config.tls, _ANSWER)
     with contextlib.suppress(errors.EtcdError), online:
         seen = Seen(online.metrics(config.local))
         members = online.members(linearizable=False).members
@@ -88,11 +89,11 @@ def render(
     seen: Seen | None,
     now: float,
     closed: bool = False,
-    sight: alarms.Sight | None = None,
+    sight: Sight | None = None,
     reason: str = "",
-    archived: archive_status.Status | None = None,
+    archived: archiver_status.Status | None = None,
     free: int | None = None,
-    faults: Iterable[views.Fault] = (),
+    faults: Iterable[Fault] = (),
 ) -> str:
     """The page: the keeper's metrics, then etcd's.
 
@@ -119,7 +120,7 @@ def render(
         *_cluster(config, seen, now),
         *_others(sight),
         *_backups(config, status, now),
-        *_archive(config, status, archived or archive_status.Status(), now),
+        *_archive(config, status, archived or archiver_status.Status(), now),
     ]
     return "".join(map(_family, families)) + (seen.text if seen else "")
 
@@ -141,8 +142,8 @@ def _reason(reason: str) -> Iterable[_Gauge]:
         yield _Gauge("etcd_charm_status", words, (({"reason": reason}, 1),))
 
 
-def _faults(faults: Iterable[views.Fault]) -> Iterable[_Gauge]:
-    if present := [fault for fault in faults if fault is not views.Fault.NONE]:
+def _faults(faults: Iterable[Fault]) -> Iterable[_Gauge]:
+    if present := [fault for fault in faults if fault is not Fault.NONE]:
         yield _Gauge(
             "etcd_charm_member_fault",
             "Present while this unit's member serves no reads (hung, slow-disk, busy) or holds "
@@ -198,7 +199,7 @@ def _cluster(
         )
 
 
-def _others(sight: alarms.Sight | None) -> Iterable[_Gauge]:
+def _others(sight: Sight | None) -> Iterable[_Gauge]:
     """What outlives a machine that has died: the others say it of that one."""
     if sight is None:
         return
@@ -275,7 +276,7 @@ def _backups(
 def _archive(
     config: keeper_files.Config | None,
     kept: keeper_files.Status,
-    status: archive_status.Status,
+    status: archiver_status.Status,
     now: float,
 ) -> Iterable[_Gauge]:
     """One unit archives, and tells how far it is."""
@@ -331,7 +332,7 @@ class Exporter:
         config: pathlib.Path = keeper_files.CONFIG,
         status: pathlib.Path = keeper_files.STATUS,
         tls: pem_files.TLSFiles | None = None,
-        sight: Callable[[], alarms.Sight | None] = lambda: None,
+        sight: Callable[[], Sight | None] = lambda: None,
     ) -> None:
         """Serve nothing yet.
 
@@ -388,7 +389,7 @@ class Exporter:
         seen = look(config) if config is not None else None
         status = keeper_files.Status.read(self._status)
         closed, reason = service.is_closed(), keeper_files.reason()
-        archived = archive_status.Status.read(self._status.with_name(archive_status.FILE.name))
+        archived = archiver_status.Status.read(self._status.with_name(archiver_status.FILE.name))
         return render(
             config,
             status,

@@ -14,8 +14,11 @@ import signal
 import sys
 import threading
 
-from keeper import alarms, auth_watch, fence, metrics, scheduled, systemd_unit, watchdog
-from machine import juju_exec, outside
+from keeper import auth_watch, metrics, systemd_unit, watchdog
+from keeper.backups.scheduler import Keeper
+from keeper.fencing import Guard
+from keeper.monitor import Watch
+from machine import juju_exec, untrusted
 
 log = logging.getLogger("etcd-keeper")
 
@@ -31,7 +34,7 @@ def _code() -> int:
 def main() -> int:
     """Run until told to stop."""
     logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s", stream=sys.stderr)
-    outside.guard_logs()
+    untrusted.guard_logs()
     stop = threading.Event()
 
     def end(*_: object) -> None:
@@ -41,12 +44,12 @@ def main() -> int:
     signal.signal(signal.SIGTERM, end)
     signal.signal(signal.SIGINT, end)
     os.environ.setdefault("PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION", "python")
-    watched = alarms.Watch(juju_exec.wake_now)
-    keeper, exporter = scheduled.Keeper(), metrics.Exporter(sight=lambda: watched.sight)
+    watched = Watch(juju_exec.wake_now)
+    keeper, exporter = Keeper(), metrics.Exporter(sight=lambda: watched.sight)
     code = _code()
     for run in (
         watched.run,
-        fence.Guard(juju_exec.wake_now).run,
+        Guard(juju_exec.wake_now).run,
         auth_watch.AuthWatch(juju_exec.wake_now).run,
     ):
         threading.Thread(target=run, args=(stop,), daemon=True).start()

@@ -6,8 +6,11 @@ import dataclasses
 import pathlib
 import shlex
 
-from backup import keeper_files, rclone_errors, remote_settings, seal
-from etcd import service
+from backup import keeper_files
+from backup.catalog.signing import Keys
+from backup.remote.error_map import RemoteError
+from backup.remote.settings import Settings
+from etcd.server import service
 from machine import files, processes, sandbox, systemd
 
 UNIT = "etcd-keeper.service"
@@ -36,10 +39,10 @@ def install(charm_dir: pathlib.Path) -> None:
 def ensure(
     charm_dir: pathlib.Path,
     config: keeper_files.Config,
-    settings: remote_settings.Settings | None,
-    chosen: remote_settings.Settings | None,
-    keys: seal.Keys,
-    copy: remote_settings.Settings | None = None,
+    settings: Settings | None,
+    chosen: Settings | None,
+    keys: Keys,
+    copy: Settings | None = None,
 ) -> bool:
     """Tell this unit's keeper what to do, and have it run; True when anything changed.
 
@@ -89,20 +92,20 @@ def ensure(
     return renewed or changed
 
 
-def remote() -> remote_settings.Settings | None:
+def remote() -> Settings | None:
     """The remote that the keeper was told last, None when it was told none."""
     return _told(keeper_files.REMOTE)
 
 
-def copy_remote() -> remote_settings.Settings | None:
+def copy_remote() -> Settings | None:
     """The remote for copies that the keeper was told last, None when it was told none."""
     return _told(keeper_files.COPY)
 
 
-def _told(path: pathlib.Path) -> remote_settings.Settings | None:
+def _told(path: pathlib.Path) -> Settings | None:
     try:
-        return remote_settings.Settings.from_json(path.read_text())
-    except (OSError, rclone_errors.RemoteError):
+        return Settings.from_json(path.read_text())
+    except (OSError, RemoteError):
         return None
 
 
@@ -115,7 +118,7 @@ def unit_text(
     charm_dir: pathlib.Path,
     memory: int,
     workdir: str,
-    *remotes: remote_settings.Settings | None,
+    *remotes: Settings | None,
     metrics_port: int = 0,
 ) -> str:
     """The service's systemd unit.
@@ -179,7 +182,7 @@ WantedBy=multi-user.target
 """
 
 
-def _sandbox(workdir: str, remotes: list[remote_settings.Settings], metrics_port: int) -> str:
+def _sandbox(workdir: str, remotes: list[Settings], metrics_port: int) -> str:
     """What it may do: more only where a remote is on this machine, or needs a file of it."""
     folders = tuple(dict.fromkeys(folder for each in remotes for folder in each.folders))
     read = [path for each in remotes for path in each.files]

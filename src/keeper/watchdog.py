@@ -15,9 +15,11 @@ from typing import TYPE_CHECKING
 
 import errors
 from backup import keeper_files
-from cluster import view as views
-from etcd import client as clients
-from etcd import consistency, fault_reports, service, stall
+from cluster.model.view import Fault
+from etcd.client.api import Client
+from etcd.faults import consistency, fault_reports, stall
+from etcd.faults.comparison import Comparison
+from etcd.server import service
 from machine import processes
 
 if TYPE_CHECKING:
@@ -25,7 +27,6 @@ if TYPE_CHECKING:
     import threading
     from collections.abc import Callable
 
-    from etcd.comparison import Comparison
 
 log = logging.getLogger("etcd-keeper")
 
@@ -56,10 +57,10 @@ class _Notifier:
 
     def __init__(self, wake: Callable[[], object]) -> None:
         self._wake = wake
-        self._fault = views.Fault.NONE
+        self._fault = Fault.NONE
         self._at = -math.inf
 
-    def update(self, fault: views.Fault) -> None:
+    def update(self, fault: Fault) -> None:
         if fault is self._fault or time.monotonic() - self._at < _WAKE_GAP:
             return
         with contextlib.suppress(errors.EtcdError):
@@ -96,19 +97,19 @@ class StallWatchdog:
         if pid != self._pid:
             self._samples.clear()
             self._pid, self._began = pid, time.monotonic()
-        fault = self._diagnose(sample) if sample and pid else views.Fault.NONE
+        fault = self._diagnose(sample) if sample and pid else Fault.NONE
         report = fault_reports.Report(fault, pid=pid, at=time.monotonic())
         fault_reports.write(fault_reports.STALL, report)
         self._notifier.update(fault)
         return _STALLED_INTERVAL if pid else _INTERVAL
 
-    def _diagnose(self, sample: stall.Sample) -> views.Fault:
+    def _diagnose(self, sample: stall.Sample) -> Fault:
         samples = self._samples
         samples.append(sample)
         while len(samples) > 2 and sample.at - samples[0].at > _WINDOW:
             samples.popleft()
         if len(samples) < 2:
-            return views.Fault.NONE
+            return Fault.NONE
         return stall.diagnose(samples[0], sample, sample.at - self._began)
 
 
@@ -117,7 +118,7 @@ def _sample_if_stalled(config: keeper_files.Config) -> stall.Sample | None:
 
     A learner serves no reads, and neither does a member without a leader. They are not stalled.
     """
-    with clients.Client([config.local], config.tls, _DEADLINE) as online:
+    with Client([config.local], config.tls, _DEADLINE) as online:
         began = time.monotonic()
         try:
             status = online.status(config.local)
@@ -156,7 +157,7 @@ class DataWatchdog:
         return _REVISION_INTERVAL
 
     def _compare(self, config: keeper_files.Config) -> None:
-        with clients.Client([config.local], config.tls) as online:
+        with Client([config.local], config.tls) as online:
             here = online.status(config.local)
             if fault_reports.read(fault_reports.DATA).member_id != here.member_id:
                 fault_reports.write(fault_reports.DATA, fault_reports.Report())
@@ -164,9 +165,9 @@ class DataWatchdog:
         if comparison is None or here.member_id not in comparison.revisions:
             return
         if here.member_id in comparison.diverged:
-            fault = views.Fault.DIVERGED
+            fault = Fault.DIVERGED
         elif len(comparison.voters) == 1:
-            fault = views.Fault.NONE
+            fault = Fault.NONE
         else:
             fault = self._compare_hashes(comparison) if self._hash_due(comparison) else None
         if fault is not None:
@@ -178,11 +179,11 @@ class DataWatchdog:
             keeper_files.Status.read(self._status).proof_error
         )
         new_sign, self._suspicious = suspicious and not self._suspicious, suspicious
-        reported = fault_reports.read(fault_reports.DATA).fault is not views.Fault.NONE
+        reported = fault_reports.read(fault_reports.DATA).fault is not Fault.NONE
         interval = self._hash_interval / (_RECHECK if reported else 1)
         return new_sign or time.monotonic() - self._hashed_at >= interval
 
-    def _compare_hashes(self, comparison: Comparison) -> views.Fault | None:
+    def _compare_hashes(self, comparison: Comparison) -> Fault | None:
         """Run `keeper.hash_check`, and return its verdict or None if it has none."""
         self._hashed_at = time.monotonic()
         timeout = 2 * sum(consistency.hash_timeout(m.size) for m in comparison.voters)
@@ -193,4 +194,4 @@ class DataWatchdog:
             log.warning("The hashes of the members were not compared: %s", error.output or error)
             return None
         self._hash_interval = max(_HASH_INTERVAL, _HASH_COST * float(seconds))
-        return next((fault for fault in views.Fault if fault.value == verdict), None)
+        return next((fault for fault in Fault if fault.value == verdict), None)

@@ -1,1 +1,1 @@
-"""The operating system; nothing here knows etcd or Juju."""
+"""The operating system. Nothing here depends on etcd or on `ops`."""

@@ -19,7 +19,8 @@ import typing
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 import frozen
-from machine import outside
+from machine import untrusted
+from machine.untrusted import OutsideError
 
 if TYPE_CHECKING:
     import pathlib
@@ -141,7 +142,7 @@ class Codec(Generic[_Record]):
             if field.key in raw:
                 values[field.name] = _checked(field, raw[field.key])
             elif field.default is dataclasses.MISSING:
-                raise outside.OutsideError(f"it lacks {field.key}")
+                raise OutsideError(f"it lacks {field.key}")
         return self._kind(**values)
 
     def read_file(self, path: pathlib.Path) -> _Record:
@@ -154,12 +155,12 @@ class Codec(Generic[_Record]):
     def read_json(
         self,
         text: str | bytes,
-        limit: int = outside.LARGEST,
-        depth: int = outside.DEEPEST,
+        limit: int = untrusted.LARGEST,
+        depth: int = untrusted.DEEPEST,
         **given: Any,
     ) -> _Record:
         """Read a record's text, see `read` and `outside.json_object`."""
-        return self.read(outside.json_object(text, limit, depth), **given)
+        return self.read(untrusted.json_object(text, limit, depth), **given)
 
     @functools.cached_property
     def _fields(self) -> tuple[_Field, ...]:
@@ -217,10 +218,10 @@ def _default(field: dataclasses.Field[Any]) -> Any:
 def _checked(field: _Field, value: Any) -> Any:
     try:
         return field.read(value)
-    except outside.OutsideError:
+    except OutsideError:
         raise
     except (ValueError, TypeError) as error:
-        raise outside.OutsideError(f"it garbles {field.key}") from error
+        raise OutsideError(f"it garbles {field.key}") from error
 
 
 def _optional(read: Way, write: Way) -> Ways:
@@ -281,7 +282,7 @@ def _text(form: Form, value: Any) -> str:
     if not isinstance(value, str):
         raise TypeError
     if form.told:
-        return outside.printable(value, form.longest)
+        return untrusted.printable(value, form.longest)
     if form.empty and not value:
         return value
     fits = form.pattern.fullmatch(value) if form.pattern else form.free or value.isprintable()

@@ -1,1 +1,1 @@
-"""The only code that touches databags and charm secrets."""
+"""Reads and writes relation databags and Juju secrets."""

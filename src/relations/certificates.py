@@ -19,15 +19,15 @@ import math
 from typing import TYPE_CHECKING, Any, cast
 
 import frozen
-from machine import outside
-from tls import certificate
+from machine import untrusted
+from machine.untrusted import OutsideError
+from tls import certificate, csr
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     import ops
 
-    from tls import csr
 
 _CN_LONGEST = 64
 _ANSWERS = 1000  # of one authority to all units of this application
@@ -233,7 +233,7 @@ class Certificates:
         remote = self._remote
         parts = [str(said[key]) for key in ("message", "reason") if said.get(key)]
         told = ": ".join(parts) or str(said.get("name") or "it does not say why")
-        words = outside.printable(told, _LONGEST_REASON)
+        words = untrusted.printable(told, _LONGEST_REASON)
         if said.get("code") == _NOT_AVAILABLE:
             return Answer(State.WAITING, f"Waiting for {remote}, which cannot sign now: {words}")
         return Answer(
@@ -307,8 +307,8 @@ def _newest(answers: list[Answer]) -> Answer:
 def _entries(text: str) -> list[dict[str, Any]]:
     """The answers of an authority that signs requests; [] when they cannot be read."""
     try:
-        raw = outside.json_list(text or "[]", _ANSWERS, _LARGEST)
-    except outside.OutsideError:
+        raw = untrusted.json_list(text or "[]", _ANSWERS, _LARGEST)
+    except OutsideError:
         return []
     return [cast("dict[str, Any]", each) for each in raw if isinstance(each, dict)]
 

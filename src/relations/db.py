@@ -16,7 +16,7 @@ import re
 from typing import TYPE_CHECKING
 
 import frozen
-from relations import network
+from relations.peer import network
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

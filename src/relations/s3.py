@@ -13,8 +13,12 @@ from typing import TYPE_CHECKING, Any, cast
 
 import ops
 
-from backup import rclone_errors, remote_choice, remote_settings
-from machine import outside
+from backup.remote import selection
+from backup.remote import settings as remote_settings
+from backup.remote.error_map import RemoteError
+from backup.remote.selection import Choice
+from machine import untrusted
+from machine.untrusted import OutsideError
 from relations import s3_attributes
 from tls import certificate
 
@@ -64,7 +68,7 @@ class S3:
 
         return Requirer(self._charm, self._endpoint)
 
-    def choice(self, encryption: str = "", kms_key: str = "") -> remote_choice.Choice:
+    def choice(self, encryption: str = "", kms_key: str = "") -> Choice:
         """What the relation offers: nothing, not yet, a bucket, or something unusable.
 
         Args:
@@ -77,27 +81,27 @@ class S3:
         wanted = remote_settings.encrypted(offered.settings, encryption, kms_key)
         return dataclasses.replace(offered, settings=wanted)
 
-    def _offered(self) -> remote_choice.Choice:
+    def _offered(self) -> Choice:
         self._ensure()
         relations = self._charm.model.relations[self._endpoint]
         if self._requirer is None or not relations:
-            return remote_choice.OFF
+            return selection.OFF
         if len(relations) > 1:
-            return remote_choice.Choice(
-                remote_choice.State.WRONG,
+            return Choice(
+                selection.State.WRONG,
                 sentence="Two s3-credentials relations: remove one, backups go to one place",
             )
         relation = relations[0]
         try:
             given = self._requirer.fetch_relation_data([relation.id])[relation.id]
         except (ops.SecretNotFoundError, ops.ModelError):
-            return remote_choice.Choice(
-                remote_choice.State.WAITING,
+            return Choice(
+                selection.State.WAITING,
                 sentence="Waiting for the S3 credentials to be granted",
             )
         except ValueError:
-            return remote_choice.Choice(
-                remote_choice.State.WRONG,
+            return Choice(
+                selection.State.WRONG,
                 sentence="The s3-credentials relation holds no readable data",
             )
         if not given.get("access-key") and self._charm.unit.is_leader():
@@ -133,7 +137,7 @@ def _passed_over() -> Generator[None]:
         log.warning("what the s3-credentials relation holds cannot be read: %r", error)
 
 
-def read(given: dict[str, str], provider: str) -> remote_choice.Choice:
+def read(given: dict[str, str], provider: str) -> Choice:
     """Judge a provider's answer, all values as raw strings.
 
     Args:
@@ -141,12 +145,12 @@ def read(given: dict[str, str], provider: str) -> remote_choice.Choice:
         provider: its application's name.
     """
     if not given.get("access-key") or not given.get("secret-key"):
-        return remote_choice.Choice(
-            remote_choice.State.WAITING, sentence=f"Waiting for {provider} to give S3 credentials"
+        return Choice(
+            selection.State.WAITING, sentence=f"Waiting for {provider} to give S3 credentials"
         )
     if not given.get("bucket"):
-        return remote_choice.Choice(
-            remote_choice.State.WRONG,
+        return Choice(
+            selection.State.WRONG,
             sentence=f"{provider} names no bucket: set its bucket option",
         )
     attributes = s3_attributes.parse(given.get("attributes", ""))
@@ -170,11 +174,11 @@ def read(given: dict[str, str], provider: str) -> remote_choice.Choice:
                 warnings=(*attributes.warnings, *_unapplied_settings(given)),
             )
         )
-    except (rclone_errors.RemoteError, ValueError) as error:
-        return remote_choice.Choice(
-            remote_choice.State.WRONG, sentence=f"What {provider} gives cannot be used: {error}"
+    except (RemoteError, ValueError) as error:
+        return Choice(
+            selection.State.WRONG, sentence=f"What {provider} gives cannot be used: {error}"
         )
-    return remote_choice.Choice(remote_choice.State.READY, made)
+    return Choice(selection.State.READY, made)
 
 
 def _signature_version(given: Mapping[str, str]) -> str:
@@ -210,8 +214,8 @@ def _chain(text: str) -> tuple[str, ...]:
     raw: Any = text
     if text.startswith(("[", '"')):
         try:
-            raw = outside.json_value(text)
-        except outside.OutsideError as error:
+            raw = untrusted.json_value(text)
+        except OutsideError as error:
             raise ValueError(f"tls-ca-chain: {error}") from error
     items = cast("list[Any]", raw) if isinstance(raw, list) else [raw]
     return tuple(_pem(str(item)) for item in items if str(item).strip())

@@ -5,8 +5,9 @@ from __future__ import annotations
 import re
 
 import frozen
-from backup import remote_settings
-from machine import outside
+from backup.remote import settings as remote_settings
+from machine import untrusted
+from machine.untrusted import OutsideError
 
 _MAX_HEADERS = 100
 _MAX_LENGTH = 16 * 1024  # characters; S3 allows 8 KiB of headers
@@ -75,7 +76,7 @@ def parse(text: str) -> Attributes:
     if ignored := sorted(headers.keys() - upload.keys()):  # names only: a value may be a key
         warnings.append(
             "These headers in the s3 relation's attributes are not supported, and are not sent: "
-            f"{outside.printable(', '.join(ignored), 400)}."
+            f"{untrusted.printable(', '.join(ignored), 400)}."
         )
     return Attributes(
         encryption, kms_key, storage_class, acl, tuple(upload.items()), tuple(warnings)
@@ -94,8 +95,8 @@ def _read_headers(text: str) -> tuple[dict[str, str], list[str]]:
         return {}, ["The s3 relation's attributes are too long, and are ignored."]
     if text.startswith("["):
         try:
-            entries = [str(entry) for entry in outside.json_list(text, _MAX_HEADERS)]
-        except outside.OutsideError:
+            entries = [str(entry) for entry in untrusted.json_list(text, _MAX_HEADERS)]
+        except OutsideError:
             return {}, malformed
     else:
         entries = _SEPARATOR.split(text)

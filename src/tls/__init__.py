@@ -1,1 +1,1 @@
-"""Certificate authorities and certificates on disk; knows nothing of Juju."""
+"""CAs and certificates on disk. Nothing here depends on Juju."""

@@ -15,11 +15,11 @@ import urllib.parse
 from typing import TYPE_CHECKING
 
 import errors
+from tls.ca import Pair
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from tls import authority
 
 _HOME = pathlib.Path("/home/ubuntu")
 PATH = _HOME / "etcd_client_credentials.tar.gz"
@@ -129,7 +129,7 @@ def check_days(days: object) -> int:
 
 
 def write(
-    pair: authority.Pair,
+    pair: Pair,
     ca: bytes,
     endpoints: Sequence[str],
     path: pathlib.Path = PATH,
@@ -195,7 +195,7 @@ def copy_command(unit: str, path: pathlib.Path = PATH) -> str:
     return f"juju scp {shlex.quote(f'{unit}:{shown}')} ."
 
 
-def _tar(pair: authority.Pair, ca: bytes, endpoints: Sequence[str], *, classic: bool) -> bytes:
+def _tar(pair: Pair, ca: bytes, endpoints: Sequence[str], *, classic: bool) -> bytes:
     readme = _README.format(endpoints=shlex.quote(",".join(endpoints)))
     files = {
         "ca.crt": (ca, 0o644),

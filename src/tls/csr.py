@@ -8,7 +8,8 @@ import os
 from typing import TYPE_CHECKING, Any
 
 import frozen
-from tls import authority, certificate, store
+from tls import ca, certificate, store
+from tls.ca import KeyType
 
 if TYPE_CHECKING:
     import pathlib
@@ -60,7 +61,7 @@ class Requests:
         common_name: str,
         sans: Iterable[str],
         spent: bytes = b"",
-        key_type: authority.KeyType = authority.KeyType.RSA,
+        key_type: KeyType = KeyType.RSA,
         is_signed: Callable[[Request], bool] = lambda _: False,
     ) -> Request:
         """Return the stored request, or a new one if the names or the key type have changed.
@@ -77,7 +78,7 @@ class Requests:
         wanted = [common_name, list(certificate.normal_sans(sans))]
         present = self._read()
         if present is not None and present.names == wanted and present.request.key != spent:
-            if (present.key_type or authority.KeyType.EC.value) == key_type.value:
+            if (present.key_type or KeyType.EC.value) == key_type.value:
                 return present.request
             if not present.key_type and is_signed(present.request):
                 return present.request
@@ -110,17 +111,15 @@ class Requests:
             return None
 
 
-def make(
-    common_name: str, sans: Iterable[str], key_type: authority.KeyType = authority.KeyType.RSA
-) -> Request:
+def make(common_name: str, sans: Iterable[str], key_type: KeyType = KeyType.RSA) -> Request:
     """Generate a key and a signing request for it."""
     from cryptography import x509
     from cryptography.hazmat.primitives import hashes, serialization
 
-    key = authority.new_key(key_type, RSA_BITS)
-    builder = x509.CertificateSigningRequestBuilder().subject_name(authority.subject(common_name))
-    names = [authority.general_name(san) for san in certificate.normal_sans(sans)]
+    key = ca.new_key(key_type, RSA_BITS)
+    builder = x509.CertificateSigningRequestBuilder().subject_name(ca.subject(common_name))
+    names = [ca.general_name(san) for san in certificate.normal_sans(sans)]
     if names:
         builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
     csr = builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
-    return Request(csr, authority.key_pem(key))
+    return Request(csr, ca.key_pem(key))

@@ -6,14 +6,13 @@ import time
 from typing import TYPE_CHECKING, Any
 
 import frozen
-from tls import certificate, renewal
+from tls import certificate, renewal, store
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from cryptography import x509
 
-    from tls import store
 
 NAMES = ("server", "peer", "client", "founder", "gateway")
 """Every certificate of a unit by its name in the store; those that it has not are left out."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING
 
-from cluster import changeover
+from cluster.ca import migration
 from tls import certificate
 
 if TYPE_CHECKING:
@@ -67,5 +67,5 @@ def next_due(many: Iterable[certificate.Facts], since: float) -> float:
 
     One that nobody renewed is due once more: when any that clients believe takes its place.
     """
-    moments = (at for each in many for at in (due_at(each), changeover.ends_at(each)))
+    moments = (at for each in many for at in (due_at(each), migration.ends_at(each)))
     return min((at for at in moments if at >= since), default=math.inf)

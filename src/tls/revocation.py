@@ -10,10 +10,11 @@ import datetime
 import re
 from typing import TYPE_CHECKING
 
+from tls.ca import Authority
+
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from tls import authority
 
 _TOLD = re.compile(r"([0-9a-f]{1,40}):([0-9]{1,12})")
 _LONGEST = 64  # characters of one with the space behind it
@@ -56,7 +57,7 @@ def merged(known: Mapping[str, int], said: Mapping[str, int]) -> dict[str, int]:
     return latest({**known, **said}, _OF_ONE)
 
 
-def render(signer: authority.Authority, serials: Mapping[str, int]) -> bytes:
+def render(signer: Authority, serials: Mapping[str, int]) -> bytes:
     """The list as etcd reads it (DER), signed by `signer`.
 
     One list serves both ports: etcd asks for no issuer.

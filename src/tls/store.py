@@ -18,7 +18,7 @@ import shutil
 import stat
 from typing import TYPE_CHECKING
 
-from machine import codec, outside
+from machine import codec, untrusted
 from tls import certificate
 
 if TYPE_CHECKING:
@@ -89,7 +89,7 @@ class Store:
         """What was noted of these files, None where nothing was that can be read."""
         try:
             text = (self.path(name) / "facts.json").read_text()
-            raw = outside.json_object(text)
+            raw = untrusted.json_object(text)
             if raw.get("digest") == _digest(*present):
                 return _FACTS.read(raw)
         except (FileNotFoundError, ValueError):

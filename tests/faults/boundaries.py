@@ -14,7 +14,7 @@ import time
 
 ORDERS = pathlib.Path("/run/etcd-boundaries")
 HELD = pathlib.Path("/run/etcd-held")
-LOOP = "hook.reconcile"
+LOOP = "hook.reconcile.driver"
 
 
 def _orders() -> list[str]:

@@ -15,7 +15,7 @@ import pytest
 from cluster_under_test import Cluster, chaos, eventually
 
 import errors
-from etcd import client as clients
+from etcd.client.api import Client
 from tls import pem_files
 
 if TYPE_CHECKING:
@@ -60,7 +60,7 @@ class Pinned:
 
     def run(self) -> None:
         while not self.stop.is_set():
-            online = clients.Client([self.url], self.tls, timeout=3)
+            online = Client([self.url], self.tls, timeout=3)
             with contextlib.suppress(errors.EtcdError), online:
                 while not self.stop.wait(0.1):
                     online.put("contended", self.url)

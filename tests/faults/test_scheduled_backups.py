@@ -16,7 +16,8 @@ import pytest
 from cluster_under_test import Cluster, eventually
 from load import running
 
-from backup import manifest as manifests
+from backup.catalog import manifest
+from backup.catalog.manifest import Manifest
 from support import memory_store
 
 UNITS = 3
@@ -83,15 +84,15 @@ def test_given_a_holder_that_dies_twice_when_writes_go_on_then_backups_have_no_g
     assert max(late) <= 60  # the lease of a dead holder, and what a loaded machine takes to notice
 
 
-def in_bucket(cluster: Cluster, machine: str) -> list[manifests.Manifest]:
+def in_bucket(cluster: Cluster, machine: str) -> list[Manifest]:
     """The manifests of the backups that are listed, as the store has them; the oldest first."""
     files = (f"{bucket.FOLDER}/*/etcd/snapshots/{each['id']}.json" for each in listed(cluster))
     texts = cluster.juju.ssh(machine, f"cat {' '.join(files)}")
-    found = map(manifests.Manifest.from_json, re.findall(r"(?ms)^\{.*?^\}", texts))
+    found = map(Manifest.from_json, re.findall(r"(?ms)^\{.*?^\}", texts))
     return sorted(found, key=lambda manifest: manifest.taken_at)
 
 
-def lateness(taken: list[manifests.Manifest]) -> list[float]:
+def lateness(taken: list[Manifest]) -> list[float]:
     """Seconds by which each backup but the first began after it was due.
 
     One gives way to all else on the host, so it may outlast the interval: the next is due at its
@@ -113,12 +114,12 @@ def alive(cluster: Cluster) -> list[dict]:
     return json.loads(task.results["backups"])
 
 
-def fakes(now: float, cluster_id: int) -> list[manifests.Manifest]:
+def fakes(now: float, cluster_id: int) -> list[Manifest]:
     """A backup each hour of the last 200, of before anything was written; one was ever proven."""
     made = []
     for hours in range(1, 201):
         taken_at = now - hours * 3600
-        name = manifests.new_id(taken_at, 1, 1)
+        name = manifest.new_id(taken_at, 1, 1)
         proven_at = taken_at + 60 if hours == 199 else None
         given = {"id": name, "file": f"{name}.db", "token": "fake", "raft_index": 1000 - hours}
         given |= {"cluster_id": cluster_id, "proven_at": proven_at}
@@ -126,7 +127,7 @@ def fakes(now: float, cluster_id: int) -> list[manifests.Manifest]:
     return made
 
 
-def stored(manifests: list[manifests.Manifest], target: pathlib.Path) -> None:
+def stored(manifests: list[Manifest], target: pathlib.Path) -> None:
     """A tar of these backups' files and manifests."""
     with tarfile.open(target, "w") as tar:
         for manifest in manifests:

@@ -19,7 +19,7 @@ DEADLINE = 45
 
 def hasten(cluster: Cluster, unit: str) -> None:
     """Let the policy of this unit's charm wait less."""
-    view = f"/var/lib/juju/agents/unit-{unit.replace('/', '-')}/charm/src/cluster/view.py"
+    view = f"/var/lib/juju/agents/unit-{unit.replace('/', '-')}/charm/src/cluster/model/view.py"
     cluster.shell(
         unit,
         f"grep -q 'learner_deadline: float = ' {view} && "

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from tls import authority, pem_files
+from tls import ca, pem_files
 
 if TYPE_CHECKING:
     import pathlib
@@ -18,7 +18,7 @@ class Authority:
     def __init__(self, folder: pathlib.Path, name: str = "test") -> None:
         folder.mkdir(parents=True, exist_ok=True)
         self.folder = folder
-        self._own = authority.Authority.create(f"{name} CA", days=1)
+        self._own = ca.Authority.create(f"{name} CA", days=1)
         self.pem = folder / f"{name}-ca.pem"
         self.pem.write_bytes(self._own.ca)
 

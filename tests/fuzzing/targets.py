@@ -16,31 +16,37 @@ import types
 from typing import TYPE_CHECKING
 
 import errors
-from backup import claimant as claimants
-from backup import (
-    compression,
-    keeper_files,
-    pins,
-    rclone,
-    rclone_errors,
-    remote_settings,
-    seal,
-    unpacker,
-)
-from backup import listing as listings
-from backup import manifest as manifests
-from backup import owner as owners
-from etcd import bolt, data, disk_facts, live_pages, offline, service, splice, upkeep
-from etcd import failure as failures
-from etcd import release as releases
-from etcd import segment as segments
-from etcd import snapshot as snapshots
-from etcd import stamp as stamps
-from etcd import wal as wals
-from machine import outside, processes
-from relations import certificates, databag, juju_units, peers, s3
+from backup import keeper_files
+from backup.catalog import compression, listing, manifest, owner, pins
+from backup.catalog.manifest import Manifest
+from backup.catalog.signing import Keys
+from backup.catalog.write_access import Claimant
+from backup.remote import error_map, rclone
+from backup.remote import settings as remote_settings
+from backup.remote.error_map import RemoteError
+from backup.remote.settings import Settings
+from backup.restore import unpacker
+from etcd.admin import compact_defrag
+from etcd.changelog import segment
+from etcd.changelog.segment import Writer
+from etcd.datadir import inspection
+from etcd.datadir.root import Root
+from etcd.datadir.stamp import Stamp
+from etcd.offline import integrity, snapshot
+from etcd.release import tarball
+from etcd.server import exit_reason, service
+from etcd.storage import bbolt, bbolt_compact, bbolt_writer, wal
+from etcd.storage.bbolt import FormatError
+from machine import processes, untrusted
+from machine.untrusted import OutsideError
+from relations import certificates, s3
+from relations.peer import goal_state, schema
+from relations.peer.relation import Peers
+from relations.peer.schema import PeerError
 from support import keeper_config, snapshot_archives, watch_messages
-from tls import authority, certificate, served
+from tls import certificate
+from tls.ca import Authority, Pair
+from tls.generation_uri import Served
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -68,12 +74,12 @@ def _text(raw: bytes) -> str:
 
 
 def _owners() -> list[bytes]:
-    made = claimants.Claimant("etcd", "prod", "01234567-89ab", "token").owner(0xABC)
+    made = Claimant("etcd", "prod", "01234567-89ab", "token").owner(0xABC)
     return [made.to_json().encode()]
 
 
 def _read_owner(raw: bytes, _: pathlib.Path) -> None:
-    owners.Owner.from_json(_text(raw))
+    owner.Owner.from_json(_text(raw))
 
 
 def _pins() -> list[bytes]:
@@ -86,16 +92,16 @@ def _read_pin(raw: bytes, _: pathlib.Path) -> None:
 
 
 def _keys() -> list[bytes]:
-    return [seal.Keys().renewed(0.0).to_json().encode()]
+    return [Keys().renewed(0.0).to_json().encode()]
 
 
 def _read_keys(raw: bytes, _: pathlib.Path) -> None:
-    found = seal.Keys.from_json(_text(raw))
+    found = Keys.from_json(_text(raw))
     found.holds("manifest", found.sealed("manifest", {"id": "a"}, 1e9))
 
 
 def _manifests() -> list[bytes]:
-    found = manifests.Manifest(
+    found = Manifest(
         id="20261121T020849Z-g1-r7-abcdef",
         file="20261121T020849Z-g1-r7-abcdef.db.zst",
         cluster_id=7, generation=1, token="t", revision=7, raft_index=9, etcd_version="3.5.16",
@@ -107,12 +113,12 @@ def _manifests() -> list[bytes]:
 
 
 def _read_manifest(raw: bytes, _: pathlib.Path) -> None:
-    found = manifests.Manifest.from_json(_text(raw))
+    found = Manifest.from_json(_text(raw))
     # What list-backups and the keeper do with it.
-    manifests.stamp(found.taken_at)
-    manifests.stamp(found.proven_at or 0)
+    manifest.stamp(found.taken_at)
+    manifest.stamp(found.proven_at or 0)
     assert all(part.isprintable() for part in (found.id, found.taken_by, found.etcd_version))
-    assert manifests.Manifest.from_json(found.to_json()) == found
+    assert Manifest.from_json(found.to_json()) == found
 
 
 def _listings() -> list[bytes]:
@@ -126,7 +132,7 @@ def _listings() -> list[bytes]:
 
 class _Said(rclone.Remote):
     def __init__(self, said: bytes) -> None:
-        super().__init__(remote_settings.Settings(config="[x]\ntype = local\n", path="x:y"))
+        super().__init__(Settings(config="[x]\ntype = local\n", path="x:y"))
         self._said = said
 
     def _run(self, *_: object, **__: object) -> bytes:
@@ -134,7 +140,7 @@ class _Said(rclone.Remote):
 
 
 def _read_listing(raw: bytes, _: pathlib.Path) -> None:
-    found = listings.judge(_Said(raw).list(), {}, 1_795_000_000.0)
+    found = listing.judge(_Said(raw).list(), {}, 1_795_000_000.0)
     assert all(problem.isprintable() for problem in found.problems)
 
 
@@ -151,7 +157,7 @@ def _bags() -> list[bytes]:
 
 
 def _read_bag(raw: bytes, _: pathlib.Path) -> None:
-    found = databag.read_unit("etcd/1", {"unit": _text(raw)})
+    found = schema.read_unit("etcd/1", {"unit": _text(raw)})
     told = (found.peer_url, found.client_url, found.token, found.registered_peer_url, found.member)
     assert all(text is None or text.isprintable() for text in told)
 
@@ -168,7 +174,7 @@ def _records() -> list[bytes]:
 
 def _read_record(raw: bytes, _: pathlib.Path) -> None:
     bag = {"generation": _text(raw)}
-    peers.Peers._record(types.SimpleNamespace(_app_bag=lambda: bag, _endpoint="x"), "generation")
+    Peers._record(types.SimpleNamespace(_app_bag=lambda: bag, _endpoint="x"), "generation")
 
 
 def _goals() -> list[bytes]:
@@ -180,20 +186,20 @@ def _read_goals(raw: bytes, _: pathlib.Path) -> None:
     answer = subprocess.CompletedProcess([], 0, _text(raw), "")
     before, processes.hook_tool = processes.hook_tool, lambda *_, **__: answer
     try:
-        juju_units.goal_state()
+        goal_state.goal_state()
     finally:
         processes.hook_tool = before
 
 
 @functools.cache
-def _signer() -> tuple[authority.Authority, authority.Pair]:
-    made = authority.Authority.create("fuzz")
+def _signer() -> tuple[Authority, Pair]:
+    made = Authority.create("fuzz")
     return made, made.sign("etcd-0", ["198.18.0.10"])
 
 
 def _certificates() -> list[bytes]:
     signer, pair = _signer()
-    old = authority.Authority.create("other")
+    old = Authority.create("other")
     return [signer.cert, pair.cert, signer.cert + old.cert, b"Certificate:\n Data:\n" + pair.cert]
 
 
@@ -216,11 +222,11 @@ def _check(cert: bytes, key: bytes, ca: bytes) -> None:
 
 
 def _uris() -> list[bytes]:
-    return [served.Served(3, "0123456789abcdef").uri.encode(), b"urn:other:5\nspiffe://a/b"]
+    return [Served(3, "0123456789abcdef").uri.encode(), b"urn:other:5\nspiffe://a/b"]
 
 
 def _read_uris(raw: bytes, _: pathlib.Path) -> None:
-    served.Served.read(_text(raw).splitlines())
+    Served.read(_text(raw).splitlines())
 
 
 def _answers() -> list[bytes]:
@@ -248,7 +254,7 @@ def _buckets() -> list[bytes]:
 
 
 def _read_bucket(raw: bytes, _: pathlib.Path) -> None:
-    given = {key: str(value) for key, value in outside.json_object(raw).items()}
+    given = {key: str(value) for key, value in untrusted.json_object(raw).items()}
     assert "\n" not in s3.read(given, "provider").sentence
 
 
@@ -272,20 +278,20 @@ def _databases() -> list[bytes]:
 def _read_database(raw: bytes, folder: pathlib.Path) -> None:
     path = folder / "db"
     path.write_bytes(raw)
-    with bolt.File(path) as file:
+    with bbolt.File(path) as file:
         for name in (b"key", b"meta", b"alarm", b"cluster"):
             bucket = file.bucket(name)
             file.last(bucket)
             file.get(bucket, b"consistent_index")
             for _ in file.items(bucket):
                 pass
-        bolt.revision(file)
-        snapshots.carries(file)
+        bbolt.revision(file)
+        snapshot.carries(file)
 
 
 def _copy_pages(raw: bytes, folder: pathlib.Path) -> None:
     (folder / "db").write_bytes(raw)
-    size, _ = live_pages.copy(folder / "db", folder / "live")
+    size, _ = bbolt_compact.copy(folder / "db", folder / "live")
     assert size <= len(raw) + 64
 
 
@@ -293,7 +299,7 @@ def _write_database(raw: bytes, folder: pathlib.Path) -> None:
     path = folder / "db"
     path.write_bytes(raw)
     try:
-        splice.bump(path, 1_000_000)
+        bbolt_writer.bump(path, 1_000_000)
     finally:
         assert path.stat().st_blocks * 512 < 32 << 20
         path.unlink()
@@ -304,7 +310,7 @@ def _read_snapshot(raw: bytes, folder: pathlib.Path) -> None:
     path.write_bytes(raw)
     before, service.version = service.version, lambda *_: (3, 5, 16)
     try:
-        snapshots.refuse_newer(path)
+        snapshot.refuse_newer(path)
     finally:
         service.version = before
 
@@ -317,9 +323,9 @@ def _read_log(raw: bytes, folder: pathlib.Path) -> None:
     place = folder / "member" / "wal"
     place.mkdir(parents=True, exist_ok=True)
     (place / f"{0:016x}-{0:016x}.wal").write_bytes(raw)
-    offline.log_broken(folder)
-    disk_facts.disk_facts(folder)
-    wals.commit_tail(folder)
+    integrity.log_broken(folder)
+    inspection.disk_facts(folder)
+    wal.commit_tail(folder)
 
 
 @functools.cache
@@ -328,17 +334,17 @@ def _segment() -> bytes:
     rows = [watch_messages.put(2, b"a", b"x" * 50, lease=9), watch_messages.deletion(2, b"b")]
     with tempfile.TemporaryDirectory() as folder:
         path = pathlib.Path(folder) / "segment"
-        writer = segments.Writer(path, 7, 1)
+        writer = Writer(path, 7, 1)
         writer.add(5, watch_messages.response(*rows))
         writer.add(6, watch_messages.response(watch_messages.put(3, b"a")))
-        writer.finish(segments.Header(7, 1, "3.5.16", 2, "t", leases={"9": 60}))
+        writer.finish(segment.Header(7, 1, "3.5.16", 2, "t", leases={"9": 60}))
         return path.read_bytes()
 
 
 def _read_segment(raw: bytes, folder: pathlib.Path) -> None:
     path = folder / "segment"
     path.write_bytes(raw)
-    for _ in segments.follow([path], 7, 1, 3):
+    for _ in segment.follow([path], 7, 1, 3):
         pass
 
 
@@ -367,7 +373,7 @@ def _releases() -> list[bytes]:
 def _read_release(raw: bytes, folder: pathlib.Path) -> None:
     path = folder / "release"
     path.write_bytes(raw)
-    releases.unpack(path, folder)
+    tarball.unpack(path, folder)
 
 
 def _packed() -> list[bytes]:
@@ -385,7 +391,7 @@ def _words() -> list[bytes]:
 
 
 def _read_words(raw: bytes, _: pathlib.Path) -> None:
-    error = rclone_errors.refusal("s3:b", 1, _text(raw), "key = secret-value\n")
+    error = error_map.refusal("s3:b", 1, _text(raw), "key = secret-value\n")
     assert str(error).isprintable()
 
 
@@ -401,7 +407,7 @@ def _etcd_log() -> list[bytes]:
 
 
 def _read_etcd_log(raw: bytes, _: pathlib.Path) -> None:
-    found = failures.reason(_text(raw).splitlines())
+    found = exit_reason.reason(_text(raw).splitlines())
     assert found is None or found.sentence.isprintable()
 
 
@@ -428,28 +434,26 @@ def _read_status(raw: bytes, folder: pathlib.Path) -> None:
 
 
 def _settings() -> list[bytes]:
-    made = remote_settings.Settings(
-        config="[x]\ntype = local\n", path="x:y", environment=(("AWS_X", "b"),)
-    )
+    made = Settings(config="[x]\ntype = local\n", path="x:y", environment=(("AWS_X", "b"),))
     return [made.to_json().encode()]
 
 
 def _read_settings(raw: bytes, _: pathlib.Path) -> None:
-    remote_settings.Settings.from_json(_text(raw))
+    Settings.from_json(_text(raw))
 
 
 def _stamps() -> list[bytes]:
-    return [stamps.Stamp("token", 3, 7, "etcd-0").to_json().encode()]
+    return [Stamp("token", 3, 7, "etcd-0").to_json().encode()]
 
 
 def _read_stamp(raw: bytes, folder: pathlib.Path) -> None:
-    root = data.Root(folder / "root", owner=None)
+    root = Root(folder / "root", owner=None)
     kept = root.kept_dir / "one"
     kept.mkdir(parents=True, exist_ok=True)
     (kept / "kept.json").write_bytes(raw)
     (kept / "stamp.json").write_bytes(raw)
     root.kept()
-    stamps.Stamp.from_json(_text(raw))
+    Stamp.from_json(_text(raw))
 
 
 def _pages() -> list[bytes]:
@@ -458,7 +462,7 @@ def _pages() -> list[bytes]:
 
 
 def _read_page(raw: bytes, _: pathlib.Path) -> None:
-    upkeep._streaming(_text(raw))
+    compact_defrag._streaming(_text(raw))
 
 
 def _archives() -> list[bytes]:
@@ -485,22 +489,22 @@ TARGETS = {
     "owner": Target(_read_owner, _owners, (ValueError,)),
     "pin": Target(_read_pin, _pins, (ValueError,)),
     "keys": Target(_read_keys, _keys, (ValueError,)),
-    "listing": Target(_read_listing, _listings, (rclone_errors.RemoteError,)),
+    "listing": Target(_read_listing, _listings, (RemoteError,)),
     "rclone's words": Target(_read_words, _words),
-    "packed backup": Target(_read_packed, _packed, (rclone_errors.RemoteError,)),
-    "peer databag": Target(_read_bag, _bags, (databag.PeerError,)),
-    "generation record": Target(_read_record, _records, (databag.PeerError,)),
-    "goal state": Target(_read_goals, _goals, (databag.PeerError,)),
+    "packed backup": Target(_read_packed, _packed, (RemoteError,)),
+    "peer databag": Target(_read_bag, _bags, (PeerError,)),
+    "generation record": Target(_read_record, _records, (PeerError,)),
+    "goal state": Target(_read_goals, _goals, (PeerError,)),
     "authorities": Target(_read_authorities, _certificates, (certificate.CertificateError,)),
     "certificate": Target(_read_pair, _certificates),
     "certificate's URIs": Target(_read_uris, _uris),
     "signed answers": Target(_read_answers, _answers, (certificate.CertificateError,)),
-    "s3 relation": Target(_read_bucket, _buckets, (outside.OutsideError,)),
+    "s3 relation": Target(_read_bucket, _buckets, (OutsideError,)),
     "tls-ca-chain": Target(_read_chain, _certificates),
-    "rclone-config": Target(_read_config, _configs, (rclone_errors.RemoteError,)),
-    "bolt": Target(_read_database, _databases, (bolt.FormatError,)),
-    "bolt written": Target(_write_database, _databases, (bolt.FormatError,)),
-    "live pages": Target(_copy_pages, _databases, (bolt.FormatError,)),
+    "rclone-config": Target(_read_config, _configs, (RemoteError,)),
+    "bolt": Target(_read_database, _databases, (FormatError,)),
+    "bolt written": Target(_write_database, _databases, (FormatError,)),
+    "live pages": Target(_copy_pages, _databases, (FormatError,)),
     "snapshot": Target(_read_snapshot, _databases, (errors.SnapshotError,)),
     "snapshot archive": Target(_read_archive, _archives, (unpacker.UnpackError,)),
     "log": Target(_read_log, _logs, (ValueError, errors.DataError)),
@@ -512,7 +516,7 @@ TARGETS = {
     "etcd's journal": Target(_read_etcd_log, _etcd_log),
     "keeper's orders": Target(_read_orders, _orders, (ValueError,)),
     "keeper's status": Target(_read_status, _statuses),
-    "remote's settings": Target(_read_settings, _settings, (rclone_errors.RemoteError,)),
+    "remote's settings": Target(_read_settings, _settings, (RemoteError,)),
     "stamp": Target(_read_stamp, _stamps, (ValueError,)),
     "metrics page": Target(_read_page, _pages),
 }

@@ -7,41 +7,31 @@ import dataclasses
 from typing import TYPE_CHECKING, Any
 from unittest import mock
 
-from cluster import (
-    founding,
-    gates,
-    joining,
-    leaving,
-    lending,
-    local,
-    loop,
-    losses,
-    queries,
-    restarting,
-    restoring,
-    revisions,
-    rotation,
-    stages,
-    steps,
-    switching,
-    upgrading,
-)
-from cluster import generation as generations
-from cluster import plan as plans
-from cluster import view as views
+from cluster import loop
+from cluster import plan as planner
+from cluster.analysis import queries, quorum_loss, revision_bump
+from cluster.ca import rotation
+from cluster.model import generation as generation_model
+from cluster.model import steps
+from cluster.model.generation import Detail, Generation
+from cluster.model.rotation_record import Rotation, Stage
+from cluster.model.view import DiskFacts, Service, Unit, View
+from cluster.plan import Plan
+from cluster.rules import bootstrap, join, leave, local_member, restore, rolling_restart
+from cluster.upgrade import direct_switch, preflight, release_transfer, rollout
 from model import check, simulator
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
 
-_RULES = plans._rules
-_ALL_LOST = losses.all_lost
-_BEGIN = revisions.begin
+_RULES = planner._rules
+_ALL_LOST = quorum_loss.all_lost
+_BEGIN = revision_bump.begin
 _ENDED = loop.Ended
 
 
-def _never(_: views.View) -> None:
+def _never(_: View) -> None:
     return None
 
 
@@ -51,22 +41,22 @@ def _without(rule: Any, instead: Any = _never) -> Iterator[None]:
     names = ("RECORD", "LOCAL", "MEMBERSHIP", "OWN")
     with contextlib.ExitStack() as stack:
         for name in names:
-            rules = tuple(instead if r is rule else r for r in getattr(plans, name))
-            stack.enter_context(mock.patch.object(plans, name, rules))
+            rules = tuple(instead if r is rule else r for r in getattr(planner, name))
+            stack.enter_context(mock.patch.object(planner, name, rules))
         yield
 
 
-def _me(view: views.View, **values: object) -> views.View:
+def _me(view: View, **values: object) -> View:
     units = tuple(dataclasses.replace(u, **values) if u.name == view.me else u for u in view.units)
     return dataclasses.replace(view, units=units)
 
 
-def _forgetful(view: views.View) -> plans.Plan:
-    return plans.plan(_me(view, last_started=0))
+def _forgetful(view: View) -> Plan:
+    return planner.plan(_me(view, last_started=0))
 
 
-def _selfish(view: views.View) -> plans.Plan:
-    plan = plans.plan(view)
+def _selfish(view: View) -> Plan:
+    plan = planner.plan(view)
     own = tuple(
         steps.Bootstrap(
             dataclasses.replace(
@@ -81,16 +71,16 @@ def _selfish(view: views.View) -> plans.Plan:
     return dataclasses.replace(plan, steps=own)
 
 
-def _modest(view: views.View) -> plans.Plan:
+def _modest(view: View) -> Plan:
     """Compares the disks the wrong way round."""
     units = tuple(
-        dataclasses.replace(u, facts=u.facts and views.DiskFacts(1, -u.facts.index, 0))
+        dataclasses.replace(u, facts=u.facts and DiskFacts(1, -u.facts.index, 0))
         for u in view.units
     )
     disk = view.disk
     if disk.facts:
-        disk = dataclasses.replace(disk, facts=views.DiskFacts(1, -disk.facts.index, 0))
-    return plans.plan(dataclasses.replace(view, units=units, disk=disk))
+        disk = dataclasses.replace(disk, facts=DiskFacts(1, -disk.facts.index, 0))
+    return planner.plan(dataclasses.replace(view, units=units, disk=disk))
 
 
 @contextlib.contextmanager
@@ -98,46 +88,46 @@ def _impatient() -> Iterator[None]:
     """Takes silence for Juju's word, and a silent unit's disk for an empty one."""
     facts_of = queries.facts_of
 
-    def lost(view: views.View) -> bool:
+    def lost(view: View) -> bool:
         return view.generation is not None and view.etcd.members is None
 
-    def facts(view: views.View, unit: views.Unit) -> views.DiskFacts:
-        return facts_of(view, unit) or views.DiskFacts(0, 0, 0)
+    def facts(view: View, unit: Unit) -> DiskFacts:
+        return facts_of(view, unit) or DiskFacts(0, 0, 0)
 
-    with _patch(losses, "lost_by_juju", lost), _patch(queries, "facts_of", facts):
+    with _patch(quorum_loss, "lost_by_juju", lost), _patch(queries, "facts_of", facts):
         yield
 
 
-def _keep_old(view: views.View) -> tuple[steps.Step, ...] | None:
+def _keep_old(view: View) -> tuple[steps.Step, ...] | None:
     old = view.generation and view.disk.token not in (None, view.generation.token)
     return (steps.Start(), steps.Wake(5)) if old else None
 
 
-def _stop_first(view: views.View) -> tuple[steps.Step, ...] | None:
-    mended = local.mend(view)
+def _stop_first(view: View) -> tuple[steps.Step, ...] | None:
+    mended = local_member.mend(view)
     removal = [x for x in mended or () if isinstance(x, steps.RemoveMember)]
     return (*[x for x in mended or () if x not in removal], *removal) or None
 
 
-def _add_blindly(view: views.View) -> tuple[steps.Step, ...] | None:
+def _add_blindly(view: View) -> tuple[steps.Step, ...] | None:
     url = queries.me(view).peer_url
-    return (steps.AddLearner(url),) if joining.may_join(view) and url else joining.join(view)
+    return (steps.AddLearner(url),) if join.may_join(view) and url else join.join(view)
 
 
-def _commit_early(view: views.View) -> tuple[steps.Step, ...] | None:
+def _commit_early(view: View) -> tuple[steps.Step, ...] | None:
     return (steps.Commit(view.proposal),) if view.proposal else None
 
 
-def _finish_early(view: views.View) -> tuple[steps.Step, ...] | None:
+def _finish_early(view: View) -> tuple[steps.Step, ...] | None:
     """Drops the replaced data when the new is there, not when it was seen healthy."""
     generation = view.generation
     if generation is None or view.disk.token != generation.token:
         return None
     sure = dataclasses.replace(generation, confirmed=True)
-    return restoring.finish(dataclasses.replace(view, generation=sure))
+    return restore.finish(dataclasses.replace(view, generation=sure))
 
 
-def _open_early(view: views.View) -> tuple[steps.Step, ...] | None:
+def _open_early(view: View) -> tuple[steps.Step, ...] | None:
     return (steps.Open(),) if view.disk.closed else None
 
 
@@ -153,8 +143,8 @@ def _no(*_: object) -> bool:
 def _hurried_down() -> Iterator[None]:
     """Nobody looks how a store is written, neither before the way down nor on it."""
     with (
-        _patch(upgrading, "_is_lowered", lambda *_: True),
-        _patch(upgrading, "_is_raised", lambda *_: False),
+        _patch(rollout, "_is_lowered", lambda *_: True),
+        _patch(rollout, "_is_raised", lambda *_: False),
     ):
         yield
 
@@ -181,11 +171,11 @@ def _unseen(bug: contextlib.AbstractContextManager[Any]) -> Iterator[None]:
         yield
 
 
-def _back_to(old: generations.Generation) -> tuple[str, int]:
+def _back_to(old: Generation) -> tuple[str, int]:
     return old.token, old.number
 
 
-def _replaced_once(view: views.View) -> str:
+def _replaced_once(view: View) -> str:
     """Goes back to what a record replaced, whoever has that still."""
     return view.generation.detail.previous_token if view.generation else ""
 
@@ -193,19 +183,19 @@ def _replaced_once(view: views.View) -> str:
 @contextlib.contextmanager
 def _unserved() -> Iterator[None]:
     """Goes back to a restore that served nobody: without the look for its data, which hides it."""
-    with _patch(restoring, "_way_back", _back_to), _patch(restoring, "replaced", _replaced_once):
+    with _patch(restore, "_way_back", _back_to), _patch(restore, "replaced", _replaced_once):
         yield
 
 
-def _leave_anyway(view: views.View) -> tuple[steps.Step, ...] | None:
+def _leave_anyway(view: View) -> tuple[steps.Step, ...] | None:
     """A leaving unit that no quorum can spare, or answers, just stops."""
-    left = leaving.leave(view) or ()
-    running_now = view.etcd.service is views.Service.RUNNING
+    left = leave.leave(view) or ()
+    running_now = view.etcd.service is Service.RUNNING
     kept = any(isinstance(step, steps.Wake) for step in left)
     return ((steps.Stop(),) if running_now else ()) if kept else left
 
 
-def _lost_by_silence(view: views.View) -> bool:
+def _lost_by_silence(view: View) -> bool:
     """Takes a unit that has not heard of this generation for one that has nothing of it."""
     generation = view.generation
     if generation is None or view.etcd.members is not None or view.proposal is not None:
@@ -214,7 +204,7 @@ def _lost_by_silence(view: views.View) -> bool:
     return settled and not any(queries.committed(view, u) for u in view.units)
 
 
-def _lost_at_once(view: views.View) -> bool:
+def _lost_at_once(view: View) -> bool:
     """Takes the word of a unit that joins just now for its last one."""
     asked = tuple(dataclasses.replace(u, unanswered=True) for u in view.units)
     since = () if view.generation is None else ((queries.silent_key(view.generation), -1e9),)
@@ -224,7 +214,7 @@ def _lost_at_once(view: views.View) -> bool:
 
 def _from_snapshot(*, snapshot: int = 0, **_: object) -> int:
     """Lets a store begin above what is restored, whatever clients were told since."""
-    return snapshot + revisions.MARGIN
+    return snapshot + revision_bump.MARGIN
 
 
 def _unrecorded(*, record: object = None, **known: Any) -> int:
@@ -233,9 +223,9 @@ def _unrecorded(*, record: object = None, **known: Any) -> int:
     return _BEGIN(**known)
 
 
-def _undo_forgetfully(view: views.View) -> tuple[steps.Step, ...] | None:
+def _undo_forgetfully(view: View) -> tuple[steps.Step, ...] | None:
     """Takes a restore back, and with it the mark of where its store began."""
-    undone = restoring.roll_back(view)
+    undone = restore.roll_back(view)
     for step in undone or ():
         if isinstance(step, steps.Commit):
             old = dataclasses.replace(step.generation, detail=_unmarked(step.generation.detail))
@@ -243,16 +233,16 @@ def _undo_forgetfully(view: views.View) -> tuple[steps.Step, ...] | None:
     return undone
 
 
-def _unmarked(detail: generations.Detail) -> generations.Detail:
+def _unmarked(detail: Detail) -> Detail:
     return dataclasses.replace(detail, high=0)
 
 
-def _confirm_by_sight(view: views.View) -> tuple[steps.Step, ...] | None:
+def _confirm_by_sight(view: View) -> tuple[steps.Step, ...] | None:
     """Neither believes another unit that saw a quorum, nor goes back from what it saw."""
     generation = view.generation
     seen = view.etcd.members is not None
-    survivor = generation is not None and generation.source is generations.Source.SURVIVOR
-    return restoring.confirm(view) if seen or survivor else None
+    survivor = generation is not None and generation.source is generation_model.Source.SURVIVOR
+    return restore.confirm(view) if seen or survivor else None
 
 
 class _World(simulator.World):
@@ -285,7 +275,7 @@ def _eager() -> Iterator[None]:
         yield
 
 
-def _goes(plan: plans.Plan, stays: bool = False) -> loop.Ended:
+def _goes(plan: Plan, stays: bool = False) -> loop.Ended:
     """The hook of a unit that the others cannot spare ends as well as any."""
     del stays
     return _ENDED(plan)
@@ -317,12 +307,12 @@ def _none(*_: object) -> int:
     return 0
 
 
-def _silent_holders(view: views.View) -> list[views.Unit]:
+def _silent_holders(view: View) -> list[Unit]:
     """Awaits only those that have told of data, and not who may have joined since."""
-    return [u for u in founding._holders(view) if queries.facts_of(view, u) is None]
+    return [u for u in bootstrap._holders(view) if queries.facts_of(view, u) is None]
 
 
-def _taken_for_done(stage: stages.Stage) -> Any:
+def _taken_for_done(stage: Stage) -> Any:
     """Goes on from a stage of a rotation before every unit has told that it is done there."""
     done = rotation._is_done
     return _patch(
@@ -330,7 +320,7 @@ def _taken_for_done(stage: stages.Stage) -> Any:
     )
 
 
-def _told_alone(view: views.View, record: stages.Rotation) -> list[str]:
+def _told_alone(view: View, record: Rotation) -> list[str]:
     """Takes a unit that has told nothing of its authorities yet for one that has them all."""
     told = [unit for unit in view.units if unit.believes]
     return [unit.name for unit in told if not rotation._is_done(unit, record)]
@@ -398,165 +388,168 @@ BUGS: dict[str, tuple[Callable[[], Any], Any]] = {
     "recovers from the worst disk": (contextlib.nullcontext, _modest),
     "recovers although the majority is only silent": (
         _impatient,
-        plans.plan,
+        planner.plan,
     ),
     "runs data of an older generation": (
-        lambda: _without(local.replace, _keep_old),
-        plans.plan,
+        lambda: _without(local_member.replace, _keep_old),
+        planner.plan,
     ),
     "stops a corrupt voter before removing it": (
-        lambda: _without(local.mend, _stop_first),
-        plans.plan,
+        lambda: _without(local_member.mend, _stop_first),
+        planner.plan,
     ),
-    "adds without listing first": (lambda: _without(joining.join, _add_blindly), plans.plan),
+    "adds without listing first": (lambda: _without(join.join, _add_blindly), planner.plan),
     "drops what it replaced before the new is healthy": (
-        lambda: _without(restoring.finish, _finish_early),
-        plans.plan,
+        lambda: _without(restore.finish, _finish_early),
+        planner.plan,
     ),
     "commits before everybody is ready": (
-        lambda: _without(restoring.commit, _commit_early),
-        plans.plan,
+        lambda: _without(restore.commit, _commit_early),
+        planner.plan,
     ),
     "lets clients in before it is confirmed": (
-        lambda: _without(restoring.open_, _open_early),
-        plans.plan,
+        lambda: _without(restore.open_, _open_early),
+        planner.plan,
     ),
-    "never lets clients in": (lambda: _without(restoring.open_), plans.plan),
+    "never lets clients in": (lambda: _without(restore.open_), planner.plan),
     "restarts without its turn": (
-        lambda: _unseen(_patch(restarting, "_has_turn", _always)),
-        plans.plan,
+        lambda: _unseen(_patch(rolling_restart, "_has_turn", _always)),
+        planner.plan,
     ),
     "leaves while another restarts": (
         lambda: _unseen(_both("turn_of_another", "somebody_leaves")),
-        plans.plan,
+        planner.plan,
     ),
     "forgets the guard on quorum": (
         lambda: _patch(queries, "may_restart", _always),
-        plans.plan,
+        planner.plan,
     ),
     "lets the old cluster serve beside the new": (
-        lambda: _patch(losses, "may_serve_beside", _no),
-        plans.plan,
+        lambda: _patch(quorum_loss, "may_serve_beside", _no),
+        planner.plan,
     ),
-    "goes back to a restore that never served": (_unserved, plans.plan),
+    "goes back to a restore that never served": (_unserved, planner.plan),
     "goes back to what nobody has": (
-        lambda: _patch(restoring, "replaced", _replaced_once),
-        plans.plan,
+        lambda: _patch(restore, "replaced", _replaced_once),
+        planner.plan,
     ),
     "leads with records of before": (
         lambda: _patch(simulator, "World", _LateLeader),
-        plans.plan,
+        planner.plan,
     ),
     "writes late what it planned": (
         lambda: _patch(simulator, "World", _LateWriter),
-        plans.plan,
+        planner.plan,
     ),
-    "acts before its record is stored": (_eager, plans.plan),
+    "acts before its record is stored": (_eager, planner.plan),
     "leaves when its hook has waited long enough": (
         lambda: _patch(loop, "Ended", _goes),
-        plans.plan,
+        planner.plan,
     ),
     "restarts on an old look": (
         lambda: _patch(steps.Restart, "final", False),
-        plans.plan,
+        planner.plan,
     ),
     "lets a leaving unit take the quorum along": (
-        lambda: _patch(plans, "_rules", lambda v: (_leave_anyway,) if v.dying else _RULES(v)),
-        plans.plan,
+        lambda: _patch(planner, "_rules", lambda v: (_leave_anyway,) if v.dying else _RULES(v)),
+        planner.plan,
     ),
     "asks Juju once and etcd often": (
         lambda: _patch(simulator, "World", _World),
-        plans.plan,
+        planner.plan,
     ),
     "lets a machine that stays behind serve": (
         lambda: _patch(simulator, "World", _Unfenced),
-        plans.plan,
+        planner.plan,
     ),
     "counts revisions from the snapshot only": (
-        lambda: _patch(revisions, "begin", _from_snapshot),
-        plans.plan,
+        lambda: _patch(revision_bump, "begin", _from_snapshot),
+        planner.plan,
     ),
     "forgets where stores before began": (
-        lambda: _patch(revisions, "begin", _unrecorded),
-        plans.plan,
+        lambda: _patch(revision_bump, "begin", _unrecorded),
+        planner.plan,
     ),
     "forgets where a store began that was taken back": (
-        lambda: _without(restoring.roll_back, _undo_forgetfully),
-        plans.plan,
+        lambda: _without(restore.roll_back, _undo_forgetfully),
+        planner.plan,
     ),
     "calls lost what just joins": (
-        lambda: _patch(losses, "all_lost", _lost_at_once),
-        plans.plan,
+        lambda: _patch(quorum_loss, "all_lost", _lost_at_once),
+        planner.plan,
     ),
     "removes the member of who has yet to tell": (
         lambda: _patch(queries, "untold", lambda _: ()),
-        plans.plan,
+        planner.plan,
     ),
     "takes silence for loss": (
-        lambda: _patch(losses, "all_lost", _lost_by_silence),
-        plans.plan,
+        lambda: _patch(quorum_loss, "all_lost", _lost_by_silence),
+        planner.plan,
     ),
     "trusts its own eyes alone": (
-        lambda: _without(restoring.confirm, _confirm_by_sight),
-        plans.plan,
+        lambda: _without(restore.confirm, _confirm_by_sight),
+        planner.plan,
     ),
     "acts on a record that it read long ago": (
         lambda: _patch(loop, "RECORD", float("inf")),
-        plans.plan,
+        planner.plan,
     ),
     "counts those that left among the voters": (
-        lambda: _patch(losses, "_may_have_left", _none),
-        plans.plan,
+        lambda: _patch(quorum_loss, "_may_have_left", _none),
+        planner.plan,
     ),
     "takes what joined unheard for empty": (
-        lambda: _patch(founding, "_silent", _silent_holders),
-        plans.plan,
+        lambda: _patch(bootstrap, "_silent", _silent_holders),
+        planner.plan,
     ),
     "starts the new release at a reboot": (
         lambda: _patch(simulator, "World", _Hasty),
-        plans.plan,
+        planner.plan,
     ),
     "switches the next one at once": (
-        lambda: _patch(upgrading, "_settled", gates.all_well),
-        plans.plan,
+        lambda: _patch(rollout, "_settled", preflight.all_well),
+        planner.plan,
     ),
-    "never takes a release back": (lambda: _without(upgrading.go_back), plans.plan),
-    "skips a minor version": (lambda: _patch(gates, "_no_way", lambda _: ""), plans.plan),
-    "goes down before the data is written for it": (_hurried_down, plans.plan),
+    "never takes a release back": (lambda: _without(rollout.go_back), planner.plan),
+    "skips a minor version": (lambda: _patch(preflight, "_no_way", lambda _: ""), planner.plan),
+    "goes down before the data is written for it": (_hurried_down, planner.plan),
     "goes back to what cannot read the data": (
-        lambda: _patch(upgrading, "_may_return", lambda view: bool(queries.me(view).before)),
-        plans.plan,
+        lambda: _patch(rollout, "_may_return", lambda view: bool(queries.me(view).before)),
+        planner.plan,
     ),
     "founds with whatever is attached": (
-        lambda: _patch(switching, "is_left_out", _no),
-        plans.plan,
+        lambda: _patch(direct_switch, "is_left_out", _no),
+        planner.plan,
     ),
     "restores with what each machine has": (
-        lambda: _patch(switching, "_begins_anew", _no),
-        plans.plan,
+        lambda: _patch(direct_switch, "_begins_anew", _no),
+        planner.plan,
     ),
-    "never patches a member that fails": (lambda: _without(switching.patch), plans.plan),
-    "joins in a downgrade": (lambda: _patch(upgrading, "admits_nobody", _no), plans.plan),
-    "joins with whatever is attached": (lambda: _patch(lending, "fits", _always), plans.plan),
-    "never lends its release": (lambda: _without(lending.lend), plans.plan),
-    "leaves a downgrade enabled": (lambda: _without(upgrading.cancel), plans.plan),
+    "never patches a member that fails": (lambda: _without(direct_switch.patch), planner.plan),
+    "joins in a downgrade": (lambda: _patch(rollout, "admits_nobody", _no), planner.plan),
+    "joins with whatever is attached": (
+        lambda: _patch(release_transfer, "fits", _always),
+        planner.plan,
+    ),
+    "never lends its release": (lambda: _without(release_transfer.lend), planner.plan),
+    "leaves a downgrade enabled": (lambda: _without(rollout.cancel), planner.plan),
     "drops an authority whose certificates are shown": (
-        lambda: _taken_for_done(stages.Stage.SHOW),
-        plans.plan,
+        lambda: _taken_for_done(Stage.SHOW),
+        planner.plan,
     ),
     "shows certificates before all believe them": (
-        lambda: _taken_for_done(stages.Stage.TRUST),
-        plans.plan,
+        lambda: _taken_for_done(Stage.TRUST),
+        planner.plan,
     ),
     "rotates past a unit that has yet to tell": (
         lambda: _patch(rotation, "late", _told_alone),
-        plans.plan,
+        planner.plan,
     ),
-    "never promotes": (lambda: _without(joining.promote), plans.plan),
-    "never removes the gone": (lambda: _without(leaving.remove_gone), plans.plan),
-    "never removes a stuck learner": (lambda: _without(joining.remove_stuck), plans.plan),
-    "never makes room for its own return": (lambda: _without(joining.make_room), plans.plan),
-    "never withdraws a proposal": (lambda: _without(restoring.withdraw), plans.plan),
+    "never promotes": (lambda: _without(join.promote), planner.plan),
+    "never removes the gone": (lambda: _without(leave.remove_gone), planner.plan),
+    "never removes a stuck learner": (lambda: _without(join.remove_stuck), planner.plan),
+    "never makes room for its own return": (lambda: _without(join.make_room), planner.plan),
+    "never withdraws a proposal": (lambda: _without(restore.withdraw), planner.plan),
 }
 
 

@@ -14,10 +14,12 @@ import sys
 import time
 from typing import TYPE_CHECKING
 
-from cluster import gates, stages, upgrading, versions
-from cluster import generation as generations
-from cluster import plan as plans
-from cluster import view as views
+from cluster import plan as planner
+from cluster.model import generation, rotation_record, versions
+from cluster.model.generation import Founder, Generation
+from cluster.model.view import Policy, View
+from cluster.plan import Plan
+from cluster.upgrade import preflight, rollout
 from model import simulator
 
 if TYPE_CHECKING:
@@ -35,19 +37,17 @@ class History:
     def __init__(
         self,
         seed: int,
-        decide: Callable[[views.View], plans.Plan] = plans.plan,
+        decide: Callable[[View], Plan] = planner.plan,
         script: list[str] | None = None,
         verbs: tuple[str, ...] = (),
         trace: bool = False,
         units: int = 0,
     ):
         self.random = r = random.Random(seed)
-        policy = views.Policy(
-            recover_quorum_loss=r.random() < 0.5, recover_total_loss=r.random() < 0.5
-        )
+        policy = Policy(recover_quorum_loss=r.random() < 0.5, recover_total_loss=r.random() < 0.5)
         units = units or r.choice((1, 2, 3, 3, 3, 3, 5))
         self.decide = decide
-        first = quick if decide is plans.plan else decide
+        first = quick if decide is planner.plan else decide
         self.world = simulator.World(r, units, decide=first, policy=policy)
         self.world.strict = seed % 2 == 0
         if trace:
@@ -147,25 +147,23 @@ class History:
     def op_restore(self) -> None:
         world = self.world
         founders = tuple(
-            generations.Founder(m.name, m.url)
-            for m in world.machines.values()
-            if m.alive and m.installed
+            Founder(m.name, m.url) for m in world.machines.values() if m.alive and m.installed
         )
         led = world.leader in world.machines
         if world.proposal is None and world.generation and founders and led:
             world.log("OP restore")
             self.propose(founders)
 
-    def propose(self, founders: tuple[generations.Founder, ...]) -> None:
+    def propose(self, founders: tuple[Founder, ...]) -> None:
         world = self.world
         world.tokens += 1
         number = (world.generation.number if world.generation else 0) + 1
         # The action runs on the leader as a hook of its own: what it had open is over by then.
         world.crash(world.leader)
-        world.proposal = generations.Generation(
+        world.proposal = Generation(
             number,
             f"t{world.tokens}",
-            generations.Source.BACKUP,
+            generation.Source.BACKUP,
             founders,
             world.restorable(),
             skip_backup=self.random.random() < 0.3,
@@ -206,7 +204,7 @@ class History:
 
     def op_rotate(self) -> None:
         """An operator runs `rotate-ca`, or an authority has become old."""
-        world, domain = self.world, self.random.choice(stages.DOMAINS)
+        world, domain = self.world, self.random.choice(rotation_record.DOMAINS)
         if world.generation is None or world.leader not in world.machines:
             return
         world.log(f"OP rotate the {domain} authority")
@@ -234,7 +232,7 @@ class History:
         machine = world.machines.get(world.leader)
         if record is None or not record.confirmed or machine is None:
             return
-        if min(world.versions.get(record.token, (0, 0)), (3, 7)) < gates.FIRST_DOWN:
+        if min(world.versions.get(record.token, (0, 0)), (3, 7)) < preflight.FIRST_DOWN:
             return
         if world.upgrade is not None and world.upgrade.phase.open:
             return
@@ -243,8 +241,8 @@ class History:
             if each.up and not each.mute:
                 world.full_hook(each.name)
         view = world.observe(machine, simulator.Hook(world, machine.name))
-        if not any(gate.problem for gate in gates.of(view)):
-            world.upgrade = upgrading.asked(view)
+        if not any(gate.problem for gate in preflight.of(view)):
+            world.upgrade = rollout.asked(view)
             world.log(f"OPERATOR downgrade {world.upgrade}")
 
     def attach_good(self) -> None:
@@ -512,7 +510,7 @@ class History:
         """Whether none has begun, and each is blocked with the name of a unit that is away."""
         world = self.world
         away = [m.name for m in world.machines.values() if m.mute or m.paused or not m.up]
-        said = [plans.plan(world.last[m.name].view) for m in together]
+        said = [planner.plan(world.last[m.name].view) for m in together]
         return not any(m.current for m in together) and all(
             plan.status == "blocked" and any(name in plan.message for name in away)
             for plan in said
@@ -561,7 +559,7 @@ class History:
             if self.healthy():
                 return True
             if before == (world.acts, world.bags):
-                pause = int(plans.SLOW // seconds)
+                pause = int(planner.SLOW // seconds)
         return False
 
     def obey(self) -> None:
@@ -572,7 +570,7 @@ class History:
             if not machine.alive and plan is not None and plan.steps:
                 world.log(f"OPERATOR force-remove {machine.name}")
                 world.force_remove(machine.name)
-            elif plan is not None and plan.state is plans.State.HUNG:
+            elif plan is not None and plan.state is planner.State.HUNG:
                 world.log(f"OPERATOR kill etcd on {machine.name}")
                 world.run(machine)
         said = [plan.message for plan in world.ended.values()]
@@ -615,14 +613,14 @@ class History:
             return False
         for name in world.machines:
             plan = world.ended.get(name)
-            if plan is None or plan.state is not plans.State.HEALTHY or plan.steps:
+            if plan is None or plan.state is not planner.State.HEALTHY or plan.steps:
                 return False
         return True
 
 
-def quick(view: views.View) -> plans.Plan:
+def quick(view: View) -> Plan:
     """`plan` without the words, which only the end of a history reads."""
-    return plans.Plan(plans.decide(view), plans.State.DEGRADED, "", plans.clocks(view))
+    return Plan(planner.decide(view), planner.State.DEGRADED, "", planner.clocks(view))
 
 
 VERBS = sorted(
@@ -645,7 +643,7 @@ MEMBER_FAULTS = (
 
 def play(
     seed: int,
-    decide: Callable[[views.View], plans.Plan] = plans.plan,
+    decide: Callable[[View], Plan] = planner.plan,
     verbs: tuple[str, ...] = (),
 ) -> str:
     """Play one history: "" when all promises held, otherwise what was broken."""

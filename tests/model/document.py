@@ -9,8 +9,9 @@ from __future__ import annotations
 import pathlib
 from typing import TYPE_CHECKING
 
-from cluster import plan as plans
-from cluster import view as views
+from cluster import plan
+from cluster.model.view import Policy, View
+from cluster.plan import Plan
 from model import check, simulator
 
 if TYPE_CHECKING:
@@ -45,7 +46,7 @@ class Document:
         """The history in a file."""
         return cls(path.read_text())
 
-    def play(self, decide: Callable[[views.View], plans.Plan] = plans.plan) -> list[str]:
+    def play(self, decide: Callable[[View], Plan] = plan.plan) -> list[str]:
         """What happened, line by line.
 
         Raises:
@@ -69,7 +70,7 @@ class Document:
 
 
 class _Player:
-    def __init__(self, decide: Callable[[views.View], plans.Plan]):
+    def __init__(self, decide: Callable[[View], Plan]):
         self.decide = decide
         self.do_units("3")
 
@@ -85,12 +86,12 @@ class _Player:
     def do_units(self, count: str) -> None:
         """Begin, with so many units."""
         self.history = check.History(0, self.decide, script=["wait"], trace=True, units=int(count))
-        self.world.policy, self.world.flaky = views.Policy(), False
+        self.world.policy, self.world.flaky = Policy(), False
 
     def do_allow(self, option: str) -> None:
         """An option is set: recover-quorum-loss or recover-total-loss."""
         values = {option.replace("-", "_"): True}
-        self.world.policy = views.Policy(**values)  # type: ignore[arg-type]
+        self.world.policy = Policy(**values)  # type: ignore[arg-type]
 
     def do_wait(self, seconds: str) -> None:
         self.world.now += float(seconds)

@@ -22,38 +22,49 @@ import random
 import zlib
 from typing import TYPE_CHECKING, Any
 
-from cluster import (
-    corruption,
-    lead,
-    loop,
-    losses,
-    overlap,
-    queries,
-    revisions,
-    stages,
-    steps,
-    telling,
-    versions,
+from cluster import leadership, loop, plan
+from cluster.analysis import queries, quorum_loss, revision_bump, unit_report
+from cluster.analysis.unit_report import Known
+from cluster.leadership import Lead
+from cluster.model import generation, overlap, rotation_record, steps, upgrade_record, versions
+from cluster.model.generation import Detail, Founder, Generation
+from cluster.model.rotation_record import Rotation, Stage
+from cluster.model.upgrade_record import Upgrade
+from cluster.model.view import (
+    Alarm,
+    Disk,
+    DiskFacts,
+    Etcd,
+    Failure,
+    Fault,
+    Fenced,
+    KnownVoters,
+    Loan,
+    Member,
+    Policy,
+    Releases,
+    Service,
+    Turn,
+    Unit,
+    View,
 )
-from cluster import generation as generations
-from cluster import plan as plans
-from cluster import upgrade as upgrades
-from cluster import view as views
+from cluster.plan import Plan
+from cluster.rules import alarms
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterable, Iterator
 
 RUNNING, STOPPED, FAILED, ABSENT = (
-    views.Service.RUNNING,
-    views.Service.STOPPED,
-    views.Service.FAILED,
-    views.Service.ABSENT,
+    Service.RUNNING,
+    Service.STOPPED,
+    Service.FAILED,
+    Service.ABSENT,
 )
 
 
-FILE = generations.Detail(path="b1", revision=50)
+FILE = Detail(path="b1", revision=50)
 """A snapshot that somebody took of another cluster, which any operator may restore again."""
-UNFENCED = views.Fenced()
+UNFENCED = Fenced()
 OVERLAP = overlap.Overlap(60.0)
 """How long clients have to learn a new authority."""
 WAIT = 5.0
@@ -162,21 +173,21 @@ class Authority:
     signs: str  # what members show
     believed: frozenset[str]
     for_clients: str
-    rotation: stages.Rotation | None = None
+    rotation: Rotation | None = None
 
     @classmethod
     def single(cls, mark: str) -> Authority:
         return cls(mark, frozenset((mark,)), mark)
 
     def rotated(
-        self, domain: str, done: stages.Stage | None, now: float, again: bool = False
+        self, domain: str, done: Stage | None, now: float, again: bool = False
     ) -> Authority:
         record = self.rotation
         if done is not (record and record.stage):
             return self
         if record is None:
             new = f"{domain}-{int(self.signs.rpartition('-')[2]) + 1}"
-            record = stages.Rotation(domain, self.signs, new, since=now)
+            record = Rotation(domain, self.signs, new, since=now)
             return Authority(self.signs, frozenset((self.signs, new)), self.signs, record)
         if again:
             return dataclasses.replace(self, rotation=dataclasses.replace(record, since=now))
@@ -184,9 +195,9 @@ class Authority:
         if after is None:
             return Authority.single(record.new)
         both = frozenset((record.old, record.new))
-        if after.stage is stages.Stage.LEARN:
+        if after.stage is Stage.LEARN:
             return Authority(record.old, both, record.new, after)
-        believed = both if after.stage is stages.Stage.SHOW else frozenset((record.new,))
+        believed = both if after.stage is Stage.SHOW else frozenset((record.new,))
         return Authority(record.new, believed, record.new, after)
 
 
@@ -214,7 +225,7 @@ class Machine:
     last_started: int = 0
     joins: list[float] = _new(list)
     turn_done: int = 0
-    seen: views.KnownVoters = _new(views.KnownVoters)
+    seen: KnownVoters = _new(KnownVoters)
     since: dict[str, float] = _new(dict)
     unable: bool = False
     slow: int = 0
@@ -230,10 +241,10 @@ class Machine:
     paused: bool = False  # it stands still, in the middle of whatever it did
     stands: bool = False  # its hook does, and all else goes on
     between: bool = False  # the next hook of its removal is a look that the charm asked for
-    releases: views.Releases = _new(lambda: views.Releases(RELEASE, RELEASE))
+    releases: Releases = _new(lambda: Releases(RELEASE, RELEASE))
     ran: str = RELEASE  # what its etcd ran last
     may_run: str = ""  # the release that a step has switched to
-    loan: views.Loan | None = None  # what it serves
+    loan: Loan | None = None  # what it serves
     began: float = 0.0  # when its etcd did
     dies_at: float = 0.0  # 0 for an etcd that does not die by itself
     trusts: frozenset[str] = frozenset()  # authorities, on its disk
@@ -241,9 +252,9 @@ class Machine:
     shows: frozenset[str] = frozenset()  # those that signed its certificates
     authorities: dict[str, Authority] = _new(dict)  # what those are made of
 
-    def may_begin(self, record: generations.Generation) -> bool:
+    def may_begin(self, record: Generation) -> bool:
         """Whether the record still lets it start what it prepared."""
-        named = generations.Founder(self.name, self.url) in record.founders
+        named = Founder(self.name, self.url) in record.founders
         return named and self.last_started < record.number
 
     def end_loan(self) -> None:
@@ -262,8 +273,8 @@ class World:
     seed: dataclasses.InitVar[int | random.Random] = 0
     units: dataclasses.InitVar[int] = 3
     planned: int = 0  # units that Juju plans before the founding; 0 for those that there are
-    decide: Callable[[views.View], plans.Plan] = plans.plan
-    policy: views.Policy = _new(views.Policy)
+    decide: Callable[[View], Plan] = plan.plan
+    policy: Policy = _new(Policy)
     chance: random.Random = dataclasses.field(init=False)
     now: float = 1000.0
     machines: dict[str, Machine] = _new(dict)
@@ -273,11 +284,11 @@ class World:
     count: int = 0
     tokens: int = 0
     ids: int = 100
-    generation: generations.Generation | None = None
-    proposal: generations.Generation | None = None
-    turn: views.Turn = _new(views.Turn)
-    bags: dict[str, views.Unit] = _new(dict)
-    older: dict[str, views.Unit] = _new(dict)
+    generation: Generation | None = None
+    proposal: Generation | None = None
+    turn: Turn = _new(Turn)
+    bags: dict[str, Unit] = _new(dict)
+    older: dict[str, Unit] = _new(dict)
     flaky: bool = True
     recover: str | None = None
     acked: dict[str, int] = _new(dict)
@@ -288,9 +299,9 @@ class World:
     last: dict[str, Hook] = _new(dict)  # each unit's newest
     hook_count: int = 0
     acts: int = 0  # steps that were tried, wake-ups apart
-    ended: dict[str, plans.Plan] = _new(dict)
+    ended: dict[str, Plan] = _new(dict)
     trace: list[str] | None = None
-    backup: generations.Detail = FILE
+    backup: Detail = FILE
     served: dict[str, tuple[int, int]] = _new(dict)  # token to its first and newest revision
     recorded: set[str] = _new(set)
     confirmed: set[int] = _new(set)
@@ -300,7 +311,7 @@ class World:
     strict: bool = True  # etcd before 3.5.30 and 3.6.11: one member down, and none is added
     fences: bool = True
     juju_once: bool = False  # a seeded bug: hooks ask Juju once, and etcd anew in each round
-    upgrade: upgrades.Upgrade | None = None
+    upgrade: Upgrade | None = None
     faulty: dict[str, str] = _new(dict)  # release to how it fails on data of another one
     versions: dict[str, tuple[int, ...]] = _new(dict)  # token to the cluster's version
     lowered: dict[str, tuple[int, ...]] = _new(dict)  # token to what its cluster goes down to
@@ -311,7 +322,7 @@ class World:
 
     def __post_init__(self, seed: int | random.Random, units: int) -> None:
         self.chance = seed if isinstance(seed, random.Random) else random.Random(seed)
-        self.authorities = {d: Authority.single(f"{d}-0") for d in stages.DOMAINS}
+        self.authorities = {d: Authority.single(f"{d}-0") for d in rotation_record.DOMAINS}
         for _ in range(units):
             self.add_unit()
         self.planned = self.planned or units
@@ -324,7 +335,7 @@ class World:
         machine = Machine(name, f"https://m{self.count}:2380")
         self.count += 1
         offered = self.offered()
-        machine.releases, machine.ran = views.Releases(offered, offered), offered
+        machine.releases, machine.ran = Releases(offered, offered), offered
         self.machines[name] = machine
         return machine
 
@@ -457,25 +468,25 @@ class World:
         if index % BACKUP_EVERY == 0 and record and record.token == data.token:
             self.back_up(revision, record)
 
-    def back_up(self, revision: int, record: generations.Generation) -> None:
+    def back_up(self, revision: int, record: Generation) -> None:
         """A backup of the schedule's: its manifest knows what the record does."""
         if record.confirmed:
-            known = max(revisions.high(record), revision, self.known())
-            self.backup = generations.Detail(path=f"b{revision}", revision=revision, high=known)
+            known = max(revision_bump.high(record), revision, self.known())
+            self.backup = Detail(path=f"b{revision}", revision=revision, high=known)
 
     def known(self) -> int:
         """The highest revision that the backups' manifests know of."""
         return self.backup.high
 
-    def restorable(self) -> generations.Detail:
+    def restorable(self) -> Detail:
         """What an operator restores, as `restore.proposed` has it: a backup, or the old file."""
         detail = self.backup if self.tokens % 2 else FILE
         machine = self.machines[self.leader]
         _, found = self.answer(machine, self.generation)
         disks = [bag.facts for bag in self.bags.values()]
         if found is None and machine.current is not None:
-            disks.append(views.DiskFacts(1, machine.current.index, machine.current.revision))
-        high = revisions.begin(
+            disks.append(DiskFacts(1, machine.current.index, machine.current.revision))
+        high = revision_bump.begin(
             snapshot=detail.revision,
             live=found[0].revision if found else 0,
             disks=disks,
@@ -565,7 +576,7 @@ class World:
                 continue
             if self.now >= machine.caught_up_at:
                 data.index, data.members, data.content = best.index, best.members, best.content
-            name = generations.member_name(machine.name)
+            name = generation.member_name(machine.name)
             if (not record.started or record.name != name) and self.now >= machine.caught_up_at:
                 new = record.changed(name=name, started=True)
                 self.commit(
@@ -596,7 +607,7 @@ class World:
             later = [m.serves for m in newer if self.replaces(m, machine)]
             if machine.current and (gone or (later and self.fences)):
                 machine.running = machine.enabled = False
-                machine.current.fenced = views.Fenced(max(later, default=0), "https://later")
+                machine.current.fenced = Fenced(max(later, default=0), "https://later")
         serving: dict[int, set[str]] = {}
         for machine in running:
             data = machine.current
@@ -638,12 +649,12 @@ class World:
     def ask_lead(self, unit: str) -> bool:
         """As Juju answers: who is told so leads for a while, whatever comes."""
         if self.leader == unit:
-            self.leased = self.now + lead.HELD
+            self.leased = self.now + leadership.HELD
         return self.leader == unit
 
     # observe
 
-    def observe(self, machine: Machine, hook: Hook) -> views.View:
+    def observe(self, machine: Machine, hook: Hook) -> View:
         generation, leads = hook.generation, self.leads(hook)
         self.die()
         etcd = self.client(machine, generation)
@@ -660,7 +671,7 @@ class World:
                 unit = hook.bags.get(name) or _unit(name)
             units.append(unit if alive else _dying(unit))
         hook.prepared = disk.prepared
-        return views.View(  # in the order of its fields: by their names it takes thrice as long
+        return View(  # in the order of its fields: by their names it takes thrice as long
             machine.name,
             leads,
             now,
@@ -671,7 +682,7 @@ class World:
             generation,
             hook.proposal,
             disk,
-            corruption.mark_diverged(etcd, units),
+            alarms.mark_diverged(etcd, units),
             f"t{self.tokens + 1}",
             tuple(machine.since.items()),
             self.recover if leads else None,
@@ -692,15 +703,15 @@ class World:
         self,
         machine: Machine,
         hook: Hook,
-        etcd: views.Etcd,
-        disk: views.Disk,
-        releases: views.Releases,
+        etcd: Etcd,
+        disk: Disk,
+        releases: Releases,
     ) -> None:
         """Bring what the unit tells of itself up to date."""
         generation = hook.generation
         if etcd.members is not None:
             others = [bag for name, bag in hook.bags.items() if name in hook.names]
-            machine.seen = telling.seen(etcd, generation, [*others, hook.me], machine.seen)
+            machine.seen = unit_report.seen(etcd, generation, [*others, hook.me], machine.seen)
         began = None
         if generation and machine.since:
             began = machine.since.get(queries.silent_key(generation))
@@ -708,11 +719,11 @@ class World:
         url = machine.url if machine.installed else None
         joins = len(machine.joins) - bisect.bisect(machine.joins, self.now - 3600)
         believes, shows = _in_order(machine.trusts), _in_order(machine.shows)
-        hook.me = telling.describe_unit(
+        hook.me = unit_report.describe_unit(
             hook.me,
             etcd,
             disk,
-            telling.Known(
+            Known(
                 *(machine.seen, url, url, joins, "", False, waited, releases, believes, shows),
                 hung_restarts=self.recent_restarts(machine),
             ),
@@ -725,7 +736,7 @@ class World:
         """Return how often the machine's hung etcd was restarted within the last hour."""
         return len(machine.hung_restarts) - bisect.bisect(machine.hung_restarts, self.now - 3600)
 
-    def releases(self, machine: Machine) -> views.Releases:
+    def releases(self, machine: Machine) -> Releases:
         """What the machine has, with the version that its data has."""
         version = self.versions.get(machine.current.token) if machine.current else None
         here = machine.releases
@@ -734,9 +745,9 @@ class World:
         data = versions.dotted(version)
         return _releases(here.active, here.offered, here.before, data, 0, here.lent)
 
-    def disk(self, machine: Machine, facts: bool) -> views.Disk:
+    def disk(self, machine: Machine, facts: bool) -> Disk:
         data = machine.current
-        return views.Disk(
+        return Disk(
             data.token if data else None,
             tuple(machine.prepared),
             tuple(machine.kept),
@@ -749,9 +760,7 @@ class World:
             data is not None and data.closed,
         )
 
-    def beside(
-        self, machine: Machine, generation: generations.Generation | None
-    ) -> tuple[str, ...]:
+    def beside(self, machine: Machine, generation: Generation | None) -> tuple[str, ...]:
         """Old members that the leader's machine reaches, and that serve still."""
         if generation is None or generation.confirmed:
             return ()
@@ -765,13 +774,13 @@ class World:
     def planned_units(self) -> int:
         return max(self.planned if self.generation is None else 0, len(self.machines))
 
-    def service(self, machine: Machine) -> views.Service:
+    def service(self, machine: Machine) -> Service:
         if not machine.installed:
             return ABSENT
         return RUNNING if machine.running else FAILED if machine.failed else STOPPED
 
     def answer(
-        self, machine: Machine, generation: generations.Generation | None
+        self, machine: Machine, generation: Generation | None
     ) -> tuple[list[Machine], tuple[Data, list[Machine]] | None]:
         """Members that let the charm of `machine` in, and the quorum that answers it."""
         if generation is None:
@@ -780,7 +789,7 @@ class World:
         told = [m for m in near if m.current and m.current.closed == closed]
         return told, self.quorum_of(near, generation.token) if told else None
 
-    def client(self, machine: Machine, generation: generations.Generation | None) -> views.Etcd:
+    def client(self, machine: Machine, generation: Generation | None) -> Etcd:
         """Return what a hook sees of etcd, including hung members and its keeper's report."""
         etcd = self.status(machine, generation)
         if not self.member_faults:
@@ -793,17 +802,17 @@ class World:
                 dataclasses.replace(m, healthy=False, stalled=True) if m.id in hung else m
                 for m in etcd.members
             )
-        fault = views.Fault.NONE
+        fault = Fault.NONE
         if machine in told and (machine.hung or machine.diverged):
-            fault = views.Fault.HUNG if machine.hung else views.Fault.DIVERGED
+            fault = Fault.HUNG if machine.hung else Fault.DIVERGED
         return dataclasses.replace(etcd, members=members, fault=fault)
 
-    def status(self, machine: Machine, generation: generations.Generation | None) -> views.Etcd:
+    def status(self, machine: Machine, generation: Generation | None) -> Etcd:
         service = self.service(machine)
         told, found = self.answer(machine, generation)
         local = machine.current.member if machine in told and machine.current else None
         if found is None or generation is None:
-            return views.Etcd(service, None, None, None, local, machine.stale and machine.running)
+            return Etcd(service, None, None, None, local, machine.stale and machine.running)
         best, present = found
         by_id = {m.current.member: m for m in told if m.current}
         alarms, down = self.alarms.get(generation.token, ()), generation.token in self.lowered
@@ -818,14 +827,14 @@ class World:
         led, first = self.led.get(generation.token), present[0].current
         if led is None or not any(m.current and m.current.member == led for m in present):
             led = first.member if first else None
-        return views.Etcd(
+        return Etcd(
             service,
             tuple(members),
             zlib.crc32(generation.token.encode()),
             led,
             local,
             machine.stale and machine.running,
-            tuple(views.Alarm(i, "CORRUPT") for i in sorted(alarms)) if alarms else (),
+            tuple(Alarm(i, "CORRUPT") for i in sorted(alarms)) if alarms else (),
         )
 
     # act
@@ -923,7 +932,7 @@ class World:
                 case loop.Do:
                     answer = yield from self.do(machine, hook, request.step)
 
-    def note(self, machine: Machine, hook: Hook, plan: plans.Plan, now: float) -> None:
+    def note(self, machine: Machine, hook: Hook, plan: Plan, now: float) -> None:
         """Keep the clocks of a plan."""
         since, machine.since = machine.since, {}
         for key in plan.clocks:
@@ -944,7 +953,7 @@ class World:
             if machine.current is None:
                 machine.last_started = begun
             if token := loop.founding(step):
-                hook.me = dataclasses.replace(hook.me, failure=views.Failure(token, str(error)))
+                hook.me = dataclasses.replace(hook.me, failure=Failure(token, str(error)))
             return str(error)
         if isinstance(step, steps.Restart):
             yield
@@ -988,10 +997,10 @@ class World:
             if self.leader == machine.name:
                 self.elect()
 
-    def check_loss(self, view: views.View) -> None:
+    def check_loss(self, view: View) -> None:
         """Nobody is told that the data is lost, and what to restore, while a unit has it."""
         generation = self.generation
-        if generation is None or not losses.all_lost(view):
+        if generation is None or not quorum_loss.all_lost(view):
             return
         token = generation.token
         there = [
@@ -1024,9 +1033,9 @@ class World:
         voters = {r.id for r in newest.members if not r.learner}
         return len(voters & {d.member for d in disks}) >= queries.quorum(len(voters))
 
-    def check_ready(self, hook: Hook, new: generations.Generation) -> None:
+    def check_ready(self, hook: Hook, new: Generation) -> None:
         """No cluster stops for a restore that some founder has not told to be ready for."""
-        if new.confirmed or new == self.generation or new.source is not generations.Source.BACKUP:
+        if new.confirmed or new == self.generation or new.source is not generation.Source.BACKUP:
             return
         for founder in new.founders:
             bag, machine = hook.bags.get(founder.unit), self.machines.get(founder.unit)
@@ -1038,7 +1047,7 @@ class World:
     def check_onward(self, hook: Hook) -> None:
         """What was confirmed stays the record until a later one replaces it."""
         new, old = hook.writes.get("generation"), self.generation
-        if not isinstance(new, generations.Generation) or old is None or not old.confirmed:
+        if not isinstance(new, Generation) or old is None or not old.confirmed:
             return
         if new.number < old.number or (new.number == old.number and new != old):
             raise Violation(f"record {new.number} replaced the confirmed one {old.number}")
@@ -1046,8 +1055,8 @@ class World:
     def check_kept(self, hook: Hook) -> None:
         """What clients could write to is never taken back, and nobody goes back to nothing."""
         new, old = hook.writes.get("generation"), self.generation
-        back = isinstance(new, generations.Generation) and (
-            new.source is generations.Source.PREVIOUS and not new.confirmed
+        back = isinstance(new, Generation) and (
+            new.source is generation.Source.PREVIOUS and not new.confirmed
         )
         # Two leaders in turn may write the same record.
         if back and old is not None and new != old and old.token in self.opened:
@@ -1055,7 +1064,7 @@ class World:
         if back and new != old and not self.has(new.token, (*hook.bags.values(), hook.me)):
             raise Violation("went back to data that no unit has")
 
-    def has(self, token: str, told: Iterable[views.Unit]) -> bool:
+    def has(self, token: str, told: Iterable[Unit]) -> bool:
         """Whether a unit has data with this token, or told so."""
         machines = self.machines.values()
         there = any(token in m.kept or (m.current and m.current.token == token) for m in machines)
@@ -1113,10 +1122,10 @@ class World:
         if step.proposal is None:
             return
         self.token_used(step.proposal.token)
-        if step.proposal.source is generations.Source.SURVIVOR and self.recover is None:
+        if step.proposal.source is generation.Source.SURVIVOR and self.recover is None:
             self.check_survivor(step.proposal)
 
-    def check_survivor(self, proposal: generations.Generation) -> None:
+    def check_survivor(self, proposal: Generation) -> None:
         """Recovery that nobody asked for: the best disk, and never beside a living majority."""
         if self.generation is None:
             return
@@ -1150,7 +1159,7 @@ class World:
             hook.writes["proposal"] = None
 
     def do_Grant(self, machine: Machine, hook: Hook, step: steps.Grant) -> None:  # noqa: N802
-        hook.writes["turn"] = views.Turn(step.unit, step.number)
+        hook.writes["turn"] = Turn(step.unit, step.number)
 
     def do_Rotate(self, machine: Machine, hook: Hook, step: steps.Rotate) -> None:  # noqa: N802
         after = self.authorities[step.domain].rotated(
@@ -1159,9 +1168,9 @@ class World:
         hook.writes["authorities"] = {**self.authorities, step.domain: after}
 
     def do_Fail(self, machine: Machine, hook: Hook, step: steps.Fail) -> None:  # noqa: N802
-        hook.me = dataclasses.replace(hook.me, failure=views.Failure(step.token, step.reason))
+        hook.me = dataclasses.replace(hook.me, failure=Failure(step.token, step.reason))
 
-    def founding_records(self, g: generations.Generation) -> tuple[Record, ...]:
+    def founding_records(self, g: Generation) -> tuple[Record, ...]:
         return tuple(
             Record(member_id(f.peer_url, g.token), f.member, f.peer_url, False) for f in g.founders
         )
@@ -1171,17 +1180,17 @@ class World:
         if machine.unable:
             machine.unable = False
             raise Refused("no space left")
-        content, base = 0, revisions.high(g)
-        if g.source is generations.Source.SURVIVOR:
+        content, base = 0, revision_bump.high(g)
+        if g.source is generation.Source.SURVIVOR:
             if machine.running:
                 raise Violation("salvage of a running member's disk")
             if machine.current is None:
                 raise Refused("no data")
             content = machine.current.content
-            base = max(base, revisions.begin(snapshot=machine.current.revision))
+            base = max(base, revision_bump.begin(snapshot=machine.current.revision))
         mine = member_id(machine.url, g.token)
         data = Data(g.token, mine, 1, self.founding_records(g), content)
-        data.name = generations.member_name(machine.name)
+        data.name = generation.member_name(machine.name)
         data.closed, data.base = True, base
         machine.prepared[g.token] = data
         old = self.generation.token if self.generation else ""
@@ -1191,7 +1200,7 @@ class World:
     def do_Discard(self, machine: Machine, hook: Hook, step: steps.Discard) -> None:  # noqa: N802
         g = self.generation
         wanted = g and g.token == step.token and g.founder(machine.name) and not g.confirmed
-        wanted = wanted and g.source is not generations.Source.PREVIOUS  # that starts from kept
+        wanted = wanted and g.source is not generation.Source.PREVIOUS  # that starts from kept
         if g and wanted and machine.last_started < g.number:
             raise Violation("discarded what the committed generation starts from")
         machine.prepared.pop(step.token, None)
@@ -1225,7 +1234,7 @@ class World:
         if not kept:
             del machine.kept[step.token]
 
-    def committed(self, token: str) -> generations.Generation:
+    def committed(self, token: str) -> Generation:
         """The record as flushed: only such a one lets etcd start."""
         if self.generation is None or token not in self.recorded:
             raise Violation("etcd started on a record that was never flushed")
@@ -1244,7 +1253,7 @@ class World:
             if data and any(r.id == mine and r.started for r in data.members):
                 raise Refused("member has already been bootstrapped")
         machine.current = Data(g.token, mine, 1, self.founding_records(g), 0)
-        machine.current.name = generations.member_name(machine.name)
+        machine.current.name = generation.member_name(machine.name)
         machine.last_started = machine.serves = g.number
         self.run(machine)
         self.check_one_cluster()
@@ -1295,7 +1304,7 @@ class World:
 
     def do_Lend(self, machine: Machine, hook: Hook, step: steps.Lend) -> None:  # noqa: N802
         machine.releases = dataclasses.replace(machine.releases, lent=True)
-        machine.loan = views.Loan(step.release, machine.url, 1, str(self.acts))
+        machine.loan = Loan(step.release, machine.url, 1, str(self.acts))
         hook.me = dataclasses.replace(hook.me, lends=machine.loan)
 
     def do_EndLoan(self, machine: Machine, hook: Hook, step: steps.EndLoan) -> None:  # noqa: N802
@@ -1309,9 +1318,7 @@ class World:
         self.do_Switch(machine, hook, steps.Switch(step.loans[0].release))
 
     def do_SwitchBack(self, machine: Machine, hook: Hook, step: steps.SwitchBack) -> None:  # noqa: N802
-        hook.me = dataclasses.replace(
-            hook.me, unfit=views.Failure(str(step.number), step.reason), fit=0
-        )
+        hook.me = dataclasses.replace(hook.me, unfit=Failure(str(step.number), step.reason), fit=0)
         self.switch(machine, step.release)
         self.run(machine)
 
@@ -1336,7 +1343,7 @@ class World:
     def do_Rehearse(self, machine: Machine, hook: Hook, step: steps.Rehearse) -> None:  # noqa: N802
         number = step.record.number
         if self.faulty.get(step.record.to) == "tried":
-            hook.me = dataclasses.replace(hook.me, unfit=views.Failure(str(number), "it panics"))
+            hook.me = dataclasses.replace(hook.me, unfit=Failure(str(number), "it panics"))
         else:
             hook.me = dataclasses.replace(hook.me, fit=number, unfit=None)
 
@@ -1361,7 +1368,7 @@ class World:
         self.check_joiner(machine, hook)
         machine.current = Data(token, record.id, 0, best.members, 0)
         machine.current.closed, machine.current.base = step.generation.closed, best.base
-        machine.current.name = generations.member_name(machine.name)
+        machine.current.name = generation.member_name(machine.name)
         machine.last_started = max(machine.last_started, step.generation.number)
         machine.serves = step.generation.number
         machine.caught_up_at = self.now + machine.slow
@@ -1374,7 +1381,7 @@ class World:
         if versions.minor_of(release) != min(map(versions.minor_of, saw)):
             raise Violation(f"{machine.name} joins with {release} beside {', '.join(saw)}")
         record, told = hook.upgrade, {unit.release for unit in hook.view.units} - {""}
-        failed = record and record.phase is upgrades.Phase.FAILED and record.to == release
+        failed = record and record.phase is upgrade_record.Phase.FAILED and record.to == release
         if failed and told and release not in told:
             raise Violation(f"{machine.name} joins with {release}, which was taken back")
 
@@ -1499,7 +1506,7 @@ class World:
 
     def do_Open(self, machine: Machine, hook: Hook, step: steps.Open) -> None:  # noqa: N802
         g = hook.generation
-        back = g is not None and g.source is generations.Source.PREVIOUS
+        back = g is not None and g.source is generation.Source.PREVIOUS
         if g is None or not (back or g.number in self.confirmed):
             raise Violation("opened to clients before it was confirmed")
         if machine.current is None:
@@ -1535,18 +1542,18 @@ class World:
 
 # What is frozen is made once: a history looks at the same again and again.
 _once = functools.lru_cache(4096)
-_unit, _facts, _releases = _once(views.Unit), _once(views.DiskFacts), _once(views.Releases)
+_unit, _facts, _releases = _once(Unit), _once(DiskFacts), _once(Releases)
 
 
-def _having_done(unit: views.Unit, last_started: int, turn_done: int) -> views.Unit:
+def _having_done(unit: Unit, last_started: int, turn_done: int) -> Unit:
     if unit.last_started == last_started and unit.turn_done == turn_done:
         return unit
     changed = {**vars(unit), "last_started": last_started, "turn_done": turn_done}
-    return views.Unit(*changed.values())  # `dataclasses.replace` asks each field what it is
+    return Unit(*changed.values())  # `dataclasses.replace` asks each field what it is
 
 
 @_once
-def _dying(unit: views.Unit) -> views.Unit:
+def _dying(unit: Unit) -> Unit:
     return dataclasses.replace(unit, alive=False)
 
 
@@ -1576,10 +1583,10 @@ def _member(
     ran: str = "",
     store: tuple[int, ...] = (),
     lowered: bool = False,
-) -> views.Member:
+) -> Member:
     urls = (r.url,), (r.url,) if r.started else ()
-    shown = upgrades.shown(ran), versions.dotted(store), lowered and ran >= "3.6"
-    return views.Member(r.id, r.name, *urls, r.learner, well, index, corrupt, *shown)
+    shown = upgrade_record.shown(ran), versions.dotted(store), lowered and ran >= "3.6"
+    return Member(r.id, r.name, *urls, r.learner, well, index, corrupt, *shown)
 
 
 def _newest(machines: list[Machine]) -> Data:
@@ -1618,7 +1625,7 @@ class Hook:
 
     def __init__(self, world: World, unit: str):
         self.read_at = world.now
-        self.lead = lead.Lead()
+        self.lead = Lead()
         self.lead.heard(world.ask_lead(unit), world.now)  # before anything is read
         self.generation, self.proposal = world.generation, world.proposal
         self.turn, self.upgrade = world.turn, world.upgrade
@@ -1635,14 +1642,14 @@ class Hook:
         self.dying = False  # its unit is being removed
         self.leaves = False  # this hook is its teardown, and no look that the charm asked for
         self.epoch = 0
-        self.view: views.View
+        self.view: View
         self.me = _unit(unit)  # what it tells of itself, flushed when it ends
         self.said_unanswered = False
         self.prepared: tuple[str, ...] = ()  # as it saw its disk last
         self.unit = unit
 
 
-def rotations(authorities: dict[str, Authority]) -> tuple[stages.Rotation, ...]:
+def rotations(authorities: dict[str, Authority]) -> tuple[Rotation, ...]:
     """Those that are under way."""
     return tuple(each.rotation for each in authorities.values() if each.rotation)
 

@@ -219,7 +219,7 @@ CONFIRM = 60
 
 
 def _decide_soon(lab: labs.Lab, unit: str) -> None:
-    view = f"/var/lib/juju/agents/unit-{unit.replace('/', '-')}/charm/src/cluster/view.py"
+    view = f"/var/lib/juju/agents/unit-{unit.replace('/', '-')}/charm/src/cluster/model/view.py"
     word = "confirm_deadline: float = "
     lab.cluster.shell(
         unit,

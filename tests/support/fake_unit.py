@@ -10,22 +10,23 @@ import dataclasses
 from typing import TYPE_CHECKING, Any
 
 import errors
-from backup import seal
-from cluster import overlap as overlaps
-from cluster import stages
-from cluster import view as views
-from etcd import data
-from hook import config as configs
-from hook import unit as units
-from relations import network
+from backup.catalog.signing import Keys
+from cluster.model import view
+from cluster.model.overlap import Overlap
+from cluster.model.rotation_record import Rotation
+from cluster.model.view import Turn
+from etcd.datadir.root import Root
+from hook.context.settings import Settings
+from hook.context.unit import Node
+from relations.peer import network
 from tls import store
 
 if TYPE_CHECKING:
     import pathlib
     from collections.abc import Generator
 
-    from cluster import generation as generations
-    from cluster import upgrade as upgrades
+    from cluster.model.generation import Generation
+    from cluster.model.upgrade_record import Upgrade
 
 ADDRESS = "198.18.0.1"
 NAME = "etcd/0"
@@ -53,35 +54,35 @@ class Peers:
     """
 
     name: str = NAME
-    record: generations.Generation | None = None
-    proposed: generations.Generation | None = None
-    others: tuple[views.Unit, ...] = ()
-    told: views.Unit | None = None
+    record: Generation | None = None
+    proposed: Generation | None = None
+    others: tuple[view.Unit, ...] = ()
+    told: view.Unit | None = None
     free: dict[str, str] = dataclasses.field(default_factory=dict[str, str])
-    granted: views.Turn = dataclasses.field(default_factory=views.Turn)
-    rotating: tuple[stages.Rotation, ...] = ()
-    keys: seal.Keys | None = None
+    granted: Turn = dataclasses.field(default_factory=Turn)
+    rotating: tuple[Rotation, ...] = ()
+    keys: Keys | None = None
     address: str = ADDRESS
     bind: str = ADDRESS
     dying: bool = False
-    upgraded: upgrades.Upgrade | None = None
-    last_restore: generations.Generation | None = None
+    upgraded: Upgrade | None = None
+    last_restore: Generation | None = None
     place: tuple[str, str, str] = ("etcd", "prod", "01234567-89ab")
 
-    def generation(self) -> generations.Generation | None:
+    def generation(self) -> Generation | None:
         return self.record
 
-    def proposal(self) -> generations.Generation | None:
+    def proposal(self) -> Generation | None:
         return self.proposed
 
-    def restored(self) -> generations.Generation | None:
+    def restored(self) -> Generation | None:
         return self.last_restore
 
-    def set_generation(self, record: generations.Generation) -> bool:
+    def set_generation(self, record: Generation) -> bool:
         changed, self.record = record != self.record, record
         return changed
 
-    def set_proposal(self, record: generations.Generation | None) -> bool:
+    def set_proposal(self, record: Generation | None) -> bool:
         changed, self.proposed = record != self.proposed, record
         return changed
 
@@ -95,33 +96,33 @@ class Peers:
             self.free[key] = value
         return self.free != before
 
-    def turn(self) -> views.Turn:
+    def turn(self) -> Turn:
         return self.granted
 
-    def set_turn(self, turn: views.Turn) -> bool:
+    def set_turn(self, turn: Turn) -> bool:
         changed, self.granted = turn != self.granted, turn
         return changed
 
-    def upgrade(self) -> upgrades.Upgrade | None:
+    def upgrade(self) -> Upgrade | None:
         return self.upgraded
 
-    def set_upgrade(self, record: upgrades.Upgrade) -> bool:
+    def set_upgrade(self, record: Upgrade) -> bool:
         changed, self.upgraded = record != self.upgraded, record
         return changed
 
-    def rotations(self) -> tuple[stages.Rotation, ...]:
+    def rotations(self) -> tuple[Rotation, ...]:
         return self.rotating
 
-    def overlap(self, lasts: float) -> overlaps.Overlap:
-        return overlaps.Overlap(lasts)
+    def overlap(self, lasts: float) -> Overlap:
+        return Overlap(lasts)
 
-    def units(self) -> tuple[views.Unit, ...]:
+    def units(self) -> tuple[view.Unit, ...]:
         return (*((self.told,) if self.told else ()), *self.others)
 
-    def me(self) -> views.Unit:
-        return self.told or views.Unit(self.name)
+    def me(self) -> view.Unit:
+        return self.told or view.Unit(self.name)
 
-    def publish(self, unit: views.Unit) -> bool:
+    def publish(self, unit: view.Unit) -> bool:
         changed, self.told = unit != self.told, unit
         return changed
 
@@ -134,11 +135,11 @@ class Peers:
     def addresses(self) -> network.Addresses:
         return network.Addresses(self.address, self.address, self.bind, self.bind, (), ())
 
-    def ensure_backup_keys(self, known: seal.Keys) -> seal.Keys:
+    def ensure_backup_keys(self, known: Keys) -> Keys:
         return known if self.keys is None else self.keys
 
 
-class Unit(units.Node):
+class Unit(Node):
     """A unit whose cluster answers by `online`, or not at all where that is None."""
 
     online: Any = None
@@ -165,9 +166,9 @@ def made(
     relation = peers or Peers()
     plain: dict[str, Any] = {
         "unit": relation.name,
-        "root": data.Root(folder / "root", owner=None),
+        "root": Root(folder / "root", owner=None),
         "peers": relation,
-        "settings": configs.Settings(),
+        "settings": Settings(),
         "certificates": store.Store(folder / "tls", owner=None),
         "charm_dir": folder,
         "me": relation.me(),

@@ -8,9 +8,12 @@ import time
 import types
 from typing import TYPE_CHECKING, Any
 
-from backup import catalog as catalogs
-from backup import manifest as manifests
-from backup import rclone_errors, rclone_listing, seal
+from backup.catalog import manifest as backup_manifest
+from backup.catalog.manifest import Manifest
+from backup.catalog.repository import Catalog
+from backup.catalog.signing import Keys
+from backup.remote import error_map, lsjson
+from backup.remote.error_map import RemoteError
 
 if TYPE_CHECKING:
     import pathlib
@@ -54,20 +57,20 @@ class Store:
     def refuse_unseen(self) -> None:
         """It is there."""
 
-    def list(self, prefix: str = "") -> tuple[rclone_listing.Entry, ...]:
+    def list(self, prefix: str = "") -> tuple[lsjson.Entry, ...]:
         place = self._place + prefix
         return tuple(
-            rclone_listing.Entry(
+            lsjson.Entry(
                 name.removeprefix(place).lstrip("/"), len(data), self.times.get(name, time.time())
             )
             for name, data in sorted(self.objects.items())
             if name.startswith(place)
         )
 
-    def find(self, name: str) -> rclone_listing.Entry | None:
+    def find(self, name: str) -> lsjson.Entry | None:
         return next((entry for entry in self.list() if entry.name == name), None)
 
-    def scan(self, prefix: str, on_entry: Callable[[rclone_listing.Entry], object]) -> None:
+    def scan(self, prefix: str, on_entry: Callable[[lsjson.Entry], object]) -> None:
         for entry in self.list(prefix):
             on_entry(entry)
 
@@ -98,7 +101,7 @@ class Store:
     def delete(self, name: str) -> bool:
         if any(word in self._place + name for word in self.locked):
             self.refused.append(name)
-            raise rclone_errors.RemoteError(rclone_errors.Kind.LOCKED, "store keeps it locked")
+            raise RemoteError(error_map.Kind.LOCKED, "store keeps it locked")
         return self.objects.pop(self._place + name, None) is not None
 
     def delete_all(self, names: Sequence[str]) -> None:
@@ -109,16 +112,14 @@ class Store:
         pass
 
 
-def folder(store: Store, keys: seal.Keys | None = None) -> catalogs.Catalog:
+def folder(store: Store, keys: Keys | None = None) -> Catalog:
     """The one cluster's."""
-    return catalogs.Catalog(store, "here", keys=keys)  # type: ignore[arg-type]
+    return Catalog(store, "here", keys=keys)  # type: ignore[arg-type]
 
 
-def manifest(
-    at: float, revision: int, content: bytes = SNAPSHOT, **changes: Any
-) -> manifests.Manifest:
+def manifest(at: float, revision: int, content: bytes = SNAPSHOT, **changes: Any) -> Manifest:
     """A backup that was taken then, and not proven."""
-    name, size = manifests.new_id(at, 1, revision), len(content)
+    name, size = backup_manifest.new_id(at, 1, revision), len(content)
     sha256 = hashlib.sha256(content).hexdigest()
     plain: dict[str, Any] = {
         "id": name, "file": f"{name}.db", "cluster_id": 7, "generation": 1, "token": "t",
@@ -127,12 +128,12 @@ def manifest(
         "compression": "", "keys": 1, "members": (), "taken_by": "etcd/0", "taken_at": at,
         "duration": 1.0,
     }  # fmt: skip
-    return manifests.Manifest(**{**plain, **changes})
+    return Manifest(**{**plain, **changes})
 
 
 def add(
-    store: Store, days: float, revision: int, keys: seal.Keys | None = None, **changes: Any
-) -> manifests.Manifest:
+    store: Store, days: float, revision: int, keys: Keys | None = None, **changes: Any
+) -> Manifest:
     """Store a proven backup that is so many days old."""
     at = time.time() - days * DAY
     made = manifest(at, revision, **{"proven_at": at, "compacted": revision, **changes})

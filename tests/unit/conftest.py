@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from backup import keeper_files
-from hook import notes, owner
+from hook.context import local_state
+from hook.lifecycle import machine_owner
 from machine import libraries
 
 
@@ -14,8 +15,8 @@ def _own_machine(
     monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     monkeypatch.setattr(keeper_files, "REASON", tmp_path_factory.getbasetemp() / "reason")
-    monkeypatch.setattr(notes, "MISSED", tmp_path_factory.getbasetemp() / "missed")
+    monkeypatch.setattr(local_state, "MISSED", tmp_path_factory.getbasetemp() / "missed")
     needrestart = tmp_path_factory.getbasetemp() / "needrestart" / "conf.d" / "etcd-charm.conf"
     monkeypatch.setattr(libraries, "NEEDRESTART_CONFIG", needrestart)
-    monkeypatch.setattr(owner, "claim", lambda *_: False)
-    monkeypatch.setattr(owner, "check", lambda *_: None)
+    monkeypatch.setattr(machine_owner, "claim", lambda *_: False)
+    monkeypatch.setattr(machine_owner, "check", lambda *_: None)

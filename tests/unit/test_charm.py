@@ -17,35 +17,51 @@ from ops import testing
 
 import errors
 from backup import create, keeper_files
-from cluster import generation as generations
-from cluster import plan as plans
-from cluster import reasons
-from cluster import view as views
-from commands import answering, backup_actions, etcd_admin, operations, recover, restore
-from etcd import data, install, service, upkeep
-from etcd import stamp as stamps
-from hook import certificates as unit_certificates
-from hook import config as configs
-from hook import consumers, course, idle, launcher, notes, owner, packages, reconcile
-from hook import restore as restores
-from hook import unit as units
+from cluster import plan
+from cluster.model import generation
+from cluster.model.generation import Detail, Founder, Generation
+from cluster.model.view import Alarm, Disk, DiskFacts, Member, Service, Unit
+from cluster.plan import Plan
+from cluster.status import reasons
+from commands import action_base, backup_actions, etcd_admin, operations, recover_preview, restore
+from etcd.admin import compact_defrag
+from etcd.admin.compact_defrag import Defragmented
+from etcd.datadir.root import Root
+from etcd.datadir.stamp import Stamp
+from etcd.release import install
+from etcd.server import service
+from hook import run as hook_run
+from hook.backups import restore as backups_restore
+from hook.certificates import db_clients
+from hook.certificates.manager import Keyring, Trust
+from hook.context import local_state
+from hook.context.settings import SettingsError
+from hook.context.unit import Node
+from hook.lifecycle import admin_command
+from hook.lifecycle import install as lifecycle_install
+from hook.lifecycle.admin_command import Place
+from hook.lifecycle.machine_owner import ForeignError
+from hook.reconcile import driver, fast_path
 from machine import files, juju_exec
 from minijuju.model import formats
-from relations import databag, juju_units, peer_bag, peers
+from relations.peer import goal_state, schema
+from relations.peer.databags import LeadLostError
+from relations.peer.relation import Peers
+from relations.peer.schema import PeerError
 
 
 @pytest.fixture(autouse=True)
 def juju(monkeypatch: pytest.MonkeyPatch):
     """Juju's goal state: three units, none of them leaving."""
     goals = {f"etcd/{number}": "active" for number in range(3)}
-    monkeypatch.setattr(juju_units, "goal_state", lambda: goals)
-    monkeypatch.setattr(juju_units, "told_ahead", lambda *_: {})
+    monkeypatch.setattr(goal_state, "goal_state", lambda: goals)
+    monkeypatch.setattr(goal_state, "told_ahead", lambda *_: {})
     monkeypatch.setattr(juju_exec, "wake", lambda *_: None)
-    monkeypatch.setattr(launcher, "ensure", lambda *_: False)
+    monkeypatch.setattr(admin_command, "ensure", lambda *_: False)
     monkeypatch.setattr(
-        unit_certificates.Keyring,
+        Keyring,
         "ensure",
-        lambda _: unit_certificates.Trust(ready=False, message="no certificates"),
+        lambda _: Trust(ready=False, message="no certificates"),
     )
     return goals
 
@@ -93,8 +109,8 @@ def test_given_a_port_when_etcd_has_moved_to_it_then_the_old_one_is_closed(
     context: testing.Context, monkeypatch: pytest.MonkeyPatch
 ):
     ports = iter([2379])  # before its turn
-    monkeypatch.setattr(units.Node, "port", property(lambda _: next(ports, 4001)))
-    monkeypatch.setattr(course, "run", lambda charm, node, *_, **__: node.port and None)
+    monkeypatch.setattr(Node, "port", property(lambda _: next(ports, 4001)))
+    monkeypatch.setattr(hook_run, "run", lambda charm, node, *_, **__: node.port and None)
     before = state(
         config={"port": 4001}, opened_ports={testing.TCPPort(2379), testing.TCPPort(4001)}
     )
@@ -104,8 +120,8 @@ def test_given_a_port_when_etcd_has_moved_to_it_then_the_old_one_is_closed(
 def test_given_a_port_that_is_refused_when_any_event_comes_then_it_is_closed(
     context: testing.Context, monkeypatch: pytest.MonkeyPatch
 ):
-    monkeypatch.setattr(units.Node, "port", property(lambda _: 2379))
-    monkeypatch.setattr(course, "run", lambda *_, **__: None)
+    monkeypatch.setattr(Node, "port", property(lambda _: 2379))
+    monkeypatch.setattr(hook_run, "run", lambda *_, **__: None)
     agreed = json.dumps({"options": json.dumps({"port": 2379})})
     before = state(
         bags={"local_app_data": {"state": agreed}},
@@ -119,8 +135,8 @@ def test_given_a_unit_that_was_blocked_at_its_config_changed_when_it_goes_on_the
     context: testing.Context, monkeypatch: pytest.MonkeyPatch
 ):
     """As on a machine with a foreign etcd, until somebody sets that aside."""
-    monkeypatch.setattr(units.Node, "port", property(lambda _: 2379))
-    monkeypatch.setattr(course, "run", lambda *_, **__: None)
+    monkeypatch.setattr(Node, "port", property(lambda _: 2379))
+    monkeypatch.setattr(hook_run, "run", lambda *_, **__: None)
     assert run(context, state()).opened_ports == {testing.TCPPort(2379)}
 
 
@@ -150,12 +166,12 @@ def test_given_storage_that_juju_mounts_late_when_the_machine_has_booted_then_no
     context, monkeypatch, tmp_path, before
 ):
     """Juju runs `start` before that: the empty directory in its place is no lost disk."""
-    monkeypatch.setattr(notes, "LOCAL", tmp_path)
-    monkeypatch.setattr(notes, "MOUNT_WAIT", 0)
-    monkeypatch.setattr(packages, "ensure", lambda *_: None)
-    monkeypatch.setattr(packages, "problem", lambda: "")
+    monkeypatch.setattr(local_state, "LOCAL", tmp_path)
+    monkeypatch.setattr(local_state, "MOUNT_WAIT", 0)
+    monkeypatch.setattr(lifecycle_install, "ensure", lambda *_: None)
+    monkeypatch.setattr(lifecycle_install, "problem", lambda: "")
     ran: list[bool] = []
-    monkeypatch.setattr(course, "run", lambda *_, **__: ran.append(True))
+    monkeypatch.setattr(hook_run, "run", lambda *_, **__: ran.append(True))
     woken: list[float] = []
     monkeypatch.setattr(juju_exec, "wake", lambda seconds, *_: woken.append(seconds))
     mounted = before
@@ -174,9 +190,9 @@ def test_given_storage_that_juju_mounts_late_when_the_machine_has_booted_then_no
     [
         (errors.ToolError("systemctl show failed"), [60]),
         (errors.UnreadError("a file cannot be read now"), [60]),
-        (databag.PeerError("Juju does not say which units there are"), [60]),
-        (configs.SettingsError("port is no number"), []),  # an event tells of another value
-        (owner.ForeignError("the etcd here is another's"), []),  # that stays as it is
+        (PeerError("Juju does not say which units there are"), [60]),
+        (SettingsError("port is no number"), []),  # an event tells of another value
+        (ForeignError("the etcd here is another's"), []),  # that stays as it is
     ],
 )
 def test_given_what_ends_without_an_event_when_it_ends_a_hook_then_another_one_comes(
@@ -187,7 +203,7 @@ def test_given_what_ends_without_an_event_when_it_ends_a_hook_then_another_one_c
     def stumbles(*_: object, **__: object) -> None:
         raise fault
 
-    monkeypatch.setattr(course, "run", stumbles)
+    monkeypatch.setattr(hook_run, "run", stumbles)
     woken: list[float] = []
     monkeypatch.setattr(juju_exec, "wake", lambda seconds, *_: woken.append(seconds))
     after = run(context, state())
@@ -195,19 +211,19 @@ def test_given_what_ends_without_an_event_when_it_ends_a_hook_then_another_one_c
     assert woken == again
 
 
-STOPPED = views.Service.STOPPED
-RUNS = views.Service.RUNNING
+STOPPED = Service.STOPPED
+RUNS = Service.RUNNING
 
 
 @pytest.mark.parametrize(
     ("others", "etcd", "fault", "stays"),
     [
-        ("active", RUNS, databag.PeerError("the record cannot be read"), True),
-        ("active", RUNS, configs.SettingsError("port is no number"), False),
+        ("active", RUNS, PeerError("the record cannot be read"), True),
+        ("active", RUNS, SettingsError("port is no number"), False),
         ("active", RUNS, errors.ToolError("systemctl show failed"), True),
         ("active", STOPPED, errors.ToolError("systemctl show failed"), False),
-        ("dying", RUNS, databag.PeerError("the record cannot be read"), False),
-        ("active", RUNS, owner.ForeignError("the etcd here is another's"), False),
+        ("dying", RUNS, PeerError("the record cannot be read"), False),
+        ("active", RUNS, ForeignError("the etcd here is another's"), False),
     ],
 )
 def test_given_a_hook_that_ends_early_when_a_unit_is_removed_then_its_member_does_not_stay_behind(
@@ -222,7 +238,7 @@ def test_given_a_hook_that_ends_early_when_a_unit_is_removed_then_its_member_doe
         raise fault
 
     juju |= {"etcd/0": "dying", "etcd/1": others, "etcd/2": others}
-    monkeypatch.setattr(course, "run", stumbles)
+    monkeypatch.setattr(hook_run, "run", stumbles)
     monkeypatch.setattr(service, "state", lambda: etcd)
     failed = pytest.raises(testing.errors.UncaughtCharmError, match=str(fault))
     with failed if stays else contextlib.nullcontext():
@@ -240,13 +256,13 @@ def test_given_data_on_an_operators_disk_when_that_is_mounted_late_then_it_is_no
     disk.mkdir()
     if linked:
         root.symlink_to(disk / "etcd")
-    monkeypatch.setattr(notes, "LOCAL", tmp_path / "notes")
-    monkeypatch.setattr(notes, "MOUNT_WAIT", 0)
+    monkeypatch.setattr(local_state, "LOCAL", tmp_path / "notes")
+    monkeypatch.setattr(local_state, "MOUNT_WAIT", 0)
     monkeypatch.setattr(service, "DATA_ROOT", root)
-    monkeypatch.setattr(packages, "ensure", lambda *_: None)
-    monkeypatch.setattr(packages, "problem", lambda: "")
+    monkeypatch.setattr(lifecycle_install, "ensure", lambda *_: None)
+    monkeypatch.setattr(lifecycle_install, "problem", lambda: "")
     ran: list[bool] = []
-    monkeypatch.setattr(course, "run", lambda *_, **__: ran.append(True))
+    monkeypatch.setattr(hook_run, "run", lambda *_, **__: ran.append(True))
     monkeypatch.setattr(files, "_MOUNTS", tmp_path / "mountinfo")
     line, machines = (
         "57 28 8:1 / {} rw - ext4 /dev/sdb rw\n",
@@ -274,12 +290,12 @@ def test_given_storage_that_is_attached_when_nothing_is_mounted_there_then_no_da
     context, monkeypatch, tmp_path, mounted
 ):
     """LXD tells Juju that it is there, and mounts it at the next boot: over the data."""
-    monkeypatch.setattr(notes, "LOCAL", tmp_path)
+    monkeypatch.setattr(local_state, "LOCAL", tmp_path)
     monkeypatch.setattr(service, "DATA_ROOT", tmp_path / "machine")
     (tmp_path / "machine" / "current").mkdir(parents=True)
     monkeypatch.setattr(files, "is_mount", lambda _: mounted)
     to: list[pathlib.Path | None] = []
-    monkeypatch.setattr(course, "run", lambda _, node, *__, **___: to.append(node.storage))
+    monkeypatch.setattr(hook_run, "run", lambda _, node, *__, **___: to.append(node.storage))
     storage = testing.Storage("data")
     context.run(context.on.storage_attached(storage), state(storages={storage}))
     assert [where is not None for where in to] == [mounted]
@@ -302,15 +318,15 @@ def test_given_keys_that_were_replaced_when_no_unit_reads_them_then_juju_forgets
 def test_given_a_providers_text_when_it_reaches_a_status_then_it_steers_no_terminal(
     context: testing.Context, monkeypatch: pytest.MonkeyPatch
 ):
-    evil = unit_certificates.Trust(ready=False, message="the issuer is \x1b[2J\u202e\r\nHealthy")
-    monkeypatch.setattr(unit_certificates.Keyring, "ensure", lambda _: evil)
+    evil = Trust(ready=False, message="the issuer is \x1b[2J\u202e\r\nHealthy")
+    monkeypatch.setattr(Keyring, "ensure", lambda _: evil)
     after = run(context, state())
     assert after.unit_status.message.startswith("the issuer is ")
     assert after.unit_status.message.isprintable()
 
 
 def test_given_results_and_refusals_when_an_action_answers_then_they_steer_no_terminal():
-    told = answering.printable({"a\x1b": {"b": "x\x1b[31m\ny"}, "n": 5})
+    told = action_base.printable({"a\x1b": {"b": "x\x1b[31m\ny"}, "n": 5})
     assert told == {"a\ufffd": {"b": "x\ufffd[31m\ny"}, "n": 5}
 
 
@@ -329,7 +345,7 @@ def test_given_a_command_in_results_when_juju_prints_it_then_it_is_pasted_as_one
         "copy": {"cmd": given[1]},
         "message": f"{'x' * length}: run `{given[1]}`",
     }
-    answering.answers(lambda *_: results)(None, event)
+    action_base.answers(lambda *_: results)(None, event)
     lines = [
         line.removeprefix("run: ").strip() for line in formats.yaml_text(found[0]).split("\n")
     ]
@@ -344,7 +360,7 @@ def test_given_more_than_an_argument_holds_when_an_action_answers_then_it_says_s
     """Juju's tool takes results as arguments: `Argument list too long` helps nobody."""
     refused: list[str] = []
     event = types.SimpleNamespace(fail=refused.append, set_results=refused.append)
-    answering.answers(lambda *_: results)(None, event)
+    action_base.answers(lambda *_: results)(None, event)
     assert [words.partition(",")[0] for words in refused] == ["history has 128 KiB"]
 
 
@@ -378,15 +394,15 @@ def test_given_no_certificates_when_any_event_comes_then_waiting_for_them(
 def test_given_an_etcd_that_became_ready_after_its_hook_when_time_passes_then_consumers_hear(
     context: testing.Context, monkeypatch: pytest.MonkeyPatch, started: bool
 ):
-    def look(node: units.Node, **_: object) -> plans.Plan:
+    def look(node: Node, **_: object) -> Plan:
         node.me = dataclasses.replace(node.me, started=started)
-        return plans.Plan((), plans.State.HEALTHY, "")
+        return Plan((), plan.State.HEALTHY, "")
 
-    told: list[units.Node] = []
-    monkeypatch.setattr(unit_certificates.Keyring, "is_fresh", lambda _: True)
+    told: list[Node] = []
+    monkeypatch.setattr(Keyring, "is_fresh", lambda _: True)
     monkeypatch.setattr(install, "await_packages", lambda: False)
-    monkeypatch.setattr(reconcile, "reconcile", look)
-    monkeypatch.setattr(consumers, "publish", lambda node, *_, **__: told.append(node))
+    monkeypatch.setattr(driver, "reconcile", look)
+    monkeypatch.setattr(db_clients, "publish", lambda node, *_, **__: told.append(node))
     run(context, state())
     assert len(told) == started
 
@@ -394,10 +410,10 @@ def test_given_an_etcd_that_became_ready_after_its_hook_when_time_passes_then_co
 def test_given_a_hook_in_which_another_may_have_led_when_it_ends_then_it_fails(
     context: testing.Context, monkeypatch: pytest.MonkeyPatch
 ):
-    def lost(_: peers.Peers) -> None:
-        raise peer_bag.LeadLostError("another unit may have led")
+    def lost(_: Peers) -> None:
+        raise LeadLostError("another unit may have led")
 
-    monkeypatch.setattr(peers.Peers, "check_lead", lost)
+    monkeypatch.setattr(Peers, "check_lead", lost)
     with pytest.raises(testing.errors.UncaughtCharmError, match="another unit may have led"):
         context.run(context.on.config_changed(), state(leader=True))
 
@@ -405,12 +421,12 @@ def test_given_a_hook_in_which_another_may_have_led_when_it_ends_then_it_fails(
 def test_given_a_full_disk_when_the_configuration_changes_then_the_hook_goes_on(
     context: testing.Context, monkeypatch: pytest.MonkeyPatch
 ):
-    def full(_: units.Node) -> None:
+    def full(_: Node) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr(units.Node, "configure", full)
+    monkeypatch.setattr(Node, "configure", full)
     monkeypatch.setattr(install, "await_install", lambda: None)
-    monkeypatch.setattr(data.Root, "stamp", lambda _: stamps.Stamp("one", 1, None, "etcd-0"))
+    monkeypatch.setattr(Root, "stamp", lambda _: Stamp("one", 1, None, "etcd-0"))
     after = context.run(context.on.config_changed(), state())
     assert after.unit_status == testing.WaitingStatus("no certificates")
 
@@ -477,14 +493,14 @@ def test_given_a_restore_when_it_answers_then_the_status_is_not_active_any_more(
 ):
     """A script that waits for active after it must not go on too early, whatever comes next."""
     monkeypatch.setattr(service, "DATA_ROOT", tmp_path)
-    monkeypatch.setattr(idle, "FILE", tmp_path / "idle.json")
-    idle.FILE.write_text("what was seen while all was well")
-    detail = generations.Detail(high=9, revision=5)
-    founders = (generations.Founder("etcd/0", "https://198.18.0.10:2380"),)
-    proposal = generations.Generation(2, "two", generations.Source.BACKUP, founders, detail)
+    monkeypatch.setattr(fast_path, "FILE", tmp_path / "idle.json")
+    fast_path.FILE.write_text("what was seen while all was well")
+    detail = Detail(high=9, revision=5)
+    founders = (Founder("etcd/0", "https://198.18.0.10:2380"),)
+    proposal = Generation(2, "two", generation.Source.BACKUP, founders, detail)
     monkeypatch.setattr(restore, "_stored_source", lambda *_: restore.Source(detail, ()))
-    monkeypatch.setattr(restores, "propose", lambda *_, **__: proposal)
-    monkeypatch.setattr(restores, "serve", lambda *_: None)
+    monkeypatch.setattr(backups_restore, "propose", lambda *_, **__: proposal)
+    monkeypatch.setattr(backups_restore, "serve", lambda *_: None)
     before = state(leader=True, unit_status=testing.ActiveStatus("Healthy with 1 known peers"))
     params = {"backup-id": "b", "target": "", "skip-backup": False}
     after = context.run(context.on.action("restore", params=params), before)
@@ -492,7 +508,7 @@ def test_given_a_restore_when_it_answers_then_the_status_is_not_active_any_more(
     assert after.unit_status == testing.MaintenanceStatus(
         "preparing the restore: 0 of 1 units ready"
     )
-    assert not idle.FILE.exists()
+    assert not fast_path.FILE.exists()
 
 
 @pytest.mark.parametrize(
@@ -513,12 +529,12 @@ def test_given_a_recovery_that_does_not_begin_when_asked_for_then_it_says_so(
 ):
     """Another disk is awaited, or this unit has told no address yet."""
     monkeypatch.setattr(service, "DATA_ROOT", tmp_path)
-    monkeypatch.setattr(service, "state", lambda: views.Service.STOPPED)
-    found = views.Disk("one", facts=views.DiskFacts(2, 90, 40))
-    monkeypatch.setattr(data.Root, "disk", lambda *_, **__: found)
-    founders = (generations.Founder(founder, "https://198.18.0.11:2380"),)
-    proposal = generations.Generation(1, "one", generations.Source.SURVIVOR, founders)
-    bag = {"proposal": databag.record_text(proposal)} if founder else {}
+    monkeypatch.setattr(service, "state", lambda: Service.STOPPED)
+    found = Disk("one", facts=DiskFacts(2, 90, 40))
+    monkeypatch.setattr(Root, "disk", lambda *_, **__: found)
+    founders = (Founder(founder, "https://198.18.0.11:2380"),)
+    proposal = Generation(1, "one", generation.Source.SURVIVOR, founders)
+    bag = {"proposal": schema.record_text(proposal)} if founder else {}
     before = state(leader=True, bags={"local_app_data": bag})
     params = {"unit": "etcd/0", "confirm": confirm}
     with pytest.raises(testing.ActionFailed, match=words):
@@ -539,13 +555,13 @@ def test_given_data_on_a_unit_that_leaves_when_a_recovery_is_asked_for_then_it_i
 ):
     monkeypatch.setattr(service, "DATA_ROOT", tmp_path)
     juju["etcd/1"] = "dying"
-    founders = (generations.Founder("etcd/1", "https://198.18.0.11:2380"),)
-    record = generations.Generation(1, "one", generations.Source.NEW, founders, confirmed=True)
-    told = views.Unit("etcd/1", token=token or None, facts=views.DiskFacts(2, 90, 40))
+    founders = (Founder("etcd/1", "https://198.18.0.11:2380"),)
+    record = Generation(1, "one", generation.Source.NEW, founders, confirmed=True)
+    told = Unit("etcd/1", token=token or None, facts=DiskFacts(2, 90, 40))
     relation = testing.PeerRelation(
         "cluster",
-        peers_data={1: {"unit": databag.unit_text(told)}, 2: {}},
-        local_app_data={"generation": databag.record_text(record)},
+        peers_data={1: {"unit": schema.unit_text(told)}, 2: {}},
+        local_app_data={"generation": schema.record_text(record)},
     )
     with pytest.raises(testing.ActionFailed, match=words):
         context.run(context.on.action("recover"), testing.State(relations={relation}, leader=True))
@@ -560,17 +576,15 @@ def test_given_data_from_before_a_restore_when_a_recovery_is_asked_for_then_it_i
     Nor is data that etcd cannot use, however much it holds.
     """
     monkeypatch.setattr(service, "DATA_ROOT", tmp_path)
-    found = views.Disk("two", facts=views.DiskFacts(2, 90, 4000))
-    monkeypatch.setattr(data.Root, "disk", lambda *_, **__: found)
-    founders = (generations.Founder("etcd/0", "https://198.18.0.10:2380"),)
-    record = generations.Generation(
-        2, "two", generations.Source.SURVIVOR, founders, confirmed=True
-    )
-    told = views.Unit("etcd/1", facts=views.DiskFacts(7, 9000, 40), **other)
+    found = Disk("two", facts=DiskFacts(2, 90, 4000))
+    monkeypatch.setattr(Root, "disk", lambda *_, **__: found)
+    founders = (Founder("etcd/0", "https://198.18.0.10:2380"),)
+    record = Generation(2, "two", generation.Source.SURVIVOR, founders, confirmed=True)
+    told = Unit("etcd/1", facts=DiskFacts(7, 9000, 40), **other)
     relation = testing.PeerRelation(
         "cluster",
-        peers_data={1: {"unit": databag.unit_text(told)}, 2: {}},
-        local_app_data={"generation": databag.record_text(record)},
+        peers_data={1: {"unit": schema.unit_text(told)}, 2: {}},
+        local_app_data={"generation": schema.record_text(record)},
     )
     asked = context.on.action("recover", params={"unit": "", "confirm": False})
     context.run(asked, testing.State(relations={relation}, leader=True))
@@ -580,19 +594,19 @@ def test_given_data_from_before_a_restore_when_a_recovery_is_asked_for_then_it_i
 
 
 def test_given_units_that_did_not_tell_when_a_recovery_is_weighed_then_they_are_named():
-    disks = {"etcd/0": views.DiskFacts(2, 90, 40), "etcd/1": views.DiskFacts(2, 95, 45)}
-    assert recover.loss("etcd/0", disks, []) == (
+    disks = {"etcd/0": DiskFacts(2, 90, 40), "etcd/1": DiskFacts(2, 95, 45)}
+    assert recover_preview.loss("etcd/0", disks, []) == (
         "etcd/0 holds up to revision 40, 5 behind the newest disk here; what only the missing "
         "members acknowledged would be lost"
     )
-    told = recover.loss("etcd/1", disks, ["etcd/2", "etcd/3"])
+    told = recover_preview.loss("etcd/1", disks, ["etcd/2", "etcd/3"])
     assert "etcd/2, etcd/3 did not report, and may still serve clients" in told
     assert "run `juju remove-unit --force etcd/2 etcd/3` first" in told
 
 
 def test_given_members_left_behind_when_a_recovery_is_weighed_then_what_to_do_about_each():
-    assert recover.left_behind("etcd/0", [], []) == ""
-    told = recover.left_behind("etcd/0", ["etcd/2 at c:2380"], ["etcd/1 at b:2380"])
+    assert recover_preview.left_behind("etcd/0", [], []) == ""
+    told = recover_preview.left_behind("etcd/0", ["etcd/2 at c:2380"], ["etcd/1 at b:2380"])
     assert "etcd/0 cannot reach etcd/1 at b:2380: make sure that these machines are off" in told
     assert "`systemctl disable --now etcd-keeper etcd`" in told
     assert "etcd/2 at c:2380 can be reached: etcd stops there before clients are let in" in told
@@ -609,8 +623,8 @@ class Online:
         if revision <= 5:
             raise errors.CompactedError("compacted", "compacted")
 
-    def alarms(self) -> tuple[views.Alarm, ...]:
-        return (views.Alarm(10, "NOSPACE"),)
+    def alarms(self) -> tuple[Alarm, ...]:
+        return (Alarm(10, "NOSPACE"),)
 
     def disarm(self) -> int:
         return 1
@@ -620,7 +634,7 @@ class Online:
 def online(monkeypatch: pytest.MonkeyPatch) -> Online:
     """What actions find when they ask etcd."""
     made = Online()
-    monkeypatch.setattr(units.Node, "client", lambda _: contextlib.nullcontext(made))
+    monkeypatch.setattr(Node, "client", lambda _: contextlib.nullcontext(made))
     return made
 
 
@@ -646,7 +660,7 @@ def test_given_a_revision_that_cannot_be_compacted_when_asked_then_one_sentence(
 def test_given_a_defragmentation_when_asked_then_the_own_member_is_locked_and_a_table_comes(
     context: testing.Context, online: Online, monkeypatch: pytest.MonkeyPatch, tmp_path
 ):
-    member = views.Member(10, "etcd-0", (), ())
+    member = Member(10, "etcd-0", (), ())
 
     def defragment(_, which, alone, say, free):
         with alone(member) as had:
@@ -654,11 +668,11 @@ def test_given_a_defragmentation_when_asked_then_the_own_member_is_locked_and_a_
             with create.member_alone(tmp_path / "lock") as again:
                 assert not again
         say("etcd-0: 9 bytes before, 4 after")
-        return (upkeep.Defragmented(member, 9, 4, 0.5),)
+        return (Defragmented(member, 9, 4, 0.5),)
 
     alone = create.member_alone
     monkeypatch.setattr(create, "member_alone", lambda *_: alone(tmp_path / "lock"))
-    monkeypatch.setattr(upkeep, "defragment", defragment)
+    monkeypatch.setattr(compact_defrag, "defragment", defragment)
     context.run(context.on.action("defrag", params={"member": "", "format": "table"}), state())
     assert context.action_results is not None
     assert context.action_results["reclaimed"] == "5"
@@ -679,8 +693,8 @@ def test_given_actions_and_their_twins_when_asked_of_alarms_then_the_words_are_t
     context: testing.Context, online: Online, monkeypatch: pytest.MonkeyPatch
 ):
     context.run(context.on.action("alarm-list"), state())
-    monkeypatch.setattr(launcher.Place, "read", lambda: launcher.Place(()))
-    monkeypatch.setattr(launcher.Place, "client", lambda _: contextlib.nullcontext(online))
+    monkeypatch.setattr(Place, "read", lambda: Place(()))
+    monkeypatch.setattr(Place, "client", lambda _: contextlib.nullcontext(online))
     twin = etcd_admin._answer(etcd_admin.parser().parse_args(["alarm", "list"]))
     assert context.action_results == {"alarms": twin.words}
     assert twin.words == "NOSPACE on a"

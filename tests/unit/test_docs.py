@@ -9,7 +9,7 @@ import re
 import pytest
 import yaml
 
-from backup import peer_transfer
+from backup.restore import peer_transfer
 
 ROOT = pathlib.Path(__file__).parents[2]
 RUNBOOKS = "docs/troubleshooting/alerts.md"

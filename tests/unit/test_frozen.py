@@ -11,7 +11,7 @@ from typing import Any, ClassVar
 import pytest
 
 import frozen
-from cluster import steps
+from cluster.model import steps
 
 
 def classes(decorate: Any) -> dict[str, Any]:

@@ -10,21 +10,26 @@ from typing import TYPE_CHECKING
 
 import backup_parts as parts
 
-from backup import archive_status, create, fetch, operations, remote_choice, seal, worker
-from backup import catalog as catalogs
-from etcd import service
-from hook import backups as unit_backups
-from hook import config as configs
-from keeper import archiving
+from backup import archiver_status, create, worker
+from backup.admin import operations
+from backup.catalog.repository import Catalog
+from backup.catalog.signing import Keys
+from backup.remote import selection
+from backup.remote.selection import Choice
+from backup.restore import fetch
+from etcd.server import service
+from hook.backups.manager import Backups
+from hook.context.settings import Settings
+from keeper.backups.archiver_supervisor import Archiving
 from support import fake_unit, keeper_config, waiting
 
 if TYPE_CHECKING:
     import pathlib
     from collections.abc import Callable
 
-    from backup import manifest as manifests
-    from backup import rclone
-    from cluster import generation as generations
+    from backup.catalog.manifest import Manifest
+    from backup.remote import rclone
+    from cluster.model.generation import Detail
     from functional import signing
 
 FOLDER = "here"
@@ -50,7 +55,7 @@ class Site:
         )
         self.online = self.member.client(timeout=30.0)
         self.folder, self.remote = folder, remote
-        self.keys = seal.Keys().renewed(time.time())
+        self.keys = Keys().renewed(time.time())
         (folder / "remote.json").write_text(remote.settings.to_json())
         (folder / "keys.json").write_text(self.keys.to_json())
         self.config = keeper_config.told(
@@ -63,16 +68,16 @@ class Site:
             keys=str(folder / "keys.json"),
         )
         self.status_file = folder / "archive.json"
-        self.archiving = archiving.Archiving(self.status_file)
-        self.catalog = catalogs.Catalog(remote, FOLDER, keys=self.keys)
+        self.archiving = Archiving(self.status_file)
+        self.catalog = Catalog(remote, FOLDER, keys=self.keys)
         self.operations = operations.Operations(
             remote, FOLDER, None, folder / "work", worker.reach(self.config), keys=self.keys
         )
         self.peers = fake_unit.Peers(keys=self.keys)
-        settings = configs.Settings(recover_total_loss=True, archive=True)
+        settings = Settings(recover_total_loss=True, archive=True)
         self.node = fake_unit.made(folder, self.peers, online=self.online, settings=settings)
-        chosen = remote_choice.Choice(remote_choice.State.READY, remote.settings)
-        self.backups = unit_backups.Backups(self.node, chosen, FOLDER)
+        chosen = Choice(selection.State.READY, remote.settings)
+        self.backups = Backups(self.node, chosen, FOLDER)
         self.backups.manual = lambda: self.operations
 
     def close(self) -> None:
@@ -87,7 +92,7 @@ class Site:
         command = [str(service.binary("etcdctl")), *files, *where, *words]
         subprocess.run(command, check=True, capture_output=True, timeout=waiting.NEVER)
 
-    def back_up(self, *, verified: bool = False) -> manifests.Manifest:
+    def back_up(self, *, verified: bool = False) -> Manifest:
         manifest = create.create_backup(
             self.online,
             worker.reach(self.config),
@@ -101,13 +106,15 @@ class Site:
             self.catalog.describe_proven(manifest)
         return manifest
 
-    def start_archiver(self, base: manifests.Manifest, interval: float = 1.0) -> None:
+    def start_archiver(self, base: Manifest, interval: float = 1.0) -> None:
         self.archiving.follow(dataclasses.replace(self.config, archive_interval=interval), base)
         self.wait_for(lambda status: status.received)
 
-    def wait_for(self, check: Callable[[archive_status.Status], object]) -> archive_status.Status:
+    def wait_for(
+        self, check: Callable[[archiver_status.Status], object]
+    ) -> archiver_status.Status:
         deadline = time.monotonic() + waiting.NEVER
-        while not check(status := archive_status.Status.read(self.status_file)):
+        while not check(status := archiver_status.Status.read(self.status_file)):
             assert time.monotonic() < deadline, status
             time.sleep(0.1)
         return status
@@ -115,7 +122,7 @@ class Site:
     def wait_archived(self, revision: int) -> None:
         self.wait_for(lambda status: status.stored >= revision)
 
-    def snapshot_of(self, detail: generations.Detail) -> pathlib.Path:
+    def snapshot_of(self, detail: Detail) -> pathlib.Path:
         """Build the snapshot that a unit would restore for this generation record."""
         place = self.folder / f"fetched-{os.urandom(4).hex()}"
         return fetch.fetch(fetch.from_detail(detail), place, self.remote, keys=self.keys).path

@@ -18,9 +18,11 @@ from typing import TYPE_CHECKING
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ed25519
 
-from backup import remote_settings
-from etcd import config as etcd_config
-from etcd import scratch
+from backup.remote import settings as remote_settings
+from backup.remote.settings import S3, Settings
+from etcd.server import temporary
+from etcd.server.config import Initial
+from etcd.server.temporary import Member
 from support import waiting
 
 if TYPE_CHECKING:
@@ -36,7 +38,7 @@ DEBIAN_RCLONE = pathlib.Path(__file__).parents[3] / "build" / "rclone-debian" / 
 
 
 def port() -> int:
-    return scratch.free_ports(1)[0]
+    return temporary.free_ports(1)[0]
 
 
 def modern_rclone() -> pathlib.Path:
@@ -95,7 +97,7 @@ def s3_server(folder: pathlib.Path, authority: signing.Authority) -> S3Server:
 
 
 @contextlib.contextmanager
-def sftp_server(folder: pathlib.Path, behind: remote_settings.Settings) -> Generator[int]:
+def sftp_server(folder: pathlib.Path, behind: Settings) -> Generator[int]:
     """Serve another remote over SFTP on loopback, to the key `folder/id`; yield the port.
 
     The server fails whenever the remote behind it does, which lets a test make listings fail.
@@ -220,7 +222,7 @@ class FaultProxy:
             self._drop(target)
 
 
-def s3_settings(bucket: str, port: int, ca: str, **changes: str) -> remote_settings.Settings:
+def s3_settings(bucket: str, port: int, ca: str, **changes: str) -> Settings:
     given = {
         "bucket": bucket,
         "access_key": ACCESS,
@@ -229,12 +231,12 @@ def s3_settings(bucket: str, port: int, ca: str, **changes: str) -> remote_setti
         "path": "etcd",
         **changes,
     }
-    return remote_settings.from_s3(remote_settings.S3(ca_chain=(ca,), **given))
+    return remote_settings.from_s3(S3(ca_chain=(ca,), **given))
 
 
 def cluster(
     folder: pathlib.Path, authority: signing.Authority, members: int = 1, **options: int
-) -> list[scratch.Member]:
+) -> list[Member]:
     """As many members of the installed etcd on loopback, founded together.
 
     Args:
@@ -251,10 +253,10 @@ def cluster(
     for number in range(members):
         own = folder / str(number)
         own.mkdir()
-        configs.append(scratch.config(f"etcd-{number}", own, tls, token=token, **options))
+        configs.append(temporary.config(f"etcd-{number}", own, tls, token=token, **options))
     founders = ",".join(f"{c.name}={c.advertise_peer_urls[0]}" for c in configs)
-    new = {"initial_cluster": founders, "initial": etcd_config.Initial.NEW}
-    started = [scratch.start(dataclasses.replace(c, **new)) for c in configs]
+    new = {"initial_cluster": founders, "initial": Initial.NEW}
+    started = [temporary.start(dataclasses.replace(c, **new)) for c in configs]
     deadline = time.monotonic() + waiting.NEVER
 
     def in_time() -> None:

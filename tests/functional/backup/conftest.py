@@ -12,8 +12,10 @@ import backup_parts as parts
 import pytest
 import store_proxy
 
-from backup import rclone, remote_settings
-from etcd import scratch, service
+from backup.remote import rclone
+from backup.remote import settings as remote_settings
+from etcd.server import service
+from etcd.server.temporary import Member
 from functional import minors, signing
 from machine import processes
 
@@ -21,7 +23,7 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Callable, Iterator
 
-    from etcd import client as clients
+    from etcd.client.api import Client
 
 
 @pytest.fixture(autouse=True)
@@ -54,14 +56,14 @@ def also_debian_rclone(request: pytest.FixtureRequest, monkeypatch: pytest.Monke
 @pytest.fixture
 def leased(monkeypatch: pytest.MonkeyPatch) -> str:
     """A key that is gone from each etcd that starts, before anybody else asks that etcd."""
-    key, healthy = "/leased", scratch.Member.await_healthy
+    key, healthy = "/leased", Member.await_healthy
 
-    def late(member: scratch.Member, online: clients.Client, check: Callable[[], object]) -> None:
+    def late(member: Member, online: Client, check: Callable[[], object]) -> None:
         healthy(member, online, check)
         while online.get(key):
             time.sleep(0.1)
 
-    monkeypatch.setattr(scratch.Member, "await_healthy", late)
+    monkeypatch.setattr(Member, "await_healthy", late)
     return key
 
 
@@ -182,7 +184,7 @@ def any_remote(request: pytest.FixtureRequest) -> rclone.Remote:
 @pytest.fixture(scope="session")
 def etcd(
     tmp_path_factory: pytest.TempPathFactory, authority: signing.Authority
-) -> Iterator[scratch.Member]:
+) -> Iterator[Member]:
     (started,) = parts.cluster(tmp_path_factory.mktemp("etcd"), authority)
     yield started
     started.stop()
@@ -193,7 +195,7 @@ def three(
     request: pytest.FixtureRequest,
     tmp_path_factory: pytest.TempPathFactory,
     authority: signing.Authority,
-) -> Iterator[list[scratch.Member]]:
+) -> Iterator[list[Member]]:
     """A cluster of the installed etcd, or of each release that is asked for as if it were."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(service, "INSTALLED", getattr(request, "param", service.INSTALLED))

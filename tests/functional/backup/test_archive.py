@@ -16,33 +16,32 @@ from typing import TYPE_CHECKING, Any
 import backup_parts as parts
 import pytest
 
-from backup import (
-    archive,
-    archive_status,
-    chosen,
-    create,
-    fetch,
-    moments,
-    operations,
-    proof,
-    rclone_errors,
-    worker,
-)
-from backup import catalog as catalogs
-from backup import rclone as rclones
-from commands import operations as verbs
-from etcd import bolt, grpc_calls, scratch
-from etcd import snapshot as snapshots
-from keeper import archiving, proving
+from backup import archiver_status, create, worker
+from backup.admin import operations, restore_target
+from backup.catalog.repository import Catalog
+from backup.pitr import archive
+from backup.pitr.recovery_points import MomentError, Way
+from backup.remote.error_map import RemoteError
+from backup.remote.rclone import Remote
+from backup.restore import fetch
+from backup.verify import ProofError
+from commands import operations as commands_operations
+from etcd.client import grpc_channel
+from etcd.offline import snapshot
+from etcd.server import temporary
+from etcd.server.temporary import Member
+from etcd.storage import bbolt
+from keeper.backups import archiver_supervisor, verifier
+from keeper.backups.archiver_supervisor import Archiving
 from support import keeper_config, waiting
 
 if TYPE_CHECKING:
     import pathlib
     from collections.abc import Callable, Iterator
 
-    from backup import listing as listings
-    from backup import manifest as manifests
-    from etcd import client as clients
+    from backup.catalog.listing import Listing
+    from backup.catalog.manifest import Manifest
+    from etcd.client.api import Client
 
 FOLDER = "here"
 State = dict[bytes, tuple[bytes, int, int, int, int]]
@@ -51,10 +50,10 @@ State = dict[bytes, tuple[bytes, int, int, int, int]]
 class Unit:
     """What a unit's keeper has of the archive."""
 
-    def __init__(self, members: list[scratch.Member], folder: pathlib.Path, number: int) -> None:
+    def __init__(self, members: list[Member], folder: pathlib.Path, number: int) -> None:
         self.status = folder / f"unit-{number}" / "archive.json"
         self.status.parent.mkdir()
-        self.archiving = archiving.Archiving(self.status)
+        self.archiving = Archiving(self.status)
         here = members[number % len(members)]
         self.cluster = worker.Cluster(
             tuple(member.endpoint for member in members), here.endpoint, here.config.server_tls
@@ -69,18 +68,18 @@ class Unit:
             archive_interval=1.0,
         )
 
-    def begin(self, base: manifests.Manifest) -> None:
+    def begin(self, base: Manifest) -> None:
         self.archiving.follow(self._config, base)
 
-    def thin(self, listing: listings.Listing, since: float) -> None:
+    def thin(self, listing: Listing, since: float) -> None:
         config = dataclasses.replace(self._config, archive_retention=since)
         self.archiving.thin(config, listing, config.root())
 
-    def prove(self, manifest: manifests.Manifest) -> manifests.Manifest:
+    def prove(self, manifest: Manifest) -> Manifest:
         root = self._config.root()
         catalog = self._config.catalog(root)
-        proven = proving.prove(self._config, catalog, manifest)
-        return proving.prove_archive(self._config, root, catalog, catalog.read(), proven)
+        proven = verifier.prove(self._config, catalog, manifest)
+        return verifier.prove_archive(self._config, root, catalog, catalog.read(), proven)
 
     def kill(self) -> None:
         process = self.archiving._process
@@ -88,9 +87,9 @@ class Unit:
         process.kill()
         process.wait()
 
-    def until(self, what: Callable[[archive_status.Status], bool]) -> archive_status.Status:
+    def until(self, what: Callable[[archiver_status.Status], bool]) -> archiver_status.Status:
         deadline = time.monotonic() + waiting.NEVER
-        while not what(status := archive_status.Status.read(self.status)):
+        while not what(status := archiver_status.Status.read(self.status)):
             assert time.monotonic() < deadline, status
             time.sleep(0.1)
         return status
@@ -99,9 +98,7 @@ class Unit:
 class Scene:
     """A cluster with its archive, its backups, and one unit or two that keep them."""
 
-    def __init__(
-        self, members: list[scratch.Member], remote: rclones.Remote, folder: pathlib.Path
-    ) -> None:
+    def __init__(self, members: list[Member], remote: Remote, folder: pathlib.Path) -> None:
         (folder / "remote.json").write_text(remote.settings.to_json())
         self.units = [Unit(members, folder, number) for number in range(2)]
         self._remote = remote
@@ -116,11 +113,11 @@ class Scene:
         for unit in self.units:
             unit.archiving.close()
 
-    def back_up(self) -> manifests.Manifest:
+    def back_up(self) -> Manifest:
         return create.create_backup(
             self.online,
             self.units[0].cluster,
-            catalogs.Catalog(self._remote, FOLDER),
+            Catalog(self._remote, FOLDER),
             self._folder / "backup",
             create.About("etcd/0", 1, "token"),
             lock=self._folder / "lock",
@@ -130,9 +127,7 @@ class Scene:
         """As many writes; the newest revision."""
         return [self.online.put(f"/{number}", "x" * 100) for number in range(count)][-1]
 
-    def restored(
-        self, way: moments.Way, ask: Callable[[clients.Client], Any] | None = None
-    ) -> Any:
+    def restored(self, way: Way, ask: Callable[[Client], Any] | None = None) -> Any:
         """What a snapshot of a moment holds, or answers; it is made as a founder makes it."""
         base = way.base
         source = fetch.Moment(
@@ -142,13 +137,13 @@ class Scene:
         place.mkdir()
         told = fetch.from_detail(fetch.to_detail(source))
         fetched = fetch.fetch(told, place / "fetched", self._remote)
-        assert snapshots.verify(fetched.path).revision == way.revision
-        config = scratch.config("restored", place, token="restored")
+        assert snapshot.verify(fetched.path).revision == way.revision
+        config = temporary.config("restored", place, token="restored")
         peer = config.advertise_peer_urls[0]
-        snapshots.restore(
+        snapshot.restore(
             fetched.path, config.data_dir, "restored", f"restored={peer}", "restored", peer
         )
-        member = scratch.start(config)
+        member = temporary.start(config)
         try:
             with member.client() as online:
                 member.await_healthy(online, lambda: None)
@@ -158,7 +153,7 @@ class Scene:
             member.stop()
 
 
-def state(online: clients.Client) -> State:
+def state(online: Client) -> State:
     return {
         k.key: (k.value, k.create_revision, k.mod_revision, k.version, k.lease)
         for k in online.get_prefix("")
@@ -166,9 +161,7 @@ def state(online: clients.Client) -> State:
 
 
 @pytest.fixture
-def scene(
-    three: list[scratch.Member], s3: rclones.Remote, tmp_path: pathlib.Path
-) -> Iterator[Scene]:
+def scene(three: list[Member], s3: Remote, tmp_path: pathlib.Path) -> Iterator[Scene]:
     made = Scene(three, s3, tmp_path)
     made.write(1)
     yield made
@@ -198,12 +191,12 @@ def test_given_an_archive_when_a_moment_is_asked_for_then_exactly_that_comes_bac
     expected, at = known[revision]
     way = rolled.way(revision)
     assert way.segments and scene.restored(way) == expected
-    assert scene.restored(moments.Way(revision, later)) == expected
+    assert scene.restored(Way(revision, later)) == expected
     named = datetime.datetime.fromtimestamp(at, datetime.timezone.utc).isoformat()
-    found = chosen.choose(scene.own, 0, named)
+    found = restore_target.choose(scene.own, 0, named)
     assert abs(known[found.way.revision][1] - at) <= found.error < 60
     assert found.later == later.revision - found.way.revision
-    middle, changes = chosen.preview(scene.own, revision, "", 3)
+    middle, changes = restore_target.preview(scene.own, revision, "", 3)
     assert middle == revision and [c.revision for c in changes[:3]][-1] == revision
     assert changes[2].key.startswith(b"/moment/") and len(changes) <= 6
 
@@ -220,7 +213,7 @@ def test_given_a_lease_that_ended_since_when_a_backup_is_cut_back_then_it_lives_
     revision = online.put("/session", "goes on", lease)
     keeper.until(lambda s: s.stored >= revision)
     online.revoke(lease)
-    way = moments.Way(revision, scene.back_up())
+    way = Way(revision, scene.back_up())
     assert scene.restored(way, lambda restored: restored.granted(lease)) == 7200
 
 
@@ -228,7 +221,7 @@ def test_given_a_holder_that_is_killed_and_a_remote_away_when_written_then_nothi
     three, s3_server, bucket, proxy, tmp_path
 ):
     settings = parts.s3_settings(bucket, proxy.port, s3_server.ca)
-    scene = Scene(three, rclones.Remote(settings), tmp_path)
+    scene = Scene(three, Remote(settings), tmp_path)
     first, second = scene.units
     try:
         scene.write(1)
@@ -276,7 +269,7 @@ def test_given_a_compaction_that_overtakes_when_going_on_then_a_gap_is_told_and_
     unit.begin(base)
     told = unit.until(lambda s: s.gap)
     assert f"revisions {last + 1} to {lost} were not archived" in told.gap
-    monkeypatch.setattr(archiving, "_REST", 0.0)
+    monkeypatch.setattr(archiver_supervisor, "_REST", 0.0)
     assert unit.archiving.wants(base.taken_at) and not unit.archiving.wants(time.time())
     after = scene.write(5)
     unit.until(lambda s: s.stored >= after)
@@ -284,7 +277,7 @@ def test_given_a_compaction_that_overtakes_when_going_on_then_a_gap_is_told_and_
     found = scene.own.moments()
     before, now = found.windows
     assert (before.last, now.first) == (last, lost) and now.last >= later.revision
-    with pytest.raises(moments.MomentError, match=f"revision {lost - 1} cannot be restored"):
+    with pytest.raises(MomentError, match=f"revision {lost - 1} cannot be restored"):
         found.way(lost - 1)
     assert scene.restored(found.way(last))[b"/4"][2] == last
 
@@ -296,7 +289,7 @@ def test_given_a_user_that_was_added_when_moments_are_restored_then_it_is_there_
     unit.begin(scene.back_up())
     without = scene.write(5)
     unit.until(lambda s: s.stored >= without)
-    rpc = grpc_calls.messages()
+    rpc = grpc_channel.messages()
     online._call("", "UserAdd", rpc.AuthUserAddRequest(name="somebody", password="x"))
     unit.until(lambda s: s.wanted)
     scene.back_up()
@@ -304,13 +297,13 @@ def test_given_a_user_that_was_added_when_moments_are_restored_then_it_is_there_
     unit.until(lambda s: s.stored >= added)
     scene.back_up()
     for revision, users in ((without, []), (added - 1, [b"somebody"])):
-        way = chosen.choose(scene.own, revision, "").way
+        way = restore_target.choose(scene.own, revision, "").way
         source = fetch.Moment(
             FOLDER, way.base.id, way.base.sha256, way.base.size, revision,
             archive.digest(way.segments),
         )  # fmt: skip
         fetched = fetch.fetch(source, tmp_path / f"{revision}", scene.own.remote)
-        with bolt.File(fetched.path) as file:
+        with bbolt.File(fetched.path) as file:
             assert [key for key, _ in file.items(file.bucket(b"authUsers"))] == users
 
 
@@ -328,25 +321,25 @@ def test_given_keys_deleted_by_mistake_when_looked_into_then_told_and_only_they_
     online.put("/app/001", "now")
     newest = online.put("/app/new", "now")
     unit.until(lambda s: s.stored >= newest)
-    told = verbs.history(scene.own, "/app/000", "1h", 10, "")
+    told = commands_operations.history(scene.own, "/app/000", "1h", 10, "")
     assert [each["what"] for each in told.data] == ["put", "delete"]
     assert told.data[0]["revision"] == str(last - 249)
     file = tmp_path / "differences"
-    differs = verbs.backup_diff(scene.own, before, "", "/app/", 3, str(file))
+    differs = commands_operations.backup_diff(scene.own, before, "", "/app/", 3, str(file))
     counts = {what: differs.results[what] for what in ("added", "changed", "deleted")}
     assert counts == {"added": "1", "changed": "1", "deleted": "126"}
     lines = [json.loads(line) for line in file.read_text().splitlines()]
     assert len(lines) == 128 and len(differs.data) == 3 and file.stat().st_mode & 0o077 == 0
     held = state(online)
-    asked = verbs.undelete(scene.own, before, "", "/app/", confirm=False)
+    asked = commands_operations.undelete(scene.own, before, "", "/app/", confirm=False)
     assert "125 deleted keys would come back" in asked.words and state(online) == held
-    done = verbs.undelete(scene.own, before, "", "/app/", confirm=True)
+    done = commands_operations.undelete(scene.own, before, "", "/app/", confirm=True)
     assert "125 deleted keys are back" in done.words and "1 ended with a lease" in done.words
     now = {key: found[0] for key, found in state(online).items() if key.startswith(b"/app/")}
     then = {f"/app/{number:03}".encode(): f"then {number}".encode() for number in range(250)}
     assert now == then | {b"/app/001": b"now", b"/app/new": b"now"}
     with pytest.raises(operations.BackupError, match="differences cannot be written: File exists"):
-        verbs.backup_diff(scene.own, before, "", "/app/", 3, str(file))
+        commands_operations.backup_diff(scene.own, before, "", "/app/", 3, str(file))
 
 
 def test_given_a_lease_that_ends_while_a_moment_is_read_when_compared_then_its_key_was_there(
@@ -356,7 +349,7 @@ def test_given_a_lease_that_ends_while_a_moment_is_read_when_compared_then_its_k
     then = scene.back_up()
     while scene.online.get(leased):
         time.sleep(0.1)
-    differs = verbs.backup_diff(scene.own, then.revision, "", leased, 3, "")
+    differs = commands_operations.backup_diff(scene.own, then.revision, "", leased, 3, "")
     assert differs.results["deleted"] == "1"
 
 
@@ -368,9 +361,9 @@ def test_given_no_archive_when_a_time_is_named_then_the_backup_before_it_is_and_
     scene.back_up()
     online.delete("/app/key")
     with pytest.raises(operations.BackupError) as refused:
-        verbs.undelete(scene.own, 0, "0s", "/app/", confirm=True)
+        commands_operations.undelete(scene.own, 0, "0s", "/app/", confirm=True)
     (named,) = re.findall(r"take revision ([0-9]+)", str(refused.value))
-    verbs.undelete(scene.own, int(named), "", "/app/", confirm=True)
+    commands_operations.undelete(scene.own, int(named), "", "/app/", confirm=True)
     assert state(online)[b"/app/key"][0] == b"then"
 
 
@@ -398,11 +391,11 @@ def test_given_a_segment_that_somebody_changed_with_care_when_restored_then_the_
         recorded.delete([held])
         changed = dataclasses.replace(held, digest=hashlib.sha256(forged).hexdigest()[:32])
         recorded.remote.put(path, changed.name)
-    with pytest.raises(rclone_errors.RemoteError, match="not what the cluster held at revision"):
+    with pytest.raises(RemoteError, match="not what the cluster held at revision"):
         scene.restored(scene.own.moments().forward(last, base.cluster_id))
-    with pytest.raises(proof.ProofError, match="not what the cluster held") as refused:
+    with pytest.raises(ProofError, match="not what the cluster held") as refused:
         unit.prove(proven)
-    assert proving.blames(refused.value)
+    assert verifier.blames(refused.value)
 
 
 def test_given_a_retention_when_thinned_then_old_changes_go_and_the_rest_can_be_restored(scene):

@@ -9,10 +9,12 @@ import archive_site
 import pytest
 
 import errors
-from backup import operations
-from etcd import auth, bolt, scratch, service
-from etcd import client as clients
-from etcd import snapshot as snapshots
+from backup.admin import operations
+from etcd.changelog import auth
+from etcd.client.api import Client
+from etcd.offline import snapshot
+from etcd.server import service, temporary
+from etcd.storage import bbolt
 from functional import minors
 
 if TYPE_CHECKING:
@@ -36,14 +38,14 @@ def add_root(site: archive_site.Site) -> None:
 
 def stored_auth(path: pathlib.Path) -> tuple[bool, list[bytes]]:
     """Return whether a snapshot has authentication enabled, and its users."""
-    with bolt.File(path) as file:
+    with bbolt.File(path) as file:
         users = [name for name, _ in file.items(file.bucket(b"authUsers"))]
-    return snapshots.verify(path).auth_enabled, users
+    return snapshot.verify(path).auth_enabled, users
 
 
 def test_client_reports_auth_changes(site):
     add_root(site)
-    with bolt.File(site.online.snapshot(site.folder / "off.db").path) as file:
+    with bbolt.File(site.online.snapshot(site.folder / "off.db").path) as file:
         off = auth.read_state(file)
     assert site.online.auth_enabled() is False and not auth.differs(site.online, off)
 
@@ -83,16 +85,16 @@ def test_recovery_from_backup_without_users_admits_only_root(site, authority, tm
     path = site.snapshot_of(site.backups.origin()[0])
 
     (place := tmp_path / "restored").mkdir()
-    config = scratch.config("restored", place, site.member.config.server_tls, token="restored")
+    config = temporary.config("restored", place, site.member.config.server_tls, token="restored")
     peer = config.advertise_peer_urls[0]
-    snapshots.restore(path, config.data_dir, "restored", f"restored={peer}", "restored", peer)
-    member = scratch.start(config)
+    snapshot.restore(path, config.data_dir, "restored", f"restored={peer}", "restored", peer)
+    member = temporary.start(config)
     try:
         with member.client(timeout=30.0) as root:
             member.await_healthy(root, lambda: None)
             assert root.auth_enabled() and root.get("/secret").value == b"x"
             assert root.snapshot(place / "next.db").size, "root keeps its administrator rights"
-        other = clients.Client([member.endpoint], authority.issue("app"), 30.0)
+        other = Client([member.endpoint], authority.issue("app"), 30.0)
         with other, pytest.raises(errors.RefusedError):
             other.get("/secret")
     finally:

@@ -10,11 +10,13 @@ from typing import TYPE_CHECKING
 import archive_site
 import pytest
 
-from etcd import bolt, kept_data, service
-from etcd import stamp as stamps
+from etcd.datadir.retained import Kept
+from etcd.datadir.stamp import Stamp
+from etcd.server import service
+from etcd.storage import bbolt
 from functional import minors
-from hook import archive_tail
-from keeper import outbox
+from hook.backups import archive_tail
+from keeper.archiver import outbox
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -36,17 +38,17 @@ def last_restorable(site: archive_site.Site) -> int:
 
 
 def bucket(path: pathlib.Path, name: bytes) -> list[tuple[bytes, bytes]]:
-    with bolt.File(path) as file:
+    with bbolt.File(path) as file:
         return list(file.items(file.bucket(name)))
 
 
-def retire(site: archive_site.Site) -> kept_data.Kept:
+def retire(site: archive_site.Site) -> Kept:
     """Stop the member and move its data aside, as a restore does."""
     site.member.stop()
     (kept := site.folder / "kept").mkdir()
     site.member.config.data_dir.rename(kept / "etcd")
     (site.folder / "keeper.json").write_text(site.config.to_json())
-    return kept_data.Kept(kept, stamps.Stamp(archive_site.TOKEN, 1, None, "etcd-0"), "", "")
+    return Kept(kept, Stamp(archive_site.TOKEN, 1, None, "etcd-0"), "", "")
 
 
 def write_mixed(site: archive_site.Site) -> int:

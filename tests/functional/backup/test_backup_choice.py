@@ -7,10 +7,16 @@ import pathlib
 
 import pytest
 
-from backup import keeper_files, rclone, remote_choice, remote_settings, seal
-from cluster import view as views
-from hook import backups as unit_backups
-from keeper import fence, systemd_unit
+from backup import keeper_files
+from backup.catalog.signing import Keys
+from backup.remote import rclone, selection
+from backup.remote import settings as remote_settings
+from backup.remote.selection import Choice
+from backup.remote.settings import Settings
+from cluster.model.view import Unit
+from hook.backups import manager as backup_manager
+from hook.backups.manager import Backups, Problem
+from keeper import fencing, systemd_unit
 from support import fake_unit
 
 
@@ -20,10 +26,10 @@ class Told:
     def __init__(self, folder: pathlib.Path) -> None:
         self.endpoints = ("https://198.18.0.1:2379",)
         self.config: keeper_files.Config | None = None
-        self.remote: remote_settings.Settings | None = None
-        self.chosen: remote_settings.Settings | None = None
-        self.copy: remote_settings.Settings | None = None
-        peers = fake_unit.Peers(told=views.Unit("etcd/0", peer_url="https://198.18.0.1:2380"))
+        self.remote: Settings | None = None
+        self.chosen: Settings | None = None
+        self.copy: Settings | None = None
+        peers = fake_unit.Peers(told=Unit("etcd/0", peer_url="https://198.18.0.1:2380"))
         self.node = fake_unit.made(folder, peers)
         self.node.endpoints = lambda: self.endpoints  # type: ignore[method-assign]
 
@@ -31,23 +37,23 @@ class Told:
         self,
         _: pathlib.Path,
         config: keeper_files.Config,
-        told: remote_settings.Settings | None,
-        chosen: remote_settings.Settings | None,
-        _keys: seal.Keys,
-        copy: remote_settings.Settings | None = None,
+        told: Settings | None,
+        chosen: Settings | None,
+        _keys: Keys,
+        copy: Settings | None = None,
     ) -> bool:
         self.config, self.remote, self.chosen, self.copy = config, told, chosen, copy
         return True
 
-    def settle(self, chosen: remote_choice.Choice) -> unit_backups.Problem | None:
-        return unit_backups.Backups(self.node, chosen, "here").ensure()
+    def settle(self, chosen: Choice) -> Problem | None:
+        return Backups(self.node, chosen, "here").ensure()
 
 
 @pytest.fixture
 def unit(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Told:
     made = Told(tmp_path)
-    monkeypatch.setattr(fence, "FILE", tmp_path / "fence.json")
-    monkeypatch.setattr(unit_backups, "CHECKED", tmp_path / "checked")
+    monkeypatch.setattr(fencing, "FILE", tmp_path / "fence.json")
+    monkeypatch.setattr(backup_manager, "CHECKED", tmp_path / "checked")
     monkeypatch.setattr(systemd_unit, "ensure", made.ensure)
     monkeypatch.setattr(systemd_unit, "remote", lambda: made.remote)
     monkeypatch.setattr(keeper_files, "STATUS", tmp_path / "status.json")
@@ -55,28 +61,24 @@ def unit(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Told:
 
 
 @pytest.fixture
-def works(local: rclone.Remote) -> remote_choice.Choice:
-    return remote_choice.Choice(remote_choice.State.READY, local.settings)
+def works(local: rclone.Remote) -> Choice:
+    return Choice(selection.State.READY, local.settings)
 
 
 @pytest.fixture
-def fails(tmp_path: pathlib.Path) -> remote_choice.Choice:
+def fails(tmp_path: pathlib.Path) -> Choice:
     (tmp_path / "file").touch()
-    return remote_choice.Choice(
-        remote_choice.State.READY, remote_settings.from_config(str(tmp_path / "file"), "")
-    )
+    return Choice(selection.State.READY, remote_settings.from_config(str(tmp_path / "file"), ""))
 
 
-WAITING = remote_choice.Choice(
-    remote_choice.State.WAITING, sentence="Waiting for s3 to give S3 credentials"
-)
+WAITING = Choice(selection.State.WAITING, sentence="Waiting for s3 to give S3 credentials")
 
 
 def test_given_a_second_remote_when_chosen_then_told_of_and_a_wrong_one_is_said(unit, works):
-    asked = unit_backups.Backups(unit.node, works, "here", works)
+    asked = Backups(unit.node, works, "here", works)
     assert asked.ensure() is None and unit.copy == works.settings
-    wrong = remote_choice.Choice(remote_choice.State.WRONG, sentence="Backups are not copied: why")
-    problem = unit_backups.Backups(unit.node, works, "here", wrong).ensure()
+    wrong = Choice(selection.State.WRONG, sentence="Backups are not copied: why")
+    problem = Backups(unit.node, works, "here", wrong).ensure()
     assert problem is not None and problem.sentence == wrong.sentence
     assert unit.remote == works.settings and unit.copy is None
 
@@ -115,7 +117,7 @@ def test_given_a_remote_in_use_that_fails_after_a_reboot_when_checked_then_it_st
 
 def test_given_credentials_that_have_not_come_when_related_then_waiting_and_told_of_members(unit):
     problem = unit.settle(WAITING)
-    assert problem == unit_backups.Problem(WAITING.sentence, waiting=True)
+    assert problem == Problem(WAITING.sentence, waiting=True)
     assert unit.remote is None and unit.config.endpoints == unit.endpoints
 
 
@@ -123,7 +125,7 @@ def test_given_a_secret_that_cannot_be_read_for_a_moment_when_looked_at_then_bac
     unit, works
 ):
     unit.settle(works)
-    unread = remote_choice.choose(remote_choice.OFF, "x:y", "")
+    unread = selection.choose(selection.OFF, "x:y", "")
     problem = unit.settle(unread)
     assert problem is not None and not problem.waiting and "cannot be read" in problem.sentence
     assert unit.remote == works.settings
@@ -131,14 +133,14 @@ def test_given_a_secret_that_cannot_be_read_for_a_moment_when_looked_at_then_bac
 
 def test_given_two_places_when_looked_at_then_backups_go_where_they_went_before(unit, works):
     unit.settle(works)
-    wrong = remote_choice.Choice(remote_choice.State.WRONG, sentence="Two places for backups")
+    wrong = Choice(selection.State.WRONG, sentence="Two places for backups")
     words = "Two places for backups; backups still go where they went before"
-    assert unit.settle(wrong) == unit_backups.Problem(words)
+    assert unit.settle(wrong) == Problem(words)
     assert unit.remote == works.settings
 
 
 def test_given_another_limit_when_changed_then_the_keeper_is_told(unit, works):
     unit.settle(works)
     limited = dataclasses.replace(works.settings, bandwidth="512K")
-    assert unit.settle(remote_choice.Choice(remote_choice.State.READY, limited)) is None
+    assert unit.settle(Choice(selection.State.READY, limited)) is None
     assert unit.remote == limited

@@ -8,10 +8,14 @@ import time
 import pytest
 from test_backup_way import FOLDER, stored, take
 
-from backup import catalog as catalogs
-from backup import create, fetch, operations, proof
-from etcd import bolt, live_pages, scratch
-from etcd import snapshot as snapshots
+from backup import create, verify
+from backup.admin import operations
+from backup.catalog.repository import Catalog
+from backup.restore import fetch
+from etcd.offline import snapshot
+from etcd.server import temporary
+from etcd.storage import bbolt_compact
+from etcd.storage.bbolt import FormatError
 from support import waiting
 
 KEYS = 300
@@ -43,16 +47,16 @@ def test_given_a_worn_database_when_backed_up_compact_then_small_proven_and_its_
     manifest = take(etcd, s3, tmp_path, compact=True)
     assert manifest.size < plain.size / 3 and manifest.stored_size < plain.stored_size
     assert manifest.database_size == plain.size == plain.database_size
-    shown = operations.records(catalogs.Catalog(s3, FOLDER).read())
+    shown = operations.records(Catalog(s3, FOLDER).read())
     assert {(each["db-size"], each["size"]) for each in shown} == {
         (plain.size, plain.size),
         (plain.size, manifest.size),
     }
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", s3)
-    info = snapshots.verify(fetched.path)
+    info = snapshot.verify(fetched.path)
     assert info.hashed and info.revision == manifest.revision == plain.revision
     with etcd.client() as client:
-        found = proof.prove(
+        found = verify.prove(
             fetched.path,
             tmp_path / "proof",
             manifest,
@@ -62,10 +66,10 @@ def test_given_a_worn_database_when_backed_up_compact_then_small_proven_and_its_
 
     place = tmp_path / "restored"
     place.mkdir()
-    config = scratch.config("restored", place, token="again")
+    config = temporary.config("restored", place, token="again")
     peer = config.advertise_peer_urls[0]
-    snapshots.restore(fetched.path, config.data_dir, "restored", f"restored={peer}", "again", peer)
-    member = scratch.start(config)
+    snapshot.restore(fetched.path, config.data_dir, "restored", f"restored={peer}", "again", peer)
+    member = temporary.start(config)
     try:
         with member.client() as restored, etcd.client() as client:
             member.await_healthy(restored, lambda: None)
@@ -84,9 +88,9 @@ def test_given_a_file_that_is_not_understood_when_backed_up_compact_then_stored_
     etcd, s3, tmp_path, monkeypatch
 ):
     def refuse(*_: object) -> None:
-        raise bolt.FormatError("it has more buckets than etcd makes")
+        raise FormatError("it has more buckets than etcd makes")
 
-    monkeypatch.setattr(live_pages, "copy", refuse)
+    monkeypatch.setattr(bbolt_compact, "copy", refuse)
     said: list[str] = []
     manifest = take(etcd, s3, tmp_path, compact=True, say=said.append)
     assert manifest.size == manifest.database_size
@@ -99,6 +103,6 @@ def test_given_pages_that_say_something_else_when_backed_up_compact_then_stored_
     etcd, s3, tmp_path, monkeypatch
 ):
     checksums = iter((1, 2))
-    monkeypatch.setattr(create.snapshots, "examine", lambda _: next(checksums))
+    monkeypatch.setattr(create.snapshot, "examine", lambda _: next(checksums))
     manifest = take(etcd, s3, tmp_path, compact=True)
     assert manifest.size == manifest.database_size

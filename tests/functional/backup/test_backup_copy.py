@@ -12,10 +12,14 @@ from test_backup_keeper import Unit, write
 from test_backup_stores import odd, reach
 from test_backup_way import reach as reach_etcd
 
-from backup import catalog as catalogs
-from backup import chosen, fetch, operations, past, rclone, remote_choice, schedule
-from hook import backups as unit_backups
-from keeper import copying, paced, scheduled
+from backup import schedule
+from backup.admin import diff, operations, restore_target
+from backup.catalog.repository import Catalog
+from backup.remote import rclone, selection
+from backup.remote.selection import Choice
+from backup.restore import fetch
+from hook.backups.manager import Backups
+from keeper.backups import paced, replicator, scheduler
 
 __all__ = ["odd"]
 
@@ -27,9 +31,9 @@ def copy(odd, bucket) -> rclone.Remote:
 
 @pytest.fixture
 def unit(etcd, s3, copy, tmp_path, monkeypatch):
-    monkeypatch.setattr(scheduled, "_LIST", (0.0, 1.0))
+    monkeypatch.setattr(scheduler, "_LIST", (0.0, 1.0))
     monkeypatch.setattr(schedule, "_RETRY", (0.1, 0.1))
-    monkeypatch.setattr(copying, "_LOOK", 0.5)
+    monkeypatch.setattr(replicator, "_LOOK", 0.5)
     (tmp_path / "remote.json").write_text(s3.settings.to_json())
     (tmp_path / "copy.json").write_text(copy.settings.to_json())
     made = Unit(etcd, tmp_path, interval=3600.0, copy=str(tmp_path / "copy.json"))
@@ -54,7 +58,7 @@ def take(unit: Unit, etcd, s3, text: str) -> str:
 
 
 def ids(remote: rclone.Remote) -> list[str]:
-    return [manifest.id for manifest in catalogs.Catalog(remote, "here").read().manifests]
+    return [manifest.id for manifest in Catalog(remote, "here").read().manifests]
 
 
 def test_given_a_second_remote_when_backups_are_proven_then_copied_and_its_failures_cost_no_backup(
@@ -62,10 +66,7 @@ def test_given_a_second_remote_when_backups_are_proven_then_copied_and_its_failu
 ):
     status = unit.until(lambda s: s.copies == 1)
     assert status.newest == status.proven and ids(copy) == [status.newest]
-    assert (
-        catalogs.Catalog(copy, "here").read().manifests
-        == catalogs.Catalog(s3, "here").read().manifests
-    )
+    assert Catalog(copy, "here").read().manifests == Catalog(s3, "here").read().manifests
 
     odd.refusals = [store_proxy.Refusal("PUT", 507, "InsufficientStorage", "no space left")]
     second = take(unit, etcd, s3, "while the second remote is full")
@@ -106,9 +107,9 @@ def test_given_backups_that_only_the_copy_has_when_asked_for_then_found_by_their
     manifest, found = own.verify(made[-6:])
     assert manifest.id == made and found.matched is True
 
-    ready = remote_choice.State.READY
-    chosen = [remote_choice.Choice(ready, each.settings) for each in (s3, copy)]
-    asked = unit_backups.Backups(None, chosen[0], "here", chosen[1])
+    ready = selection.State.READY
+    chosen = [Choice(ready, each.settings) for each in (s3, copy)]
+    asked = Backups(None, chosen[0], "here", chosen[1])
     stored = fetch.Stored("here", made, manifest.sha256, manifest.size)
     holding, other = asked.holding(fetch.to_detail(stored))
     assert (holding.settings, other.settings) == (copy.settings, s3.settings)
@@ -140,7 +141,7 @@ def test_given_an_archive_when_the_first_remote_is_silent_or_lost_all_then_momen
     folder = s3.child("here")
     folder.delete_all([entry.name for entry in folder.list()])
     for asked in (own, dataclasses.replace(own, remote=silent)):
-        moment = chosen.choose(asked, revision, "")
+        moment = restore_target.choose(asked, revision, "")
         assert moment.way.segments and moment.later >= 1
-        with past.opened(asked, moment, "/key") as then:
+        with diff.opened(asked, moment, "/key") as then:
             assert [(k.value, k.mod_revision) for k in then] == [(b"wanted" * 100, revision)]

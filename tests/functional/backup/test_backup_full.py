@@ -12,14 +12,14 @@ import pytest
 import test_backup_keeper as keeping
 
 import errors
-from keeper import scheduled
+from keeper.backups import scheduler
 from support import waiting
 
 if TYPE_CHECKING:
     import pathlib
     from collections.abc import Iterator
 
-    from etcd import scratch
+    from etcd.server.temporary import Member
     from functional import signing
 
 QUOTA = 4 << 20  # bytes
@@ -28,9 +28,9 @@ QUOTA = 4 << 20  # bytes
 @pytest.fixture
 def full(
     tmp_path: pathlib.Path, authority: signing.Authority, monkeypatch: pytest.MonkeyPatch
-) -> Iterator[list[scratch.Member]]:
+) -> Iterator[list[Member]]:
     """Three members under NOSPACE."""
-    monkeypatch.setattr(scheduled, "_LIST", (0.0, 1.0))
+    monkeypatch.setattr(scheduler, "_LIST", (0.0, 1.0))
     (tmp_path / "etcd").mkdir()
     started = parts.cluster(tmp_path / "etcd", authority, members=3, quota_bytes=QUOTA)
     with started[0].client() as online, contextlib.suppress(errors.NoSpaceError):

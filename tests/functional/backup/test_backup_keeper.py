@@ -11,25 +11,29 @@ from unittest.mock import ANY
 
 import pytest
 
-from backup import catalog as catalogs
-from backup import keeper_files, proof, rclone_errors, schedule, seal, worker
-from backup import listing as listings
-from backup import owner as owners
-from keeper import holder, proving, scheduled
+from backup import keeper_files, schedule, worker
+from backup.catalog import owner
+from backup.catalog.listing import Listing
+from backup.catalog.repository import Catalog
+from backup.catalog.signing import Keys
+from backup.remote import error_map
+from backup.remote.error_map import RemoteError
+from backup.verify import HinderedError, ProofError
+from keeper.backups import election, scheduler
+from keeper.backups.scheduler import Keeper
+from keeper.backups.verifier import Proving
 from support import keeper_config, waiting
 
 if TYPE_CHECKING:
     import pathlib
 
-    from etcd import scratch
+    from etcd.server.temporary import Member
 
 
 class Unit:
     """A keeper with its files, as on one unit."""
 
-    def __init__(
-        self, etcd: scratch.Member, folder: pathlib.Path, number: int = 0, **changes
-    ) -> None:
+    def __init__(self, etcd: Member, folder: pathlib.Path, number: int = 0, **changes) -> None:
         self.folder = folder / f"unit-{number}"
         self.folder.mkdir()
         self.woken, self.closed = 0, False
@@ -39,7 +43,7 @@ class Unit:
             f"etcd/{number}", etcd.endpoint, tls=tls, folder=folder, **given
         )
         self.write(self.config)
-        self.keeper = scheduled.Keeper(
+        self.keeper = Keeper(
             self.folder / "keeper.json",
             self.folder / "status.json",
             self.folder / "cache",
@@ -74,13 +78,13 @@ def remote(local, tmp_path):
 
 @pytest.fixture
 def unit(etcd, remote, tmp_path, monkeypatch):
-    monkeypatch.setattr(scheduled, "_LIST", (0.0, 1.0))
+    monkeypatch.setattr(scheduler, "_LIST", (0.0, 1.0))
     made = Unit(etcd, tmp_path)
     yield made
     made.keeper.close()
 
 
-def write(etcd: scratch.Member, text: str = "x") -> int:
+def write(etcd: Member, text: str = "x") -> int:
     with etcd.client() as client:
         return client.put("/key", text * 100)
 
@@ -94,7 +98,7 @@ def test_given_a_schedule_when_time_passes_then_backups_are_taken_and_proven(
     unit.write(dataclasses.replace(unit.config, interval=3600.0))
     proven = unit.until(lambda s: s.proven)
     assert proven.proven == status.newest and proven.proof_error == ""
-    (manifest,) = catalogs.Catalog(remote, "here").read().manifests
+    (manifest,) = Catalog(remote, "here").read().manifests
     assert manifest.proven_at and manifest.hash and manifest.keys
     assert manifest.taken_by == "etcd/0"
     assert "newest proven" in proven.words(time.time())
@@ -105,7 +109,7 @@ def test_given_a_ghost_in_the_keepers_key_when_looking_then_backups_go_on_and_it
     unit, etcd
 ):
     with etcd.client() as client:
-        client.put(holder.KEY, "ghost")
+        client.put(election.KEY, "ghost")
     status = unit.until(lambda s: s.newest)
     assert status.role == "holder"
     assert "a client wrote 'ghost' to the keeper's key" in status.words(time.time())
@@ -146,7 +150,7 @@ def test_given_the_newest_backup_deleted_when_looking_then_the_one_before_is_as_
     second = unit.until(lambda s: s.newest != first.newest)
     unit.until(lambda s: s.unchanged_at)
     unit.write(dataclasses.replace(unit.config, interval=60.0))
-    catalog = catalogs.Catalog(remote, "here")
+    catalog = Catalog(remote, "here")
     catalog.delete(catalog.manifest(second.newest))
     left = unit.until(lambda s: s.newest == first.newest)
     assert left.covered_at(time.time()) == first.newest_at
@@ -155,7 +159,7 @@ def test_given_the_newest_backup_deleted_when_looking_then_the_one_before_is_as_
 def test_given_new_connections_when_nothing_is_written_then_no_revision_is_spent(
     unit, etcd, monkeypatch
 ):
-    monkeypatch.setattr(holder, "_RECONNECT", 0.0)
+    monkeypatch.setattr(election, "_RECONNECT", 0.0)
     before = unit.until(lambda s: s.newest)
     assert before.role == "holder"
     for _ in range(5):
@@ -171,7 +175,7 @@ def test_given_retention_when_backups_are_taken_then_old_ones_go(unit, etcd, rem
     for number in range(4):
         write(etcd, str(number))
         seen.add(unit.until(lambda s: s.newest and s.newest not in seen).newest)
-    listing = catalogs.Catalog(remote, "here").read()
+    listing = Catalog(remote, "here").read()
     assert len(listing.manifests) == 2 and listing.problems == ()
     assert listing.newest.id == max(seen)
 
@@ -196,7 +200,7 @@ def test_given_a_broken_remote_when_due_then_tried_again_and_the_charm_woken(
 
 def test_given_a_proof_that_fails_when_due_then_said_and_not_proven(unit, monkeypatch):
     def fail(*_: object, **__: object) -> None:
-        raise proof.ProofError("it holds something else")
+        raise ProofError("it holds something else")
 
     monkeypatch.setattr(worker, "prove", fail)
     unit.until(lambda s: s.newest)
@@ -208,14 +212,14 @@ def test_given_a_proof_that_fails_when_due_then_said_and_not_proven(unit, monkey
 def test_given_a_proof_that_stands_still_when_backups_are_due_then_taken_until_the_keeper_ends_it(
     unit, etcd, monkeypatch
 ):
-    hold, children = proving.Proving._hold, list[subprocess.Popen[bytes]]()
+    hold, children = Proving._hold, list[subprocess.Popen[bytes]]()
 
-    def stop(self: proving.Proving, child: subprocess.Popen[bytes]) -> None:
+    def stop(self: Proving, child: subprocess.Popen[bytes]) -> None:
         child.send_signal(signal.SIGSTOP)
         children.append(child)
         hold(self, child)
 
-    monkeypatch.setattr(proving.Proving, "_hold", stop)
+    monkeypatch.setattr(Proving, "_hold", stop)
     first = unit.until(lambda s: s.newest and children).newest
     for count in (2, 3):
         write(etcd, str(count))
@@ -228,7 +232,7 @@ def test_given_a_proof_that_stands_still_when_backups_are_due_then_taken_until_t
 
 def test_given_no_room_for_a_proof_when_due_then_the_backup_is_not_blamed(unit, monkeypatch):
     def fail(*_: object, **__: object) -> None:
-        raise proof.HinderedError("the disk is full")
+        raise HinderedError("the disk is full")
 
     monkeypatch.setattr(worker, "prove", fail)
     unit.until(lambda s: s.newest)
@@ -243,7 +247,7 @@ def test_given_a_backup_from_the_future_when_looking_then_backups_go_on_and_it_i
 ):
     first = unit.until(lambda s: s.newest)
     assert not unit.keeper._proving.reads, "a proof would write the manifest anew"
-    backups = catalogs.Catalog(remote, "here")
+    backups = Catalog(remote, "here")
     (manifest,) = backups.read().manifests
     late = time.time() + 30 * 86400
     ahead = dataclasses.replace(manifest, taken_at=late, taken_by="etcd/7")
@@ -261,7 +265,7 @@ def test_given_nothing_written_since_one_from_the_future_when_due_then_its_true_
     unit, remote
 ):
     unit.until(lambda s: s.newest)
-    backups = catalogs.Catalog(remote, "here")
+    backups = Catalog(remote, "here")
     (manifest,) = backups.read().manifests
     backups.describe(dataclasses.replace(manifest, taken_at=time.time() + 30 * 86400))
     unit.keeper._listed = 0.0
@@ -286,8 +290,8 @@ def test_given_a_clock_that_is_set_back_when_looking_then_nothing_waits_for_the_
 def test_given_a_folder_of_another_application_when_looking_then_it_is_only_read(
     unit, etcd, remote
 ):
-    theirs = owners.Owner("etcd", "stage", "7654", "abc", "theirs")
-    backups = catalogs.Catalog(remote, "here")
+    theirs = owner.Owner("etcd", "stage", "7654", "abc", "theirs")
+    backups = Catalog(remote, "here")
     backups.claim(theirs)
     mine = {"application": "etcd", "model": "prod", "model_uuid": "0123"}
     told = dataclasses.replace(unit.config, **mine)
@@ -298,7 +302,7 @@ def test_given_a_folder_of_another_application_when_looking_then_it_is_only_read
         assert unit.step().newest == ""
     assert "belongs to application etcd of model stage" in status.trouble(time.time())
     assert "create-backup take-over=true" in status.trouble(time.time())
-    assert backups.read() == listings.Listing((), owner=theirs, claimed=True, clock=ANY)
+    assert backups.read() == Listing((), owner=theirs, claimed=True, clock=ANY)
     backups.claim(told.claimant.owner(0))  # as `take-over` does
     unit.keeper._listed = 0.0
     taken = unit.until(lambda s: s.newest)
@@ -312,39 +316,39 @@ def test_given_keys_when_a_backup_is_taken_and_proven_then_its_manifest_is_authe
     unit, remote, monkeypatch
 ):
     monkeypatch.setattr(schedule, "_RETRY", (0.1, 0.1))
-    keys = seal.Keys().renewed(time.time())
+    keys = Keys().renewed(time.time())
     (unit.folder / "keys.json").write_text(keys.to_json())
     unit.write(
         dataclasses.replace(unit.config, keys=str(unit.folder / "keys.json"), interval=3600.0)
     )
     status = unit.until(lambda s: s.proven)
     assert status.unsealed == 0
-    before = catalogs.Catalog(remote, "here").read().manifests[0]
-    catalogs.Catalog(remote, "here").describe(before)  # as an earlier charm wrote it
-    unit.keeper._listed, unit.keeper._proving = 0.0, proving.Proving()
+    before = Catalog(remote, "here").read().manifests[0]
+    Catalog(remote, "here").describe(before)  # as an earlier charm wrote it
+    unit.keeper._listed, unit.keeper._proving = 0.0, Proving()
     assert unit.until(lambda s: s.unsealed).proven == ""
     unit.write(dataclasses.replace(unit.keeper._config, interval=1.0))
     unit.until(lambda s: s.newest != before.id)
     unit.write(dataclasses.replace(unit.keeper._config, interval=3600.0))
     status = unit.until(lambda s: s.proven)
     assert status.unsealed == 1 and status.proven != before.id, "no proof makes it ours"
-    listing = catalogs.Catalog(remote, "here", keys=keys).read()
+    listing = Catalog(remote, "here", keys=keys).read()
     assert listing.proven is not None and listing.authentic == {status.proven}
-    other = catalogs.Catalog(remote, "here", keys=seal.Keys().renewed(time.time())).read()
+    other = Catalog(remote, "here", keys=Keys().renewed(time.time())).read()
     assert other.proven is None and other.manifests == listing.manifests
 
 
 @pytest.mark.parametrize(
     ("kind", "told"),
-    [(rclone_errors.Kind.LOCKED, ""), (rclone_errors.Kind.READ_ONLY, "Old backups stay: no")],
+    [(error_map.Kind.LOCKED, ""), (error_map.Kind.READ_ONLY, "Old backups stay: no")],
 )
 def test_given_a_store_that_lets_nothing_be_deleted_when_thinned_then_told_and_backups_go_on(
     unit, etcd, monkeypatch, kind, told
 ):
     def refuse(*_: object) -> None:
-        raise rclone_errors.RemoteError(kind, "no")
+        raise RemoteError(kind, "no")
 
-    monkeypatch.setattr(catalogs.Catalog, "delete", refuse)
+    monkeypatch.setattr(Catalog, "delete", refuse)
     monkeypatch.setattr(keeper_files, "_OVERDUE", -1.0)
     unit.write(dataclasses.replace(unit.config, retention="last=1", interval=0.2, prove_every=0))
     for number in range(3):
@@ -395,7 +399,7 @@ def test_given_no_etcd_when_looking_then_blind_and_no_exception(unit):
 def test_given_three_members_when_looking_then_one_follower_holds_and_a_dead_holder_is_replaced(
     three, remote, tmp_path, monkeypatch
 ):
-    monkeypatch.setattr(scheduled, "_LIST", (0.0, 1.0))
+    monkeypatch.setattr(scheduler, "_LIST", (0.0, 1.0))
     units = [Unit(each, tmp_path, number, prove_every=0) for number, each in enumerate(three)]
     try:
         with three[0].client() as client:
@@ -420,7 +424,7 @@ def test_given_three_members_when_looking_then_one_follower_holds_and_a_dead_hol
         living = [unit for unit in units if unit is not dead]
         write(three[0], "after the holder died")
         with three[0].client() as client:
-            client.revoke(client.get(holder.KEY).lease)  # as etcd does when its seconds are over
+            client.revoke(client.get(election.KEY).lease)  # as etcd does when its seconds are over
         deadline = time.monotonic() + waiting.NEVER
         while True:
             statuses = [unit.step() for unit in living]

@@ -15,10 +15,12 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from backup import catalog as catalogs
-from backup import create, keeper_files, rclone, worker
-from backup import listing as listings
-from keeper import scheduled
+from backup import create, keeper_files, worker
+from backup.catalog import listing as backup_listing
+from backup.catalog.repository import Catalog
+from backup.remote import rclone
+from keeper.backups import scheduler
+from keeper.backups.scheduler import Keeper
 from support import keeper_config, waiting
 
 if TYPE_CHECKING:
@@ -37,8 +39,8 @@ while True:
 """
 
 
-def stored(settings: keeper_files.Config) -> catalogs.Catalog:
-    return catalogs.Catalog(settings.root(), settings.folder)
+def stored(settings: keeper_files.Config) -> Catalog:
+    return Catalog(settings.root(), settings.folder)
 
 
 def config(etcd, folder: pathlib.Path, **changes) -> keeper_files.Config:
@@ -134,13 +136,13 @@ def test_given_a_keeper_killed_at_work_when_another_works_then_nothing_is_left(
     (tmp_path / "remote.json").write_text(store.settings.to_json())
     settings = dataclasses.replace(settings, interval=2.0, mark="new")
     (tmp_path / "keeper.json").write_text(settings.to_json())
-    monkeypatch.setattr(listings, "LEFTOVER", -5.0)
-    monkeypatch.setattr(scheduled, "_SWEEP", 0.0)
-    monkeypatch.setattr(scheduled, "_LIST", (0.0, 0.0))
+    monkeypatch.setattr(backup_listing, "LEFTOVER", -5.0)
+    monkeypatch.setattr(scheduler, "_SWEEP", 0.0)
+    monkeypatch.setattr(scheduler, "_LIST", (0.0, 0.0))
     with etcd.client() as client:
         client.put("/after", os.urandom(64))
     names = ("keeper.json", "status.json", "cache", "lock")
-    keeper = scheduled.Keeper(*(tmp_path / name for name in names), wake=lambda: None)
+    keeper = Keeper(*(tmp_path / name for name in names), wake=lambda: None)
     before = {manifest.id for manifest in stored(settings).read().manifests}
 
     def until(done: Callable[[keeper_files.Status], object]) -> None:

@@ -9,54 +9,59 @@ import time
 
 import pytest
 
-from backup import archive, fetch, operations, rclone, remote_choice, remote_settings, seal
-from backup import catalog as catalogs
-from backup import manifest as manifests
-from hook import backups as unit_backups
-from hook import config as configs
+from backup.admin import operations
+from backup.catalog.manifest import Manifest
+from backup.catalog.repository import Catalog
+from backup.catalog.signing import Keys
+from backup.pitr import archive
+from backup.remote import rclone, selection
+from backup.remote import settings as remote_settings
+from backup.remote.selection import Choice
+from backup.restore import fetch
+from hook.backups import manager as backup_manager
+from hook.backups.manager import Backups
+from hook.context.settings import Settings
 from support import fake_unit, memory_store
 
-KEYS = seal.Keys().renewed(time.time())
+KEYS = Keys().renewed(time.time())
 PEERS = fake_unit.Peers(keys=KEYS)
 
 
-def manifest(*, proven: bool) -> manifests.Manifest:
+def manifest(*, proven: bool) -> Manifest:
     now = time.time()
     return memory_store.manifest(now, 7, cluster_id=1, proven_at=now if proven else None)
 
 
 def origin(
-    chosen: remote_choice.Choice,
+    chosen: Choice,
     *,
     recover: bool,
     named: str = "old",
-    copy: remote_choice.Choice = remote_choice.OFF,
+    copy: Choice = selection.OFF,
 ):
-    wanted = configs.Settings(recover_total_loss=recover, cluster_name=named)
+    wanted = Settings(recover_total_loss=recover, cluster_name=named)
     node = fake_unit.made(pathlib.Path("/nowhere"), PEERS, settings=wanted)
-    return unit_backups.Backups(node, chosen, named or "model-1234/etcd", copy).origin()
+    return Backups(node, chosen, named or "model-1234/etcd", copy).origin()
 
 
 @pytest.fixture
-def ready(tmp_path: pathlib.Path) -> remote_choice.Choice:
+def ready(tmp_path: pathlib.Path) -> Choice:
     (tmp_path / "remote").mkdir()
-    return remote_choice.Choice(
-        remote_choice.State.READY, remote_settings.from_config(str(tmp_path / "remote"), "")
-    )
+    return Choice(selection.State.READY, remote_settings.from_config(str(tmp_path / "remote"), ""))
 
 
 def publish(
-    ready: remote_choice.Choice,
+    ready: Choice,
     tmp_path: pathlib.Path,
     *,
     proven: bool,
     folder: str = "old",
-    keys: seal.Keys = KEYS,
+    keys: Keys = KEYS,
     **changes,
-) -> manifests.Manifest:
+) -> Manifest:
     (tmp_path / "snapshot").write_bytes(b"snapshot")
     made = dataclasses.replace(manifest(proven=proven), **changes)
-    return catalogs.Catalog(rclone.Remote(ready.settings), folder, keys=keys).publish(
+    return Catalog(rclone.Remote(ready.settings), folder, keys=keys).publish(
         made, tmp_path / "snapshot"
     )
 
@@ -88,7 +93,7 @@ def test_given_changes_archived_since_when_recovery_is_allowed_then_they_are_par
     assert (detail.source, detail.revision) == ("moment", 20)
 
 
-@pytest.mark.parametrize("keys", [seal.Keys(), seal.Keys().renewed(time.time())])
+@pytest.mark.parametrize("keys", [Keys(), Keys().renewed(time.time())])
 def test_given_a_proof_that_others_wrote_when_recovery_is_allowed_then_it_asks(
     ready, tmp_path, monkeypatch, keys
 ):
@@ -97,9 +102,9 @@ def test_given_a_proof_that_others_wrote_when_recovery_is_allowed_then_it_asks(
     detail, held = origin(ready, recover=True)
     assert detail is None
     assert "none of them proven by this one" in held and "restore backup-id=latest" in held
-    monkeypatch.setattr(unit_backups.service, "version", lambda: (3, 5, 16))
+    monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 5, 16))
     node = fake_unit.made(tmp_path, PEERS)
-    chosen, by_hand = unit_backups.Backups(node, ready, "old").chosen("proven")
+    chosen, by_hand = Backups(node, ready, "old").chosen("proven")
     assert (chosen.id, by_hand.authentic) == (made.id, "no")
 
 
@@ -111,13 +116,13 @@ def test_given_backups_that_know_of_more_when_one_is_restored_then_the_highest_c
     publish(ready, tmp_path, proven=False, folder="own", high=9500)
     detail, _ = origin(ready, recover=True)
     assert (detail.id, detail.revision, detail.high) == (old.id, 7, 9000)
-    monkeypatch.setattr(unit_backups.service, "version", lambda: (3, 5, 16))
+    monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 5, 16))
     node = fake_unit.made(tmp_path, PEERS)
-    own = unit_backups.Backups(node, ready, "own")
+    own = Backups(node, ready, "own")
     _, detail = own.chosen(old.id, "old")
     assert detail.high == 9500, "clients remember what this application told them"
     assert own.high() == 9500
-    assert unit_backups.Backups(node, remote_choice.OFF, "own").high() == 0
+    assert Backups(node, selection.OFF, "own").high() == 0
 
 
 def test_given_backups_when_recovery_is_not_allowed_then_the_action_is_named(ready, tmp_path):
@@ -142,10 +147,10 @@ def test_given_an_empty_folder_when_asked_then_an_empty_cluster_is_founded(ready
 @pytest.mark.parametrize(
     ("chosen", "named", "held"),
     [
-        (remote_choice.OFF, "", False),
-        (remote_choice.OFF, "old", True),
-        (remote_choice.Choice(remote_choice.State.WAITING, sentence="Waiting for s3"), "", True),
-        (remote_choice.Choice(remote_choice.State.WRONG, sentence="Two places"), "old", True),
+        (selection.OFF, "", False),
+        (selection.OFF, "old", True),
+        (Choice(selection.State.WAITING, sentence="Waiting for s3"), "", True),
+        (Choice(selection.State.WRONG, sentence="Two places"), "old", True),
     ],
 )
 def test_given_no_remote_to_look_at_when_recovery_is_allowed_then_only_a_stranger_founds(
@@ -156,9 +161,7 @@ def test_given_no_remote_to_look_at_when_recovery_is_allowed_then_only_a_strange
     assert bool(sentence) == held
 
 
-LOST = remote_choice.Choice(
-    remote_choice.State.READY, remote_settings.from_config("gone:x", "[gone]\ntype = ftp\n")
-)
+LOST = Choice(selection.State.READY, remote_settings.from_config("gone:x", "[gone]\ntype = ftp\n"))
 
 
 def test_given_a_remote_that_fails_when_recovery_is_allowed_then_nothing_is_founded():
@@ -171,11 +174,11 @@ def test_given_a_disk_that_is_not_mounted_when_recovery_is_allowed_then_nothing_
     ready, tmp_path
 ):
     """An empty cluster would take the place of all that lies on it, or an older copy."""
-    unmounted = remote_choice.Choice(
-        remote_choice.State.READY, remote_settings.from_config(str(tmp_path / "disk" / "b"), "")
+    unmounted = Choice(
+        selection.State.READY, remote_settings.from_config(str(tmp_path / "disk" / "b"), "")
     )
     publish(ready, tmp_path, proven=True)
-    for copy in (remote_choice.OFF, ready):
+    for copy in (selection.OFF, ready):
         detail, held = origin(unmounted, recover=True, copy=copy)
         assert detail is None and "is not there: mount it" in held
 
@@ -185,13 +188,13 @@ def test_given_names_that_a_password_does_not_decrypt_when_recovery_is_allowed_t
 ):
     """rclone passes over all of them, and shows an empty folder."""
 
-    def crypt(password: str) -> remote_choice.Choice:
+    def crypt(password: str) -> Choice:
         obscured = subprocess.run(
             ["rclone", "obscure", password], check=True, capture_output=True, text=True
         ).stdout
         config = f"[c]\ntype = crypt\nremote = {tmp_path}\npassword = {obscured}\n"
         settings = remote_settings.from_config("c:", config)
-        return remote_choice.Choice(remote_choice.State.READY, settings)
+        return Choice(selection.State.READY, settings)
 
     (tmp_path / "work").mkdir()
     made = publish(crypt("right"), tmp_path / "work", proven=True)
@@ -205,9 +208,7 @@ def test_given_copies_when_recovery_is_allowed_then_used_only_where_the_first_re
 ):
     made = publish(ready, tmp_path, proven=True)
     (tmp_path / "empty").mkdir()
-    empty = remote_choice.Choice(
-        remote_choice.State.READY, remote_settings.from_config(str(tmp_path / "empty"), "")
-    )
+    empty = Choice(selection.State.READY, remote_settings.from_config(str(tmp_path / "empty"), ""))
     detail, held = origin(empty, recover=True, copy=ready)
     assert (detail.id, held) == (made.id, "")
     for first, copy in ((LOST, ready), (empty, LOST)):  # a newer one may lie there
@@ -221,13 +222,13 @@ def test_given_a_backup_of_a_newer_etcd_when_chosen_then_it_is_refused(
     ready, tmp_path, monkeypatch
 ):
     made = publish(ready, tmp_path, proven=True)
-    monkeypatch.setattr(unit_backups.service, "version", lambda: (3, 4, 23))
-    wanted = configs.Settings(cluster_name="old")
+    monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 4, 23))
+    wanted = Settings(cluster_name="old")
     node = fake_unit.made(tmp_path, PEERS, settings=wanted)
-    asked = unit_backups.Backups(node, ready, "old")
+    asked = Backups(node, ready, "old")
     with pytest.raises(
         operations.BackupError, match=r"of etcd 3\.5\.16, and 3\.4\.23 is installed"
     ):
         asked.chosen("latest")
-    monkeypatch.setattr(unit_backups.service, "version", lambda: (3, 5, 0))
+    monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 5, 0))
     assert asked.chosen("latest")[0].id == made.id

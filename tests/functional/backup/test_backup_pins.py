@@ -6,14 +6,15 @@ import pytest
 from test_backup_keeper import Unit, write
 from test_backup_way import reach
 
-from backup import catalog as catalogs
-from backup import operations, rclone_errors
-from keeper import scheduled
+from backup.admin import operations
+from backup.catalog.repository import Catalog
+from backup.remote.error_map import RemoteError
+from keeper.backups import scheduler
 
 
 @pytest.fixture
 def unit(etcd, s3, tmp_path, monkeypatch):
-    monkeypatch.setattr(scheduled, "_LIST", (0.0, 1.0))
+    monkeypatch.setattr(scheduler, "_LIST", (0.0, 1.0))
     (tmp_path / "remote.json").write_text(s3.settings.to_json())
     made = Unit(etcd, tmp_path, retention="last=1", interval=0.2, prove_every=0)
     yield made
@@ -30,7 +31,7 @@ def test_given_a_pinned_backup_when_others_come_and_go_then_it_stays_until_it_is
     unit, etcd, s3, tmp_path
 ):
     own = operations.Operations(s3, "here", None, tmp_path / "own", reach(etcd, etcd.endpoint))
-    backups = catalogs.Catalog(s3, "here")
+    backups = Catalog(s3, "here")
     first = take(unit, etcd, "first")
     _, pin = own.pin(first, "before the upgrade", "etcd/0")
     second, third = take(unit, etcd, "second"), take(unit, etcd, "third")
@@ -42,7 +43,7 @@ def test_given_a_pinned_backup_when_others_come_and_go_then_it_stays_until_it_is
     with pytest.raises(operations.BackupError, match=f"unpin-backup backup-id={first}"):
         own.delete(first)
     unlisted = backups.manifest(first)
-    with pytest.raises(rclone_errors.RemoteError, match="is pinned"):
+    with pytest.raises(RemoteError, match="is pinned"):
         backups.delete(unlisted)  # as a keeper does that listed them before
     assert own.unpin(first) == first
     take(unit, etcd, "fourth")
@@ -56,15 +57,15 @@ def test_given_a_backup_that_goes_meanwhile_when_pinned_then_told_and_no_pin_is_
     own = operations.Operations(s3, "here", None, tmp_path / "own", reach(etcd, etcd.endpoint))
     first = take(unit, etcd, "first")
     folder = s3.child("here/snapshots")
-    pin = catalogs.Catalog.pin
+    pin = Catalog.pin
 
-    def late(self: catalogs.Catalog, *given) -> None:
+    def late(self: Catalog, *given) -> None:
         for entry in folder.list():
             if entry.name.startswith(first):
                 folder.delete(entry.name)
         pin(self, *given)
 
-    monkeypatch.setattr(catalogs.Catalog, "pin", late)
+    monkeypatch.setattr(Catalog, "pin", late)
     with pytest.raises(operations.BackupError, match="was removed meanwhile: it is not pinned"):
         own.pin(first, "why", "etcd/0")
     assert folder.list() == ()

@@ -17,7 +17,11 @@ import urllib.request
 import backup_parts as parts
 import pytest
 
-from backup import peer_transfer, rclone, rclone_errors, rclone_process, remote_settings
+from backup.remote import error_map, rclone
+from backup.remote import process as remote_process
+from backup.remote import settings as remote_settings
+from backup.remote.error_map import RemoteError
+from backup.restore import peer_transfer
 from functional import signing
 from machine import processes
 
@@ -78,12 +82,12 @@ def test_given_links_in_a_folder_that_others_write_to_when_stored_then_root_foll
 
 
 def test_given_nothing_when_asked_for_then_not_found_and_no_harm(any_remote, tmp_path):
-    with pytest.raises(rclone_errors.RemoteError) as caught:
+    with pytest.raises(RemoteError) as caught:
         any_remote.get_bytes("none")
-    assert caught.value.kind is rclone_errors.Kind.NOT_FOUND
-    with pytest.raises(rclone_errors.RemoteError) as caught:
+    assert caught.value.kind is error_map.Kind.NOT_FOUND
+    with pytest.raises(RemoteError) as caught:
         any_remote.get("none", tmp_path / "none")
-    assert caught.value.kind is rclone_errors.Kind.NOT_FOUND
+    assert caught.value.kind is error_map.Kind.NOT_FOUND
     assert any_remote.delete("none") is False
     assert any_remote.list("nowhere") == ()
 
@@ -106,9 +110,9 @@ def test_given_an_earlier_part_when_got_then_it_goes_on_from_there(any_remote, t
 
 def test_given_a_longer_object_than_said_when_got_then_it_is_refused(any_remote, tmp_path):
     any_remote.put_bytes("file", b"x" * 1000)
-    with pytest.raises(rclone_errors.RemoteError) as caught:
+    with pytest.raises(RemoteError) as caught:
         any_remote.get("file", tmp_path / "down", size=999)
-    assert caught.value.kind is rclone_errors.Kind.CORRUPT
+    assert caught.value.kind is error_map.Kind.CORRUPT
     assert not (tmp_path / "down").exists()
 
 
@@ -121,16 +125,16 @@ def test_given_no_bucket_when_checked_then_it_is_made(s3_server):
 @pytest.mark.parametrize(
     ("changes", "kind"),
     [
-        ({"secret_key": "x" * 40}, rclone_errors.Kind.CREDENTIALS),
-        ({"access_key": "AKIDNOBODY0000"}, rclone_errors.Kind.CREDENTIALS),
-        ({"endpoint": "https://127.0.0.1:9"}, rclone_errors.Kind.UNREACHABLE),
-        ({"endpoint": "https://nowhere.invalid"}, rclone_errors.Kind.UNREACHABLE),
+        ({"secret_key": "x" * 40}, error_map.Kind.CREDENTIALS),
+        ({"access_key": "AKIDNOBODY0000"}, error_map.Kind.CREDENTIALS),
+        ({"endpoint": "https://127.0.0.1:9"}, error_map.Kind.UNREACHABLE),
+        ({"endpoint": "https://nowhere.invalid"}, error_map.Kind.UNREACHABLE),
     ],
 )
 def test_given_wrong_settings_when_checked_then_one_sentence(s3_server, bucket, changes, kind):
     wrong = rclone.Remote(parts.s3_settings(bucket, s3_server.port, s3_server.ca, **changes))
     started = time.monotonic()
-    with pytest.raises(rclone_errors.RemoteError) as caught:
+    with pytest.raises(RemoteError) as caught:
         wrong.check()
     assert time.monotonic() - started < 60
     assert caught.value.kind is kind, str(caught.value)
@@ -141,25 +145,23 @@ def test_given_wrong_settings_when_checked_then_one_sentence(s3_server, bucket, 
 
 def test_given_another_authority_when_checked_then_it_says_so(s3_server, bucket, tmp_path):
     foreign = signing.Authority(tmp_path, "foreign").pem.read_text()
-    with pytest.raises(rclone_errors.RemoteError) as caught:
+    with pytest.raises(RemoteError) as caught:
         rclone.Remote(parts.s3_settings(bucket, s3_server.port, foreign)).check()
-    assert caught.value.kind is rclone_errors.Kind.CA
+    assert caught.value.kind is error_map.Kind.CA
 
 
 def test_given_a_read_only_disk_when_checked_then_it_says_so(tmp_path):
     config = "[proc]\ntype = alias\nremote = /proc/sys\n"
-    with pytest.raises(rclone_errors.RemoteError) as caught:
+    with pytest.raises(RemoteError) as caught:
         rclone.Remote(remote_settings.from_config("proc:", config)).check()
-    assert caught.value.kind in (rclone_errors.Kind.READ_ONLY, rclone_errors.Kind.NOT_FOUND), (
-        caught.value
-    )
+    assert caught.value.kind in (error_map.Kind.READ_ONLY, error_map.Kind.NOT_FOUND), caught.value
 
 
 def test_given_a_full_disk_when_put_then_it_says_so(full_disk, tmp_path):
     blob(tmp_path / "up", 3_000_000)
-    with pytest.raises(rclone_errors.RemoteError) as caught:
+    with pytest.raises(RemoteError) as caught:
         rclone.Remote(remote_settings.from_config(str(full_disk), "")).put(tmp_path / "up", "file")
-    assert caught.value.kind is rclone_errors.Kind.FULL
+    assert caught.value.kind is error_map.Kind.FULL
 
 
 def through(proxy: parts.FaultProxy, server: parts.S3Server, bucket: str) -> rclone.Remote:
@@ -184,22 +186,18 @@ def test_given_a_connection_always_cut_when_put_then_lost_and_nothing_listed(
     far = through(proxy, s3_server, bucket)
     blob(tmp_path / "up", 6_000_000)
     proxy.fault, proxy.after = "cut-up", 1_000_000
-    with pytest.raises(rclone_errors.RemoteError) as caught:
+    with pytest.raises(RemoteError) as caught:
         far.put(tmp_path / "up", "file")
-    assert caught.value.kind in (rclone_errors.Kind.LOST, rclone_errors.Kind.UNREACHABLE), (
-        caught.value
-    )
+    assert caught.value.kind in (error_map.Kind.LOST, error_map.Kind.UNREACHABLE), caught.value
     proxy.fault = ""
     assert far.list() == ()
 
 
 def test_given_a_server_that_closes_at_once_when_checked_then_lost(proxy, s3_server, bucket):
     proxy.fault = "refuse"
-    with pytest.raises(rclone_errors.RemoteError) as caught:
+    with pytest.raises(RemoteError) as caught:
         through(proxy, s3_server, bucket).check()
-    assert caught.value.kind in (rclone_errors.Kind.LOST, rclone_errors.Kind.UNREACHABLE), (
-        caught.value
-    )
+    assert caught.value.kind in (error_map.Kind.LOST, error_map.Kind.UNREACHABLE), caught.value
 
 
 def test_given_a_slow_remote_when_used_then_it_works(proxy, s3_server, bucket, tmp_path):
@@ -214,13 +212,13 @@ def test_given_a_slow_remote_when_used_then_it_works(proxy, s3_server, bucket, t
 def test_given_a_server_that_falls_silent_when_put_then_it_is_given_up(
     proxy, s3_server, bucket, tmp_path, monkeypatch
 ):
-    monkeypatch.setattr(rclone_process, "STALL", 3.0)
+    monkeypatch.setattr(remote_process, "STALL", 3.0)
     blob(tmp_path / "up", 500_000)
     proxy.fault = "mute"
     started = time.monotonic()
-    with pytest.raises(rclone_errors.RemoteError) as caught:
+    with pytest.raises(RemoteError) as caught:
         through(proxy, s3_server, bucket).put(tmp_path / "up", "file")
-    assert caught.value.kind is rclone_errors.Kind.LOST
+    assert caught.value.kind is error_map.Kind.LOST
     assert "moved no byte" in str(caught.value)
     assert time.monotonic() - started < 60
 
@@ -264,7 +262,7 @@ def test_given_sizes_far_apart_when_moved_then_rclones_memory_is_the_same(
     monkeypatch.setattr(processes, "WORKER", "")  # the wrapper is in a folder of ours
     report, wrapper = tmp_path / "report", tmp_path / "rclone"
     wrapper.write_text(
-        MEASURED.format(python=sys.executable, rclone=rclone_process.binary(), report=report)
+        MEASURED.format(python=sys.executable, rclone=remote_process.binary(), report=report)
     )
     wrapper.chmod(0o755)
     measured = rclone.Remote(s3.settings, binary=wrapper)
@@ -302,11 +300,11 @@ def test_given_a_share_when_a_peer_fetches_then_it_gets_the_file(authority, tmp_
         with pytest.raises(urllib.error.HTTPError, match="404"):
             urllib.request.urlopen(elsewhere, context=believed, timeout=10)
         stranger = signing.Authority(tmp_path, "stranger").issue("unit-9")
-        with pytest.raises(rclone_errors.RemoteError) as caught:
+        with pytest.raises(RemoteError) as caught:
             peer_transfer.fetch(
                 served.url, tmp_path / "no", len(data), stranger.cert, stranger.key, authority.pem
             )
-        assert caught.value.kind is rclone_errors.Kind.CA, caught.value
+        assert caught.value.kind is error_map.Kind.CA, caught.value
         assert not (tmp_path / "no").exists()
     finally:
         parts.end(process)

@@ -10,9 +10,11 @@ import backup_parts as parts
 import pytest
 import store_proxy
 
-from backup import catalog as catalogs
-from backup import rclone, rclone_errors, remote_settings
-from keeper import thinning
+from backup.catalog.repository import Catalog
+from backup.remote import error_map, rclone
+from backup.remote import settings as remote_settings
+from backup.remote.error_map import RemoteError
+from keeper.backups import retention
 from machine import processes
 from support import memory_store
 
@@ -90,9 +92,9 @@ def test_given_an_encryption_when_stored_then_every_upload_asks_for_it(
 @pytest.mark.parametrize(
     ("code", "message", "kind"),
     [
-        ("AccessDenied", "Access Denied", rclone_errors.Kind.READ_ONLY),
-        ("AccessDenied", "protected by object lock", rclone_errors.Kind.LOCKED),
-        ("ObjectLocked", "Object is WORM protected", rclone_errors.Kind.LOCKED),
+        ("AccessDenied", "Access Denied", error_map.Kind.READ_ONLY),
+        ("AccessDenied", "protected by object lock", error_map.Kind.LOCKED),
+        ("ObjectLocked", "Object is WORM protected", error_map.Kind.LOCKED),
     ],
 )
 def test_given_a_store_that_lets_nothing_be_deleted_when_tried_then_it_may_be_used_and_says_why(
@@ -101,7 +103,7 @@ def test_given_a_store_that_lets_nothing_be_deleted_when_tried_then_it_may_be_us
     odd.refusals = [store_proxy.Refusal("DELETE", 403, code, message)]
     far = reach(odd, bucket)
     assert code in far.check()
-    with pytest.raises(rclone_errors.RemoteError) as caught:
+    with pytest.raises(RemoteError) as caught:
         far.delete(next(entry.name for entry in far.list()))
     assert caught.value.kind is kind and caught.value.stays
 
@@ -117,16 +119,16 @@ def test_given_an_upload_whose_end_nobody_heard_of_when_the_store_locks_it_then_
     far.put(tmp_path / "segment", "archive/7/segment")
     (tmp_path / "segment").write_bytes(b"other changes")
     for name in ("archive/7/segment", "archive/7/another"):
-        with pytest.raises(rclone_errors.RemoteError, match="retention policy"):
+        with pytest.raises(RemoteError, match="retention policy"):
             far.put(tmp_path / "segment", name)
 
 
 def test_given_a_store_that_finds_our_clock_wrong_when_tried_then_the_clock_is_named(odd, bucket):
     words = "The difference between the request time and the current time is too large."
     odd.refusals = [store_proxy.Refusal("PUT", 403, "RequestTimeTooSkewed", words)]
-    with pytest.raises(rclone_errors.RemoteError, match="clock of this unit is wrong") as caught:
+    with pytest.raises(RemoteError, match="clock of this unit is wrong") as caught:
         reach(odd, bucket).check()
-    assert caught.value.kind is rclone_errors.Kind.CLOCK
+    assert caught.value.kind is error_map.Kind.CLOCK
 
 
 def old_backups(far: rclone.Remote, folder: pathlib.Path, count: int) -> list[str]:
@@ -145,10 +147,10 @@ def test_given_many_backups_when_retention_removes_them_then_rclone_starts_a_few
 ):
     far = reach(odd, bucket)
     there = old_backups(far, tmp_path, 40)
-    catalog = catalogs.Catalog(far, "here")
+    catalog = Catalog(far, "here")
     listing, start = catalog.read(), mock.Mock(wraps=processes.start)
     monkeypatch.setattr(processes, "start", start)
-    assert thinning.remove(catalog, listing, there[:-1]) == (set(there[:-1]), "")
+    assert retention.remove(catalog, listing, there[:-1]) == (set(there[:-1]), "")
     assert 0 < start.call_count <= 10
     assert {entry.name.partition(".")[0] for entry in far.list("here/snapshots")} == {there[-1]}
 
@@ -161,10 +163,10 @@ def test_given_one_manifest_that_may_not_go_when_many_do_then_that_backup_stays_
 ):
     far = reach(odd, bucket)
     there = old_backups(far, tmp_path, 8)
-    catalog = catalogs.Catalog(far, "here")
+    catalog = Catalog(far, "here")
     listing, kept = catalog.read(), f"{there[4]}.json"
     odd.refusals = [store_proxy.Refusal("DELETE", 403, "AccessDenied", message, kept)]
-    removed, stays = thinning.remove(catalog, listing, there)
+    removed, stays = retention.remove(catalog, listing, there)
     assert (removed, bool(stays)) == (set(there) - {there[4]}, told)
     left = catalog.read()
     assert ([manifest.id for manifest in left.manifests], left.problems) == ([there[4]], ())

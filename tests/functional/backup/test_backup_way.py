@@ -19,31 +19,28 @@ import backup_parts as parts
 import pytest
 
 import errors
-from backup import catalog as catalogs
-from backup import (
-    compression,
-    create,
-    fetch,
-    operations,
-    peer_transfer,
-    proof,
-    rclone,
-    rclone_errors,
-    remote_settings,
-    seal,
-    worker,
-)
-from backup import listing as listings
-from backup import manifest as manifests
-from cluster import generation as generations
-from etcd import snapshot as snapshots
+from backup import create, verify, worker
+from backup.admin import operations
+from backup.catalog import compression, repository
+from backup.catalog import manifest as backup_manifest
+from backup.catalog.listing import Listing
+from backup.catalog.manifest import Manifest
+from backup.catalog.repository import Catalog
+from backup.catalog.signing import Keys
+from backup.remote import error_map, rclone
+from backup.remote import settings as remote_settings
+from backup.remote.error_map import RemoteError
+from backup.restore import fetch, peer_transfer
+from backup.verify import HinderedError, Limits, ProofError
+from cluster.model.generation import Detail
+from etcd.offline import snapshot
 from machine import processes
 from support import waiting
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from etcd import scratch
+    from etcd.server.temporary import Member
     from functional import signing
 
 ABOUT = create.About("etcd/0", 3, "token", high=10**9)
@@ -54,12 +51,12 @@ def reach(etcd, *endpoints: str) -> worker.Cluster:
     return worker.Cluster(endpoints, etcd.endpoint, etcd.config.server_tls)
 
 
-def take(etcd, remote, tmp_path, **options) -> manifests.Manifest:
+def take(etcd, remote, tmp_path, **options) -> Manifest:
     with etcd.client() as client:
         return create.create_backup(
             client,
             reach(etcd, etcd.endpoint),
-            catalogs.Catalog(remote, FOLDER),
+            Catalog(remote, FOLDER),
             tmp_path / "work",
             ABOUT,
             lock=tmp_path / "lock",
@@ -67,14 +64,14 @@ def take(etcd, remote, tmp_path, **options) -> manifests.Manifest:
         )
 
 
-def stored(manifest: manifests.Manifest) -> fetch.Stored:
+def stored(manifest: Manifest) -> fetch.Stored:
     return fetch.Stored(FOLDER, manifest.id, manifest.sha256, manifest.size)
 
 
 @pytest.fixture(scope="module")
 def etcd(
     tmp_path_factory: pytest.TempPathFactory, authority: signing.Authority
-) -> Iterator[scratch.Member]:
+) -> Iterator[Member]:
     """An etcd of this module's own: what others put into theirs may not compress."""
     (started,) = parts.cluster(tmp_path_factory.mktemp("way"), authority)
     yield started
@@ -93,7 +90,7 @@ def test_given_a_cluster_when_backed_up_then_listed_fetched_and_proven(etcd, any
     revision = fill(etcd, "abc")
     said: list[str] = []
     manifest = take(etcd, any_remote, tmp_path, say=said.append)
-    backups = catalogs.Catalog(any_remote, FOLDER, keys=seal.Keys().renewed(time.time()))
+    backups = Catalog(any_remote, FOLDER, keys=Keys().renewed(time.time()))
     listing = backups.read()
     assert listing.manifests == (manifest,)
     assert listing.problems == ()
@@ -107,11 +104,11 @@ def test_given_a_cluster_when_backed_up_then_listed_fetched_and_proven(etcd, any
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", any_remote)
     assert fetched.sha256 == manifest.sha256
     assert [p.name for p in (tmp_path / "got").iterdir()] == ["snapshot.db"]
-    assert snapshots.verify(fetched.path).revision == manifest.revision
+    assert snapshot.verify(fetched.path).revision == manifest.revision
 
     with etcd.client() as client:
         keys = client.count()
-        found = proof.prove(
+        found = verify.prove(
             fetched.path,
             tmp_path / "proof",
             manifest,
@@ -146,10 +143,10 @@ def test_given_a_remote_that_breaks_when_backed_up_then_nothing_is_listed(
 ):
     far = rclone.Remote(parts.s3_settings(bucket, proxy.port, s3_server.ca))
     proxy.fault, proxy.after = "cut-up", 1
-    with pytest.raises(rclone_errors.RemoteError):
+    with pytest.raises(RemoteError):
         take(etcd, far, tmp_path)
     proxy.fault = ""
-    assert catalogs.Catalog(far, FOLDER).read() == listings.Listing(())
+    assert Catalog(far, FOLDER).read() == Listing(())
     assert list((tmp_path / "work").iterdir()) == []
 
 
@@ -172,13 +169,13 @@ def test_given_another_backup_under_way_when_backed_up_then_its_files_stay(etcd,
 
 def test_given_two_clusters_when_listed_then_neither_sees_the_other(etcd, local, tmp_path):
     mine = take(etcd, local, tmp_path)
-    other = catalogs.Catalog(local, "another")
+    other = Catalog(local, "another")
     assert other.read().manifests == ()
-    assert [m.id for m in catalogs.Catalog(local, FOLDER).read().manifests] == [mine.id]
+    assert [m.id for m in Catalog(local, FOLDER).read().manifests] == [mine.id]
 
 
 @pytest.fixture
-def backed(etcd, local, tmp_path) -> tuple[manifests.Manifest, pathlib.Path]:
+def backed(etcd, local, tmp_path) -> tuple[Manifest, pathlib.Path]:
     """One backup, and the folder that it lies in."""
     fill(etcd, "damage")
     manifest = take(etcd, local, tmp_path)
@@ -186,7 +183,7 @@ def backed(etcd, local, tmp_path) -> tuple[manifests.Manifest, pathlib.Path]:
 
 
 def problem(local) -> str:
-    listing = catalogs.Catalog(local, FOLDER).read()
+    listing = Catalog(local, FOLDER).read()
     assert listing.manifests == ()
     assert len(listing.problems) == 1
     return listing.problems[0]
@@ -205,10 +202,10 @@ def test_given_a_file_without_manifest_when_listed_then_said_and_swept_after_a_d
     old = time.time() - 2 * 86400
     parts.os.utime(folder / manifest.file, (old, old))
     (later := folder / "later").touch()  # by which the store's clock is known
-    backups = catalogs.Catalog(local, FOLDER)
+    backups = Catalog(local, FOLDER)
     backups.sweep(backups.read().leftovers)
     later.unlink()
-    assert backups.read() == listings.Listing(())
+    assert backups.read() == Listing(())
 
 
 def test_given_a_truncated_file_when_listed_and_fetched_then_said(backed, local, tmp_path):
@@ -216,7 +213,7 @@ def test_given_a_truncated_file_when_listed_and_fetched_then_said(backed, local,
     with (folder / manifest.file).open("r+b") as file:
         file.truncate(manifest.stored_size - 1)
     assert "bytes" in problem(local)
-    with pytest.raises(rclone_errors.RemoteError):
+    with pytest.raises(RemoteError):
         fetch.fetch(stored(manifest), tmp_path / "got", local)
 
 
@@ -227,9 +224,9 @@ def test_given_an_altered_file_when_fetched_then_refused_and_nothing_kept(backed
         byte = file.read(1)
         file.seek(-1, 1)
         file.write(bytes([byte[0] ^ 255]))
-    with pytest.raises(rclone_errors.RemoteError, match="damaged") as caught:
+    with pytest.raises(RemoteError, match="damaged") as caught:
         fetch.fetch(stored(manifest), tmp_path / "got", local)
-    assert caught.value.kind is rclone_errors.Kind.CORRUPT
+    assert caught.value.kind is error_map.Kind.CORRUPT
     assert list((tmp_path / "got").iterdir()) == []
 
 
@@ -250,14 +247,14 @@ def test_given_a_garbled_manifest_when_listed_then_said(backed, local, text):
     (folder / f"{manifest.id}.json").write_text(text)
     said = problem(local)
     assert manifest.id in said and "\n" not in said
-    with pytest.raises(rclone_errors.RemoteError):
-        catalogs.Catalog(local, FOLDER).manifest(manifest.id)
+    with pytest.raises(RemoteError):
+        Catalog(local, FOLDER).manifest(manifest.id)
 
 
 def test_given_foreign_objects_when_listed_then_left_alone(backed, local):
     manifest, folder = backed
     (folder / "holiday.jpg").write_bytes(b"x")
-    listing = catalogs.Catalog(local, FOLDER).read()
+    listing = Catalog(local, FOLDER).read()
     assert [m.id for m in listing.manifests] == [manifest.id]
     assert listing.problems == ("holiday.jpg is not a backup's: left alone",)
     assert listing.leftovers == ()
@@ -269,10 +266,10 @@ def test_given_a_stale_listing_when_read_then_what_is_gone_is_said_and_hides_not
     gone, stays = (fill(etcd, text) and take(etcd, swift, tmp_path) for text in ("a", "b"))
     swift_server.lose(f'"id": "{gone.id}"'.encode())
 
-    listing = catalogs.Catalog(swift, FOLDER).read()
+    listing = Catalog(swift, FOLDER).read()
     assert listing.manifests == (stays,)
     assert f"{gone.id} cannot be used: its manifest cannot be read" in listing.problems
-    with pytest.raises(rclone_errors.RemoteError, match=gone.id):
+    with pytest.raises(RemoteError, match=gone.id):
         fetch.fetch(stored(gone), tmp_path / "got", swift)
     assert fetch.fetch(stored(stays), tmp_path / "got", swift).sha256 == stays.sha256
 
@@ -287,13 +284,13 @@ def test_given_a_remote_that_fills_up_when_backed_up_then_one_sentence_and_nothi
         leave(ballast, pages * 4096)
         try:
             made = take(etcd, remote, tmp_path)
-        except rclone_errors.RemoteError as error:
-            assert error.kind is rclone_errors.Kind.FULL and "\n" not in str(error)
-            assert catalogs.Catalog(remote, FOLDER).read() == listings.Listing(())
+        except RemoteError as error:
+            assert error.kind is error_map.Kind.FULL and "\n" not in str(error)
+            assert Catalog(remote, FOLDER).read() == Listing(())
         else:
             break
     assert made.stored_size > (pages - 2) * 4096
-    assert catalogs.Catalog(remote, FOLDER).read().manifests == (made,)
+    assert Catalog(remote, FOLDER).read().manifests == (made,)
 
 
 def leave(ballast: pathlib.Path, room: int) -> None:
@@ -306,20 +303,20 @@ def leave(ballast: pathlib.Path, room: int) -> None:
 def test_given_a_backup_changed_since_chosen_when_fetched_then_refused(backed, local, tmp_path):
     manifest, _ = backed
     chosen = fetch.Stored(FOLDER, manifest.id, "0" * 64, manifest.size)
-    with pytest.raises(rclone_errors.RemoteError, match="changed"):
+    with pytest.raises(RemoteError, match="changed"):
         fetch.fetch(chosen, tmp_path / "got", local)
 
 
 def test_given_no_such_backup_when_fetched_then_said(local, tmp_path):
     source = fetch.Stored(FOLDER, "20260101T000000Z-g1-r1-abcdef", "", 0)
-    with pytest.raises(rclone_errors.RemoteError, match="there is no backup"):
+    with pytest.raises(RemoteError, match="there is no backup"):
         fetch.fetch(source, tmp_path / "got", local)
 
 
 def test_given_a_foreign_file_when_proven_then_refused(tmp_path):
     (tmp_path / "foreign").write_bytes(b"not a snapshot" * 1000)
     with pytest.raises(errors.EtcdError):
-        proof.prove(tmp_path / "foreign", tmp_path / "proof")
+        verify.prove(tmp_path / "foreign", tmp_path / "proof")
     assert not (tmp_path / "proof").exists()
 
 
@@ -329,8 +326,8 @@ def test_given_a_backup_of_other_content_when_proven_then_refused(etcd, backed, 
     with etcd.client() as client:
         real = client.hash_kv(etcd.endpoint, manifest.revision)
     false = type(real)(real.hash ^ 1, real.compact_revision, real.revision)
-    with pytest.raises(proof.ProofError, match="not a true copy"):
-        proof.prove(fetched.path, tmp_path / "proof", manifest, cluster=lambda _: false)
+    with pytest.raises(ProofError, match="not a true copy"):
+        verify.prove(fetched.path, tmp_path / "proof", manifest, cluster=lambda _: false)
 
 
 def test_given_a_lease_that_ends_while_a_backup_is_proven_then_the_backup_is_not_blamed(
@@ -341,22 +338,22 @@ def test_given_a_lease_that_ends_while_a_backup_is_proven_then_the_backup_is_not
         client.put(leased, "x", client.grant(2))
         manifest, keys = take(etcd, local, tmp_path), client.count()
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", local)
-    found = proof.prove(fetched.path, tmp_path / "proof", manifest)
+    found = verify.prove(fetched.path, tmp_path / "proof", manifest)
     assert (found.revision, found.keys) == (manifest.revision, keys)
 
 
 def test_given_little_memory_when_proven_then_given_up(backed, local, tmp_path):
     manifest, _ = backed
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", local)
-    with pytest.raises(proof.HinderedError, match="memory"):
-        proof.prove(fetched.path, tmp_path / "proof", manifest, limits=proof.Limits(1 << 20))
+    with pytest.raises(HinderedError, match="memory"):
+        verify.prove(fetched.path, tmp_path / "proof", manifest, limits=Limits(1 << 20))
 
 
 def test_given_little_time_when_proven_then_given_up(backed, local, tmp_path):
     manifest, _ = backed
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", local)
-    with pytest.raises(proof.HinderedError, match=r"0 s"):
-        proof.prove(fetched.path, tmp_path / "proof", manifest, limits=proof.Limits(1 << 30, 0.01))
+    with pytest.raises(HinderedError, match=r"0 s"):
+        verify.prove(fetched.path, tmp_path / "proof", manifest, limits=Limits(1 << 30, 0.01))
 
 
 def test_given_a_full_disk_when_proven_then_the_backup_is_not_blamed(
@@ -364,8 +361,8 @@ def test_given_a_full_disk_when_proven_then_the_backup_is_not_blamed(
 ):
     manifest, _ = backed
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", local)
-    with pytest.raises(proof.HinderedError):
-        proof.prove(fetched.path, full_disk / "proof", manifest)
+    with pytest.raises(HinderedError):
+        verify.prove(fetched.path, full_disk / "proof", manifest)
     assert not (full_disk / "proof").exists()
 
 
@@ -382,8 +379,8 @@ def test_given_a_disk_that_fills_while_etcd_starts_when_proven_then_the_backup_i
     if subprocess.run(mount, capture_output=True, timeout=10, check=False).returncode:
         pytest.skip("cannot mount here")
     try:
-        with pytest.raises(proof.HinderedError):
-            proof.prove(fetched.path, small / "proof", manifest)
+        with pytest.raises(HinderedError):
+            verify.prove(fetched.path, small / "proof", manifest)
         assert not (small / "proof").exists()
     finally:
         subprocess.run(["umount", str(small)], check=True, timeout=10)
@@ -408,7 +405,7 @@ def test_given_a_proof_when_made_then_by_a_user_without_rights_and_nothing_of_it
     manifest, _ = backed
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", local)
     seen: set[int] = set()
-    proof.prove(
+    verify.prove(
         fetched.path,
         tmp_path / "proof",
         manifest,
@@ -435,7 +432,7 @@ def test_given_roots_few_capabilities_of_the_keeper_when_proven_then_it_works_an
 ):
     manifest, _ = backed
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", local)
-    source = pathlib.Path(proof.__file__).parent.parent
+    source = pathlib.Path(verify.__file__).parent.parent
     os.chown(tmp_path, 0, 0)
     code = _AS_THE_KEEPER.format(
         path=processes.PATH, folder=str(tmp_path / "proof"), snapshot=str(fetched.path)
@@ -464,7 +461,7 @@ def test_given_sources_when_written_and_read_then_the_same():
         detail = dataclasses.replace(fetch.to_detail(source), bump=7)
         assert fetch.from_detail(detail) == source
     with pytest.raises(ValueError, match="does not say"):
-        fetch.from_detail(generations.Detail())
+        fetch.from_detail(Detail())
 
 
 def test_given_200_backups_when_listed_then_not_one_by_one_and_newest_first(
@@ -474,9 +471,11 @@ def test_given_200_backups_when_listed_then_not_one_by_one_and_newest_first(
     folder = tmp_path / "disk" / "backups" / FOLDER / "snapshots"
     for number in range(200):
         at = manifest.taken_at - 3600 * (number + 1)
-        name = manifests.new_id(at, 3, 100)
-        other = catalogs.dataclasses.replace(manifest, id=name, file=name + ".db", compression="")
-        other = catalogs.dataclasses.replace(other, taken_at=at, stored_size=3)
+        name = backup_manifest.new_id(at, 3, 100)
+        other = repository.dataclasses.replace(
+            manifest, id=name, file=name + ".db", compression=""
+        )
+        other = repository.dataclasses.replace(other, taken_at=at, stored_size=3)
         (folder / other.file).write_bytes(b"abc")
         (folder / f"{name}.json").write_text(other.to_json())
     started, start = [], processes.start
@@ -486,7 +485,7 @@ def test_given_200_backups_when_listed_then_not_one_by_one_and_newest_first(
         return start(command, **options)
 
     monkeypatch.setattr(processes, "start", count)
-    listing = catalogs.Catalog(local, FOLDER, cache=tmp_path / "cache").read()
+    listing = Catalog(local, FOLDER, cache=tmp_path / "cache").read()
     assert 0 < len(started) < 10
     assert len(listing.manifests) == 201
     assert listing.manifests[0] == manifest
@@ -506,7 +505,7 @@ def test_given_a_share_and_its_detail_when_fetched_then_verified(authority, tmp_
         source = fetch.Shared(served.url, found.sha256, found.size)
         assert fetch.fetch(source, tmp_path / "got", tls=tls).sha256 == found.sha256
         wrong = fetch.Shared(served.url, "0" * 64, found.size)
-        with pytest.raises(rclone_errors.RemoteError, match="sha256"):
+        with pytest.raises(RemoteError, match="sha256"):
             fetch.fetch(wrong, tmp_path / "other", tls=tls)
     finally:
         parts.end(process)
@@ -541,7 +540,7 @@ def eventually(fetch):
     while True:
         try:
             return fetch()
-        except rclone_errors.RemoteError:  # noqa: PERF203 - until it works
+        except RemoteError:  # noqa: PERF203 - until it works
             if time.monotonic() > until:
                 raise
             time.sleep(0.2)

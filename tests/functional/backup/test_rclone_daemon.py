@@ -15,7 +15,9 @@ from typing import TYPE_CHECKING
 import backup_parts as parts
 import pytest
 
-from backup import rclone, rclone_daemon, rclone_errors
+from backup.remote import rclone
+from backup.remote.daemon import Uploader
+from backup.remote.error_map import RemoteError
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -27,7 +29,7 @@ class Spooled:
     def __init__(self, folder: pathlib.Path, remote: rclone.Remote) -> None:
         folder.mkdir(mode=0o700)
         self.folder, self.remote = folder, remote
-        self.uploader = rclone_daemon.Uploader(remote)
+        self.uploader = Uploader(remote)
 
     def send(self, *names: str) -> int:
         """Send new files; the process that was there afterwards, 0 for none."""
@@ -93,9 +95,9 @@ def test_given_a_remote_that_is_away_when_a_file_comes_then_it_is_said_as_withou
     assert proxied.send("1", "2")
     proxy.fault = "refuse"
     proxy.drop_all()
-    with pytest.raises(rclone_errors.RemoteError) as caught:
+    with pytest.raises(RemoteError) as caught:
         proxied.send("3")
-    with pytest.raises(rclone_errors.RemoteError) as plain:
+    with pytest.raises(RemoteError) as plain:
         proxied.remote.put(proxied.folder / "3", "7/3")
     assert caught.value.kind is plain.value.kind
     proxy.fault = ""

@@ -11,17 +11,20 @@ import backup_parts as parts
 import pytest
 from store_proxy import Refusal
 
-from backup import archive, pins, rclone, remote_settings
-from backup.catalog import Catalog
-from backup.rclone_errors import Kind, RemoteError
-from relations import s3 as s3_relation
+from backup.catalog import pins
+from backup.catalog.repository import Catalog
+from backup.pitr import archive
+from backup.remote import rclone
+from backup.remote import settings as remote_settings
+from backup.remote.error_map import Kind, RemoteError
+from relations import s3
 from support import memory_store
 
 if TYPE_CHECKING:
     import pathlib
     from collections.abc import Iterator
 
-    from backup.manifest import Manifest
+    from backup.catalog.manifest import Manifest
 
 pytestmark = pytest.mark.usefixtures("rclone_build")
 slow = pytest.mark.slow
@@ -262,7 +265,7 @@ def related(port: int, ca: str, bucket: str, **more: str) -> rclone.Remote:
         "tls-ca-chain": ca,
         **more,
     }
-    choice = s3_relation.read(databag, "s3-integrator")
+    choice = s3.read(databag, "s3-integrator")
     assert choice.settings, choice.sentence
     return rclone.Remote(choice.settings)
 

@@ -7,7 +7,7 @@ import pathlib
 import etcd_cluster
 import pytest
 
-from etcd import service
+from etcd.server import service
 from functional import minors
 from machine import processes
 

@@ -13,9 +13,11 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
-from etcd import client as clients
-from etcd import config as etcd_config
-from etcd import scratch, service
+from etcd.client.api import Client
+from etcd.server import config as etcd_config
+from etcd.server import service, temporary
+from etcd.server.config import Initial
+from etcd.server.temporary import Member
 from functional import signing
 from support import waiting
 
@@ -60,13 +62,13 @@ class Node:
         self.peer_url = etcd_config.url(host, peer_port)
         self.data_dir = folder / "data"
         self.log = folder / "log"
-        self.member: scratch.Member | None = None
+        self.member: Member | None = None
         urls = (self.client_url, self.peer_url)
         options = {"log_level": "info", "quota_bytes": 8 * etcd_config.GiB, **options}
-        self.config = scratch.config(name, folder, tls, urls, **options)
+        self.config = temporary.config(name, folder, tls, urls, **options)
 
     def start(self, **changes) -> Node:
-        self.member = scratch.start(dataclasses.replace(self.config, **changes))
+        self.member = temporary.start(dataclasses.replace(self.config, **changes))
         return self
 
     @property
@@ -92,7 +94,7 @@ class Cluster:
         self.authority = signing.Authority(folder / "tls")
         self.tls = self.authority.issue("root")
         self.nodes: list[Node] = []
-        self.clients: list[clients.Client] = []
+        self.clients: list[Client] = []
 
     def node(self, host="127.0.0.1", **options) -> Node:
         name = f"etcd-{len(self.nodes)}"
@@ -105,15 +107,13 @@ class Cluster:
         nodes = [self.node(**options) for _ in range(count)]
         initial_cluster = ",".join(f"{n.name}={n.peer_url}" for n in nodes)
         for node in nodes:
-            node.start(
-                initial_cluster=initial_cluster, token=token, initial=etcd_config.Initial.NEW
-            )
+            node.start(initial_cluster=initial_cluster, token=token, initial=Initial.NEW)
         self.await_healthy()
         return self
 
-    def client(self, *nodes: Node, timeout: float = 5.0) -> clients.Client:
+    def client(self, *nodes: Node, timeout: float = 5.0) -> Client:
         chosen = nodes or tuple(self.nodes)
-        made = clients.Client([n.client_url for n in chosen], self.tls, timeout)
+        made = Client([n.client_url for n in chosen], self.tls, timeout)
         self.clients.append(made)
         return made
 
@@ -169,14 +169,14 @@ class Cluster:
             node.stop()
 
 
-def initial_cluster(online: clients.Client, joiner: Node) -> str:
+def initial_cluster(online: Client, joiner: Node) -> str:
     """What etcd compares with its list at the start of a joiner, which has no name there yet."""
     members = online.members().members
     pairs = sorted((m.name or joiner.name, url) for m in members for url in m.peer_urls)
     return ",".join(f"{name}={url}" for name, url in pairs)
 
 
-def promote(online: clients.Client, member_id: int) -> None:
+def promote(online: Client, member_id: int) -> None:
     until = time.monotonic() + waiting.NEVER
     while True:
         try:

@@ -14,8 +14,9 @@ from typing import Any
 import etcd_cluster
 
 import errors
-from etcd import client as clients
-from etcd import grpc_calls, segment
+from etcd.changelog import segment
+from etcd.client import grpc_channel
+from etcd.client.api import Client
 
 LASTING, SHORT = 5000, 2
 """Seconds of leases that outlive the test, and of those that expire in it."""
@@ -50,9 +51,9 @@ class Base:
     auth: bool
 
 
-def state(online: clients.Client, revision: int = 0) -> State:
+def state(online: Client, revision: int = 0) -> State:
     """All that a cluster holds at a revision, by default at its newest."""
-    rpc = grpc_calls.messages()
+    rpc = grpc_channel.messages()
     request = rpc.RangeRequest(key=b"\0", range_end=b"\0", revision=revision)
     answer = online._call("kvstub", "Range", request)
     keys = {
@@ -65,9 +66,9 @@ def state(online: clients.Client, revision: int = 0) -> State:
 class Watch(threading.Thread):
     """Takes every response of a watch of all keys, as an archive does."""
 
-    def __init__(self, online: clients.Client, start: int) -> None:
+    def __init__(self, online: Client, start: int) -> None:
         super().__init__(daemon=True)
-        rpc = grpc_calls.messages()
+        rpc = grpc_channel.messages()
         self.told: queue.SimpleQueue[tuple[int, bytes]] = queue.SimpleQueue()
         self._requests: queue.SimpleQueue[Any] = queue.SimpleQueue()
         asked = rpc.WatchCreateRequest(key=b"\0", range_end=b"\0", start_revision=start)
@@ -76,7 +77,7 @@ class Watch(threading.Thread):
         self._stream = channel.stream_stream(
             "/etcdserverpb.Watch/Watch",
             request_serializer=rpc.WatchRequest.SerializeToString,
-            response_deserializer=grpc_calls.same,
+            response_deserializer=grpc_channel.same,
         )(iter(self._requests.get, None))
 
     def run(self) -> None:
@@ -110,7 +111,7 @@ class History:
         self.leases: dict[int, int] = {}
         self.cluster_id = online.members().cluster_id
         self._online, self._folder, self._etcdctl = online, cluster.folder, cluster.etcdctl
-        self._rpc = grpc_calls.messages()
+        self._rpc = grpc_channel.messages()
         self._chance = random.Random(seed)
         self._lasting: list[int] = []
         self._compacted, self._auth = 0, False

@@ -10,9 +10,10 @@ import sys
 import pytest
 import yaml
 
-from backup import archive_status, keeper_files
-from cluster import view as views
-from keeper import alarms, metrics
+from backup import archiver_status, keeper_files
+from cluster.model.view import Fault
+from keeper import metrics
+from keeper.monitor import Sight
 from relations import cos
 from support import keeper_config
 
@@ -52,7 +53,7 @@ class Happens:
     joining: bool = False
     version: str = "3.6.16"
     free: int = 1 << 34
-    fault: views.Fault = views.Fault.NONE
+    fault: Fault = Fault.NONE
 
     def pages(self, minute: int) -> dict[int, str]:
         """What is scraped at each unit, in this minute."""
@@ -79,7 +80,7 @@ class Happens:
         side = [unit] if unit in self.cut_off else self._others
         answers = {f"etcd-{n}": n in side for n in range(self.units)}
         silent = tuple(name for name, answered in answers.items() if not answered)
-        sight = alarms.Sight(answers, silent, self.units, len(side))
+        sight = Sight(answers, silent, self.units, len(side))
         text = LEADS.format(int(sight.margin >= 0)) + VERSION.format(self.version)
         seen = metrics.Seen(text, self.units + self.joining, int(self.joining), {"NOSPACE": 0})
         return metrics.render(
@@ -169,8 +170,8 @@ def test_given_the_rules_when_prometheus_reads_them_then_each_can_be_used(tmp_pa
         (Happens(joining=True), set()),
         (Happens(1, version="3.5.16"), {"EtcdOutdated"}),
         (Happens(1, free=1 << 29), {"EtcdDiskNearlyFull"}),
-        (Happens(1, fault=views.Fault.HUNG), {"EtcdMemberStalled"}),
-        (Happens(1, fault=views.Fault.DIVERGED), {"EtcdMemberDiverged"}),
+        (Happens(1, fault=Fault.HUNG), {"EtcdMemberStalled"}),
+        (Happens(1, fault=Fault.DIVERGED), {"EtcdMemberDiverged"}),
         (Happens(dead=(1,)), {"EtcdMemberSilent", "EtcdMembersMissing", "EtcdQuorumAtRisk"}),
         (Happens(5, dead=(1,)), {"EtcdMemberSilent", "EtcdMembersMissing"}),
         (Happens(2, dead=(1,)),
@@ -322,7 +323,7 @@ class Archives:
             changes_copied_at=now - 600 - (now - 600 - NOW) % self.every,
         )
         seen = metrics.Seen(LEADS.format(1) + VERSION.format("3.6.16"), 1, 0, {"NOSPACE": 0})
-        archived = archive_status.Status(at=now)
+        archived = archiver_status.Status(at=now)
         return {0: metrics.render(config, status, seen, now, archived=archived)}
 
 

@@ -11,14 +11,15 @@ import time
 import pytest
 
 import errors
-from etcd import change_stream, changes
-from etcd import client as clients
+from etcd.changelog.events import Chain
+from etcd.client import watch_stream
+from etcd.client.api import Client
 from functional import signing
 from tls import pem_files
 
 
 @contextlib.contextmanager
-def watched(online: clients.Client, node):
+def watched(online: Client, node):
     """The responses of a member, from the first change on."""
     with contextlib.closing(online.changes(node.client_url, 2)) as stream:
         yield iter(stream)
@@ -34,11 +35,11 @@ def drain(responses) -> None:
 def test_given_more_than_the_window_holds_when_read_late_then_each_change_comes_whole(
     cluster, monkeypatch, begun
 ):
-    monkeypatch.setattr(change_stream, "_WINDOW", 256 << 10)
+    monkeypatch.setattr(watch_stream, "_WINDOW", 256 << 10)
     (node,) = cluster.found(1).nodes
     online = cluster.client()
     values = [os.urandom(size) for size in (0, 1, 16 << 10, 1 << 20, *[100] * 50) * 3]
-    chain, rows = changes.Chain(online.members().cluster_id, 1), []
+    chain, rows = Chain(online.members().cluster_id, 1), []
     with watched(online, node) as responses:
         if begun == "before":
             next(responses)
@@ -55,11 +56,11 @@ def test_given_no_writes_and_a_reader_that_stays_away_when_it_reads_on_then_it_g
 ):
     (node,) = cluster.found(1).nodes
     online = cluster.client()
-    chain = changes.Chain(online.members().cluster_id, 1)
+    chain = Chain(online.members().cluster_id, 1)
     online.put("first", "x")
     with watched(online, node) as responses:
         next(filter(None, map(chain.follow, responses)))
-        monkeypatch.setattr(change_stream, "_SILENCE", 4.0)
+        monkeypatch.setattr(watch_stream, "_SILENCE", 4.0)
         time.sleep(4.5)
         assert [chain.follow(each) for each in itertools.islice(responses, 2)] == [[], []]
         online.put("second", "x")
@@ -72,8 +73,8 @@ def test_given_a_first_revision_that_is_still_to_come_when_read_then_it_is_waite
     """Questions follow each other closely, so that some are open when it is written."""
     (node,) = cluster.found(1).nodes
     online = cluster.client()
-    chain = changes.Chain(online.members().cluster_id, 1)
-    monkeypatch.setattr(change_stream, "_ASK", 0.001)
+    chain = Chain(online.members().cluster_id, 1)
+    monkeypatch.setattr(watch_stream, "_ASK", 0.001)
     with watched(online, node) as responses:
         assert [chain.follow(each) for each in itertools.islice(responses, 20)] == [[]] * 20
         online.put("first", "x")
@@ -87,7 +88,7 @@ def test_given_no_writes_when_a_response_is_wanted_by_a_time_then_the_member_is_
 ):
     """Also where it is asked once more before that, as it always is."""
     (node,) = cluster.found(1).nodes
-    monkeypatch.setattr(change_stream, "_ASK", 2.0)
+    monkeypatch.setattr(watch_stream, "_ASK", 2.0)
     with contextlib.closing(cluster.client().changes(node.client_url, 2)) as stream:
         responses = iter(stream)
         next(responses)
@@ -102,7 +103,7 @@ def test_given_a_member_that_stands_still_when_read_then_it_is_given_up(cluster,
     (node,) = cluster.found(1).nodes
     with watched(cluster.client(), node) as responses:
         next(responses)
-        monkeypatch.setattr(change_stream, "_SILENCE", 2.0)
+        monkeypatch.setattr(watch_stream, "_SILENCE", 2.0)
         node.process.send_signal(signal.SIGSTOP)
         with pytest.raises(errors.UnreachableError, match=r"did not answer within 2\.0 s"):
             drain(responses)
@@ -140,7 +141,7 @@ def test_given_another_authority_on_either_side_when_read_then_nothing_comes(clu
         (pem_files.TLSFiles(ours.ca, theirs.cert, theirs.key), "cannot be reached"),
     ):
         with (
-            watched(clients.Client([node.client_url], tls), node) as responses,
+            watched(Client([node.client_url], tls), node) as responses,
             pytest.raises(errors.UnreachableError, match=words),
         ):
             next(responses)
@@ -149,13 +150,13 @@ def test_given_another_authority_on_either_side_when_read_then_nothing_comes(clu
 def test_given_authentication_when_read_then_root_gets_the_changes_and_nobody_else(cluster):
     (node,) = cluster.found(1).nodes
     online = cluster.client()
-    chain = changes.Chain(online.members().cluster_id, 1)
+    chain = Chain(online.members().cluster_id, 1)
     cluster.etcdctl("user", "add", "root", "--interactive=false", "--new-user-password=x")
     cluster.etcdctl("user", "grant-role", "root", "root")
     cluster.etcdctl("auth", "enable")
     online.put("key", "x")
     with watched(online, node) as responses:
         assert next(filter(None, map(chain.follow, responses)))[0].key == b"key"
-    stranger = clients.Client([node.client_url], cluster.authority.issue("stranger"))
+    stranger = Client([node.client_url], cluster.authority.issue("stranger"))
     with watched(stranger, node) as responses, pytest.raises(errors.GapError, match="ended"):
         chain.follow(next(responses))

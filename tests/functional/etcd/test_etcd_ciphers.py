@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from etcd import config as etcd_config
+from etcd.server import config as etcd_config
 
 GOOD = ("ECDHE-RSA-AES128-GCM-SHA256", "ECDHE-RSA-AES256-GCM-SHA384",
         "ECDHE-ECDSA-AES128-GCM-SHA256", "ECDHE-ECDSA-AES256-GCM-SHA384")  # fmt: skip

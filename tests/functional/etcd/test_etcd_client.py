@@ -8,10 +8,13 @@ import etcd_cluster
 import pytest
 
 import errors
-from etcd import bolt, changes, cluster_health, election, grpc_calls, report, service
-from etcd import client as clients
-from etcd import salvage as salvages
-from etcd import snapshot as snapshots
+from etcd.admin import formatting, health
+from etcd.changelog.events import Chain
+from etcd.client import election, grpc_channel
+from etcd.client.api import Client
+from etcd.offline import salvage, snapshot
+from etcd.server import service
+from etcd.storage import bbolt
 from functional import signing
 from support import waiting
 from tls import pem_files
@@ -58,10 +61,10 @@ def test_given_a_lease_with_a_negative_id_when_a_change_names_it_then_etcd_tells
     """Any client may choose the ID: an archiver that cannot ask for it would never go on."""
     cluster.found(1)
     online = cluster.client()
-    request = grpc_calls.messages().LeaseGrantRequest(TTL=600, ID=-5)
+    request = grpc_channel.messages().LeaseGrantRequest(TTL=600, ID=-5)
     online._call("leasestub", "LeaseGrant", request)
     online.put("a", "x", -5)
-    chain = changes.Chain(online.members().cluster_id, 1)
+    chain = Chain(online.members().cluster_id, 1)
     stream = online.changes(online.endpoints[0], 2)
     (change,) = next(filter(None, map(chain.follow, stream)))
     stream.close()
@@ -193,12 +196,12 @@ def test_given_another_ca_when_connecting_then_it_is_refused(cluster, tmp_path):
     foreign = signing.Authority(tmp_path / "foreign").issue("root")
     mixed = pem_files.TLSFiles(cluster.tls.ca, foreign.cert, foreign.key)
     with (
-        clients.Client([cluster.nodes[0].client_url], mixed, 2) as intruder,
+        Client([cluster.nodes[0].client_url], mixed, 2) as intruder,
         pytest.raises(errors.UnreachableError),
     ):
         intruder.members()
     with (
-        clients.Client([cluster.nodes[0].client_url], foreign, 2) as intruder,
+        Client([cluster.nodes[0].client_url], foreign, 2) as intruder,
         pytest.raises(errors.UnreachableError, match="certificate is not trusted"),
     ):
         intruder.members()
@@ -262,26 +265,26 @@ def test_given_authentication_when_on_then_root_sees_all_and_others_are_told_why
     assert online.auth_enabled() in (True, None)
     online.put("a", "1")
     assert online.observe().members[0].healthy
-    assert snapshots.verify(online.snapshot(cluster.folder / "s.db").path).auth_enabled
-    with bolt.File(cluster.folder / "s.db") as file:
-        assert online.auth_revision_of_metrics() == bolt.auth_revision(file) > 1
-    other = clients.Client(online.endpoints, cluster.authority.issue("nobody"), 3)
+    assert snapshot.verify(online.snapshot(cluster.folder / "s.db").path).auth_enabled
+    with bbolt.File(cluster.folder / "s.db") as file:
+        assert online.auth_revision_of_metrics() == bbolt.auth_revision(file) > 1
+    other = Client(online.endpoints, cluster.authority.issue("nobody"), 3)
     with other, pytest.raises(errors.RefusedError, match="authentication is on"):
         other.put("a", "2")
-    with clients.Client(online.endpoints, cluster.authority.issue("nobody"), 3) as other:
+    with Client(online.endpoints, cluster.authority.issue("nobody"), 3) as other:
         assert other.members().members == online.members().members
     cluster.nodes[0].stop()
-    salvaged = salvages.salvage(cluster.nodes[0].data_dir, cluster.folder / "work", timeout=30)
+    salvaged = salvage.salvage(cluster.nodes[0].data_dir, cluster.folder / "work", timeout=30)
     assert salvaged.auth_enabled
 
 
 def test_given_a_cluster_when_reported_then_health_follows_what_happens_to_it(cluster):
     cluster.found(3)
     online = cluster.client(timeout=3)
-    well = cluster_health.look(online, quota=8 * 1024**3, certificate_days={"server": 9})
+    well = health.look(online, quota=8 * 1024**3, certificate_days={"server": 9})
     assert well.healthy, well.words()
     assert well.keys()["voters"] == "3" and well.leader is not None
-    shown = report.endpoints(online)
+    shown = formatting.endpoints(online)
     assert online.status().endpoint in shown.table()
     major, minor, _ = service.version()
     assert well.keys()["cluster-version"] == shown.cluster_version == f"{major}.{minor}.0"
@@ -291,14 +294,14 @@ def test_given_a_cluster_when_reported_then_health_follows_what_happens_to_it(cl
     while {p.status.storage_version for p in online.statuses() if p.status} != {stored}:
         assert time.monotonic() < until
         time.sleep(0.5)
-    assert {each["storage_version"] for each in report.endpoints(online).records()} == {stored}
+    assert {each["storage_version"] for each in formatting.endpoints(online).records()} == {stored}
     cluster.nodes[2].stop(9)
-    sick = cluster_health.look(online)
+    sick = health.look(online)
     assert not sick.healthy and sick.leader is not None
     assert "etcd-2" in sick.name(sick.members[2].id)
     assert "connection refused" in sick.words()
     cluster.nodes[1].stop(9)
     cluster.await_no_leader(cluster.nodes[0])
-    dead = cluster_health.look(online)
+    dead = health.look(online)
     assert not dead.healthy and dead.leader is None
     assert dead.keys()["problem"] and len(dead.members) == 3

@@ -12,10 +12,13 @@ import urllib.parse
 import etcd_cluster
 import pytest
 
-from etcd import client as clients
-from etcd import config as etcd_config
-from etcd import gateway, grpc_calls, service
-from tls import authority, certificate, pem_files, store
+from etcd.client import grpc_channel, http_gateway
+from etcd.client.api import Client
+from etcd.server import config as etcd_config
+from etcd.server import service
+from etcd.server.config import Initial
+from tls import certificate, pem_files, store
+from tls.ca import Authorities, Authority, Pair, Usage
 
 LOOPBACK = ("127.0.0.1", "localhost")
 
@@ -25,8 +28,8 @@ class Served:
 
     def __init__(self, cluster: etcd_cluster.Cluster) -> None:
         self.cluster = cluster
-        self.ours = authority.Authorities.create("etcd")
-        self.outside = authority.Authority.create("outside CA")
+        self.ours = Authorities.create("etcd")
+        self.outside = Authority.create("outside CA")
         self.disk = store.Store(cluster.folder / "unit", owner=None)
         root = cluster.folder / "unit"
         self._publish("peer", self.ours.peer.sign("etcd-0", LOOPBACK), self.ours.peer.ca)
@@ -41,38 +44,38 @@ class Served:
             gateway_tls=etcd_config.tls_files(etcd_config.GATEWAY, root),
             gateway=service.version() >= etcd_config.OWN_GATEWAY,
             initial_cluster=f"etcd-0={self.node.peer_url}",
-            initial=etcd_config.Initial.NEW,
+            initial=Initial.NEW,
             token="t-1",
         )
 
-    def _publish(self, name: str, pair: authority.Pair, ca: bytes) -> None:
+    def _publish(self, name: str, pair: Pair, ca: bytes) -> None:
         self.disk.publish(name, pair.cert, pair.key, ca)
 
     def believe(self, ca: bytes) -> None:
         """Clients of these authorities."""
-        self._publish("gateway", self.ours.client.sign("", (), authority.Usage.CLIENT), ca)
+        self._publish("gateway", self.ours.client.sign("", (), Usage.CLIENT), ca)
 
     def tls(self, name: str) -> pem_files.TLSFiles:
         return etcd_config.tls_files(name, self.cluster.folder / "unit")
 
-    def of(self, signer: authority.Authority, common_name: str) -> pem_files.TLSFiles:
+    def of(self, signer: Authority, common_name: str) -> pem_files.TLSFiles:
         """A client's files; it verifies the server as everybody does."""
         disk = store.Store(self.cluster.folder / f"{common_name}-{signer.fingerprint[:8]}", None)
-        pair = signer.sign(common_name, (), authority.Usage.CLIENT)
+        pair = signer.sign(common_name, (), Usage.CLIENT)
         both = certificate.bundle(self.ours.client.ca, self.outside.ca)
         disk.publish("client", pair.cert, pair.key, both)
         return etcd_config.tls_files("client", disk.path("client").parent)
 
-    def reach(self, tls: pem_files.TLSFiles) -> clients.Client:
-        made = clients.Client([self.node.client_url], tls, 3.0)
+    def reach(self, tls: pem_files.TLSFiles) -> Client:
+        made = Client([self.node.client_url], tls, 3.0)
         self.cluster.clients.append(made)
         return made
 
-    def start(self, **changes: object) -> clients.Client:
+    def start(self, **changes: object) -> Client:
         self.node.start(**changes)
         return self.await_served()
 
-    def await_served(self) -> clients.Client:
+    def await_served(self) -> Client:
         online = self.reach(self.of(self.ours.client, "root"))
         assert self.node.member
         self.node.member.await_healthy(online, lambda: None)
@@ -102,7 +105,7 @@ def served(cluster):
 def post(served: Served, tls: pem_files.TLSFiles, path: str, body: dict, **headers: str):
     """What the JSON gateway answers; no header but those that are named."""
     parts = urllib.parse.urlsplit(served.node.client_url)
-    context = gateway.context(tls.ca, tls.cert, tls.key)
+    context = http_gateway.context(tls.ca, tls.cert, tls.key)
     connection = http.client.HTTPSConnection(
         parts.hostname, parts.port, context=context, timeout=5
     )
@@ -145,9 +148,9 @@ def test_given_an_outside_authority_when_looked_at_then_the_charm_is_answered_an
 ):
     served.start()
     before = len(served.refusals())
-    monkeypatch.setattr(grpc_calls, "loaded", lambda: False)
+    monkeypatch.setattr(grpc_channel, "loaded", lambda: False)
     if service.version() >= etcd_config.OWN_GATEWAY:
-        monkeypatch.setattr(grpc_calls, "etcd3", lambda: pytest.fail("gRPC was needed"))
+        monkeypatch.setattr(grpc_channel, "etcd3", lambda: pytest.fail("gRPC was needed"))
     online = served.reach(served.of(served.ours.client, "root"))
     assert online.observe().members[0].healthy and online.health() > 0
     assert before == len(served.refusals()) == 0
@@ -175,7 +178,7 @@ def test_given_authentication_when_the_gateway_is_asked_then_it_is_nobody(served
 
 def test_given_the_gateway_off_when_closed_to_clients_then_units_are_answered_by_it(served):
     closed = etcd_config.closed_to_clients(served.node.config)
-    founder = served.ours.peer.sign("root", (), authority.Usage.CLIENT)
+    founder = served.ours.peer.sign("root", (), Usage.CLIENT)
     served._publish("founder", founder, served.ours.peer.ca)
     served.node.config = closed
     served.node.start()

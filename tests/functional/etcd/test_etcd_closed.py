@@ -11,12 +11,16 @@ import time
 import etcd_cluster
 import pytest
 
-from etcd import client as clients
-from etcd import config as etcd_config
-from etcd import gateway, service
-from etcd import snapshot as snapshots
+from etcd.client import api as client_api
+from etcd.client import http_gateway
+from etcd.client.api import Client
+from etcd.client.http_gateway import Gateway
+from etcd.offline import snapshot
+from etcd.server import config as etcd_config
+from etcd.server import service
 from support import waiting
-from tls import authority, pem_files, store
+from tls import pem_files, store
+from tls.ca import Authorities, Pair, Usage
 
 LOOPBACK = ("127.0.0.1",)
 REFUSED = r"alert (bad certificate|unknown ca)|alert certificate|reset by peer|EOF"
@@ -26,12 +30,12 @@ class Restored:
     """Three members restored from one snapshot, with the certificates that the charm makes."""
 
     def __init__(self, cluster: etcd_cluster.Cluster, bump: int = 0) -> None:
-        self.ours = authority.Authorities.create("etcd")
+        self.ours = Authorities.create("etcd")
         self.cluster = cluster
         self.nodes: list[etcd_cluster.Node] = []
         disk = store.Store(cluster.folder / "units", owner=None)
-        self._publish(disk, "founder", self.ours.peer.sign("root", (), authority.Usage.CLIENT))
-        self._publish(disk, "client", self.ours.client.sign("root", (), authority.Usage.CLIENT))
+        self._publish(disk, "founder", self.ours.peer.sign("root", (), Usage.CLIENT))
+        self._publish(disk, "client", self.ours.client.sign("root", (), Usage.CLIENT))
         self.founder = etcd_config.tls_files("founder", cluster.folder / "units")
         self.client = etcd_config.tls_files("client", cluster.folder / "units")
         taken = cluster.folder / "taken.db"
@@ -55,12 +59,12 @@ class Restored:
             cluster.nodes.append(node)
         listed = ",".join(f"{node.name}={node.peer_url}" for node in self.nodes)
         for node in self.nodes:
-            snapshots.restore(
+            snapshot.restore(
                 taken, node.data_dir, node.name, listed, "t-2", node.peer_url, bump=bump
             )
             node.config = dataclasses.replace(node.config, initial_cluster=listed, compare=False)
 
-    def _publish(self, disk: store.Store, name: str, pair: authority.Pair) -> None:
+    def _publish(self, disk: store.Store, name: str, pair: Pair) -> None:
         signer = self.ours.client if name in ("client", "server") else self.ours.peer
         disk.publish(name, pair.cert, pair.key, signer.ca)
 
@@ -71,12 +75,12 @@ class Restored:
         node.start()
         node.config = opened
 
-    def reach(self, tls: pem_files.TLSFiles, *nodes: etcd_cluster.Node) -> clients.Client:
-        made = clients.Client([n.client_url for n in nodes or self.nodes], tls, 3.0)
+    def reach(self, tls: pem_files.TLSFiles, *nodes: etcd_cluster.Node) -> Client:
+        made = Client([n.client_url for n in nodes or self.nodes], tls, 3.0)
         self.cluster.clients.append(made)
         return made
 
-    def await_members(self, tls: pem_files.TLSFiles, *nodes: etcd_cluster.Node) -> clients.Client:
+    def await_members(self, tls: pem_files.TLSFiles, *nodes: etcd_cluster.Node) -> Client:
         """A client of these members, by default of all, once they are healthy."""
         until = time.monotonic() + waiting.NEVER
         online = self.reach(tls, *nodes)
@@ -85,7 +89,7 @@ class Restored:
             try:
                 if all(m.healthy or m.name not in names for m in online.observe().members):
                     return online
-            except clients.errors.EtcdError:
+            except client_api.errors.EtcdError:
                 pass
             assert time.monotonic() < until, self.nodes[0].log.read_text()[-2000:]
             time.sleep(0.1)
@@ -168,8 +172,8 @@ def test_given_closed_members_when_clients_come_then_only_units_are_let_in_until
         "key-0",
         "before",
     ]
-    context = gateway.context(*dataclasses.astuple(restored.founder))
-    through = gateway.Gateway(restored.nodes[1].client_url, context)
+    context = http_gateway.context(*dataclasses.astuple(restored.founder))
+    through = Gateway(restored.nodes[1].client_url, context)
     told = through.ask("/v3/maintenance/status", {}, 3.0, need_leader=False)
     assert int(told["header"]["revision"]) == revision
     through.close()

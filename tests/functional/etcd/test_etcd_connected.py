@@ -11,10 +11,13 @@ import etcd_cluster
 import pytest
 
 import errors
-from cluster import view as views
-from etcd import config as etcd_config
-from etcd import connected, service
-from hook import tell
+from cluster.model import view
+from cluster.model.view import Etcd, Turn
+from etcd.client import connected
+from etcd.server import config as etcd_config
+from etcd.server import service
+from etcd.server.config import Initial
+from hook.reconcile import publish
 from support import waiting
 
 NAME = socket.gethostname()  # Go sends what goes to loopback by address past any proxy
@@ -30,7 +33,7 @@ def members(cluster):
         node.config = dataclasses.replace(node.config, advertise_peer_urls=(reached,))
     told = ",".join(f"{n.name}={n.config.advertise_peer_urls[0]}" for n in cluster.nodes)
     for node in cluster.nodes:
-        node.start(initial_cluster=told, token="t", initial=etcd_config.Initial.NEW)
+        node.start(initial_cluster=told, token="t", initial=Initial.NEW)
     cluster.await_healthy()
     return cluster
 
@@ -43,23 +46,23 @@ class Unit:
 
     def __init__(self, node, tls) -> None:
         self.local_url, self.tls_now = node.client_url, lambda: tls
-        self.me = views.Unit("etcd/2")
+        self.me = view.Unit("etcd/2")
         self.peers = self
-        self.others: tuple[views.Unit, ...] = ()
+        self.others: tuple[view.Unit, ...] = ()
 
-    def units(self) -> tuple[views.Unit, ...]:
+    def units(self) -> tuple[view.Unit, ...]:
         return (self.me, *self.others)
 
-    def turn(self) -> views.Turn:
-        return views.Turn(self.unit, self.restarted_in)
+    def turn(self) -> Turn:
+        return Turn(self.unit, self.restarted_in)
 
 
 def look(members, unit: Unit) -> bool:
     online = members.client(members.nodes[2])
     local = online.status(members.nodes[2].client_url)
     seen = online.observe(local)
-    etcd = views.Etcd(members=seen.members, local_id=local.member_id)
-    return tell._cut_off(unit, etcd)  # type: ignore[arg-type]
+    etcd = Etcd(members=seen.members, local_id=local.member_id)
+    return publish._cut_off(unit, etcd)  # type: ignore[arg-type]
 
 
 def test_given_a_proxy_around_a_member_when_it_restarts_then_its_turn_is_not_over(
@@ -67,7 +70,7 @@ def test_given_a_proxy_around_a_member_when_it_restarts_then_its_turn_is_not_ove
 ):
     node, unit = members.nodes[2], Unit(members.nodes[2], members.tls)
     assert not look(members, unit)
-    monkeypatch.setattr(tell, "DIAL_WAIT", 5.0)
+    monkeypatch.setattr(publish, "DIAL_WAIT", 5.0)
     node.stop()
     with monkeypatch.context() as poisoned:
         poisoned.setattr(service, "environment", lambda: {"HTTPS_PROXY": "http://127.0.0.1:9"})
@@ -77,13 +80,13 @@ def test_given_a_proxy_around_a_member_when_it_restarts_then_its_turn_is_not_ove
     assert connected.dialled(node.client_url, members.tls) == frozenset()
     listed = members.client(members.nodes[0]).members().members
     there = [m for m in listed if m.name != node.name]
-    unit.others = tuple(views.Unit("", member_id=m.id, peer_url=m.peer_urls[0]) for m in there)
+    unit.others = tuple(view.Unit("", member_id=m.id, peer_url=m.peer_urls[0]) for m in there)
     assert look(members, unit)
     elsewhere = "https://198.18.0.9:2380"  # where their own turns are to bring them
-    unit.others = tuple(views.Unit("", member_id=m.id, peer_url=elsewhere) for m in there)
+    unit.others = tuple(view.Unit("", member_id=m.id, peer_url=elsewhere) for m in there)
     assert not look(members, unit)
     unit.others = ()
-    unit.me = views.Unit("etcd/2", cut_off=True)
+    unit.me = view.Unit("etcd/2", cut_off=True)
     node.stop()
     node.start()
     members.await_healthy(nodes=[node])

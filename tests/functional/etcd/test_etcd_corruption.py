@@ -5,9 +5,11 @@ from __future__ import annotations
 import pytest
 
 import errors
-from cluster import view as views
-from etcd import corruption
-from etcd import failure as failures
+from cluster.model import view
+from cluster.model.view import Alarm
+from etcd.admin import hash_check
+from etcd.admin.hash_check import UndecidedError
+from etcd.server import exit_reason
 
 VALUE = b"a value that no other key has"
 
@@ -36,7 +38,7 @@ def alarmed(cluster, count: int, *rotten: int):
     online.put("kept", VALUE)
     for number in rotten:
         rot(cluster, cluster.nodes[number])
-    online.arm(views.UNNAMED)
+    online.arm(view.UNNAMED)
     return online
 
 
@@ -45,32 +47,32 @@ def test_given_one_member_with_other_keys_when_compared_then_it_is_named(cluster
     online = alarmed(cluster, 3, rotten)
     with pytest.raises(errors.CorruptError):
         online.put("more", "keys")
-    (wrong,) = corruption.compare(online)
+    (wrong,) = hash_check.compare(online)
     assert wrong.name == cluster.nodes[rotten].name
-    assert online.alarms() == (views.Alarm(wrong.id, "CORRUPT"),)
+    assert online.alarms() == (Alarm(wrong.id, "CORRUPT"),)
     assert [m.name for m in online.observe().members if m.corrupt] == [wrong.name]
 
 
 def test_given_members_that_agree_when_compared_then_clients_write_again(cluster):
     online = alarmed(cluster, 3)
-    assert corruption.compare(online) == ()
+    assert hash_check.compare(online) == ()
     assert online.alarms() == ()
     online.put("more", "keys")
 
 
 def test_given_one_against_one_when_compared_then_nobody_is_named(cluster):
     online = alarmed(cluster, 2, 1)
-    with pytest.raises(corruption.UndecidedError, match="no majority of them agrees"):
-        corruption.compare(online)
-    assert online.alarms() == (views.UNNAMED,)
+    with pytest.raises(UndecidedError, match="no majority of them agrees"):
+        hash_check.compare(online)
+    assert online.alarms() == (view.UNNAMED,)
 
 
 def test_given_a_member_that_is_silent_when_compared_then_it_is_not_trusted(cluster):
     online = alarmed(cluster, 3)
     cluster.nodes[2].stop()
-    with pytest.raises(corruption.UndecidedError, match="etcd-2 did not report"):
-        corruption.compare(online)
-    assert online.alarms() == (views.UNNAMED,)
+    with pytest.raises(UndecidedError, match="etcd-2 did not report"):
+        hash_check.compare(online)
+    assert online.alarms() == (view.UNNAMED,)
 
 
 @pytest.mark.parametrize(("rotten", "started", "differs"), [(0, 1, 1), (1, 1, 2)])
@@ -84,7 +86,7 @@ def test_given_other_keys_when_a_member_starts_then_it_tells_from_how_many_it_di
     rot(cluster, cluster.nodes[rotten])
     node = cluster.nodes[started]
     node.stop()
-    failure = failures.reason(node.start().wait_end())
+    failure = exit_reason.reason(node.start().wait_end())
     assert failure.differs == differs
     assert not failure.data_broken
     node.start(compare=False)

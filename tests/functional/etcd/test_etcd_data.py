@@ -14,18 +14,22 @@ import etcd_cluster
 import pytest
 
 import errors
-from cluster import generation as generations
-from cluster import revisions
-from etcd import bolt, data, disk_facts, etcdutl, grpc_calls, offline, service
-from etcd import config as etcd_config
-from etcd import failure as failures
-from etcd import salvage as salvages
-from etcd import snapshot as snapshots
-from etcd import stamp as stamps
-from etcd import wal as wals
+from cluster.analysis import revision_bump
+from cluster.model import generation
+from cluster.model.generation import Detail, Generation
+from etcd.client import grpc_channel
+from etcd.datadir import inspection
+from etcd.datadir.root import Root
+from etcd.datadir.stamp import Stamp
+from etcd.offline import etcdutl, integrity, salvage, snapshot
+from etcd.server import exit_reason, service
+from etcd.server.config import Initial
+from etcd.server.exit_reason import Failure, FailureKind
+from etcd.storage import bbolt
+from etcd.storage import wal as storage_wal
 from support import waiting
 
-BAD_WAL = failures.FailureKind.BAD_WAL
+BAD_WAL = FailureKind.BAD_WAL
 
 
 @pytest.fixture
@@ -47,7 +51,7 @@ def taken(cluster) -> pathlib.Path:
 def restarted(cluster, directory, token="t-2", at="again", **options):
     node = etcd_cluster.Node("etcd-0", cluster.folder / at, cluster.tls)
     cluster.nodes.append(node)
-    snapshots.restore(
+    snapshot.restore(
         directory, node.data_dir, "etcd-0", f"etcd-0={node.peer_url}", token, node.peer_url,
         **options,
     )  # fmt: skip
@@ -61,19 +65,19 @@ def test_given_writes_when_read_from_disk_then_facts_are_what_the_member_said(on
     status, revision = online.status(), online.revision()
     membership = online.members()
     one.nodes[0].stop()
-    facts = disk_facts.disk_facts(one.nodes[0].data_dir)
+    facts = inspection.disk_facts(one.nodes[0].data_dir)
     assert facts is not None
     assert facts.revision == revision
     assert facts.term >= status.raft_term and facts.index >= status.raft_index
     assert facts.index <= status.raft_index + 3
-    assert wals.member_ids(one.nodes[0].data_dir) == (
+    assert storage_wal.member_ids(one.nodes[0].data_dir) == (
         membership.members[0].id,
         membership.cluster_id,
     )
 
 
 def test_given_a_running_member_when_read_from_disk_then_it_does_not_mind(one):
-    facts = disk_facts.disk_facts(one.nodes[0].data_dir)
+    facts = inspection.disk_facts(one.nodes[0].data_dir)
     assert facts is not None and facts.index > 30
     one.client().put("still", "there")
 
@@ -81,12 +85,12 @@ def test_given_a_running_member_when_read_from_disk_then_it_does_not_mind(one):
 def test_given_a_torn_log_when_read_then_the_whole_records_count(one):
     one.nodes[0].stop(signal.SIGKILL)
     log = sorted((one.nodes[0].data_dir / "member" / "wal").glob("*.wal"))[-1]
-    before = disk_facts.disk_facts(one.nodes[0].data_dir)
+    before = inspection.disk_facts(one.nodes[0].data_dir)
     content = log.read_bytes()
     end = len(content.rstrip(b"\0"))
     with log.open("r+b") as file:
         file.truncate(end - 5)
-    after = disk_facts.disk_facts(one.nodes[0].data_dir)
+    after = inspection.disk_facts(one.nodes[0].data_dir)
     assert before is not None and after is not None
     assert before.index - 2 <= after.index <= before.index
 
@@ -99,20 +103,20 @@ def test_given_a_follower_behind_when_compared_then_the_other_disk_is_greater(cl
         online.put(f"{number}", "x")
     for node in cluster.nodes[:2]:
         node.stop()
-    facts = [disk_facts.disk_facts(node.data_dir) for node in cluster.nodes]
+    facts = [inspection.disk_facts(node.data_dir) for node in cluster.nodes]
     assert facts[2] < min(facts[0], facts[1])  # type: ignore[operator,type-var]
 
 
 def test_given_no_data_when_read_then_there_are_no_facts(tmp_path):
-    assert disk_facts.disk_facts(tmp_path) is None
-    assert wals.member_ids(tmp_path) is None
-    assert not disk_facts.has_data(tmp_path)
+    assert inspection.disk_facts(tmp_path) is None
+    assert storage_wal.member_ids(tmp_path) is None
+    assert not inspection.has_data(tmp_path)
 
 
 def test_given_a_snapshot_when_verified_then_it_tells_what_it_holds(one):
     online = one.client()
     download = online.snapshot(one.folder / "taken.db")
-    info = snapshots.verify(download.path)
+    info = snapshot.verify(download.path)
     assert (info.size, info.sha256) == (download.size, download.sha256)
     assert info.revision == online.revision() == 31
     assert info.hashed and not info.alarms and not info.auth_enabled
@@ -135,11 +139,11 @@ def test_given_a_snapshot_when_restored_then_a_new_cluster_holds_its_keys(one):
         online_at(restored, 1030)
     assert restored.put("after", "x") == 1032
     with pytest.raises(errors.TargetError, match="not empty"):
-        snapshots.restore(path, node.data_dir, "etcd-0", "etcd-0=https://127.0.0.1:1", "t", "x")
+        snapshot.restore(path, node.data_dir, "etcd-0", "etcd-0=https://127.0.0.1:1", "t", "x")
 
 
 def online_at(online, revision):
-    request = grpc_calls.messages().RangeRequest(key=b"key-01", revision=revision)
+    request = grpc_channel.messages().RangeRequest(key=b"key-01", revision=revision)
     return online._call("kvstub", "Range", request)
 
 
@@ -149,7 +153,7 @@ def test_given_two_restored_founders_when_started_then_they_are_one_cluster(one)
     one.nodes += founders
     listed = ",".join(f"{n.name}={n.peer_url}" for n in founders)
     for node in founders:
-        snapshots.restore(path, node.data_dir, node.name, listed, "t-9", node.peer_url)
+        snapshot.restore(path, node.data_dir, node.name, listed, "t-9", node.peer_url)
         node.start(initial_cluster=listed, token="t-9")
     one.await_healthy(nodes=founders)
     online = one.client(*founders)
@@ -179,45 +183,45 @@ def test_given_a_damaged_file_when_verified_then_one_sentence_says_how(one):
         return pathlib.Path(shutil.copy(good, one.folder / "bad.db"))
 
     with pytest.raises(errors.SnapshotError, match="no file"):
-        snapshots.verify(one.folder / "none")
+        snapshot.verify(one.folder / "none")
     with pytest.raises(errors.SnapshotError, match="not a file"):
-        snapshots.verify(one.folder)
+        snapshot.verify(one.folder)
     bad = copy()
     cut(bad, size - 10)
     with pytest.raises(errors.SnapshotError, match="truncated"):
-        snapshots.verify(bad)
+        snapshot.verify(bad)
     bad = copy()
     cut(bad, size // 2)
     with pytest.raises(errors.SnapshotError, match="truncated"):
-        snapshots.verify(bad)
+        snapshot.verify(bad)
     bad = copy()
     cut(bad, size - 32)
     with pytest.raises(errors.BadHashError, match="no hash"):
-        snapshots.verify(bad)
-    assert snapshots.verify(bad, allow_missing_hash=True).revision == 31
+        snapshot.verify(bad)
+    assert snapshot.verify(bad, allow_missing_hash=True).revision == 31
     bad = copy()
     flip(bad, size - 5000)
     with pytest.raises(errors.BadHashError, match="does not match"):
-        snapshots.verify(bad)
+        snapshot.verify(bad)
     bad.write_bytes(b"")
     with pytest.raises(errors.SnapshotError, match="empty"):
-        snapshots.verify(bad)
+        snapshot.verify(bad)
     bad.write_bytes(b"\x1f\x8b" + b"x" * 100)
     with pytest.raises(errors.ForeignFileError):
-        snapshots.verify(bad)
+        snapshot.verify(bad)
     bad.write_bytes(b"not a snapshot" * 4000)
     with pytest.raises(errors.ForeignFileError, match="not an etcd snapshot"):
-        snapshots.verify(bad)
+        snapshot.verify(bad)
     road = (
         r"taken from etcd 3\.\d.*but etcd 3\.3\.0 .*: before you restore it, attach etcd 3\.4\.45"
     )
     with pytest.raises(errors.SnapshotError, match=road):
-        snapshots.verify(good, (3, 3, 0))
+        snapshot.verify(good, (3, 3, 0))
 
 
 def test_given_any_damage_when_verified_then_nothing_but_our_errors_come_out(one, monkeypatch):
     good = taken(one).read_bytes()[:-32]
-    monkeypatch.setattr(snapshots, "_status", lambda _: {})
+    monkeypatch.setattr(snapshot, "_status", lambda _: {})
     dice = random.Random(7)
     bad = one.folder / "bad.db"
     for _ in range(400):
@@ -228,31 +232,31 @@ def test_given_any_damage_when_verified_then_nothing_but_our_errors_come_out(one
             del content[dice.randrange(len(content)) :]
         bad.write_bytes(content)
         with contextlib.suppress(errors.SnapshotError):
-            snapshots.verify(bad, allow_missing_hash=True)
+            snapshot.verify(bad, allow_missing_hash=True)
 
 
 def test_given_a_damaged_tree_when_verified_then_the_tool_finds_it(one):
     content = bytearray(taken(one).read_bytes()[:-32])
-    with bolt.File(one.folder / "taken.db") as file:
+    with bbolt.File(one.folder / "taken.db") as file:
         leaf = content.index(file.bucket(b"key") or b"none")
     content[leaf + 8 : leaf + 10] = b"\x10\x00"
     bad = one.folder / "bad.db"
     bad.write_bytes(content)
     with pytest.raises(errors.SnapshotError, match="damaged"):
-        snapshots.verify(bad, allow_missing_hash=True)
+        snapshot.verify(bad, allow_missing_hash=True)
 
 
 @pytest.mark.parametrize("allowed", [False, True])
 def test_given_a_database_copied_while_etcd_wrote_when_verified_then_no_leave_helps(one, allowed):
     content = bytearray(taken(one).read_bytes()[:-32])
-    with bolt.File(one.folder / "taken.db") as file:
+    with bbolt.File(one.folder / "taken.db") as file:
         root, size = file.meta.root, file.meta.page_size
     torn = one.folder / "torn.db"
     for page in (bytes(size), content[:size]):  # a page of another moment where the root was
         content[root * size : (root + 1) * size] = page
         torn.write_bytes(content)
         with pytest.raises(errors.BadHashError, match="copied while etcd wrote") as caught:
-            snapshots.verify(torn, allow_missing_hash=allowed)
+            snapshot.verify(torn, allow_missing_hash=allowed)
         assert "allow-missing-hash" not in str(caught.value)
 
 
@@ -260,8 +264,8 @@ def test_given_a_member_database_when_verified_then_it_needs_leave_and_restores(
     one.nodes[0].stop()
     copy = shutil.copy(one.nodes[0].data_dir / "member" / "snap" / "db", one.folder / "db")
     with pytest.raises(errors.BadHashError, match="copy of a member's database"):
-        snapshots.verify(pathlib.Path(copy))
-    info = snapshots.verify(pathlib.Path(copy), allow_missing_hash=True)
+        snapshot.verify(pathlib.Path(copy))
+    info = snapshot.verify(pathlib.Path(copy), allow_missing_hash=True)
     assert not info.hashed and info.revision == 31
     restored, _ = restarted(one, pathlib.Path(copy), skip_hash_check=True)
     assert restored.get("key-29").value == b"value-29"
@@ -274,9 +278,9 @@ def test_given_a_survivor_of_three_when_salvaged_then_all_it_acknowledged_is_the
         online.put(f"{number}", "x")
     for node in cluster.nodes:
         node.stop(signal.SIGKILL)
-    survivor = max(cluster.nodes, key=lambda n: disk_facts.disk_facts(n.data_dir))  # type: ignore[arg-type,return-value]
+    survivor = max(cluster.nodes, key=lambda n: inspection.disk_facts(n.data_dir))  # type: ignore[arg-type,return-value]
     before = sorted(p.stat().st_mtime_ns for p in survivor.data_dir.rglob("*"))
-    info = salvages.salvage(survivor.data_dir, cluster.folder / "work", timeout=30)
+    info = salvage.salvage(survivor.data_dir, cluster.folder / "work", timeout=30)
     assert sorted(p.stat().st_mtime_ns for p in survivor.data_dir.rglob("*")) == before
     assert info.revision == 51
     assert [p.name for p in (cluster.folder / "work").iterdir()] == ["salvage.db"]
@@ -290,9 +294,9 @@ def test_given_a_broken_survivor_when_salvaged_then_the_reason_is_told(one):
     database = one.nodes[0].data_dir / "member" / "snap" / "db"
     database.write_bytes(b"\0" * database.stat().st_size)
     with pytest.raises(errors.DataError, match="cannot be recovered from: its database"):
-        salvages.salvage(one.nodes[0].data_dir, one.folder / "work", timeout=30)
+        salvage.salvage(one.nodes[0].data_dir, one.folder / "work", timeout=30)
     with pytest.raises(errors.DataError, match="cannot be read"):
-        disk_facts.disk_facts(one.nodes[0].data_dir)
+        inspection.disk_facts(one.nodes[0].data_dir)
 
 
 def test_given_armed_alarms_when_snapshot_is_restored_then_they_are_seen_and_disarmed(cluster):
@@ -302,7 +306,7 @@ def test_given_armed_alarms_when_snapshot_is_restored_then_they_are_seen_and_dis
         for _ in range(40):
             online.put("big", b"x" * 1_000_000)
     path = taken(cluster)
-    assert snapshots.verify(path).alarms
+    assert snapshot.verify(path).alarms
     restored, _ = restarted(cluster, path)
     assert restored.alarms()
     restored.disarm()
@@ -311,7 +315,7 @@ def test_given_armed_alarms_when_snapshot_is_restored_then_they_are_seen_and_dis
 
 def test_given_etcds_files_when_read_then_the_bucket_reader_agrees_with_the_store(one):
     path = taken(one)
-    with bolt.File(path) as file:
+    with bbolt.File(path) as file:
         rows = list(file.items(file.bucket(b"key")))
         assert len(rows) == 30
         assert file.last(file.bucket(b"key")) == rows[-1]
@@ -329,12 +333,12 @@ def test_given_a_removed_member_when_it_ends_then_the_reason_is_known(cluster):
     joined.stop()
     online.remove(member.id)
     joined.start()
-    found = failures.reason(joined.wait_end())
-    assert found is not None and found.kind is failures.FailureKind.REMOVED
+    found = exit_reason.reason(joined.wait_end())
+    assert found is not None and found.kind is FailureKind.REMOVED
     listed = {m.id for m in online.members().members}
-    assert offline.confirms(found, joined.data_dir, listed)
-    assert not offline.confirms(found, joined.data_dir, listed | {member.id})
-    assert not offline.confirms(found, joined.data_dir, None)
+    assert integrity.confirms(found, joined.data_dir, listed)
+    assert not integrity.confirms(found, joined.data_dir, listed | {member.id})
+    assert not integrity.confirms(found, joined.data_dir, None)
 
 
 def test_given_broken_data_when_it_ends_then_each_reason_is_known(one):
@@ -344,30 +348,30 @@ def test_given_broken_data_when_it_ends_then_each_reason_is_known(one):
     good = wal.read_bytes()
     flip(wal, good.index(b"value-7"))
     failure = ended(node)
-    assert failure.kind is failures.FailureKind.BAD_WAL, failure
-    assert offline.confirms(failure, node.data_dir, None)
+    assert failure.kind is FailureKind.BAD_WAL, failure
+    assert integrity.confirms(failure, node.data_dir, None)
     wal.write_bytes(good)
-    assert not offline.confirms(failure, node.data_dir, None)
+    assert not integrity.confirms(failure, node.data_dir, None)
     node.log.write_text("")
     database = node.data_dir / "member" / "snap" / "db"
     good = database.read_bytes()
     database.write_bytes(b"\0" * 16384 + good[16384:])
     failure = ended(node)
-    assert failure.kind is failures.FailureKind.CORRUPT, failure
-    assert offline.confirms(failure, node.data_dir, None)
+    assert failure.kind is FailureKind.CORRUPT, failure
+    assert integrity.confirms(failure, node.data_dir, None)
     database.write_bytes(good)
-    assert not offline.confirms(failure, node.data_dir, None)
-    assert not offline.confirms(failures.Failure(BAD_WAL, "", last_index=2), node.data_dir, None)
-    _, last = wals.last_entry(node.data_dir)
-    assert offline.confirms(failures.Failure(BAD_WAL, "", last_index=last), node.data_dir, None)
+    assert not integrity.confirms(failure, node.data_dir, None)
+    assert not integrity.confirms(Failure(BAD_WAL, "", last_index=2), node.data_dir, None)
+    _, last = storage_wal.last_entry(node.data_dir)
+    assert integrity.confirms(Failure(BAD_WAL, "", last_index=last), node.data_dir, None)
 
 
 def test_given_a_bad_byte_anywhere_in_a_record_when_it_ends_then_the_log_is_to_blame(one):
     """Which words etcd dies with depends on the byte: the length, a tag, a type, a checksum."""
     node = one.nodes[0]
     node.stop()
-    (log,) = wals.logs(node.data_dir)
-    good, ends = log.read_bytes(), [0, *(record.end for record in wals.records(log))]
+    (log,) = storage_wal.logs(node.data_dir)
+    good, ends = log.read_bytes(), [0, *(record.end for record in storage_wal.records(log))]
     owner, entry = ends[1], ends[-8]  # the second record says whose log it is
     served = 0
     for at in (*range(owner + 8, owner + 16), *range(entry, entry + 24)):
@@ -377,9 +381,9 @@ def test_given_a_bad_byte_anywhere_in_a_record_when_it_ends_then_the_log_is_to_b
             node.stop()
             served += 1
         else:
-            failure = failures.reason(node.wait_end())
+            failure = exit_reason.reason(node.wait_end())
             assert failure is not None and failure.kind is BAD_WAL, (at, failure)
-            assert offline.confirms(failure, node.data_dir, None), (at, failure)
+            assert integrity.confirms(failure, node.data_dir, None), (at, failure)
         log.write_bytes(good)
         node.log.write_text("")
     assert served < 12  # where etcd takes the byte for an end that was written in part
@@ -395,12 +399,12 @@ def test_given_data_with_a_part_missing_when_looked_at_then_it_is_broken(cluster
         if number == 3:
             node.stop()
             old = (node.data_dir / "member" / "snap" / "db").read_bytes()
-            assert not offline.database_broken(node.data_dir)
+            assert not integrity.database_broken(node.data_dir)
             node.start()
             cluster.await_healthy()
     node.stop()
-    assert not offline.log_broken(node.data_dir) and not offline.database_broken(node.data_dir)
-    (log,) = wals.logs(node.data_dir)
+    assert not integrity.log_broken(node.data_dir) and not integrity.database_broken(node.data_dir)
+    (log,) = storage_wal.logs(node.data_dir)
     database = node.data_dir / "member" / "snap" / "db"
     if damage == "no log":
         log.unlink()
@@ -411,8 +415,8 @@ def test_given_data_with_a_part_missing_when_looked_at_then_it_is_broken(cluster
     else:
         database.write_bytes(old)
     of_log = damage in ("no log", "a gap")
-    assert offline.log_broken(node.data_dir) is of_log
-    assert offline.database_broken(node.data_dir) is not of_log
+    assert integrity.log_broken(node.data_dir) is of_log
+    assert integrity.database_broken(node.data_dir) is not of_log
 
 
 def test_given_a_stranger_with_a_crafted_name_when_etcd_ends_for_another_cause_then_it_is_ignored(
@@ -436,10 +440,10 @@ def test_given_a_stranger_with_a_crafted_name_when_etcd_ends_for_another_cause_t
             )
     eventually(lambda: all(name in node.log.read_text() for name in names))
     node.stop()
-    assert failures.reason(failures.lines(node.log.read_text())) is None
+    assert exit_reason.reason(exit_reason.lines(node.log.read_text())) is None
     node.tls.cert.write_text("nonsense")
     failure = ended(node)
-    assert failure.kind is failures.FailureKind.CERTIFICATE, failure
+    assert failure.kind is FailureKind.CERTIFICATE, failure
 
 
 def eventually(check) -> None:
@@ -454,11 +458,11 @@ def test_given_bad_certificates_when_it_ends_then_the_reason_is_known(one):
     node.stop()
     node.tls.cert.write_text("nonsense")
     failure = ended(node)
-    assert failure.kind is failures.FailureKind.CERTIFICATE, failure
+    assert failure.kind is FailureKind.CERTIFICATE, failure
     node.tls.cert.unlink()
     node.log.write_text("")
     failure = ended(node)
-    assert failure.kind is failures.FailureKind.CERTIFICATE, failure
+    assert failure.kind is FailureKind.CERTIFICATE, failure
 
 
 def test_given_a_used_port_when_it_ends_then_the_reason_is_known(one):
@@ -468,10 +472,10 @@ def test_given_a_used_port_when_it_ends_then_the_reason_is_known(one):
     other.start(
         listen_client_urls=taken_url,
         initial_cluster=f"other={other.peer_url}",
-        initial=etcd_config.Initial.NEW,
+        initial=Initial.NEW,
     )
-    found = failures.reason(other.wait_end())
-    assert found is not None and found.kind is failures.FailureKind.ADDRESS, found
+    found = exit_reason.reason(other.wait_end())
+    assert found is not None and found.kind is FailureKind.ADDRESS, found
 
 
 def test_given_a_wrong_member_list_when_joining_then_the_reason_is_known(one):
@@ -479,8 +483,8 @@ def test_given_a_wrong_member_list_when_joining_then_the_reason_is_known(one):
     other.start(
         initial_cluster=f"{other.name}={other.peer_url},etcd-0={one.nodes[0].peer_url}",
     )
-    found = failures.reason(other.wait_end())
-    assert found is not None and found.kind is failures.FailureKind.MISMATCH, found
+    found = exit_reason.reason(other.wait_end())
+    assert found is not None and found.kind is FailureKind.MISMATCH, found
 
 
 def serves(cluster: etcd_cluster.Cluster) -> bool:
@@ -493,10 +497,10 @@ def serves(cluster: etcd_cluster.Cluster) -> bool:
     return False
 
 
-def ended(node: etcd_cluster.Node) -> failures.Failure:
+def ended(node: etcd_cluster.Node) -> Failure:
     node.start()
     lines = node.wait_end()
-    found = failures.reason(lines)
+    found = exit_reason.reason(lines)
     assert found is not None, lines[-5:]
     return found
 
@@ -521,11 +525,9 @@ def test_given_a_tool_that_cannot_bump_when_restored_then_the_result_is_as_if_it
         node = etcd_cluster.Node("etcd-0", cluster.folder / f"r{attempt}", cluster.tls)
         cluster.nodes.append(node)
         listed = f"etcd-0={node.peer_url}"
-        snapshots.restore(
-            path, node.data_dir, "etcd-0", listed, "t", node.peer_url, bump=1_000_000
-        )
+        snapshot.restore(path, node.data_dir, "etcd-0", listed, "t", node.peer_url, bump=1_000_000)
         database = node.data_dir / "member" / "snap" / "db"
-        assert snapshots.verify(database, allow_missing_hash=True).revision == revision + 1_000_000
+        assert snapshot.verify(database, allow_missing_hash=True).revision == revision + 1_000_000
         node.start(initial_cluster=listed, token="t")
         cluster.await_healthy(nodes=[node])
         restored = cluster.client(node)
@@ -557,20 +559,18 @@ def watched(cluster, node, revision: int) -> str:
 
 def test_given_one_snapshot_restored_twice_when_watched_on_then_the_second_says_compacted(one):
     path = taken(one)
-    snapshotted = snapshots.verify(path).revision
-    begins = revisions.begin(snapshot=snapshotted, live=one.client().revision())
+    snapshotted = snapshot.verify(path).revision
+    begins = revision_bump.begin(snapshot=snapshotted, live=one.client().revision())
     first, node = restarted(one, path, bump=begins - snapshotted)
     assert first.revision() == begins
     newest = [first.put("key-00", f"of the first {number}") for number in range(3)][-1]
     assert newest == begins + 3
     node.stop()  # nobody asks it any more: its record and its disk know
 
-    record = generations.Generation(
-        2, "t-2", generations.Source.BACKUP, (), generations.Detail(high=begins)
-    )
-    facts = disk_facts.disk_facts(node.data_dir)
-    again = revisions.begin(snapshot=snapshotted, disks=[facts], record=record)
-    assert again > newest + revisions.MARGIN - 10
+    record = Generation(2, "t-2", generation.Source.BACKUP, (), Detail(high=begins))
+    facts = inspection.disk_facts(node.data_dir)
+    again = revision_bump.begin(snapshot=snapshotted, disks=[facts], record=record)
+    assert again > newest + revision_bump.MARGIN - 10
     second, node = restarted(one, path, token="t-3", at="third", bump=again - snapshotted)
     assert second.revision() == again
     second.put("key-00", "of the second")
@@ -581,8 +581,8 @@ def test_given_one_snapshot_restored_twice_when_watched_on_then_the_second_says_
 def test_given_the_last_revision_that_programs_tell_apart_when_restored_then_etcd_goes_on(one):
     path = taken(one)
     for attempt in range(2):  # once more, from a snapshot of that
-        before = snapshots.verify(path).revision
-        begins = revisions.LIMIT - (2 - attempt) * revisions.MARGIN
+        before = snapshot.verify(path).revision
+        begins = revision_bump.LIMIT - (2 - attempt) * revision_bump.MARGIN
         online, node = restarted(one, path, at=f"far-{attempt}", bump=begins - before)
         assert online.revision() == begins
         assert online.put("key-00", "after") == begins + 1
@@ -601,10 +601,10 @@ def test_given_a_member_that_was_refused_when_looked_at_then_it_holds_no_data_ye
 ):
     """etcd has made an empty database by the time that it learns of a changed list of members."""
     cluster.found(1)
-    root = data.Root(tmp_path / "root", owner=None)
+    root = Root(tmp_path / "root", owner=None)
     root.ensure()
-    stamp = stamps.Stamp("t-1", 1, None, "etcd-1")
-    node = cluster.node(initial=etcd_config.Initial.EXISTING)
+    stamp = Stamp("t-1", 1, None, "etcd-1")
+    node = cluster.node(initial=Initial.EXISTING)
     there = f"{cluster.nodes[0].name}={cluster.nodes[0].peer_url}"
     node.start(
         data_dir=root.new_current(stamp), initial_cluster=f"{there},etcd-1={node.peer_url}"
@@ -619,9 +619,9 @@ def test_given_a_database_that_lost_its_log_when_looked_at_then_it_is_data(clust
     cluster.found(1)
     cluster.client().put("kept", "value")
     cluster.nodes[0].stop()
-    root = data.Root(tmp_path / "root", owner=None)
+    root = Root(tmp_path / "root", owner=None)
     root.ensure()
-    place = root.new_current(stamps.Stamp("t-1", 1, None, "etcd-0")) / "member" / "snap"
+    place = root.new_current(Stamp("t-1", 1, None, "etcd-0")) / "member" / "snap"
     place.mkdir(parents=True)
     shutil.copy(cluster.nodes[0].data_dir / "member" / "snap" / "db", place)
     assert root.disk().token == "t-1"

@@ -12,14 +12,19 @@ import etcd_cluster
 import pytest
 
 import errors
-from cluster import stages
-from etcd import client as clients
-from etcd import config as etcd_config
-from etcd import data
-from etcd import stamp as stamps
-from keeper import fence
+from cluster.model import rotation_record
+from cluster.model.rotation_record import Stage
+from etcd.client.api import Client
+from etcd.datadir.root import Root
+from etcd.datadir.stamp import Stamp
+from etcd.server import config as etcd_config
+from etcd.server.config import Initial
+from keeper import fencing
+from keeper.fencing import Guard, Known
 from support import keeper_config, waiting
-from tls import authority, pem_files, served, store
+from tls import ca, generation_uri, pem_files, store
+from tls.ca import Authority
+from tls.generation_uri import Served
 
 TOKENS = ("0123456789abcdef", "fedcba9876543210")
 
@@ -44,21 +49,21 @@ class Members:
             nodes.append(node)
         initial = ",".join(f"{n.name}={n.peer_url}" for n in nodes)
         for node in nodes:
-            node.start(initial_cluster=initial, token=token, initial=etcd_config.Initial.NEW)
+            node.start(initial_cluster=initial, token=token, initial=Initial.NEW)
         self.cluster.await_healthy(nodes=nodes)
         return nodes
 
     def say(self, index: int, number: int, token: str) -> None:
-        uris = [served.Served.of(number, token).uri] if number else []
+        uris = [Served.of(number, token).uri] if number else []
         pair = self.ca.sign(f"etcd-{index}", ("127.0.0.1", "localhost"), uris=uris)
         chain = self.ca.with_links(pair.cert)
         self.disks[index].publish("peer", chain, pair.key, self.ca.ca)
 
-    def rotate(self, until: stages.Stage | None = None) -> None:
+    def rotate(self, until: Stage | None = None) -> None:
         """Replace the CA for certificates published from now on, up to a stage or completely."""
         stage = None
         while True:
-            self.ca = self.ca.rotated(stages.PEER, stage, "next peer CA", time.time())
+            self.ca = self.ca.rotated(rotation_record.PEER, stage, "next peer CA", time.time())
             stage = self.ca.rotation and self.ca.rotation.stage
             if stage is until:
                 return
@@ -69,19 +74,19 @@ class Members:
 
 @pytest.fixture
 def members(cluster, tmp_path) -> Members:
-    return Members(cluster, tmp_path, authority.Authority.create("peer CA"))
+    return Members(cluster, tmp_path, Authority.create("peer CA"))
 
 
 def test_given_three_members_that_name_a_generation_when_asked_then_each_says_it(members, cluster):
     nodes = members.found(3, 1, TOKENS[0])
     online = cluster.client()
     assert len(online.members().members) == 3
-    first = served.Served.of(1, TOKENS[0])
+    first = Served.of(1, TOKENS[0])
     urls = [node.peer_url for node in nodes]
-    assert served.ask_all(urls, members.peer(0)) == dict.fromkeys(urls, first)
+    assert generation_uri.ask_all(urls, members.peer(0)) == dict.fromkeys(urls, first)
     # Re-issued under the running etcd; members go on talking to each other.
     members.say(2, 2, TOKENS[1])
-    assert served.ask_all([urls[2]], members.peer(0)) == {urls[2]: served.Served.of(2, TOKENS[1])}
+    assert generation_uri.ask_all([urls[2]], members.peer(0)) == {urls[2]: Served.of(2, TOKENS[1])}
     nodes[1].stop()
     nodes[1].start()
     cluster.await_healthy()
@@ -109,10 +114,10 @@ def test_old_majority_stops_for_later_generation(members, cluster, tmp_path, rot
     survivor = old[0].peer_url
     guards, roots = [], {}
     for index in (1, 2):
-        root = data.Root(tmp_path / f"root-{index}", owner=None)
-        root.new_current(stamps.Stamp(TOKENS[0], 1, None, f"etcd-{index}"))
+        root = Root(tmp_path / f"root-{index}", owner=None)
+        root.new_current(Stamp(TOKENS[0], 1, None, f"etcd-{index}"))
         others = {n.peer_url: n.name for n in old if n is not old[index]}
-        known = fence.Known(str(tmp_path), str(root.path), others, {})
+        known = Known(str(tmp_path), str(root.path), others, {})
         told, config = tmp_path / f"fence-{index}.json", tmp_path / f"keeper-{index}.json"
         told.write_text(known.to_json())
         tls = cluster.tls
@@ -121,12 +126,12 @@ def test_old_majority_stops_for_later_generation(members, cluster, tmp_path, rot
         )
         node = old[index]
         guards.append(
-            fence.Guard(lambda: None, told, config, members.peer(index),
+            Guard(lambda: None, told, config, members.peer(index),
                         lambda n=node: n.process is not None, node.stop)
         )  # fmt: skip
         roots[index] = root
     until = time.monotonic() + waiting.NEVER
-    while any(guard.look() != fence.CALM for guard in guards):
+    while any(guard.look() != fencing.CALM for guard in guards):
         assert time.monotonic() < until, "all take part"
         time.sleep(0.2)
     assert all(node.process for node in old)
@@ -137,9 +142,7 @@ def test_old_majority_stops_for_later_generation(members, cluster, tmp_path, rot
     members.say(0, 2, TOKENS[1])
     new = dataclasses.replace(old[0].config, data_dir=tmp_path / "new")
     old[0].config = new
-    old[0].start(
-        initial_cluster=f"etcd-0={survivor}", token=TOKENS[1], initial=etcd_config.Initial.NEW
-    )
+    old[0].start(initial_cluster=f"etcd-0={survivor}", token=TOKENS[1], initial=Initial.NEW)
     cluster.await_healthy(nodes=[old[0]])
     until = time.monotonic() + waiting.NEVER
     while any(old[index].process for index in (1, 2)):
@@ -160,35 +163,35 @@ def test_given_a_stranger_when_it_serves_a_later_generation_then_nobody_believes
     members, cluster, tmp_path
 ):
     members.found(1, 1, TOKENS[0])
-    other = Members(cluster, tmp_path / "other", authority.Authority.create("another peer CA"))
+    other = Members(cluster, tmp_path / "other", Authority.create("another peer CA"))
     (stranger,) = other.found(1, 9, TOKENS[1])
-    assert served.ask_all([stranger.peer_url], members.peer(0)) == {}
+    assert generation_uri.ask_all([stranger.peer_url], members.peer(0)) == {}
 
 
 def test_members_with_links_form_cluster_and_reject_old_ca(members, cluster):
     """Cover the longest chain, and the stage in which two trusted CAs share one name."""
     members.rotate()
     oldest_linked = members.ca
-    for _ in range(authority.MAX_LINKS - 1):
+    for _ in range(ca.MAX_LINKS - 1):
         members.rotate()
-    members.rotate(until=stages.Stage.SHOW)
+    members.rotate(until=Stage.SHOW)
     nodes = members.found(2, 1, TOKENS[0])
     urls = [node.peer_url for node in nodes]
-    assert len(served.ask_all(urls, members.peer(0))) == 2
+    assert len(generation_uri.ask_all(urls, members.peer(0))) == 2
     assert not [error for node in nodes for error in _refused_handshakes(node)]
 
     # While client access is blocked, the client port presents the same chain to the charm.
     nodes[1].stop()
     nodes[1].config = etcd_config.closed_to_clients(nodes[1].config)
     nodes[1].start()
-    with clients.Client([nodes[1].client_url], nodes[0].config.peer_tls) as online:
+    with Client([nodes[1].client_url], nodes[0].config.peer_tls) as online:
         _wait_until(lambda: _responds(online))
 
     # The holder of a retired CA's key can neither fence the members nor connect to them.
     retired = Members(cluster, members.folder / "retired", oldest_linked)
     (old,) = retired.found(1, 9, TOKENS[1])
-    assert served.ask_all([old.peer_url], members.peer(0)) == {}
-    assert served.ask_all(urls[:1], retired.peer(0)) == {urls[0]: served.Served.of(1, TOKENS[0])}
+    assert generation_uri.ask_all([old.peer_url], members.peer(0)) == {}
+    assert generation_uri.ask_all(urls[:1], retired.peer(0)) == {urls[0]: Served.of(1, TOKENS[0])}
     _wait_until(lambda: _refused_handshakes(nodes[0]))
 
 
@@ -199,7 +202,7 @@ def _wait_until(condition) -> None:
         time.sleep(0.1)
 
 
-def _responds(online: clients.Client) -> bool:
+def _responds(online: Client) -> bool:
     try:
         return online.revision() >= 1
     except errors.EtcdError:

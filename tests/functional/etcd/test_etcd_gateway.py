@@ -11,16 +11,18 @@ import time
 import pytest
 
 import errors
-from etcd import client as clients
-from etcd import election, grpc_calls, service
+from etcd.client import api as client_api
+from etcd.client import election, grpc_channel
+from etcd.client.api import Client
+from etcd.server import service
 
-SOURCES = pathlib.Path(clients.__file__).resolve().parent.parent
+SOURCES = pathlib.Path(client_api.__file__).resolve().parent.parent
 
 
 @pytest.fixture
 def light(monkeypatch):
     """Clients that have not loaded gRPC."""
-    monkeypatch.setattr(grpc_calls, "loaded", lambda: False)
+    monkeypatch.setattr(grpc_channel, "loaded", lambda: False)
 
 
 @pytest.fixture
@@ -30,10 +32,10 @@ def no_grpc(light, monkeypatch):
     def refuse():
         raise AssertionError("gRPC was needed")
 
-    monkeypatch.setattr(grpc_calls, "etcd3", refuse)
+    monkeypatch.setattr(grpc_channel, "etcd3", refuse)
 
 
-def seen(online: clients.Client) -> tuple:
+def seen(online: Client) -> tuple:
     """All that a look tells, but for what changes with every request."""
     membership, status = online.observe(), online.status()
     assert all(m.healthy and m.raft_index for m in membership.members)
@@ -58,8 +60,8 @@ def test_given_a_healthy_cluster_when_looked_at_both_ways_then_the_answers_agree
     while before is None or seen(heavy) != before:  # etcd commits, and sets the cluster's version
         before = seen(heavy)
         with monkeypatch.context() as without:
-            without.setattr(grpc_calls, "loaded", lambda: False)
-            without.setattr(grpc_calls, "etcd3", lambda: pytest.fail("gRPC was needed"))
+            without.setattr(grpc_channel, "loaded", lambda: False)
+            without.setattr(grpc_channel, "etcd3", lambda: pytest.fail("gRPC was needed"))
             found = seen(light)
             assert light.health() > 0
     assert found == before
@@ -151,7 +153,8 @@ def test_given_a_hook_that_only_looks_when_it_ends_then_grpc_was_never_imported(
     cluster.found(1, gateway=True)
     code = (
         "import sys, pathlib\n"
-        "from etcd import client, cluster_health\n"
+        "from etcd.client import api as client\n"
+        "from etcd.admin import health as cluster_health\n"
         "from tls import pem_files\n"
         "tls = pem_files.TLSFiles(*map(pathlib.Path, sys.argv[2:5]))\n"
         "with client.Client([sys.argv[1]], tls) as online:\n"

@@ -14,7 +14,8 @@ import etcd_cluster
 import pytest
 
 from backup import keeper_files
-from keeper import alarms, metrics
+from keeper import metrics
+from keeper.monitor import Sight, Watch
 from relations import cos
 from support import keeper_config
 
@@ -68,9 +69,9 @@ def serve(cluster, folder) -> metrics.Exporter:
     )
     path = folder / "keeper.json"
     path.write_text(config.to_json())
-    watched = alarms.Watch(lambda: None, path)
+    watched = Watch(lambda: None, path)
 
-    def sight() -> alarms.Sight | None:
+    def sight() -> Sight | None:
         watched.look()
         return watched.sight
 

@@ -10,8 +10,9 @@ import pytest
 import recorded_history
 
 import errors
-from etcd import grpc_calls, kv_hash, moment
-from etcd import snapshot as snapshots
+from etcd.changelog import kv_hash, replay
+from etcd.client import grpc_channel
+from etcd.offline import snapshot
 
 MOMENTS = int(os.environ.get("MOMENTS", "3"))
 """How many moments are restored, each by both ways: more in a long run."""
@@ -47,9 +48,9 @@ def made(history, state, forward: bool):
     shutil.copyfile(base.path, path)
     options = {"leases": lambda _: history.leases}
     if forward:
-        moment.roll_forward(path, history.segments, state.revision, history.cluster_id, **options)
+        replay.roll_forward(path, history.segments, state.revision, history.cluster_id, **options)
     else:
-        moment.cut(path, state.revision, **options)
+        replay.cut(path, state.revision, **options)
     return path
 
 
@@ -58,7 +59,7 @@ def served(cluster, path, number: int) -> tuple[etcd_cluster.Node, object]:
     node = etcd_cluster.Node(f"again-{number}", cluster.folder / f"again-{number}", cluster.tls)
     cluster.nodes.append(node)
     initial = f"{node.name}={node.peer_url}"
-    snapshots.restore(path, node.data_dir, node.name, initial, f"t-{number}", node.peer_url)
+    snapshot.restore(path, node.data_dir, node.name, initial, f"t-{number}", node.peer_url)
     node.start(initial_cluster=initial, token=f"t-{number}")
     cluster.await_healthy(nodes=[node])
     return node, cluster.client(node)
@@ -74,7 +75,7 @@ def test_given_random_writes_when_any_moment_is_restored_then_it_is_what_etcd_he
         for forward in (False, True):
             path = made(history, state, forward)
             count += 1
-            info = snapshots.verify(path)
+            info = snapshot.verify(path)
             assert (info.revision, info.auth_enabled) == (state.revision, state.auth)
             assert info.hashed and not info.alarms
             node, online = served(cluster, path, count)
@@ -97,7 +98,7 @@ def check(cluster, online, node, history, state, older) -> None:
             assert recorded_history.state(online, older.revision).keys == older.keys
         except errors.CompactedError:
             assert any(base.compacted > older.revision for base in history.bases)
-    rpc = grpc_calls.messages()
+    rpc = grpc_channel.messages()
     for lease in leases:
         if history.leases[lease] == recorded_history.SHORT:
             continue  # it may have ended again

@@ -10,29 +10,37 @@ import urllib.parse
 
 import pytest
 
-from etcd import config as etcd_config
-from etcd import gateway
-from hook import config as configs
+from etcd.client import http_gateway
+from etcd.server import config as etcd_config
+from hook.context import settings as charm_settings
 
 NUMBERS = {
-    "max_request_bytes": configs.RANGES["max-request-bytes"],
-    "max_txn_ops": configs.RANGES["max-txn-ops"],
-    "snapshot_count": configs.RANGES["snapshot-count"],
-    "quota_bytes": configs.RANGES["quota-backend-bytes"],
-    "watch_progress": configs.PROGRESS,
+    "max_request_bytes": charm_settings.RANGES["max-request-bytes"],
+    "max_txn_ops": charm_settings.RANGES["max-txn-ops"],
+    "snapshot_count": charm_settings.RANGES["snapshot-count"],
+    "quota_bytes": charm_settings.RANGES["quota-backend-bytes"],
+    "watch_progress": charm_settings.PROGRESS,
 }
 LOW, HIGH = ({name: bounds[n] for name, bounds in NUMBERS.items()} for n in (0, 1))
-LONGEST = configs.LONGEST_HISTORY // 3600
+LONGEST = charm_settings.LONGEST_HISTORY // 3600
 MOST = {"auto_compaction_mode": "revision"}
-MOST["auto_compaction_retention"] = str(configs.MOST_REVISIONS)
+MOST["auto_compaction_retention"] = str(charm_settings.MOST_REVISIONS)
 BOUNDS = {
-    "low": {**LOW, "log_level": configs.LOG_LEVELS[0], "heartbeat_ms": 10, "election_ms": 50},
+    "low": {
+        **LOW,
+        "log_level": charm_settings.LOG_LEVELS[0],
+        "heartbeat_ms": 10,
+        "election_ms": 50,
+    },
     "high": {
         **HIGH,
-        "log_level": configs.LOG_LEVELS[-1],
+        "log_level": charm_settings.LOG_LEVELS[-1],
         "auto_compaction_retention": f"{LONGEST}h",
     },
-    "hours": {"log_level": configs.LOG_LEVELS[1], "auto_compaction_retention": str(LONGEST)},
+    "hours": {
+        "log_level": charm_settings.LOG_LEVELS[1],
+        "auto_compaction_retention": str(LONGEST),
+    },
     "revisions": MOST,
 }
 
@@ -46,7 +54,7 @@ def test_given_an_idle_watch_when_it_asks_for_progress_then_told_within_the_inte
     cluster.found(1, watch_progress=1, gateway=True)
     node = cluster.nodes[0]
     at = urllib.parse.urlsplit(node.client_url)
-    tls = gateway.context(cluster.tls.ca, cluster.tls.cert, cluster.tls.key)
+    tls = http_gateway.context(cluster.tls.ca, cluster.tls.cert, cluster.tls.key)
     connection = http.client.HTTPSConnection(at.hostname, at.port, timeout=10, context=tls)
     wanted = {"key": base64.b64encode(b"nothing").decode(), "progress_notify": True}
     connection.request("POST", "/v3/watch", json.dumps({"create_request": wanted}))

@@ -17,16 +17,19 @@ import other_user
 import pytest
 
 import errors
-from etcd import config as etcd_config
-from etcd import data, disk_facts, rehearsal, service
-from etcd import salvage as salvages
-from etcd import stamp as stamps
+from etcd.datadir import inspection, stamp
+from etcd.datadir.root import Root
+from etcd.datadir.stamp import Stamp
+from etcd.offline import salvage
+from etcd.release import dry_run
+from etcd.server import config as etcd_config
+from etcd.server import service
 from machine import files, processes
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
 
-ONE = stamps.Stamp("a" * 32, 1, 77, "etcd-0")
-TWO = stamps.Stamp("b" * 32, 2, None, "etcd-0")
+ONE = Stamp("a" * 32, 1, 77, "etcd-0")
+TWO = Stamp("b" * 32, 2, None, "etcd-0")
 
 
 @pytest.fixture
@@ -56,7 +59,7 @@ def secret(at):
 
 @pytest.fixture
 def root(at):
-    made = data.Root(at / "etcd", owner=other_user.NAME)
+    made = Root(at / "etcd", owner=other_user.NAME)
     made.ensure()
     return made
 
@@ -108,14 +111,14 @@ def test_given_etcds_user_when_it_plants_a_link_then_it_may_not(root, secret, na
         assert other_user.run("mv", each, f"{each}.away") is None
 
 
-def former(at: pathlib.Path) -> data.Root:
+def former(at: pathlib.Path) -> Root:
     """A data root as earlier revisions left it: etcd's, with all that is in it."""
     path = at / "former"
     for folder in ("current/etcd", "kept/20260101T000000.000000Z-g1-cccccccc/etcd"):
         (path / folder).mkdir(parents=True)
         (path / folder / "file").write_text("data")
         (path / folder).parent.joinpath("stamp.json").write_text(ONE.to_json())
-    for mark in (disk_facts.CLOSED, stamps.FENCED):  # a full disk takes no content
+    for mark in (inspection.CLOSED, stamp.FENCED):  # a full disk takes no content
         (path / "current" / mark).touch()
     (path / "prepared" / TWO.token / "etcd").mkdir(parents=True)
     (path / "prepared" / TWO.token / "stamp.json").write_text(TWO.to_json())
@@ -123,7 +126,7 @@ def former(at: pathlib.Path) -> data.Root:
         for each in (folder, *(os.path.join(folder, name) for name in (*folders, *names))):
             os.chown(each, other_user.UID, other_user.UID)
         os.chmod(folder, 0o700)
-    return data.Root(path, owner=other_user.NAME)
+    return Root(path, owner=other_user.NAME)
 
 
 def test_given_a_root_of_an_earlier_revision_when_guarded_then_it_is_taken_and_all_is_there(at):
@@ -135,11 +138,11 @@ def test_given_a_root_of_an_earlier_revision_when_guarded_then_it_is_taken_and_a
         ".": (0, 0o710),
         "etcd": (other_user.UID, 0o700),
         "stamp.json": (0, 0o600),
-        disk_facts.CLOSED: (0, 0o600),
-        stamps.FENCED: (0, 0o600),
+        inspection.CLOSED: (0, 0o600),
+        stamp.FENCED: (0, 0o600),
     }
     assert root.stamp() == ONE and root.prepared() == (TWO.token,)
-    assert root.is_closed() and (root.current / stamps.FENCED).read_text() == ""
+    assert root.is_closed() and (root.current / stamp.FENCED).read_text() == ""
     (kept,) = root.kept()
     assert kept.stamp == ONE and (kept.path / "etcd" / "file").read_text() == "data"
     assert other_user.run("cat", root.etcd_dir / "file") == "data"
@@ -201,7 +204,7 @@ def test_given_a_plant_among_etcds_files_when_moved_to_storage_then_refused(
 ):
     plant(kind, secret, begun(root) / "planted")
     with pytest.raises(errors.DataError, match="planted is a link or a special file"):
-        root.copy_to(data.Root(at / "storage", owner=other_user.NAME))
+        root.copy_to(Root(at / "storage", owner=other_user.NAME))
     assert root.stamp() == ONE and not (at / "storage" / "current").exists()
 
 
@@ -237,9 +240,9 @@ def test_given_a_plant_on_a_survivors_disk_when_salvaged_then_refused(
     at, root, secret, kind, monkeypatch
 ):
     plant(kind, secret, begun(root) / "planted")
-    monkeypatch.setattr(disk_facts, "has_data", lambda _: True)
+    monkeypatch.setattr(inspection, "has_data", lambda _: True)
     with pytest.raises(errors.DataError, match="planted is a link or a special file"):
-        salvages.salvage(root.etcd_dir, at / "work")
+        salvage.salvage(root.etcd_dir, at / "work")
     assert list((at / "work").iterdir()) == []
 
 
@@ -257,14 +260,14 @@ def test_given_a_copy_of_a_members_data_when_etcd_runs_on_it_then_as_a_user_with
     begun(root)
     if what == "salvage":
         monkeypatch.setattr(service, "binary", lambda _: program)
-        monkeypatch.setattr(disk_facts, "has_data", lambda _: True)
-        monkeypatch.setattr(salvages.wals, "commit_tail", lambda _: 0)
+        monkeypatch.setattr(inspection, "has_data", lambda _: True)
+        monkeypatch.setattr(salvage.wal, "commit_tail", lambda _: 0)
         with pytest.raises(errors.DataError, match=ends):
-            salvages.salvage(root.etcd_dir, at / "work")
+            salvage.salvage(root.etcd_dir, at / "work")
         return
-    monkeypatch.setattr(rehearsal, "_copy", lambda _, __, data, ___: data.mkdir())
+    monkeypatch.setattr(dry_run, "_copy", lambda _, __, data, ___: data.mkdir())
     config = etcd_config.Config("etcd-0", root.etcd_dir, (3, 6, 16), (), (), (), ())
-    assert rehearsal.why_not(program, config, at / "taken.db", at / "work") == ends
+    assert dry_run.why_not(program, config, at / "taken.db", at / "work") == ends
 
 
 @pytest.mark.parametrize("kind", PLANTS)

@@ -11,8 +11,10 @@ import urllib.request
 import etcd_cluster
 import pytest
 
-from etcd import config as etcd_config
-from etcd import downgrade, gateway, grpc_calls, rehearsal, responses, service
+from etcd.client import grpc_channel, http_gateway, responses
+from etcd.release import downgrade, dry_run
+from etcd.server import config as etcd_config
+from etcd.server import service
 from support import waiting
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
@@ -34,7 +36,7 @@ def tried(cluster: etcd_cluster.Cluster, program: pathlib.Path, folder: pathlib.
     online.snapshot(taken, node.client_url)
     config = dataclasses.replace(node.config, version=service.version(program))
     try:
-        return rehearsal.why_not(program, config, taken, folder / "rehearsal")
+        return dry_run.why_not(program, config, taken, folder / "rehearsal")
     finally:
         assert not (folder / "rehearsal").exists()
         online.health()  # nobody noticed
@@ -56,14 +58,14 @@ def test_given_raft_snapshots_since_the_database_was_taken_when_tried_then_it_ru
     for number in range(25):
         online.put(f"key-{number}", "value")
     online.snapshot(taken, node.client_url)
-    before = rehearsal.newest_snapshot(node.data_dir)
+    before = dry_run.newest_snapshot(node.data_dir)
     for number in range(15):
         online.put(f"key-{number}", "newer")
     until = time.monotonic() + waiting.NEVER
-    while rehearsal.newest_snapshot(node.data_dir) == before:
+    while dry_run.newest_snapshot(node.data_dir) == before:
         assert time.monotonic() < until
         time.sleep(0.1)
-    assert rehearsal.why_not(etcd / "etcd", node.config, taken, tmp_path / "rehearsal") == ""
+    assert dry_run.why_not(etcd / "etcd", node.config, taken, tmp_path / "rehearsal") == ""
 
 
 @pytest.mark.parametrize(
@@ -125,17 +127,17 @@ def test_given_promoted_learners_of_an_early_patch_when_3_6_is_tried_then_the_da
         online = cluster.client(cluster.nodes[0])
         online.snapshot(tmp_path / "before.db", cluster.nodes[0].client_url)
         members = online.members().members
-        wrong = rehearsal.misread(tmp_path / "before.db", members)
+        wrong = dry_run.misread(tmp_path / "before.db", members)
         assert wrong == ["etcd-1 as a learner", "etcd-2 as a learner"]
         restarted(monkeypatch, cluster, release((3, 5)))
         online.snapshot(tmp_path / "after.db", cluster.nodes[0].client_url)
-        assert rehearsal.misread(tmp_path / "after.db", members) == []
+        assert dry_run.misread(tmp_path / "after.db", members) == []
         last = cluster.client(cluster.nodes[2])  # it had the early patch when the others started
         last.snapshot(tmp_path / "last.db")
-        assert rehearsal.misread(tmp_path / "last.db", members) == ["etcd-1 as a learner"]
+        assert dry_run.misread(tmp_path / "last.db", members) == ["etcd-1 as a learner"]
         last.rewrite_voters()
         last.snapshot(tmp_path / "last.db")
-        assert rehearsal.misread(tmp_path / "last.db", members) == []
+        assert dry_run.misread(tmp_path / "last.db", members) == []
         assert last.members().members == members
 
 
@@ -153,9 +155,9 @@ def test_given_entries_of_3_5_in_the_log_when_3_7_is_tried_then_3_6_has_to_snaps
         taken, program = tmp_path / "taken.db", release((3, 7)) / "etcd"
         online.snapshot(taken, node.client_url)
         config = dataclasses.replace(node.config, version=service.version(program))
-        alone = rehearsal.why_not(program, config, taken, tmp_path / "rehearsal")
+        alone = dry_run.why_not(program, config, taken, tmp_path / "rehearsal")
         assert "unmarshal should never fail" in alone
-        assert not rehearsal.why_not(program, config, taken, tmp_path / "rehearsal", node.config)
+        assert not dry_run.why_not(program, config, taken, tmp_path / "rehearsal", node.config)
 
 
 @pytest.mark.parametrize(("runs", "to"), [((3, 6), (3, 5)), ((3, 7), (3, 6))])
@@ -173,13 +175,15 @@ def test_given_a_quiet_cluster_when_its_stores_are_lowered_then_the_earlier_vers
         taken, program = tmp_path / "taken.db", release(to) / "etcd"
         online.snapshot(taken, node.client_url)
         config = dataclasses.replace(node.config, version=service.version(program))
-        assert not rehearsal.why_not(program, config, taken, tmp_path / "rehearsal", node.config)
+        assert not dry_run.why_not(program, config, taken, tmp_path / "rehearsal", node.config)
 
         lowered = f"{to[0]}.{to[1]}.0"
         assert not any(member.downgrading for member in online.observe().members)
         assert downgrade.lower(cluster.client, lowered, 120)
         assert all(member.downgrading for member in online.observe().members)
-        by_grpc = online._call("maintenancestub", "Status", grpc_calls.messages().StatusRequest())
+        by_grpc = online._call(
+            "maintenancestub", "Status", grpc_channel.messages().StatusRequest()
+        )
         assert responses.status_facts(by_grpc)["downgradeInfo"]["enabled"]
         downgrade.cancel(online)
         downgrade.cancel(online)
@@ -210,10 +214,10 @@ def test_given_keys_of_the_v2_store_when_3_6_is_tried_then_it_is_refused(
         with monkeypatch.context() as by_hand:
             by_hand.setattr(etcd_config, "render", lambda *a: f"{render(*a)}enable-v2: true\n")
             (node,) = cluster.found(1).nodes
-        tls = gateway.context(cluster.tls.ca, cluster.tls.cert, cluster.tls.key)
+        tls = http_gateway.context(cluster.tls.ca, cluster.tls.cert, cluster.tls.key)
         put = urllib.request.Request(f"{node.client_url}/v2/keys/old", b"value=1", method="PUT")
         urllib.request.urlopen(put, context=tls, timeout=waiting.NEVER).close()
         taken, program = tmp_path / "taken.db", release((3, 6)) / "etcd"
         cluster.client().snapshot(taken, node.client_url)
         config = dataclasses.replace(node.config, version=service.version(program))
-        assert "v2" in rehearsal.why_not(program, config, taken, tmp_path / "rehearsal")
+        assert "v2" in dry_run.why_not(program, config, taken, tmp_path / "rehearsal")

@@ -13,10 +13,11 @@ from typing import TYPE_CHECKING
 import pytest
 
 import errors
-from etcd import client as clients
-from etcd import config as etcd_config
+from etcd.client.api import Client
+from etcd.server.config import Initial
 from support import waiting
-from tls import authority, certificate, pem_files, revocation, served, store
+from tls import certificate, generation_uri, pem_files, revocation, store
+from tls.ca import Authority, Usage
 
 if TYPE_CHECKING:
     import pathlib
@@ -27,13 +28,9 @@ class Trust:
     """An authority, what it signed, and the list."""
 
     folder: pathlib.Path
-    signer: authority.Authority = dataclasses.field(
-        default_factory=lambda: authority.Authority.create("CA")
-    )
+    signer: Authority = dataclasses.field(default_factory=lambda: Authority.create("CA"))
 
-    def issue(
-        self, name: str, usage: authority.Usage = authority.Usage.BOTH
-    ) -> pem_files.TLSFiles:
+    def issue(self, name: str, usage: Usage = Usage.BOTH) -> pem_files.TLSFiles:
         pair = self.signer.sign(name, ("127.0.0.1", "localhost"), usage)
         disk = store.Store(self.folder / name, owner=None)
         disk.publish("peer", pair.cert, pair.key, self.signer.ca)
@@ -58,7 +55,7 @@ def trust(tmp_path: pathlib.Path) -> Trust:
 
 
 def reaches(url: str, tls: pem_files.TLSFiles, seconds: float = 3.0) -> bool:
-    online = clients.Client([url], tls, seconds)
+    online = Client([url], tls, seconds)
     with contextlib.suppress(errors.EtcdError, ssl.SSLError, OSError), online:
         return online.revision() > 0
     return False
@@ -73,7 +70,7 @@ def found(cluster, trust: Trust, *shown: pem_files.TLSFiles) -> list:
         )
     initial = ",".join(f"{n.name}={n.peer_url}" for n in cluster.nodes)
     for node in cluster.nodes:
-        node.start(initial_cluster=initial, token="t", initial=etcd_config.Initial.NEW)
+        node.start(initial_cluster=initial, token="t", initial=Initial.NEW)
     cluster.await_healthy()
     return cluster.nodes
 
@@ -81,7 +78,7 @@ def found(cluster, trust: Trust, *shown: pem_files.TLSFiles) -> list:
 def test_given_a_running_member_when_a_certificate_is_revoked_then_no_restart_is_needed(
     cluster, trust
 ):
-    stays, leaves = (trust.issue(n, authority.Usage.CLIENT) for n in ("stays", "leaves"))
+    stays, leaves = (trust.issue(n, Usage.CLIENT) for n in ("stays", "leaves"))
     server = trust.issue("etcd-0")
     cluster.tls = stays
     (node,) = found(cluster, trust, server)
@@ -96,7 +93,7 @@ def test_given_a_running_member_when_a_certificate_is_revoked_then_no_restart_is
 def test_given_a_member_that_was_removed_when_its_certificate_is_revoked_then_peers_refuse_it(
     cluster, trust
 ):
-    admin = trust.issue("root", authority.Usage.CLIENT)
+    admin = trust.issue("root", Usage.CLIENT)
     cluster.tls = admin
     tls = [trust.issue(f"etcd-{n}") for n in range(3)]
     nodes = found(cluster, trust, *tls)
@@ -114,7 +111,7 @@ def test_given_a_member_that_was_removed_when_its_certificate_is_revoked_then_pe
     leaver.stop()
     urls = [node.peer_url for node in nodes[:2]]
     folder = tls[2].cert.parent
-    assert set(served.ask_all(urls, folder)) == set(urls)
+    assert set(generation_uri.ask_all(urls, folder)) == set(urls)
     assert answers(urls[0], tls[2])
     trust.revoke(tls[2])
     assert not answers(urls[0], tls[2])

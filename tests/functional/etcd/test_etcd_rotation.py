@@ -16,23 +16,28 @@ from typing import TYPE_CHECKING, Any, cast
 import pytest
 
 import errors
-from cluster import generation as generations
-from cluster import overlap, rotation, stages
-from cluster import view as views
-from etcd import client as clients
-from etcd import config as etcd_config
-from etcd import service
+from cluster.ca import rotation
+from cluster.model import generation, overlap, rotation_record, view
+from cluster.model.generation import Generation
+from cluster.model.rotation_record import Stage
+from cluster.model.view import Disk, Etcd, Service, View
+from etcd.client import api as client_api
+from etcd.server import config as etcd_config
+from etcd.server import service
+from etcd.server.config import Initial
 from functional.etcd import etcd_cluster
-from hook import authorities as own_authorities
-from hook import certificates as unit_certificates
-from relations import certificates, network
+from hook.certificates import trust_state
+from hook.certificates.manager import Keyring
+from relations import certificates
+from relations.peer import network
 from support import waiting
-from tls import authority, pem_files, store
+from tls import pem_files, store
+from tls.ca import Authorities, Usage
 
 if TYPE_CHECKING:
     import pathlib
 
-RECORD = generations.Generation(1, "t", generations.Source.NEW, (), confirmed=True)
+RECORD = Generation(1, "t", generation.Source.NEW, (), confirmed=True)
 STRANGERS = ("x509", "bad certificate", "unknown certificate authority")
 """What etcd logs where a member or a client is not believed."""
 
@@ -41,7 +46,7 @@ class Juju:
     """What all units read, and what each tells."""
 
     def __init__(self) -> None:
-        self.own = authority.Authorities.create("etcd")
+        self.own = Authorities.create("etcd")
 
     def __getattr__(self, name: str) -> Any:
         """Whatever a unit tells here is heard by nobody, and nobody has told anything."""
@@ -50,7 +55,7 @@ class Juju:
         }  # fmt: skip
         return lambda *_: told.get(name)
 
-    def authorities(self) -> authority.Authorities:
+    def authorities(self) -> Authorities:
         return self.own
 
     ensure_authorities = authorities
@@ -85,7 +90,7 @@ class Unit:
         self.juju = juju
         self.name = f"etcd/{number}"
         self.disk = store.Store(cluster.folder / f"tls-{number}", owner=None)
-        self.keyring = unit_certificates.Keyring(
+        self.keyring = Keyring(
             self.disk, cast("Any", juju), cast("Any", Alone()), self.name, "etcd", "uuid"
         )
         self.keep()
@@ -115,12 +120,12 @@ class Unit:
         self.started_with = self.trust()
         self.node.start(**options)
 
-    def tell(self) -> views.Unit:
+    def tell(self) -> view.Unit:
         rotations = self.juju.own.rotations
         if self.started_with == self.trust():
-            self.believes = own_authorities.believed(self.disk, rotations)
-        shows = own_authorities.shown(self.disk, rotations)
-        return views.Unit(self.name, token="t", believes=self.believes, shows=shows)
+            self.believes = trust_state.believed(self.disk, rotations)
+        shows = trust_state.shown(self.disk, rotations)
+        return view.Unit(self.name, token="t", believes=self.believes, shows=shows)
 
 
 class Client:
@@ -155,7 +160,7 @@ class Client:
     def _put(self, endpoint: str) -> str:
         """One request: "" where it was answered, else why not."""
         try:
-            with clients.Client([endpoint], self.tls, 5) as online:
+            with client_api.Client([endpoint], self.tls, 5) as online:
                 online.put(b"key", b"value")
         except (errors.EtcdError, OSError) as error:
             return str(error) or type(error).__name__
@@ -165,7 +170,7 @@ class Client:
 def credentials(folder: pathlib.Path, juju: Juju, unit: Unit) -> pem_files.TLSFiles:
     """What `generate-client-certificates` hands out now."""
     folder.mkdir()
-    pair = juju.own.client.for_clients.sign("root", (), authority.Usage.CLIENT)
+    pair = juju.own.client.for_clients.sign("root", (), Usage.CLIENT)
     found = pem_files.TLSFiles(folder / "ca.crt", folder / "client.crt", folder / "client.key")
     for path, content in zip(
         (found.ca, found.cert, found.key),
@@ -193,7 +198,7 @@ def units(cluster, monkeypatch) -> list[Unit]:
     made = [Unit(cluster, juju, number) for number in range(3)]
     initial = ",".join(f"{u.node.name}={u.node.peer_url}" for u in made)
     for unit in made:
-        unit.start(initial_cluster=initial, token="t", initial=etcd_config.Initial.NEW)
+        unit.start(initial_cluster=initial, token="t", initial=Initial.NEW)
     cluster.tls = made[0].files("client")
     cluster.await_healthy()
     monkeypatch.setattr(rotation, "FOLLOWS", 0.5)
@@ -211,7 +216,7 @@ def rotate(cluster: etcd_cluster.Cluster, units: list[Unit], domain: str) -> Any
         for unit in units:
             if unit.started_with == unit.trust():
                 continue
-            assert record.stage in (stages.Stage.TRUST, stages.Stage.FORGET), "a needless restart"
+            assert record.stage in (Stage.TRUST, Stage.FORGET), "a needless restart"
             unit.node.stop()
             unit.start()
             cluster.await_healthy()
@@ -224,13 +229,13 @@ def rotate(cluster: etcd_cluster.Cluster, units: list[Unit], domain: str) -> Any
         unit.keep()
 
 
-def look(cluster: etcd_cluster.Cluster, units: list[Unit]) -> views.View:
+def look(cluster: etcd_cluster.Cluster, units: list[Unit]) -> View:
     with contextlib.closing(cluster.client()) as online:
         members = online.observe().members
-    return views.View(
+    return View(
         me="etcd/0", leader=True, now=time.time(), ready=True, dying=False, planned=3,
         units=tuple(unit.tell() for unit in units), generation=RECORD, proposal=None,
-        disk=views.Disk("t"), etcd=views.Etcd(views.Service.RUNNING, members), fresh_token="t2",
+        disk=Disk("t"), etcd=Etcd(Service.RUNNING, members), fresh_token="t2",
         rotations=units[0].juju.own.rotations, overlap=overlap.Overlap(0),
     )  # fmt: skip
 
@@ -248,7 +253,7 @@ def test_given_clients_that_write_when_the_peer_authority_is_replaced_then_nobod
     endpoints = [unit.node.client_url for unit in units]
     held = credentials(tmp_path / "held", units[0].juju, units[0])
     with Client(endpoints, held) as client:
-        assert list(rotate(cluster, units, "peer")) == list(stages.ORDER["peer"])
+        assert list(rotate(cluster, units, "peer")) == list(rotation_record.ORDER["peer"])
     assert client.done > 50
     assert not client.failed
     assert not strangers(units)
@@ -264,7 +269,7 @@ def test_given_clients_of_before_when_the_client_authority_is_replaced_then_they
     with Client(endpoints, old) as first:
         going = rotate(cluster, units, "client")
         for stage in going:
-            if stage is stages.Stage.SHOW:
+            if stage is Stage.SHOW:
                 break  # they have had their time
     assert first.done > 20
     assert not first.failed
@@ -273,7 +278,7 @@ def test_given_clients_of_before_when_the_client_authority_is_replaced_then_they
         unit.keep()  # LEARN has brought the administrator's own certificate
     new = credentials(tmp_path / "new", juju, units[0])
     with Client(endpoints, new) as second:
-        assert list(going) == [stages.Stage.FORGET]
+        assert list(going) == [Stage.FORGET]
     assert second.done > 20
     assert not second.failed
     assert not strangers(units)

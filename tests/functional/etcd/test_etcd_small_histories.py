@@ -15,9 +15,13 @@ import recorded_history
 from hypothesis import strategies as st
 
 import errors
-from backup import rebuild
-from etcd import bolt, grpc_calls, kv_hash, moment, protowire, segment, splice
-from etcd import snapshot as snapshots
+from backup.pitr import rebuild
+from etcd import protowire
+from etcd.changelog import kv_hash, replay, segment
+from etcd.client import grpc_channel
+from etcd.offline import snapshot
+from etcd.storage import bbolt, bbolt_writer
+from etcd.storage.bbolt import FormatError
 from support import waiting, watch_messages
 
 Write = dict[bytes, int | None]
@@ -64,7 +68,7 @@ class Played:
         return self.first + len(self.events)
 
     def _write(self, write: Write) -> int:
-        rpc = grpc_calls.messages()
+        rpc = grpc_channel.messages()
         every = rpc.DeleteRangeRequest(key=b"\0", range_end=b"\0")
         operations = [
             rpc.RequestOp(request_delete_range=rpc.DeleteRangeRequest(key=key) if key else every)
@@ -77,7 +81,7 @@ class Played:
 
     def cut(self, revision: int) -> None:
         shutil.copyfile(self.folder / "after", self.path)
-        moment.cut(self.path, revision)
+        replay.cut(self.path, revision)
 
     def roll(self, revision: int, events: list[list[bytes]] | None = None, **told: Any) -> None:
         archived, told = self.folder / "segment", {"cluster_id": self.cluster_id, **told}
@@ -89,7 +93,7 @@ class Played:
         finally:
             writer.drop()
         shutil.copyfile(self.folder / "before", self.path)
-        moment.roll_forward(self.path, [archived], revision, self.cluster_id)
+        replay.roll_forward(self.path, [archived], revision, self.cluster_id)
 
     def hashed(self, revision: int) -> Any:
         return self.online.hash_kv(self.online.endpoints[0], revision)
@@ -106,7 +110,7 @@ def test_given_any_small_history_when_each_moment_is_made_both_ways_then_it_hash
         told = played.hashed(revision)
         for make in (played.cut, played.roll):
             make(revision)
-            assert snapshots.revision(played.path) == revision
+            assert snapshot.revision(played.path) == revision
             assert kv_hash.agrees(played.path, revision, told.compact_revision, told.hash)
 
 
@@ -149,11 +153,11 @@ def test_given_a_branch_with_one_child_when_a_file_is_checked_then_it_is_refused
     """Etcd's tools accept it, and etcd panics at its next compaction."""
     played = Played(member, [{b"a": 4000}] * 8)
     played.cut(played.last)
-    with bolt.File(played.path) as file:
+    with bbolt.File(played.path) as file:
         branch, size = file.bucket(b"key"), file.meta.page_size
-        assert not bolt.is_leaf(branch)
+        assert not bbolt.is_leaf(branch)
     with played.path.open("r+b") as file:
-        file.seek(bolt.PAGE.unpack_from(branch)[0] * size + 10)  # its count of children
+        file.seek(bbolt.PAGE.unpack_from(branch)[0] * size + 10)  # its count of children
         file.write(struct.pack("<H", 1))
-    with pytest.raises(bolt.FormatError, match="one child"):
-        splice.check(played.path)
+    with pytest.raises(FormatError, match="one child"):
+        bbolt_writer.check(played.path)

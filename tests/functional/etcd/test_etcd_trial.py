@@ -12,9 +12,10 @@ import other_user
 import pytest
 
 import errors
-from etcd import config as etcd_config
-from etcd import data, listeners, service, trial
-from hook import tried
+from etcd.datadir.root import Root
+from etcd.server import config as etcd_config
+from etcd.server import config_check, listeners, service
+from hook.context import config_validation
 
 
 @pytest.fixture
@@ -29,7 +30,7 @@ def _no_etcd_runs(monkeypatch, tmp_path):
 
 
 def test_given_a_usable_configuration_when_tried_then_nothing_speaks_against_it(config, tmp_path):
-    assert trial.why_not(config, tmp_path / "trial") == ""
+    assert config_check.why_not(config, tmp_path / "trial") == ""
     assert not (tmp_path / "trial").exists()
     assert not config.data_dir.exists(), "what it is to run on was left alone"
 
@@ -47,7 +48,7 @@ def test_given_a_usable_configuration_when_tried_then_nothing_speaks_against_it(
 def test_given_what_etcd_refuses_when_tried_then_its_own_words_say_why(
     config, tmp_path, change, words
 ):
-    said = trial.why_not(dataclasses.replace(config, **change), tmp_path / "trial")
+    said = config_check.why_not(dataclasses.replace(config, **change), tmp_path / "trial")
     assert words in said and "\n" not in said
     assert not (tmp_path / "trial").exists()
 
@@ -61,11 +62,11 @@ def test_given_a_port_of_another_program_when_tried_then_refused_and_etcds_own_i
         port = other.getsockname()[1]
         taken = etcd_config.url("127.0.0.1", port)
         changed = dataclasses.replace(config, listen_client_urls=(taken,))
-        said = trial.why_not(changed, tmp_path / "trial")
+        said = config_check.why_not(changed, tmp_path / "trial")
         assert said == f"another program listens on port {port} of 127.0.0.1"
         # As etcd's own unit notes at its start.
         etcd_config.LISTENING.write_text(f'listen-peer-urls: "{taken}"\n')
-        assert trial.why_not(changed, tmp_path / "trial") == ""
+        assert config_check.why_not(changed, tmp_path / "trial") == ""
 
 
 def test_given_an_address_of_another_machine_when_tried_then_no_option_is_to_blame(
@@ -74,7 +75,7 @@ def test_given_an_address_of_another_machine_when_tried_then_no_option_is_to_bla
     elsewhere = etcd_config.url("203.0.113.7", 2379)
     changed = dataclasses.replace(config, listen_peer_urls=(elsewhere,))
     with pytest.raises(errors.DataError, match=r"203\.0\.113\.7 is no address of this machine"):
-        trial.why_not(changed, tmp_path / "trial")
+        config_check.why_not(changed, tmp_path / "trial")
 
 
 @pytest.mark.parametrize("what", ["room", "binary", "folder"])
@@ -82,7 +83,7 @@ def test_given_a_unit_that_can_try_nothing_now_when_tried_then_that_refuses_no_c
     config, tmp_path, monkeypatch, what
 ):
     if what == "room":
-        monkeypatch.setattr(trial, "_ROOM", 1 << 60)
+        monkeypatch.setattr(config_check, "_ROOM", 1 << 60)
     elif what == "folder":
         (tmp_path / "file").touch()
         tmp_path /= "file"
@@ -91,7 +92,7 @@ def test_given_a_unit_that_can_try_nothing_now_when_tried_then_that_refuses_no_c
         (tmp_path / "etcd").chmod(0o755)
         monkeypatch.setattr(service, "INSTALLED", tmp_path)
     with pytest.raises(errors.EtcdError, match="of before stays in use"):
-        trial.why_not(config, tmp_path / "trial")
+        config_check.why_not(config, tmp_path / "trial")
     assert what == "folder" or not (tmp_path / "trial").exists()
 
 
@@ -105,36 +106,38 @@ def test_given_another_user_who_says_that_etcd_is_ready_when_it_refuses_then_not
     )
     name = f"etcd-trial-{secrets.token_hex(8)}"
     command = ("/usr/bin/python3", "-Ic", say, name)
-    with trial._listening(name) as told, subprocess.Popen(["false"]) as ended:
+    with config_check._listening(name) as told, subprocess.Popen(["false"]) as ended:
         if forged:
             assert other_user.run(*command) == ""
         else:
             subprocess.run(command, check=True)
-        assert trial._await_ready(told, ended, os.geteuid()) is not forged
+        assert config_check._await_ready(told, ended, os.geteuid()) is not forged
 
 
 def test_ports_of_etcd_started_by_first_release_are_its_own(cluster, tmp_path, monkeypatch):
     """The systemd unit of that release did not record where etcd listens."""
     node = cluster.found(1).nodes[0]
-    assert "another program" in trial.why_not(node.config, tmp_path / "trial")
+    assert "another program" in config_check.why_not(node.config, tmp_path / "trial")
     monkeypatch.setattr(service, "pids", lambda: [node.process.pid])
     assert listeners.urls() == {node.client_url, node.peer_url}
-    assert trial.why_not(node.config, tmp_path / "trial") == ""
+    assert config_check.why_not(node.config, tmp_path / "trial") == ""
     with socket.create_server(("127.0.0.1", 0)) as other:
         taken = etcd_config.url(*other.getsockname())
         changed = dataclasses.replace(node.config, listen_client_urls=(taken,))
-        assert "another program" in trial.why_not(changed, tmp_path / "trial")
+        assert "another program" in config_check.why_not(changed, tmp_path / "trial")
 
 
 @pytest.mark.parametrize("exists", [True, False])
 def test_configuration_check_lets_etcd_enter_the_data_root(config, tmp_path, monkeypatch, exists):
     """The distribution's package leaves the data root closed to the group."""
     monkeypatch.setattr(etcd_config, "CONFIG", tmp_path / "etcd.conf.yaml")
-    monkeypatch.setattr(tried, "TRIED", tmp_path / "tried")
-    root = data.Root(tmp_path / "root", owner=None)
+    monkeypatch.setattr(config_validation, "TRIED", tmp_path / "tried")
+    root = Root(tmp_path / "root", owner=None)
     if exists:
         root.path.mkdir(mode=0o700)
     modes: list[int] = []
-    monkeypatch.setattr(trial, "why_not", lambda _, at: modes.append(at.parent.stat().st_mode))
-    tried.check(config, root, usual=False)
+    monkeypatch.setattr(
+        config_check, "why_not", lambda _, at: modes.append(at.parent.stat().st_mode)
+    )
+    config_validation.check(config, root, usual=False)
     assert [mode & 0o777 for mode in modes] == [0o710]

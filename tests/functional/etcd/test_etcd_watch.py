@@ -9,12 +9,13 @@ import signal
 import time
 
 from backup import keeper_files
-from cluster import view as views
-from keeper import alarms
+from cluster.model import view
+from keeper import monitor
+from keeper.monitor import Watch
 from support import waiting
 
 
-def watch(node, folder: pathlib.Path, leads: bool = False) -> tuple[alarms.Watch, list[str]]:
+def watch(node, folder: pathlib.Path, leads: bool = False) -> tuple[Watch, list[str]]:
     """A watch of this member, whose looks are a minute apart, and the units that it woke."""
     values = {"unit": "etcd/0", "member": node.name, "endpoints": [], "local": node.client_url}
     values |= {"generation": 1, "token": "t", "folder": "", "interval": 0, "retention": ""}
@@ -26,10 +27,10 @@ def watch(node, folder: pathlib.Path, leads: bool = False) -> tuple[alarms.Watch
     def wake() -> None:
         woken.append("etcd/0")
 
-    return alarms.Watch(wake, path, map(float, itertools.count(60, 60)).__next__), woken
+    return Watch(wake, path, map(float, itertools.count(60, 60)).__next__), woken
 
 
-def look_until(watched: alarms.Watch, woken: list[str]) -> None:
+def look_until(watched: Watch, woken: list[str]) -> None:
     """Look until somebody is woken."""
     until, known = time.monotonic() + waiting.NEVER, len(woken)
     while len(woken) == known:
@@ -48,13 +49,13 @@ def test_given_an_alarm_when_looked_at_twice_then_woken_once_and_once_when_it_is
     watched.look()
     watched.look()
     assert woken == []
-    online.arm(views.UNNAMED)
+    online.arm(view.UNNAMED)
     watched.look()
     assert woken == []  # it may pass
     watched.look()
     watched.look()
     assert woken == ["etcd/0"]
-    online.disarm(views.UNNAMED)
+    online.disarm(view.UNNAMED)
     watched.look()
     watched.look()
     assert woken == ["etcd/0"] * 2
@@ -76,14 +77,14 @@ def test_given_a_machine_that_dies_when_looked_at_then_woken_and_when_it_is_back
     watched.look()
     watched.look()
     assert woken == []
-    seen = alarms.see(config_of(watched))
+    seen = monitor.see(config_of(watched))
     assert seen.answers == {node.name: True for node in cluster.nodes}
     assert (seen.voters, seen.answering, seen.margin, seen.silent) == (3, 3, 1, ())
     process = cluster.nodes[1].process
     process.send_signal(signal.SIGSTOP)
     try:
         look_until(watched, woken)
-        seen = alarms.see(config_of(watched))
+        seen = monitor.see(config_of(watched))
         assert seen.silent == (cluster.nodes[1].name,)
         assert (seen.voters, seen.answering, seen.margin) == (3, 2, 0)
     finally:
@@ -100,7 +101,7 @@ def test_given_a_member_that_never_started_when_looked_at_then_it_is_awaited_by_
     for _ in range(4):
         watched.look()
     assert woken == []
-    seen = alarms.see(config_of(watched))
+    seen = monitor.see(config_of(watched))
     assert seen.answers == {cluster.nodes[0].name: True}
     assert (seen.voters, seen.margin, seen.silent) == (1, 0, ())
 
@@ -113,7 +114,7 @@ def test_given_a_silent_member_when_this_unit_is_the_leader_then_it_looks_again(
     look_until(watched, woken)
 
 
-def config_of(watched: alarms.Watch) -> keeper_files.Config:
+def config_of(watched: Watch) -> keeper_files.Config:
     return keeper_files.Config.read(watched._config)
 
 

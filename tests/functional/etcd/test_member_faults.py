@@ -10,8 +10,11 @@ import pytest
 import test_etcd_corruption as damage
 
 from backup import create, worker
-from cluster import view as views
-from etcd import cluster_health, consistency, corruption, fault_reports
+from cluster.model import view
+from cluster.model.view import Alarm, Fault
+from etcd.admin import hash_check
+from etcd.admin import health as admin_health
+from etcd.faults import consistency, fault_reports
 from keeper import watchdog
 from support import keeper_config, memory_store
 
@@ -30,7 +33,7 @@ def keeper_file(cluster, node):
     return path
 
 
-def check_data(cluster, node) -> views.Fault:
+def check_data(cluster, node) -> Fault:
     """Run the data watchdog of a node once, and return what it reports."""
     status = cluster.folder / "status.json"
     watchdog.DataWatchdog(lambda: None, keeper_file(cluster, node), status).check()
@@ -60,38 +63,38 @@ def test_skipped_entries_are_found_and_not_backed_up(cluster):
     member_faults.skip_entries(cluster, odd)
     online = cluster.client(good)
 
-    health = cluster_health.look(online)
+    health = admin_health.look(online)
     assert not health.healthy
     assert health.keys()["consistency"] == "different"
     assert [m.name for m in health.members if m.diverged] == [odd.name]
     assert back_up(cluster, odd).revision == online.revision()
-    assert check_data(cluster, good) is views.Fault.NONE
-    assert check_data(cluster, odd) is views.Fault.DIVERGED
+    assert check_data(cluster, good) is Fault.NONE
+    assert check_data(cluster, odd) is Fault.DIVERGED
 
     # After a compaction, etcd arms an alarm that names no member.
     online.compact(online.revision())
-    online.arm(views.UNNAMED)
-    (wrong,) = corruption.compare(online)
+    online.arm(view.UNNAMED)
+    (wrong,) = hash_check.compare(online)
     assert wrong.name == odd.name
-    assert online.alarms() == (views.Alarm(wrong.id, "CORRUPT"),)
+    assert online.alarms() == (Alarm(wrong.id, "CORRUPT"),)
 
 
 def test_damaged_value_is_found_by_hash(cluster, monkeypatch):
     cluster.found(3)
     online = cluster.client()
     revision = online.put("kept", damage.VALUE)
-    assert cluster_health.look(online).keys()["consistency"] == "same-hash"
+    assert admin_health.look(online).keys()["consistency"] == "same-hash"
     odd, good, _ = cluster.nodes
     damage.rot(cluster, odd)
 
-    health = cluster_health.look(online)
+    health = admin_health.look(online)
     assert [e.endpoint for e in health.endpoints if not e.healthy] == [odd.client_url]
     expected = consistency.majority_hash(online, online.observe(), odd.client_url, revision)
     assert expected == online.hash_kv(good.client_url, revision)
     assert expected != online.hash_kv(odd.client_url, revision)
     monkeypatch.setattr(watchdog, "_HASH_INTERVAL", 0.0)
-    assert check_data(cluster, good) is views.Fault.NONE
-    assert check_data(cluster, odd) is views.Fault.DIVERGED
+    assert check_data(cluster, good) is Fault.NONE
+    assert check_data(cluster, odd) is Fault.DIVERGED
 
 
 def test_two_different_members_are_disputed(cluster):
@@ -119,7 +122,7 @@ def test_concurrent_writes_cause_no_conflict(cluster):
     with concurrent.futures.ThreadPoolExecutor() as pool:
         writers = [pool.submit(write, cluster.client(n, timeout=30)) for n in cluster.nodes]
         try:
-            results = [cluster_health.look(online).consistency for _ in range(10)]
+            results = [admin_health.look(online).consistency for _ in range(10)]
         finally:
             stop.set()
     assert [writer.exception() for writer in writers] == [None] * 3
@@ -135,7 +138,7 @@ def test_blocked_log_is_diagnosed_as_hung(cluster, monkeypatch):
     with member_faults.blocked_log(cluster, node):
         online = cluster.client(*(each for each in cluster.nodes if each is not node))
         assert online.status(node.client_url).leader, "a status request shows nothing wrong"
-        health = cluster_health.look(online)
+        health = admin_health.look(online)
         assert [(m.name, m.stalled) for m in health.members if not m.healthy] == [
             (node.name, True)
         ]
@@ -144,7 +147,7 @@ def test_blocked_log_is_diagnosed_as_hung(cluster, monkeypatch):
         assert not woken
         dog.check()
         assert woken
-        assert fault_reports.current_stall() is views.Fault.HUNG
+        assert fault_reports.current_stall() is Fault.HUNG
     node.start()
     cluster.await_healthy()
     dog.check()

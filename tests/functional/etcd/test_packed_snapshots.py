@@ -14,20 +14,24 @@ import subprocess
 import pytest
 
 import errors
-from backup import snapshot_file, unpacker
-from cluster import generation as generations
+from backup.restore import snapshot_file, unpacker
+from cluster.model import generation
+from cluster.model.generation import Detail, Founder, Generation
 from commands import operations, restore
-from etcd import bolt, service
-from etcd import config as etcd_config
-from etcd import snapshot as snapshots
-from hook import config as configs
-from hook import launcher
-from hook import restore as restores
+from etcd.offline import snapshot
+from etcd.server import config as etcd_config
+from etcd.server import service
+from etcd.server.config import Initial
+from etcd.storage import bbolt
+from hook.backups import restore as backups_restore
+from hook.backups.restore import QuotaError
+from hook.context.settings import Settings
+from hook.lifecycle import admin_command
 from machine import processes
 from support import fake_unit, snapshot_archives
 
 KEYS = 40
-CURRENT = generations.Generation(1, "one", generations.Source.NEW, (), confirmed=True)
+CURRENT = Generation(1, "one", generation.Source.NEW, (), confirmed=True)
 
 
 @pytest.fixture
@@ -47,16 +51,16 @@ def node(tmp_path, online):
 
 def restored(cluster, node, path: pathlib.Path, **options):
     """Restore a file as the leader does, start an etcd on the result, and return its client."""
-    with restores.verified_file(node, str(path)) as file:
-        detail = restores.file_detail(node, str(path), file.info)
+    with backups_restore.verified_file(node, str(path)) as file:
+        detail = backups_restore.file_detail(node, str(path), file.info)
     member = cluster.node(**options)
-    founder = generations.Founder(member.name.replace("-", "/"), member.peer_url)
+    founder = Founder(member.name.replace("-", "/"), member.peer_url)
     detail = dataclasses.replace(detail, high=detail.revision)
-    proposal = generations.Generation(2, "two", generations.Source.BACKUP, (founder,), detail)
-    restores.prepare(node, proposal, founder)
+    proposal = Generation(2, "two", generation.Source.BACKUP, (founder,), detail)
+    backups_restore.prepare(node, proposal, founder)
     (prepared,) = node.root.prepared_dir.iterdir()
     shutil.move(prepared / "etcd", member.data_dir)
-    member.start(initial=etcd_config.Initial.NEW, initial_cluster=proposal.initial_cluster)
+    member.start(initial=Initial.NEW, initial_cluster=proposal.initial_cluster)
     cluster.await_healthy([member])
     assert not node.fetched.exists()
     return cluster.client(member)
@@ -64,7 +68,7 @@ def restored(cluster, node, path: pathlib.Path, **options):
 
 def test_classic_tarball_restores_without_a_parameter(cluster, node, tmp_path):
     tarball = snapshot_archives.classic_tarball(cluster.nodes[0].data_dir, tmp_path / "old.db")
-    with restores.verified_file(node, str(tarball)) as file:
+    with backups_restore.verified_file(node, str(tarball)) as file:
         assert (file.copy.name, file.info.hashed) == ("db", False)
     assert len(list(restored(cluster, node, tarball).each("moved/"))) == KEYS
 
@@ -84,17 +88,20 @@ def test_packed_form_holds_the_same_revision(cluster, node, tmp_path, form):
         command = ["tar", "-C", path, "--sparse", "-I", "xz -0", "-cf", tmp_path / "given", "."]
         subprocess.run(command, check=True)
         path = tmp_path / "given"
-    with restores.verified_file(node, str(path)) as file:
+    with backups_restore.verified_file(node, str(path)) as file:
         assert file.info.revision == KEYS + 1
 
 
 def test_damaged_page_in_a_tarball_is_rejected(node, tmp_path):
     content = bytearray((tmp_path / "snapshot.db").read_bytes()[:-32])
-    with bolt.File(tmp_path / "snapshot.db") as file:
+    with bbolt.File(tmp_path / "snapshot.db") as file:
         first_leaf = content.index(next(file.leaves(file.bucket(b"key"))))
     content[first_leaf : first_leaf + 4096] = bytes(4096)
     (tmp_path / "given").write_bytes(snapshot_archives.tar({"db": bytes(content)}))
-    with pytest.raises(errors.BadHashError), restores.verified_file(node, str(tmp_path / "given")):
+    with (
+        pytest.raises(errors.BadHashError),
+        backups_restore.verified_file(node, str(tmp_path / "given")),
+    ):
         pass
 
 
@@ -150,20 +157,20 @@ def test_quota_check_agrees_with_etcd(cluster, node, online, tmp_path):
     for number in range(4):
         online.put(f"large/{number}", "x" * (1 << 20))
     path = online.snapshot(tmp_path / "large.db").path
-    size = snapshots.database_size(path)
+    size = snapshot.database_size(path)
     with pytest.raises(errors.NoSpaceError):
         restored(cluster, node, path, quota_bytes=size).put("key", "value")
-    node.settings = configs.Settings(quota_bytes=size)
-    with pytest.raises(restores.QuotaError), restores.verified_file(node, str(path)):
+    node.settings = Settings(quota_bytes=size)
+    with pytest.raises(QuotaError), backups_restore.verified_file(node, str(path)):
         pass
     node.root.discard("two")
-    node.settings = configs.Settings(quota_bytes=size + (2 << 20))
+    node.settings = Settings(quota_bytes=size + (2 << 20))
     restored(cluster, node, path, quota_bytes=node.settings.quota_bytes).put("key", "value")
 
 
 @pytest.mark.slow
 def test_authentication_warning_follows_the_cluster(cluster, node):
-    without_auth = generations.Detail()
+    without_auth = Detail()
     assert not restore.authentication_warning(node, without_auth)
     cluster.etcdctl("user", "add", "root:secret")
     cluster.etcdctl("role", "add", "root")
@@ -171,7 +178,7 @@ def test_authentication_warning_follows_the_cluster(cluster, node):
     cluster.etcdctl("auth", "enable")
     while_running = restore.authentication_warning(node, without_auth)
     assert while_running
-    assert not restore.authentication_warning(node, generations.Detail(carries="authentication"))
+    assert not restore.authentication_warning(node, Detail(carries="authentication"))
     cluster.nodes[0].stop()
     node.online = None
     shutil.copytree(cluster.nodes[0].data_dir, node.root.etcd_dir)
@@ -180,8 +187,8 @@ def test_authentication_warning_follows_the_cluster(cluster, node):
 
 def test_etcdctl_works_after_sourcing_its_settings(cluster, online, tmp_path, monkeypatch):
     monkeypatch.setattr(etcd_config, "tls_files", lambda _: cluster.tls)
-    (tmp_path / "env").write_text(launcher.etcdctl_env(cluster.nodes[0].client_url))
+    (tmp_path / "env").write_text(admin_command.etcdctl_env(cluster.nodes[0].client_url))
     script = ". ./env && etcdctl put greeting hello && etcdctl snapshot save saved.db"
     environment = {"PATH": "/usr/bin:/bin", "ETCDCTL_API": "2"}
     subprocess.run(["sh", "-c", script], cwd=tmp_path, env=environment, check=True, timeout=60)
-    assert snapshots.verify(tmp_path / "saved.db").revision == online.revision() == KEYS + 2
+    assert snapshot.verify(tmp_path / "saved.db").revision == online.revision() == KEYS + 2

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from cluster import revisions
-from etcd import config as etcd_config
-from etcd import service
-from etcd import snapshot as snapshots
+from cluster.analysis import revision_bump
+from etcd.offline import snapshot
+from etcd.server import service
+from etcd.server.config import Initial
 from proof import judge, records
 from proof.traffic import clients, run, wire
 
@@ -65,7 +65,7 @@ def hurt(cluster, member: int, seconds: float) -> None:
 def replace(cluster, traffic, path: pathlib.Path) -> None:
     """Restore a snapshot on all members, as the charm does."""
     cluster.client().snapshot(path)
-    info = snapshots.verify(path)
+    info = snapshot.verify(path)
     time.sleep(2)
     live = cluster.client().revision()
     traffic.record(
@@ -78,12 +78,12 @@ def replace(cluster, traffic, path: pathlib.Path) -> None:
     listed = ",".join(f"{n.name}={n.peer_url}" for n in cluster.nodes)
     for node in cluster.nodes:
         node.data_dir.rename(node.folder / "kept")
-        snapshots.restore(
+        snapshot.restore(
             path, node.data_dir, node.name, listed, f"t-{path.stem}", node.peer_url,
-            bump=revisions.begin(snapshot=info.revision, live=live) - info.revision,
+            bump=revision_bump.begin(snapshot=info.revision, live=live) - info.revision,
         )  # fmt: skip
     for node in cluster.nodes:
-        node.start(initial_cluster=listed, token=f"t-{path.stem}", initial=etcd_config.Initial.NEW)
+        node.start(initial_cluster=listed, token=f"t-{path.stem}", initial=Initial.NEW)
     cluster.await_healthy()
 
 

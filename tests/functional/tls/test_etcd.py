@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from support import waiting
-from tls import authority, certificate, client_archive, store
+from tls import certificate, client_archive, store
+from tls.ca import Authorities, Pair, Usage
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -37,7 +38,7 @@ class Etcd:
 
     def __init__(self, at: pathlib.Path):
         self.at = at
-        self.ours = authority.Authorities.create("etcd")
+        self.ours = Authorities.create("etcd")
         self.disk = store.Store(at / "tls", owner=None)
         self.port, self.peer_port = free_port(), free_port()
         self.url = f"https://127.0.0.1:{self.port}"
@@ -45,7 +46,7 @@ class Etcd:
         self.disk.publish("peer", peer.cert, peer.key, self.ours.peer.ca)
         self.serve(self.ours.client.sign("etcd-0", SANS))
 
-    def serve(self, pair: authority.Pair) -> None:
+    def serve(self, pair: Pair) -> None:
         self.disk.publish("server", pair.cert, pair.key, self.ours.client.ca)
 
     def command(self) -> list[str]:
@@ -88,7 +89,7 @@ class Etcd:
         )
 
     def admin(self) -> pathlib.Path:
-        pair = self.ours.client.sign("root", (), authority.Usage.CLIENT)
+        pair = self.ours.client.sign("root", (), Usage.CLIENT)
         self.disk.publish("client", pair.cert, pair.key, self.ours.client.ca)
         return self.disk.path("client")
 
@@ -139,9 +140,9 @@ def test_given_a_running_etcd_when_its_gateway_dials_it_then_nothing_is_refused(
 
 
 def test_given_a_certificate_of_another_authority_when_it_connects_then_refused(etcd, tmp_path):
-    other = authority.Authorities.create("other").client
+    other = Authorities.create("other").client
     disk = store.Store(tmp_path, owner=None)
-    pair = other.sign("root", (), authority.Usage.CLIENT)
+    pair = other.sign("root", (), Usage.CLIENT)
     disk.publish("client", pair.cert, pair.key, other.ca)
     (disk.path("client") / "ca.pem").write_bytes(etcd.ours.client.ca)
     assert etcd.ctl(disk.path("client"), "get", "key").returncode != 0
@@ -173,7 +174,7 @@ def test_given_no_peer_of_this_cluster_when_it_calls_the_peer_port_then_refused(
 ):
     directory = etcd.disk.path("client")
     if who != "our client":
-        other = authority.Authorities.create("etcd").peer
+        other = Authorities.create("etcd").peer
         disk = store.Store(tmp_path, owner=None)
         pair = other.sign("etcd-0", SANS)
         disk.publish("peer", pair.cert, pair.key, other.ca)
@@ -204,7 +205,7 @@ def test_given_a_running_etcd_when_its_pair_is_swapped_then_the_next_handshake_s
 
 
 def test_given_a_bundle_when_a_stranger_has_only_that_then_it_can_put_and_get(etcd, tmp_path):
-    pair = etcd.ours.client.sign("reader", (), authority.Usage.CLIENT, days=1)
+    pair = etcd.ours.client.sign("reader", (), Usage.CLIENT, days=1)
     path = tmp_path / "etcd_client_credentials.tar.gz"
     client_archive.write(pair, etcd.ours.client.ca, [etcd.url], path, owner=None)
     subprocess.run(["tar", "xzf", path], cwd=tmp_path, check=True)

@@ -7,20 +7,20 @@ import time
 
 from cluster_under_test import Cluster, eventually
 
-from backup import archive_status
+from backup import archiver_status
 
 LAG = 30.0
 """Seconds of changes that may be lost at an interval of one second, on a loaded machine."""
 
 
-def writers(cluster: Cluster) -> dict[str, archive_status.Status]:
+def writers(cluster: Cluster) -> dict[str, archiver_status.Status]:
     """The units that archive now, and what they tell; two for a moment where one was cut off."""
-    found: dict[str, archive_status.Status] = {}
+    found: dict[str, archiver_status.Status] = {}
     for unit in cluster.units():
         told = cluster.shell(unit, "cat /var/lib/etcd-keeper/archive.json; date +%s", ok=False)
         text, _, now = told.strip().rpartition("\n")
         if text.startswith("{"):
-            status = archive_status.Status(**json.loads(text))
+            status = archiver_status.Status(**json.loads(text))
             if float(now) - status.at < 5:
                 found[unit] = status
     return found

@@ -12,13 +12,13 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
-from etcd import client as clients
+from etcd.client.api import Client
 from tls import pem_files
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
-    from cluster import view as views
+    from cluster.model.view import Member
 
 KEYS = 200
 """Keys of one client at a time: it comes back to each of them with another kind of write."""
@@ -145,7 +145,7 @@ class Load:
         return 0
 
     def _held(self, endpoints: Sequence[str]) -> dict[str, str]:
-        with clients.Client(endpoints or self.endpoints, self.tls, timeout=20) as online:
+        with Client(endpoints or self.endpoints, self.tls, timeout=20) as online:
             return {kv.key.decode(): kv.value.decode() for kv in online.get_prefix(self.prefix)}
 
     def _differences(self, held: dict[str, str], revision: int | None) -> list[str]:
@@ -171,7 +171,7 @@ class Load:
         """Etcd did not answer: `key` may have become `value`, or may yet."""
         self._doubtful[key] = value
 
-    def follow(self, members: Iterable[views.Member]) -> None:
+    def follow(self, members: Iterable[Member]) -> None:
         """Take the endpoints from the member list."""
         urls = [url for m in members if not m.learner for url in m.client_urls]
         self.endpoints = tuple(urls) or self.endpoints
@@ -194,11 +194,11 @@ class _Writer:
         turn = self._number
         while self._count < self._limit and not stop.is_set():
             endpoints = self._load.endpoints
-            with clients.Client([endpoints[turn % len(endpoints)]], tls, timeout=ANSWER) as online:
+            with Client([endpoints[turn % len(endpoints)]], tls, timeout=ANSWER) as online:
                 self._use(online, stop)
             turn += 1
 
-    def _use(self, online: clients.Client, stop: threading.Event) -> None:
+    def _use(self, online: Client, stop: threading.Event) -> None:
         """Write through this endpoint until it does not answer, or is a voter's no more."""
         synced = time.monotonic()
         while self._count < self._limit and not stop.wait(self._pause):
@@ -210,14 +210,14 @@ class _Writer:
                 if not self._sync(online):
                     return
 
-    def _sync(self, online: clients.Client) -> bool:
+    def _sync(self, online: Client) -> bool:
         try:
             self._load.follow(online.members().members)
         except errors.EtcdError:
             return False
         return online.endpoints[0] in self._load.endpoints
 
-    def _write(self, online: clients.Client) -> bool:
+    def _write(self, online: Client) -> bool:
         """One write; whether it was answered."""
         slot, value = self._count % KEYS, f"{self._count}"
         key = self._keys.setdefault(slot, f"{self._load.prefix}{self._number}/{slot}")
@@ -240,7 +240,7 @@ class _Writer:
         return True
 
 
-def _send(online: clients.Client, kind: int, key: str, value: str | None, last: int) -> int:
+def _send(online: Client, kind: int, key: str, value: str | None, last: int) -> int:
     """A put, a transaction or a deletion; answers its revision, 0 when etcd held something else.
 
     Args:

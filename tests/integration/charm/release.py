@@ -7,7 +7,7 @@ import pathlib
 import tarfile
 from typing import TYPE_CHECKING
 
-from etcd import service
+from etcd.server import service
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -38,7 +38,7 @@ def serve(cluster: Cluster, unit: str) -> str:
     """Serve a file of root's to the peers; answers with its URL."""
     charm = CHARM.format(unit.replace("/", "-"))
     code = (
-        "import sys, pathlib; from backup import peer_transfer; "
+        "import sys, pathlib; from backup.restore import peer_transfer; "
         "at = pathlib.Path('/etc/etcd/tls/peer'); "
         "made = peer_transfer.Share("
         "pathlib.Path('/root/shared file'), sys.argv[1], sys.argv[1], 7379, "

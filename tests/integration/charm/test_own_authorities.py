@@ -8,7 +8,7 @@ import pytest
 from cluster_under_test import Cluster, eventually
 
 import errors
-from etcd import client as clients
+from etcd.client.api import Client
 
 if TYPE_CHECKING:
     import pathlib
@@ -70,10 +70,10 @@ def test_given_people_with_certificates_when_their_authority_is_replaced_then_th
     cluster.check(left, new)
     assert new.longest_gap() < GAP
     for endpoint in cluster.endpoints():
-        refused = clients.Client([endpoint], old.tls, timeout=5)
+        refused = Client([endpoint], old.tls, timeout=5)
         with refused, pytest.raises((errors.EtcdError, OSError)):
             refused.revision()
-        with clients.Client([endpoint], new.tls, timeout=5) as online:
+        with Client([endpoint], new.tls, timeout=5) as online:
             assert online.revision() > 0
     states = cluster.run("list-client-certificates").results["certificates"]
     assert "replaced" in states

@@ -10,9 +10,12 @@ from typing import Any
 
 import pytest
 
-from backup import compression, create, rclone_errors
-from cluster import view as views
-from etcd import responses
+from backup import create
+from backup.catalog import compression
+from backup.remote import error_map
+from backup.remote.error_map import RemoteError
+from cluster.model.view import Member
+from etcd.client import responses
 from machine import processes
 from support import memory_store
 
@@ -25,7 +28,7 @@ def test_given_members_of_odd_names_when_backed_up_then_the_backup_can_be_used(
     facts = create._Facts(5, "", "", 1, 0)
     found = (responses.Download(taken, 5, sha256, 1.0), facts)
     monkeypatch.setattr(create, "_snapshot", lambda *_: found)
-    members = tuple(views.Member(1, name, ()) for name in ("etcd-0", "", "a\nb", "x" * 300))
+    members = tuple(Member(1, name, ()) for name in ("etcd-0", "", "a\nb", "x" * 300))
     status = types.SimpleNamespace(db_size=5, cluster_id=7, raft_applied=1, version="3.5.35")
     client = types.SimpleNamespace(
         status=lambda _: status, observe=lambda: responses.Membership(members, 7)
@@ -53,9 +56,9 @@ def test_given_a_packer_that_the_kernel_ends_when_a_file_is_packed_then_it_is_no
     monkeypatch.setattr(processes, "which", lambda _: killed)
     monkeypatch.setattr(processes, "WORKER", "")  # the packer is in a folder of ours
     (tmp_path / "snapshot.db").write_bytes(b"pages")
-    with pytest.raises(rclone_errors.RemoteError, match="zstd was ended by signal 9") as caught:
+    with pytest.raises(RemoteError, match="zstd was ended by signal 9") as caught:
         compression.pack(tmp_path / "snapshot.db", tmp_path / "packed", "zstd")
-    assert caught.value.kind is rclone_errors.Kind.OTHER
+    assert caught.value.kind is error_map.Kind.OTHER
 
 
 def test_given_another_that_sweeps_when_a_place_to_work_is_made_then_it_stays(

@@ -12,7 +12,8 @@ import types
 
 import pytest
 
-from backup import proof, worker
+from backup import verify, worker
+from backup.verify import Limits, Proof
 from machine import processes
 from support import memory_store
 from tls import pem_files
@@ -54,19 +55,19 @@ def test_given_a_large_store_when_its_backup_is_compared_then_the_member_has_tim
     def hash_kv(_: str, __: int, timeout: float = 60.0) -> None:
         asked.append(timeout)
 
-    def prove(*given: object) -> proof.Proof:
+    def prove(*given: object) -> Proof:
         given[3](10)  # type: ignore[operator]
-        return proof.Proof(10, 1, 1, -1, matched=None, seconds=1.0, memory=0)
+        return Proof(10, 1, 1, -1, matched=None, seconds=1.0, memory=0)
 
     online = contextlib.nullcontext(types.SimpleNamespace(hash_kv=hash_kv))
     monkeypatch.setattr(worker.Cluster, "client", lambda _: online)
     monkeypatch.setattr(worker.os, "nice", lambda _: None)
-    monkeypatch.setattr(proof, "prove", prove)
+    monkeypatch.setattr(verify, "prove", prove)
     monkeypatch.setattr(worker, "_fetch", lambda *_: tmp_path)
     manifest = memory_store.add(memory_store.Store(), 0, 10, size=8 << 30)
     request = {"work": "prove", "path": str(tmp_path), "tls": ("", "", ""), "local": "here"}
     request |= {"endpoints": (), "directory": "", "manifest": manifest.to_json()}
-    worker._work({**request, "limits": dataclasses.asdict(proof.Limits())}, lambda _: None)
+    worker._work({**request, "limits": dataclasses.asdict(Limits())}, lambda _: None)
     assert asked[0] > 400
 
 

@@ -6,10 +6,10 @@ import dataclasses
 
 import pytest
 
-from cluster import generation as generations
-from cluster import plan as plans
-from cluster import steps
-from cluster import view as views
+from cluster import plan
+from cluster.model import generation, steps
+from cluster.model.generation import Detail, Founder
+from cluster.model.view import Disk, DiskFacts, Failure, Policy, Service, Unit, View
 from unit.cluster.test_plan import (
     STOPPED,
     changed,
@@ -25,14 +25,14 @@ from unit.cluster.test_plan import (
     view,
 )
 
-BACKUP, SURVIVOR = generations.Source.BACKUP, generations.Source.SURVIVOR
+BACKUP, SURVIVOR = generation.Source.BACKUP, generation.Source.SURVIVOR
 LOST = (("silent:1", 10_000.0 - 61),)
 """No quorum has answered for longer than an election or a restart takes."""
 
 
-def chosen(v: views.View) -> tuple[generations.Founder, ...]:
+def chosen(v: View) -> tuple[Founder, ...]:
     """Who is proposed to found anew."""
-    (step,) = plans.plan(v).steps
+    (step,) = plan.plan(v).steps
     assert isinstance(step, steps.Propose) and step.proposal is not None
     return step.proposal.founders
 
@@ -55,7 +55,7 @@ def test_given_a_restored_cluster_when_its_founders_are_gone_then_no_empty_one_t
 def test_given_a_founder_that_ran_when_its_disk_and_its_own_notes_are_gone_then_it_votes_anew():
     """Its votes are forgotten: beside them, it could elect a second leader."""
     listed = etcd(1, 0, member(1, healthy=False), 2, service=STOPPED, local_id=None)
-    v = changed(view(1, disk=views.Disk(), etcd=listed), 1, token=None, last_started=0)
+    v = changed(view(1, disk=Disk(), etcd=listed), 1, token=None, last_started=0)
     assert do(v) == ["RemoveMember"]
 
 
@@ -71,12 +71,12 @@ def test_given_a_backup_when_a_disk_is_left_or_nobody_allowed_it_then_it_replace
     allowed: bool,
 ) -> None:
     v = view(
-        disk=views.Disk(),
+        disk=Disk(),
         units=tuple(emptied(n) for n in range(3)),
         etcd=silent(STOPPED),
         since=LOST,
-        policy=views.Policy(recover_total_loss=allowed),
-        newest_backup=generations.Detail(path="b"),
+        policy=Policy(recover_total_loss=allowed),
+        newest_backup=Detail(path="b"),
     )
     assert do(v) == (["Propose"] if allowed else [])
     assert do(changed(v, 2, token="one")) == []
@@ -84,14 +84,14 @@ def test_given_a_backup_when_a_disk_is_left_or_nobody_allowed_it_then_it_replace
 
 def test_given_disks_of_an_earlier_deployment_when_one_is_not_read_yet_then_it_is_waited_for():
     """It may hold more than those that are known."""
-    own = views.Disk(token="old", facts=views.DiskFacts(1, 5, 5))
+    own = Disk(token="old", facts=DiskFacts(1, 5, 5))
     v = changed(fresh(disk=own), 1, token="old")
     assert do(v) == []
-    assert chosen(changed(v, 1, facts=views.DiskFacts(1, 9, 9))) == founders(1)
+    assert chosen(changed(v, 1, facts=DiskFacts(1, 9, 9))) == founders(1)
 
 
 def test_given_disks_of_an_earlier_deployment_when_a_unit_is_to_come_then_it_is_waited_for():
-    own = views.Disk(token="old", facts=views.DiskFacts(1, 5, 5))
+    own = Disk(token="old", facts=DiskFacts(1, 5, 5))
     v = changed(fresh(disk=own), 2, peer_url=None)
     assert do(v) == []
     assert chosen(dataclasses.replace(v, since=(("founding", v.now - 91),))) == founders(0)
@@ -100,24 +100,24 @@ def test_given_disks_of_an_earlier_deployment_when_a_unit_is_to_come_then_it_is_
 def test_given_a_lost_quorum_when_a_disk_has_an_earlier_cluster_then_that_is_not_recovered():
     """Its log may be longer than that of the cluster which took its place."""
     voters = tuple(f"etcd/{n}" for n in range(5))
-    older = unit(1, token="zero", started=False, facts=views.DiskFacts(9, 900, 900))
+    older = unit(1, token="zero", started=False, facts=DiskFacts(9, 900, 900))
     v = view(
-        disk=views.Disk(token="one", facts=views.DiskFacts(2, 9, 8)),
+        disk=Disk(token="one", facts=DiskFacts(2, 9, 8)),
         units=(unit(0, voters=voters, voters_of="one"), older),
         etcd=silent(STOPPED),
         since=LOST,
-        policy=views.Policy(recover_quorum_loss=True),
+        policy=Policy(recover_quorum_loss=True),
     )
     assert chosen(v) == founders(0)
 
 
 def test_given_a_recovery_when_new_units_may_have_the_disks_of_removed_ones_then_it_waits():
     """Two of three old disks would be a quorum, and serve clients beside the survivor."""
-    detail = generations.Detail(previous_token="one", previous_number=1)
+    detail = Detail(previous_token="one", previous_number=1)
     made = record(0, number=2, token="two", source=SURVIVOR, confirmed=False, detail=detail)
     own = unit(0, token=None, voters=("etcd/0", "etcd/1", "etcd/2"), voters_of="one")
-    new = (views.Unit("etcd/7"), views.Unit("etcd/8"))
-    v = view(generation=made, disk=views.Disk(prepared=("two",)), etcd=silent(STOPPED))
+    new = (Unit("etcd/7"), Unit("etcd/8"))
+    v = view(generation=made, disk=Disk(prepared=("two",)), etcd=silent(STOPPED))
     v = dataclasses.replace(v, units=(own, *new))
     assert do(v) == []
     for number in (7, 8):
@@ -128,24 +128,24 @@ def test_given_a_recovery_when_new_units_may_have_the_disks_of_removed_ones_then
 def test_given_a_restore_that_replaced_nothing_when_it_fails_then_nobody_goes_back_to_nothing():
     restored = record(0, 1, 2, source=BACKUP, confirmed=False)
     v = view(generation=restored, etcd=silent(), since=(("confirm:1", 0.0),))
-    v = changed(v, 1, failure=views.Failure("one", "its disk is full"))
+    v = changed(v, 1, failure=Failure("one", "its disk is full"))
     assert "Commit" not in do(v)
 
 
-def restored_from_nothing(me: int = 0) -> views.View:
+def restored_from_nothing(me: int = 0) -> View:
     """All disks were lost, and the founders of the restored cluster do not reach each other."""
-    detail = generations.Detail(previous_token="one", previous_number=1)
+    detail = Detail(previous_token="one", previous_number=1)
     made = record(0, 1, 2, number=2, token="two", source=BACKUP, confirmed=False, detail=detail)
     units = tuple(unit(n, token="two", heard="two", last_started=2) for n in range(3))
     since = (("confirm:2", 10_000.0 - 301), ("silent:2", 10_000.0 - 301))
-    disk = views.Disk(token="two", closed=True)
+    disk = Disk(token="two", closed=True)
     return view(me, generation=made, units=units, disk=disk, etcd=silent(), since=since)
 
 
 def test_given_a_restore_after_all_disks_were_lost_when_it_is_late_then_it_stays_and_says_so():
     v = restored_from_nothing()
     assert do(v) == []
-    told = plans.plan(v)
+    told = plan.plan(v)
     assert told.status == "blocked"
     assert told.message == (
         "the restored cluster has no quorum, and no unit has older data to go back to: start the "
@@ -159,22 +159,22 @@ def test_given_a_restore_after_all_disks_were_lost_when_it_is_late_then_it_stays
 
 
 def test_given_a_restore_after_all_disks_were_lost_when_one_founder_fails_then_the_others_go_on():
-    v = changed(restored_from_nothing(), 2, failure=views.Failure("two", "its disk is full"))
+    v = changed(restored_from_nothing(), 2, failure=Failure("two", "its disk is full"))
     assert do(v) == []
-    assert "no quorum (etcd/2: its disk is full), and" in plans.plan(v).message
+    assert "no quorum (etcd/2: its disk is full), and" in plan.plan(v).message
     listed = etcd(0, 0, 1, member(2, healthy=False))
-    (confirmed,) = plans.plan(dataclasses.replace(v, etcd=listed)).steps
+    (confirmed,) = plan.plan(dataclasses.replace(v, etcd=listed)).steps
     assert isinstance(confirmed, steps.Commit) and confirmed.generation.confirmed
-    broken = views.Disk(token="two", closed=True, broken="bad WAL")
+    broken = Disk(token="two", closed=True, broken="bad WAL")
     assert do(dataclasses.replace(restored_from_nothing(2), disk=broken)) == []
 
 
 def test_given_a_confirmed_restore_when_the_data_of_one_breaks_then_it_joins_anew():
     """Nobody goes back from it any more: the others have what clients wrote since."""
-    detail = generations.Detail(previous_token="zero", previous_number=1)
+    detail = Detail(previous_token="zero", previous_number=1)
     made = record(0, 1, 2, number=2, source=BACKUP, detail=detail)
-    listed = etcd(1, 0, member(1, healthy=False), 2, service=views.Service.FAILED)
-    v = view(1, generation=made, disk=views.Disk(token="one", broken="bad WAL"), etcd=listed)
+    listed = etcd(1, 0, member(1, healthy=False), 2, service=Service.FAILED)
+    v = view(1, generation=made, disk=Disk(token="one", broken="bad WAL"), etcd=listed)
     assert do(v) == ["RemoveMember", "Stop", "SetAside"]
 
 
@@ -183,26 +183,26 @@ def test_given_a_confirmed_restore_when_a_unit_has_yet_to_join_then_its_old_data
     made = record(0, 1, number=2, token="two", source=BACKUP, skip_backup=True)
     joins = member(3, learner=True, client_urls=(), healthy=False)
     listed = etcd(2, 0, 1, joins, service=STOPPED, local_id=None)
-    v = view(2, generation=made, disk=views.Disk(kept=("one",)), etcd=listed)
+    v = view(2, generation=made, disk=Disk(kept=("one",)), etcd=listed)
     assert do(changed(v, 2, token=None)) == []
 
 
 def test_given_a_restore_when_another_cluster_took_its_number_then_it_is_not_committed():
     """A member knows by the number alone which of two clusters has to stop."""
     late = record(0, 1, 2, number=2, token="late", source=BACKUP, confirmed=False)
-    disk = views.Disk(token="two", prepared=("late",), finished=2)
+    disk = Disk(token="two", prepared=("late",), finished=2)
     v = view(generation=record(0, 1, 2, number=2, token="two"), proposal=late, disk=disk)
     for number in range(3):
         v = changed(v, number, token="two", prepared="late")
-    assert plans.plan(v).steps == (
+    assert plan.plan(v).steps == (
         steps.Propose(None, "another generation was committed meanwhile"),
     )
 
 
 def test_given_a_leaver_when_a_restore_may_still_be_undone_then_the_old_data_stays_with_it():
-    detail = generations.Detail(previous_token="one", previous_number=1)
+    detail = Detail(previous_token="one", previous_number=1)
     made = record(0, 1, 2, number=2, token="two", source=BACKUP, confirmed=False, detail=detail)
     v = changed(view(1, generation=made, dying=True, etcd=silent()), 1, alive=False)
-    assert plans.plan(v).steps == (steps.Wake(1.0),)
+    assert plan.plan(v).steps == (steps.Wake(1.0),)
     confirmed = dataclasses.replace(made, confirmed=True)
     assert do(dataclasses.replace(v, generation=confirmed)) == ["Stop"]

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from cluster import generation as generations
-from cluster import plan as plans
-from cluster import stages, steps
-from cluster import view as views
+from cluster import plan
+from cluster.model import generation, rotation_record, steps
+from cluster.model.generation import Founder, Generation
+from cluster.model.view import Policy
 from model import simulator
 
 if TYPE_CHECKING:
@@ -81,16 +81,16 @@ class Events:
             self.wakes[name] = self.world.now + RETRY
 
 
-def settled(world: simulator.World) -> set[tuple[plans.State, str]]:
+def settled(world: simulator.World) -> set[tuple[plan.State, str]]:
     return {(p.state, p.message) for n, p in world.ended.items() if n in world.machines}
 
 
-def healthy(count: int) -> set[tuple[plans.State, str]]:
-    return {(plans.State.HEALTHY, f"Healthy with {count} known peers")}
+def healthy(count: int) -> set[tuple[plan.State, str]]:
+    return {(plan.State.HEALTHY, f"Healthy with {count} known peers")}
 
 
 def started(units: int, **policy: Any) -> tuple[simulator.World, Events]:
-    world = simulator.World(7, units, policy=views.Policy(**policy))
+    world = simulator.World(7, units, policy=Policy(**policy))
     events = Events(world)
     events.run(120)
     return world, events
@@ -294,15 +294,17 @@ def authority(world: simulator.World) -> None:
     if world.upgrade is None and world.proposal is None:  # the action refuses it then
         world.crash(world.leader)
         world.rotated = True
-        peer = world.authorities[stages.PEER].rotated(stages.PEER, None, world.now)
-        world.authorities = {**world.authorities, stages.PEER: peer}
+        peer = world.authorities[rotation_record.PEER].rotated(
+            rotation_record.PEER, None, world.now
+        )
+        world.authorities = {**world.authorities, rotation_record.PEER: peer}
 
 
 def restore(world: simulator.World) -> None:
     world.crash(world.leader)
-    founders = [generations.Founder(m.name, m.url) for m in world.machines.values() if m.alive]
-    world.proposal = generations.Generation(
-        2, "restored", generations.Source.BACKUP, tuple(founders), world.restorable()
+    founders = [Founder(m.name, m.url) for m in world.machines.values() if m.alive]
+    world.proposal = Generation(
+        2, "restored", generation.Source.BACKUP, tuple(founders), world.restorable()
     )
 
 
@@ -330,7 +332,7 @@ def test_given_two_changes_when_one_comes_into_the_other_then_both_come_to_their
         events.seen.clear()
         assert events.run(1200) <= 300
         assert all(machine.alive and not machine.stale for machine in world.machines.values())
-        assert {state for state, _ in settled(world)} == {plans.State.HEALTHY}
+        assert {state for state, _ in settled(world)} == {plan.State.HEALTHY}
 
 
 def breaks(world: simulator.World, name: str) -> None:
@@ -387,9 +389,9 @@ def test_given_a_restore_when_proposed_then_all_have_it_or_none(unable: str | No
     assert old is not None
     if unable:
         world.machines[unable].unable = True
-    founders = tuple(generations.Founder(m.name, m.url) for m in world.machines.values())
-    world.proposal = generations.Generation(
-        old.number + 1, "restored", generations.Source.BACKUP, founders, world.restorable()
+    founders = tuple(Founder(m.name, m.url) for m in world.machines.values())
+    world.proposal = Generation(
+        old.number + 1, "restored", generation.Source.BACKUP, founders, world.restorable()
     )
     events.run(300)
     assert settled(world) == healthy(3)
@@ -404,13 +406,13 @@ def test_given_a_founder_that_dies_when_a_restore_was_proposed_then_decided_in_m
     world, events = started(3)
     old = world.generation
     assert old is not None
-    founders = tuple(generations.Founder(m.name, m.url) for m in world.machines.values())
+    founders = tuple(Founder(m.name, m.url) for m in world.machines.values())
     if not running:
         for machine in world.machines.values():
             machine.current, machine.running, machine.enabled = None, False, False
         events.run(30, settle=False)
-    world.proposal = generations.Generation(
-        old.number + 1, "restored", generations.Source.BACKUP, founders, world.restorable()
+    world.proposal = Generation(
+        old.number + 1, "restored", generation.Source.BACKUP, founders, world.restorable()
     )
     dead = world.machines["etcd/2"]
     dead.up = dead.running = False
@@ -418,7 +420,7 @@ def test_given_a_founder_that_dies_when_a_restore_was_proposed_then_decided_in_m
     events.run(600, settle=False)
     assert world.proposal is None and world.generation is not None
     assert world.generation.source is (
-        generations.Source.NEW if running else generations.Source.BACKUP
+        generation.Source.NEW if running else generation.Source.BACKUP
     )
     assert len(world.peers(world.machines["etcd/0"], world.generation.token)) == 2
 
@@ -430,9 +432,9 @@ def test_given_a_restore_when_units_are_removed_meanwhile_then_they_leave(
 ) -> None:
     units = max(2, len(leaving) + 1)
     world, events = started(units)
-    founders = tuple(generations.Founder(m.name, m.url) for m in world.machines.values())
-    world.proposal = generations.Generation(
-        2, "restored", generations.Source.BACKUP, founders, world.restorable()
+    founders = tuple(Founder(m.name, m.url) for m in world.machines.values())
+    world.proposal = Generation(
+        2, "restored", generation.Source.BACKUP, founders, world.restorable()
     )
     events.run(seconds, settle=False)
     for number in leaving:
@@ -450,7 +452,7 @@ def test_given_two_of_three_removed_when_allowed_then_the_survivor_founds_anew()
     events.run(300)
     assert settled(world) == healthy(2)
     assert world.generation is not None
-    assert world.generation.source is generations.Source.SURVIVOR
+    assert world.generation.source is generation.Source.SURVIVOR
 
 
 @pytest.mark.parametrize("ahead", [False, True])
@@ -474,7 +476,7 @@ def test_given_a_quorum_removed_when_one_of_the_rest_leaves_then_it_takes_nothin
     events.run(900)
     assert settled(world) == healthy(1)
     assert world.generation is not None
-    assert world.generation.source is generations.Source.SURVIVOR
+    assert world.generation.source is generation.Source.SURVIVOR
 
 
 def test_given_every_disk_lost_when_allowed_then_the_backup_founds_anew() -> None:
@@ -486,7 +488,7 @@ def test_given_every_disk_lost_when_allowed_then_the_backup_founds_anew() -> Non
     events.run(300)
     assert settled(world) == healthy(3)
     assert world.generation is not None
-    assert world.generation.source is generations.Source.BACKUP
+    assert world.generation.source is generation.Source.BACKUP
 
 
 def test_given_every_disk_lost_when_a_unit_has_no_room_then_the_backup_is_fetched_now_and_then(

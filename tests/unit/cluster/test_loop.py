@@ -8,20 +8,21 @@ from typing import Any
 
 import pytest
 
-from cluster import generation as generations
-from cluster import loop, steps
-from cluster import plan as plans
+from cluster import loop, plan
+from cluster.model import generation, steps
+from cluster.model.generation import Generation
+from cluster.plan import Plan
 
-WAITS = plans.Plan((steps.Wake(1.0),), plans.State.LEAVING, "leaving the cluster; it waits")
+WAITS = Plan((steps.Wake(1.0),), plan.State.LEAVING, "leaving the cluster; it waits")
 STOP = steps.Stop()
-WELL = plans.Plan((), plans.State.HEALTHY, "Healthy")
+WELL = Plan((), plan.State.HEALTHY, "Healthy")
 
 
 @dataclasses.dataclass
 class Machine:
     """Drives one hook: each look finds the next plan, each step takes its seconds, or fails."""
 
-    plans: list[plans.Plan]
+    plans: list[Plan]
     seconds: float = 0.0
     fails: dict[steps.Step, str] = dataclasses.field(default_factory=dict)
     now: float = 1000.0
@@ -76,21 +77,21 @@ def test_given_a_leaver_that_must_stay_when_its_hook_has_waited_then_it_stays(
 
 
 def test_given_a_leaver_on_a_slow_machine_when_it_gets_on_then_its_hook_does_not_fail():
-    goes = [plans.Plan((step,), plans.State.LEAVING, "") for step in (steps.MoveLeader(7), STOP)]
-    machine = Machine([*goes, plans.Plan((), plans.State.LEAVING, "")], seconds=loop.LEAD + 1)
+    goes = [Plan((step,), plan.State.LEAVING, "") for step in (steps.MoveLeader(7), STOP)]
+    machine = Machine([*goes, Plan((), plan.State.LEAVING, "")], seconds=loop.LEAD + 1)
     assert not machine.run(leaves=True, leader=True).stays
     assert machine.done == [steps.MoveLeader(7), STOP]
 
 
 def test_given_a_leaver_that_gets_nowhere_when_it_acts_for_ever_then_its_hook_ends():
-    goes = plans.Plan((steps.MoveLeader(7),), plans.State.LEAVING, "")
+    goes = Plan((steps.MoveLeader(7),), plan.State.LEAVING, "")
     machine = Machine([goes], seconds=loop.LEAD + 1)
     assert machine.run(leaves=True, leader=True).stays
     assert len(machine.done) == loop.ROUNDS
 
 
 def test_given_a_leaver_that_fails_when_its_time_is_over_then_it_stays():
-    goes = plans.Plan((steps.MoveLeader(7),), plans.State.LEAVING, "")
+    goes = Plan((steps.MoveLeader(7),), plan.State.LEAVING, "")
     machine = Machine([goes], seconds=4.0, fails={steps.MoveLeader(7): "nobody answers"})
     assert machine.run(leaves=True, leader=True).stays
     assert machine.now < 1000 + loop.LEAD + 4
@@ -104,32 +105,32 @@ def test_given_a_leaver_when_a_look_comes_between_two_hooks_then_it_does_not_wai
     assert machine.said == machine.again == []
 
 
-@pytest.mark.parametrize(("seconds", "done"), [(0.0, 2), (plans.VALID, 2), (plans.VALID + 1, 1)])
+@pytest.mark.parametrize(("seconds", "done"), [(0.0, 2), (plan.VALID, 2), (plan.VALID + 1, 1)])
 def test_given_a_machine_that_stood_still_when_it_goes_on_then_the_rest_is_planned_anew(
     seconds: float, done: int
 ):
-    planned = plans.Plan((steps.MoveLeader(7), steps.Disarm(None)), plans.State.HEALTHY, "")  # type: ignore
+    planned = Plan((steps.MoveLeader(7), steps.Disarm(None)), plan.State.HEALTHY, "")  # type: ignore
     machine = Machine([planned, WELL], seconds)
     assert machine.run().plan == WELL
     assert machine.done == list(planned.steps[:done])
 
 
 def test_given_a_step_that_took_long_when_a_wake_follows_then_it_still_ends_the_hook():
-    planned = plans.Plan((steps.Start(), steps.Wake(10.0)), plans.State.HEALTHY, "")
-    machine = Machine([planned, WELL], plans.VALID + 1)
+    planned = Plan((steps.Start(), steps.Wake(10.0)), plan.State.HEALTHY, "")
+    machine = Machine([planned, WELL], plan.VALID + 1)
     assert machine.run().plan == planned
     assert machine.done == list(planned.steps)
 
 
 def test_given_a_final_step_when_one_more_look_does_not_plan_it_then_it_is_not_done():
-    planned = plans.Plan((steps.RemoveMember(7),), plans.State.HEALTHY, "")
+    planned = Plan((steps.RemoveMember(7),), plan.State.HEALTHY, "")
     machine = Machine([planned, WELL])
     assert machine.run().plan == WELL
     assert machine.done == []
     assert machine.looks == 3
 
 
-BEGINS = plans.Plan((steps.Start(),), plans.State.DOWN, "etcd is down")
+BEGINS = Plan((steps.Start(),), plan.State.DOWN, "etcd is down")
 
 
 @pytest.mark.parametrize(("old", "begun"), [(0.0, True), (loop.RECORD + 1, False)])
@@ -144,7 +145,7 @@ def test_given_a_record_read_long_ago_when_its_data_is_to_start_then_the_next_ho
 
 
 def test_given_a_hook_that_fetched_for_long_when_data_is_to_start_then_the_next_does_that():
-    fetches = plans.Plan((steps.Discard("t"),), plans.State.RESTORING, "fetching")
+    fetches = Plan((steps.Discard("t"),), plan.State.RESTORING, "fetching")
     machine = Machine([fetches, BEGINS], seconds=loop.RECORD + 1)
     machine.run()
     assert machine.done == list(fetches.steps)
@@ -165,7 +166,7 @@ def test_given_a_step_when_it_brings_data_of_a_record_to_life_then_it_heeds_the_
 def test_given_a_step_that_fails_when_it_is_tried_then_its_sentence_is_told_and_it_comes_again(
     leaves: bool,
 ):
-    planned = plans.Plan((steps.Start(), steps.Wake(10.0)), plans.State.HEALTHY, "starting")
+    planned = Plan((steps.Start(), steps.Wake(10.0)), plan.State.HEALTHY, "starting")
     machine = Machine([planned, WELL], fails={steps.Start(): "no room"})
     ended = machine.run(leaves=leaves)
     assert machine.done == [steps.Start()], "what follows it is not done"
@@ -176,16 +177,16 @@ def test_given_a_step_that_fails_when_it_is_tried_then_its_sentence_is_told_and_
 @pytest.mark.parametrize(
     ("source", "confirmed", "again"),
     [
-        (generations.Source.NEW, False, True),
-        (generations.Source.NEW, True, False),
-        (generations.Source.BACKUP, True, True),
+        (generation.Source.NEW, False, True),
+        (generation.Source.NEW, True, False),
+        (generation.Source.BACKUP, True, True),
     ],
 )
 def test_given_a_record_that_was_written_when_the_hook_ends_then_the_leader_looks_again(
-    source: generations.Source, confirmed: bool, again: bool
+    source: generation.Source, confirmed: bool, again: bool
 ):
-    record = generations.Generation(1, "t", source, (), confirmed=confirmed)
-    planned = plans.Plan((steps.Commit(record), steps.Start()), plans.State.HEALTHY, "")
+    record = Generation(1, "t", source, (), confirmed=confirmed)
+    planned = Plan((steps.Commit(record), steps.Start()), plan.State.HEALTHY, "")
     machine = Machine([planned])
     machine.run(leader=True)
     assert machine.looks == 1, "nobody acts on a record that Juju has not stored"
@@ -193,7 +194,7 @@ def test_given_a_record_that_was_written_when_the_hook_ends_then_the_leader_look
 
 
 def test_given_a_plan_that_never_ends_when_all_rounds_are_over_then_another_hook_goes_on():
-    machine = Machine([plans.Plan((steps.Start(),), plans.State.HEALTHY, "")])
+    machine = Machine([Plan((steps.Start(),), plan.State.HEALTHY, "")])
     machine.run()
     assert len(machine.done) == loop.ROUNDS
     assert machine.again == [(loop.RETRY, False)]

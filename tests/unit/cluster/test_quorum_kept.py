@@ -6,10 +6,10 @@ import dataclasses
 
 import pytest
 
-from cluster import generation as generations
-from cluster import plan as plans
-from cluster import queries, steps
-from cluster import view as views
+from cluster import plan
+from cluster.analysis import queries
+from cluster.model import generation, steps
+from cluster.model.view import Disk, Service
 from unit.cluster.test_plan import STOPPED, changed, do, etcd, member, record, view
 
 STEPS = (steps.RemoveMember(100), steps.Stop(), steps.Restart())
@@ -32,21 +32,21 @@ def test_given_a_learner_in_sync_when_its_charm_is_silent_then_the_leader_makes_
     v = view(etcd=listed)
     assert do(v) == []
     v = dataclasses.replace(v, since=(("sync:102", v.now - 31),))
-    assert plans.plan(v).steps == (steps.Promote(102),)
+    assert plan.plan(v).steps == (steps.Promote(102),)
 
 
 def test_given_broken_data_when_a_unit_joined_too_often_then_it_takes_no_voter_out_again():
     """Each time, the others have one to spare less."""
-    listed = etcd(1, 0, member(1, healthy=False), 2, service=views.Service.FAILED)
-    v = view(1, disk=views.Disk(token="one", broken="bad WAL"), etcd=listed)
+    listed = etcd(1, 0, member(1, healthy=False), 2, service=Service.FAILED)
+    v = view(1, disk=Disk(token="one", broken="bad WAL"), etcd=listed)
     assert do(v) == ["RemoveMember", "Stop", "SetAside"]
     assert do(changed(v, 1, joins=3)) == []
 
 
 def test_given_a_restore_confirmed_without_a_founder_when_that_has_no_data_then_it_joins_anew():
     """Nobody fetches for it again: else it would stay a voter that never comes."""
-    made = record(0, 1, 2, number=2, token="two", source=generations.Source.BACKUP)
+    made = record(0, 1, 2, number=2, token="two", source=generation.Source.BACKUP)
     never = member(2, client_urls=(), healthy=False)
     listed = etcd(2, 0, 1, never, service=STOPPED, local_id=None)
-    v = view(2, generation=made, disk=views.Disk(), etcd=listed)
+    v = view(2, generation=made, disk=Disk(), etcd=listed)
     assert do(changed(v, 2, token=None)) == ["RemoveMember"]

@@ -14,40 +14,46 @@ import pytest
 from ops import testing
 
 import errors
-from backup import archive_status
-from cluster import generation as generations
-from cluster import status
-from cluster import view as views
-from commands import answering, etcd_admin, operations
-from etcd import client as clients
-from etcd import data, membership, responses, service
-from hook import fencing, launcher
-from hook import unit as units
-from keeper import fence
+from backup import archiver_status
+from cluster.model import generation, view
+from cluster.model.generation import Detail, Founder, Generation
+from cluster.model.view import Alarm, Disk, DiskFacts, Member, Unit
+from cluster.status import messages
+from commands import action_base, etcd_admin, operations
+from etcd.admin import membership
+from etcd.client import responses
+from etcd.client.api import Client
+from etcd.datadir.root import Root
+from etcd.server import service
+from hook.backups import fencing
+from hook.context.unit import Node
+from hook.lifecycle import admin_command
+from hook.lifecycle.admin_command import Place
+from keeper.fencing import Known
 from machine import juju_exec
-from relations import databag, juju_units
+from relations.peer import goal_state, schema
 
 KEY = re.compile(r"[a-z0-9](([a-z0-9-.]+)?[a-z0-9])?")  # juju/core/actions
 URLS = tuple(f"https://198.18.0.1{number}:2379" for number in range(4))
 MEMBERS = tuple(
-    views.Member(
+    Member(
         10 + number, f"etcd-{number}", (URLS[number].replace("2379", "2380"),), (URLS[number],),
         healthy=True, raft_index=9, version="3.5.16",
     )
     for number in range(3)
 )  # fmt: skip
 WRONG = (
-    views.Member(20, "https://by.hand:2380", ("https://by.hand:2380",), (URLS[3],), healthy=True),
-    views.Member(21, "By_Hand", ("https://b:2380",), ("https://198.18.0.1:1",)),
-    views.Member(22, "", ("https://c:2380",), learner=True),
+    Member(20, "https://by.hand:2380", ("https://by.hand:2380",), (URLS[3],), healthy=True),
+    Member(21, "By_Hand", ("https://b:2380",), ("https://198.18.0.1:1",)),
+    Member(22, "", ("https://c:2380",), learner=True),
 )
 """Members that somebody named otherwise than Juju names keys, or nobody has named yet."""
-RECORD = generations.Generation(
-    2, "two", generations.Source.BACKUP,
-    tuple(generations.Founder(f"etcd/{n}", MEMBERS[n].peer_urls[0]) for n in range(3)),
-    generations.Detail(high=9, reason="no room"), confirmed=True,
+RECORD = Generation(
+    2, "two", generation.Source.BACKUP,
+    tuple(Founder(f"etcd/{n}", MEMBERS[n].peer_urls[0]) for n in range(3)),
+    Detail(high=9, reason="no room"), confirmed=True,
 )  # fmt: skip
-FACTS = views.DiskFacts(2, 90, 40)
+FACTS = DiskFacts(2, 90, 40)
 ARCHIVED = "the archive has every change"
 
 
@@ -64,18 +70,18 @@ class Situation:
         facts: what the disk here holds.
     """
 
-    members: tuple[views.Member, ...] = MEMBERS
+    members: tuple[Member, ...] = MEMBERS
     answers: bool | None = True
-    alarms: tuple[views.Alarm, ...] = ()
-    record: generations.Generation | None = RECORD
-    proposal: generations.Generation | None = None
-    facts: views.DiskFacts | None = FACTS
+    alarms: tuple[Alarm, ...] = ()
+    record: Generation | None = RECORD
+    proposal: Generation | None = None
+    facts: DiskFacts | None = FACTS
 
 
 NOBODY = Situation((), None)
 NEXT = dataclasses.replace(RECORD, number=3, token="three", confirmed=False)
-S = status.State
-SITUATIONS: dict[status.State, tuple[Situation, ...]] = {
+S = messages.State
+SITUATIONS: dict[messages.State, tuple[Situation, ...]] = {
     S.INSTALLING: (Situation((), None, record=None, facts=None), NOBODY),
     S.FOUNDING: (Situation((), None, record=None, facts=None),),
     S.AWAITING_DECISION: (Situation((), None, record=None, facts=None),),
@@ -84,23 +90,23 @@ SITUATIONS: dict[status.State, tuple[Situation, ...]] = {
     S.DEGRADED: (
         Situation((*MEMBERS, *WRONG)),
         Situation((*MEMBERS[:2], dataclasses.replace(MEMBERS[2], healthy=False))),
-        Situation(WRONG, alarms=(views.Alarm(99, "NOSPACE"),)),
+        Situation(WRONG, alarms=(Alarm(99, "NOSPACE"),)),
     ),
     S.UPGRADING: (Situation(),),
     S.RESTORING: (Situation(proposal=NEXT), Situation((), None, record=NEXT)),
     S.ROLLED_BACK: (
-        Situation((), None, record=dataclasses.replace(NEXT, source=generations.Source.PREVIOUS)),
+        Situation((), None, record=dataclasses.replace(NEXT, source=generation.Source.PREVIOUS)),
     ),
     S.QUORUM_LOST: (Situation(answers=False), Situation((*MEMBERS, *WRONG), False), NOBODY),
     S.RECOVERING: (
         Situation(
-            answers=False, proposal=dataclasses.replace(NEXT, source=generations.Source.SURVIVOR)
+            answers=False, proposal=dataclasses.replace(NEXT, source=generation.Source.SURVIVOR)
         ),
     ),
     S.NOT_RECOVERED: (NOBODY,),
     S.LEAVING: (Situation(), Situation(answers=False)),
-    S.CORRUPT: (Situation(alarms=(views.Alarm(11, "CORRUPT"),)), Situation((), None, facts=None)),
-    S.DIFFERENT: (Situation(answers=False, alarms=(views.UNNAMED,)),),
+    S.CORRUPT: (Situation(alarms=(Alarm(11, "CORRUPT"),)), Situation((), None, facts=None)),
+    S.DIFFERENT: (Situation(answers=False, alarms=(view.UNNAMED,)),),
     S.CLOCK: (NOBODY,),
     S.DOWN: (Situation(MEMBERS[1:]), NOBODY),
     S.FENCED: (NOBODY,),
@@ -110,7 +116,7 @@ SITUATIONS: dict[status.State, tuple[Situation, ...]] = {
 }
 
 
-class Etcd(clients.Client):
+class Etcd(Client):
     """A cluster in a situation; what it is asked for on the wire ends here."""
 
     def __init__(self, found: Situation) -> None:
@@ -179,23 +185,19 @@ def enter(monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path):
 
     def put(found: Situation) -> None:
         goals = {f"etcd/{number}": "active" for number in range(3)}
-        monkeypatch.setattr(juju_units, "goal_state", lambda: goals)
-        monkeypatch.setattr(juju_units, "told_ahead", lambda *_: {})
+        monkeypatch.setattr(goal_state, "goal_state", lambda: goals)
+        monkeypatch.setattr(goal_state, "told_ahead", lambda *_: {})
         monkeypatch.setattr(juju_exec, "wake", lambda *_: None)
         monkeypatch.setattr(service, "DATA_ROOT", tmp_path / "data")
-        monkeypatch.setattr(launcher, "ensure", lambda *_: False)
-        monkeypatch.setattr(
-            data.Root, "disk", lambda *_, **__: views.Disk("two", facts=found.facts)
-        )
+        monkeypatch.setattr(admin_command, "ensure", lambda *_: False)
+        monkeypatch.setattr(Root, "disk", lambda *_, **__: Disk("two", facts=found.facts))
         named = {url: m.name or "a new member" for m in found.members for url in m.peer_urls}
-        known = fence.Known("/", "/", named, {})
-        monkeypatch.setattr(fence.Known, "read", lambda *_: known)
+        known = Known("/", "/", named, {})
+        monkeypatch.setattr(Known, "read", lambda *_: known)
         monkeypatch.setattr(fencing, "ask", lambda *_: dict.fromkeys(list(named)[:1]))
         if found.record is None:
             return  # the unit itself knows that there is nobody to ask
-        monkeypatch.setattr(
-            units.Node, "client", lambda *_, **__: contextlib.nullcontext(Etcd(found))
-        )
+        monkeypatch.setattr(Node, "client", lambda *_, **__: contextlib.nullcontext(Etcd(found)))
 
     return put
 
@@ -203,7 +205,7 @@ def enter(monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path):
 def told(found: Situation) -> testing.State:
     """The unit's state in Juju; it is the leader, which is refused nothing for what it is."""
     bag = {
-        name: databag.record_text(record)
+        name: schema.record_text(record)
         for name, record in (("generation", found.record), ("proposal", found.proposal))
         if record
     }
@@ -255,12 +257,12 @@ def params(action: str, folder: pathlib.Path) -> list[dict[str, Any]]:
 
 
 def test_given_the_states_when_counted_then_each_has_a_situation():
-    assert set(SITUATIONS) == set(status.State)
+    assert set(SITUATIONS) == set(messages.State)
 
 
-@pytest.mark.parametrize("state", list(status.State), ids=lambda each: each.value)
+@pytest.mark.parametrize("state", list(messages.State), ids=lambda each: each.value)
 def test_given_a_state_when_any_action_is_run_then_its_keys_are_valid_or_it_says_one_sentence(
-    state: status.State, enter: Any, tmp_path: pathlib.Path
+    state: messages.State, enter: Any, tmp_path: pathlib.Path
 ):
     answered, context = 0, charm_context.context()  # costly
     for found in SITUATIONS[state]:
@@ -291,17 +293,17 @@ def test_given_an_action_and_its_twin_when_asked_of_the_members_then_they_tell_t
     found: Situation, enter: Any, monkeypatch: pytest.MonkeyPatch
 ):
     enter(found)
-    archived = archive_status.Status(at=time.time())
-    monkeypatch.setattr(archive_status.Status, "read", lambda *_: archived)
+    archived = archiver_status.Status(at=time.time())
+    monkeypatch.setattr(archiver_status.Status, "read", lambda *_: archived)
     context = charm_context.context()
-    living = launcher.Place(URLS, units=(views.Unit("etcd/0"),))
-    monkeypatch.setattr(launcher.Place, "read", lambda: living)
-    monkeypatch.setattr(launcher.Place, "client", lambda _: contextlib.nullcontext(Etcd(found)))
+    living = Place(URLS, units=(Unit("etcd/0"),))
+    monkeypatch.setattr(Place, "read", lambda: living)
+    monkeypatch.setattr(Place, "client", lambda _: contextlib.nullcontext(Etcd(found)))
     (given, *_) = params("endpoint-status", pathlib.Path("/"))
     context.run(context.on.action("endpoint-status", params=given), told(found))
     results = context.action_results or {}
     twin = typed("endpoint status")
-    words = answering.printable(twin.words)
+    words = action_base.printable(twin.words)
     assert results == {"endpoints": words, "cluster-version": "3.5.0"}
     assert {each.get("cluster_version", "3.5.0") for each in twin.data} == {"3.5.0"}
     context.run(context.on.action("health"), told(found))
@@ -333,8 +335,8 @@ def test_given_a_cluster_when_a_script_asks_for_its_health_then_the_exit_code_te
 ):
     """So does etcdctl's."""
     online = Etcd(Situation(answers=answers))
-    monkeypatch.setattr(launcher.Place, "read", lambda: launcher.Place(URLS))
-    monkeypatch.setattr(launcher.Place, "client", lambda _: contextlib.nullcontext(online))
+    monkeypatch.setattr(Place, "read", lambda: Place(URLS))
+    monkeypatch.setattr(Place, "client", lambda _: contextlib.nullcontext(online))
     assert etcd_admin.main(typed.split()) == code
     told = capsys.readouterr()
     assert told.out and not told.err

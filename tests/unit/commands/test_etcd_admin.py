@@ -16,12 +16,18 @@ import pytest
 import yaml
 
 import errors
-from backup import keeper_files, operations, remote_choice, remote_settings
-from cluster import view as views
+from backup import keeper_files
+from backup.admin import operations
+from backup.remote import selection
+from backup.remote.selection import Choice
+from backup.remote.settings import Settings
+from cluster.model.view import Unit
 from commands import etcd_admin
-from commands import operations as answered
-from hook import backups as hook_backups
-from hook import launcher
+from commands import operations as commands_operations
+from commands.operations import Answer
+from hook.backups.manager import Backups
+from hook.lifecycle import admin_command
+from hook.lifecycle.admin_command import Place
 from machine import juju_exec
 from support import fake_unit
 from tls import store
@@ -100,25 +106,25 @@ def test_given_a_verb_when_typed_then_what_it_calls_takes_all_that_is_typed(
     monkeypatch.setattr(etcd_admin, "_backups", Nobody)
     monkeypatch.setattr(juju_exec, "ask", ask)
     monkeypatch.setattr(store, "Store", Nobody)
-    monkeypatch.setattr(launcher.Place, "read", lambda: launcher.Place(()))
-    monkeypatch.setattr(launcher.Place, "client", lambda _: contextlib.nullcontext(Nobody()))
+    monkeypatch.setattr(Place, "read", lambda: Place(()))
+    monkeypatch.setattr(Place, "client", lambda _: contextlib.nullcontext(Nobody()))
     assert etcd_admin.main(typed.split()) == 1
     assert "nobody answers" in capsys.readouterr().err
 
 
 def test_given_a_place_when_written_then_it_is_read_as_it_was(tmp_path):
-    units = (views.Unit("etcd/0", peer_url="https://a:2380", member_id=(1 << 63) + 1),)
-    place = launcher.Place(("https://127.0.0.1:2379",), 5, "etcd-0", units)
+    units = (Unit("etcd/0", peer_url="https://a:2380", member_id=(1 << 63) + 1),)
+    place = Place(("https://127.0.0.1:2379",), 5, "etcd-0", units)
     (tmp_path / "admin.json").write_text(place.to_json())
-    assert launcher.Place.read(tmp_path / "admin.json") == place
+    assert Place.read(tmp_path / "admin.json") == place
 
 
 def test_given_a_reader_that_has_enough_when_answered_then_nothing_is_wrong(
     monkeypatch: pytest.MonkeyPatch, capsys
 ):
     """`etcd-admin history | head` ended in a traceback."""
-    monkeypatch.setattr(launcher.Place, "read", lambda: launcher.Place(()))
-    monkeypatch.setattr(answered, "certificates", lambda _: answered.Answer("x" * 100_000, {}))
+    monkeypatch.setattr(Place, "read", lambda: Place(()))
+    monkeypatch.setattr(commands_operations, "certificates", lambda _: Answer("x" * 100_000, {}))
     reader, writer = os.pipe()
     os.close(reader)
     with os.fdopen(writer, "w") as left:
@@ -133,8 +139,8 @@ def test_given_a_person_who_gives_up_when_a_verb_runs_then_one_sentence(
     def interrupted(_: object) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(launcher.Place, "read", lambda: launcher.Place(()))
-    monkeypatch.setattr(answered, "certificates", interrupted)
+    monkeypatch.setattr(Place, "read", lambda: Place(()))
+    monkeypatch.setattr(commands_operations, "certificates", interrupted)
     assert etcd_admin.main(["certificates"]) == 130
     assert len(capsys.readouterr().err.splitlines()) == 1
 
@@ -142,20 +148,20 @@ def test_given_a_person_who_gives_up_when_a_verb_runs_then_one_sentence(
 @pytest.mark.parametrize(
     "chosen",
     [
-        remote_choice.OFF,
-        remote_choice.Choice(remote_choice.State.WRONG, sentence="Two places for backups: ..."),
-        remote_choice.Choice(remote_choice.State.UNREAD, sentence="The secret cannot be read"),
+        selection.OFF,
+        Choice(selection.State.WRONG, sentence="Two places for backups: ..."),
+        Choice(selection.State.UNREAD, sentence="The secret cannot be read"),
     ],
     ids=lambda each: each.state.value,
 )
 def test_given_no_remote_to_ask_when_asked_of_backups_then_refused_as_the_action_does(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path, chosen: remote_choice.Choice
+    monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path, chosen: Choice
 ):
     """The keeper may still use the remote of before, from which nobody means to delete."""
-    mine = hook_backups.Backups(fake_unit.made(tmp_path), chosen, "here")
+    mine = Backups(fake_unit.made(tmp_path), chosen, "here")
     with pytest.raises(operations.BackupError) as refused:
         mine.manual()
-    (tmp_path / "remote.json").write_text(remote_settings.Settings("", str(tmp_path)).to_json())
+    (tmp_path / "remote.json").write_text(Settings("", str(tmp_path)).to_json())
     told = dataclasses.replace(mine._config(), remote=str(tmp_path / "remote.json"))
     told = keeper_files.Config.from_json(told.to_json())
     monkeypatch.setattr(etcd_admin, "_told", lambda: told)
@@ -178,10 +184,10 @@ def test_given_a_place_of_before_or_a_broken_one_when_read_then_used_or_one_sent
 ):
     (tmp_path / "admin.json").write_text(text)
     if told is not None:
-        assert launcher.Place.read(tmp_path / "admin.json").member == told
+        assert Place.read(tmp_path / "admin.json").member == told
         return
     with pytest.raises(errors.EtcdError, match="cannot be read: wait until"):
-        launcher.Place.read(tmp_path / "admin.json")
+        Place.read(tmp_path / "admin.json")
 
 
 @pytest.mark.parametrize("prefix", ["/app/", "/it's app #2"])
@@ -189,10 +195,10 @@ def test_given_deleted_keys_when_shown_then_the_command_that_follows_means_the_s
     monkeypatch: pytest.MonkeyPatch, prefix: str
 ):
     """Ten minutes ago is another moment by then."""
-    shown = answered.Answer("1 would come back", {"revision": "5"}, {"revision": "5"})
-    monkeypatch.setattr(answered, "undelete", lambda *_, **__: shown)
+    shown = Answer("1 would come back", {"revision": "5"}, {"revision": "5"})
+    monkeypatch.setattr(commands_operations, "undelete", lambda *_, **__: shown)
     monkeypatch.setattr(etcd_admin, "_backups", Nobody)
-    monkeypatch.setattr(launcher.Place, "read", lambda: launcher.Place(()))
+    monkeypatch.setattr(Place, "read", lambda: Place(()))
     parser = etcd_admin.parser()
     answer = etcd_admin._answer(parser.parse_args(["undelete", prefix, "--time", "10m"]))
     assert answer.words.endswith(f"`{answer.data['run']}`")
@@ -234,10 +240,10 @@ def test_given_a_restore_when_typed_then_the_charm_is_told_of_no_source_that_was
     config = types.SimpleNamespace(unit="etcd/0", charm_dir="/charm")
     monkeypatch.setattr(etcd_admin, "_told", lambda: config)
     monkeypatch.setattr(juju_exec, "ask", lambda *asked: told.update(asked[2]) or answer)
-    monkeypatch.setattr(launcher.Place, "read", lambda: launcher.Place(()))
+    monkeypatch.setattr(Place, "read", lambda: Place(()))
     etcd_admin._answer(etcd_admin.parser().parse_args(["restore", *typed]))
     usual = {"cluster-name": "", "target": "", "skip-backup": False, "allow-missing-hash": False}
-    assert json.loads(told[launcher.RESTORE]) == {**usual, **given}
+    assert json.loads(told[admin_command.RESTORE]) == {**usual, **given}
 
 
 def test_given_a_large_file_when_it_is_to_be_restored_then_the_charm_has_the_time_to_read_it(
@@ -249,7 +255,7 @@ def test_given_a_large_file_when_it_is_to_be_restored_then_the_charm_has_the_tim
     config = types.SimpleNamespace(unit="etcd/0", charm_dir="/charm")
     monkeypatch.setattr(etcd_admin, "_told", lambda: config)
     monkeypatch.setattr(juju_exec, "ask", lambda *asked: given.append(asked[3]) or answer)
-    monkeypatch.setattr(launcher.Place, "read", lambda: launcher.Place(()))
+    monkeypatch.setattr(Place, "read", lambda: Place(()))
     file = tmp_path / "snapshot.db"
     file.touch()
     for size in (0, 8 * 10**9):

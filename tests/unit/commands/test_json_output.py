@@ -7,15 +7,19 @@ import types
 
 import pytest
 
-from backup import archive, chosen, moments, recorded
-from backup import listing as listings
-from backup import manifest as manifests
+from backup.admin import restore_target
+from backup.catalog import manifest
+from backup.catalog.listing import Listing
+from backup.catalog.manifest import Manifest
+from backup.pitr import archive
+from backup.pitr.history import Change
+from backup.pitr.recovery_points import Moments
 from commands import operations
 
 
-def backup(revision: int, taken_at: float) -> manifests.Manifest:
-    name = manifests.new_id(taken_at, 1, revision)
-    return manifests.Manifest(
+def backup(revision: int, taken_at: float) -> Manifest:
+    name = manifest.new_id(taken_at, 1, revision)
+    return Manifest(
         id=name, file=f"{name}.db", cluster_id=7, generation=1, token="t", revision=revision,
         raft_index=9, etcd_version="3.5.16", storage_version="", size=1000, sha256="ab" * 32,
         stored_size=1000, stored_sha256="ab" * 32, compression="", keys=3, members=("etcd-0",),
@@ -25,11 +29,11 @@ def backup(revision: int, taken_at: float) -> manifests.Manifest:
 
 def test_backup_list_has_windows_gaps_and_problems():
     taken = (backup(50, 2000.0), backup(10, 1000.0))
-    listing = listings.Listing(taken, ("a problem",), (), {m.id: m.taken_at for m in taken})
+    listing = Listing(taken, ("a problem",), (), {m.id: m.taken_at for m in taken})
     segment = archive.Segment(
         cluster_id=7, first=11, last=20, began=1000.0, ended=1100.0, digest="ab"
     )
-    found = moments.Moments(listing, (segment,))
+    found = Moments(listing, (segment,))
     answer = operations.backup_list(types.SimpleNamespace(moments=lambda _: found), "")
     records = json.loads(answer.as_results("json")["backups"])
     assert [record["id"] for record in records] == [m.id for m in taken]
@@ -43,8 +47,10 @@ def test_backup_list_has_windows_gaps_and_problems():
 
 @pytest.mark.parametrize(("count", "truncated"), [(2, True), (3, False), (4, False)])
 def test_history_says_whether_it_was_cut_short(monkeypatch, count, truncated):
-    changes = tuple(recorded.Change(revision, 1000.0, False, b"key") for revision in (1, 2, 3))
-    monkeypatch.setattr(chosen, "history", lambda _own, _prefix, _since, most, _: changes[-most:])
+    changes = tuple(Change(revision, 1000.0, False, b"key") for revision in (1, 2, 3))
+    monkeypatch.setattr(
+        restore_target, "history", lambda _own, _prefix, _since, most, _: changes[-most:]
+    )
     answer = operations.history(None, "", "1d", count, "")
     assert [record["revision"] for record in answer.data] == ["1", "2", "3"][-count:]
     assert answer.data[0]["truncated"] is truncated

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from cluster import generation as generations
-from cluster import view as views
-from commands import recover
-from hook import fencing
-from keeper import fence
+from cluster.model import generation
+from cluster.model.generation import Founder, Generation
+from cluster.model.view import Unit
+from commands import recover_preview
+from hook.backups import fencing
+from keeper.fencing import Known
 from support import fake_unit
 
 
@@ -14,19 +15,19 @@ def test_given_a_leader_that_has_just_joined_when_a_recovery_is_weighed_then_mem
     tmp_path, monkeypatch
 ):
     """No quorum ever told it of them, and a majority of them may run where nobody looks."""
-    monkeypatch.setattr(fence.Known, "read", lambda: None)
+    monkeypatch.setattr(Known, "read", lambda: None)
     monkeypatch.setattr(fencing, "ask", lambda _, urls: {"https://b:2380": None, "": urls})
     founders = (
-        generations.Founder("etcd/1", "https://b:2380"),
-        generations.Founder("etcd/2", "https://c:2380"),
+        Founder("etcd/1", "https://b:2380"),
+        Founder("etcd/2", "https://c:2380"),
     )
-    record = generations.Generation(1, "one", generations.Source.NEW, founders, confirmed=True)
+    record = Generation(1, "one", generation.Source.NEW, founders, confirmed=True)
     voters = ("etcd/1", "etcd/2", "etcd/3")
-    old = views.Unit("etcd/1", peer_url="https://b:2380", voters=voters, voters_of="one")
-    peers = fake_unit.Peers(name="etcd/7", told=views.Unit("etcd/7"), record=record, others=(old,))
-    told, words = recover.left_behind_by(fake_unit.made(tmp_path, peers))
+    old = Unit("etcd/1", peer_url="https://b:2380", voters=voters, voters_of="one")
+    peers = fake_unit.Peers(name="etcd/7", told=Unit("etcd/7"), record=record, others=(old,))
+    told, words = recover_preview.left_behind_by(fake_unit.made(tmp_path, peers))
     assert list(told.values()) == ["https://b:2380 answers", "https://c:2380 cannot be reached"]
     assert "etcd/7 cannot reach etcd/2 at c:2380, etcd/3: make sure that these machines" in words
     assert "etcd/1 at b:2380 can be reached" in words
-    peers.others = (views.Unit("etcd/1"),)
-    assert "etcd/3" not in recover.left_behind_by(fake_unit.made(tmp_path, peers))[1]
+    peers.others = (Unit("etcd/1"),)
+    assert "etcd/3" not in recover_preview.left_behind_by(fake_unit.made(tmp_path, peers))[1]

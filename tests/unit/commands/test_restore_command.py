@@ -13,22 +13,27 @@ import types
 import pytest
 
 import errors
-from backup import fetch
-from cluster import generation as generations
-from cluster import view as views
-from commands import answering, etcd_admin, operations, restore, restore_wait
-from etcd import service
-from etcd import snapshot as snapshots
-from hook import config as configs
-from hook import idle, launcher, packages
-from hook import restore as restores
+from backup.restore import fetch
+from cluster.model import generation
+from cluster.model.generation import Detail, Generation
+from cluster.model.view import Unit
+from commands import etcd_admin, operations, restore, restore_wait
+from commands.action_base import RefusedError
+from etcd.offline import snapshot
+from etcd.server import service
+from hook.backups import restore as backups_restore
+from hook.backups.restore import QuotaError
+from hook.context.settings import Settings
+from hook.lifecycle import admin_command, install
+from hook.lifecycle.admin_command import Place, Progress
+from hook.reconcile import fast_path
 from machine import juju_exec
 from support import fake_unit
 from support.snapshot_archives import SNAPSHOT
 
 MIB = 1 << 20
 BACKUP_ID = "20261227T120000Z-g1-r7-abcdef"
-CURRENT = generations.Generation(1, "one", generations.Source.NEW, (), confirmed=True)
+CURRENT = Generation(1, "one", generation.Source.NEW, (), confirmed=True)
 DEFAULTS = {"cluster-name": "", "target": "", "skip-backup": False, "allow-missing-hash": False}
 STORED = [{"backup-id": "latest"}, {"time": "10m"}, {"revision": 7}]
 
@@ -40,15 +45,15 @@ class Peers(fake_unit.Peers):
 @pytest.fixture
 def charm(tmp_path, monkeypatch):
     """The leader of a one-unit cluster, with a backup and an attached snapshot."""
-    me = views.Unit("etcd/0", peer_url="https://198.18.0.1:2380", token="one")
+    me = Unit("etcd/0", peer_url="https://198.18.0.1:2380", token="one")
     online = types.SimpleNamespace(revision=lambda: 9, auth_enabled=lambda: False)
-    settings = configs.Settings(quota_bytes=64 * MIB)
+    settings = Settings(quota_bytes=64 * MIB)
     node = fake_unit.made(
         tmp_path, Peers(record=CURRENT, told=me), online=online, settings=settings
     )
     node.say = lambda _: None
     made = types.SimpleNamespace(node=lambda: node, peers=node.peers, model=None)
-    made.detail = generations.Detail(source="remote", id=BACKUP_ID, revision=7, size=MIB)
+    made.detail = Detail(source="remote", id=BACKUP_ID, revision=7, size=MIB)
     made.backups = lambda _: types.SimpleNamespace(
         chosen=lambda *_: (None, made.detail),
         moment=lambda *_: (made.detail, "revision 7"),
@@ -56,10 +61,10 @@ def charm(tmp_path, monkeypatch):
     )
     made.file = tmp_path / "given.db"
     made.file.write_bytes(SNAPSHOT)
-    monkeypatch.setattr(packages, "resource", lambda *_: made.file)
-    monkeypatch.setattr(idle, "FILE", tmp_path / "idle.json")
+    monkeypatch.setattr(install, "resource", lambda *_: made.file)
+    monkeypatch.setattr(fast_path, "FILE", tmp_path / "idle.json")
     monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
-    monkeypatch.setattr(snapshots, "_status", lambda _: {})
+    monkeypatch.setattr(snapshot, "_status", lambda _: {})
     return made
 
 
@@ -90,7 +95,7 @@ def test_empty_parameter_beside_a_source_is_ignored(charm):
 
 @pytest.mark.parametrize("params", [{"time": ""}, {"path": "/a", "backup-id": "latest"}])
 def test_unclear_source_is_rejected(charm, params):
-    with pytest.raises(answering.RefusedError):
+    with pytest.raises(RefusedError):
         run(charm, params)
     assert charm.peers.proposal() is None
 
@@ -127,7 +132,7 @@ def test_keeping_authentication_on_gives_no_warning(charm):
 @pytest.mark.parametrize("params", STORED)
 def test_backup_over_quota_is_rejected(charm, params):
     charm.detail = dataclasses.replace(charm.detail, size=78_000_000)
-    with pytest.raises(restores.QuotaError):
+    with pytest.raises(QuotaError):
         run(charm, params)
     assert charm.peers.proposal() is None
 
@@ -139,8 +144,8 @@ def test_backup_over_quota_is_rejected(charm, params):
 )
 def test_file_over_quota_is_rejected(charm, content, quota):
     charm.file.write_bytes(content)
-    charm.node().settings = configs.Settings(quota_bytes=quota)
-    with pytest.raises(restores.QuotaError):
+    charm.node().settings = Settings(quota_bytes=quota)
+    with pytest.raises(QuotaError):
         run(charm, {})
     assert charm.peers.proposal() is None and not charm.node().fetched.exists()
 
@@ -150,12 +155,12 @@ def test_prepare_checks_quota_unless_all_data_is_lost(charm, monkeypatch, has_da
     """A point in time can be larger than the backup that it starts from."""
     run(charm, {"revision": 7})
     node, proposal, restored = charm.node(), charm.peers.proposal(), []
-    node.settings = configs.Settings(quota_bytes=MIB)
+    node.settings = Settings(quota_bytes=MIB)
     node.peers.told = dataclasses.replace(node.peers.told, token="one" if has_data else None)
-    monkeypatch.setattr(restores, "_source", lambda *_: fetch.File(str(charm.file)))
-    monkeypatch.setattr(snapshots, "restore", lambda *_, **__: restored.append(True))
-    with pytest.raises(restores.QuotaError) if has_data else contextlib.nullcontext():
-        restores.prepare(node, proposal, proposal.founders[0])
+    monkeypatch.setattr(backups_restore, "_source", lambda *_: fetch.File(str(charm.file)))
+    monkeypatch.setattr(snapshot, "restore", lambda *_, **__: restored.append(True))
+    with pytest.raises(QuotaError) if has_data else contextlib.nullcontext():
+        backups_restore.prepare(node, proposal, proposal.founders[0])
     assert bool(restored) is not has_data
 
 
@@ -165,10 +170,10 @@ def test_dry_run_proposes_nothing(charm):
 
 
 def test_source_changed_after_confirmation_is_rejected(charm):
-    confirmed = run(charm, {"backup-id": "latest", launcher.ASKING: True})["fingerprint"]
+    confirmed = run(charm, {"backup-id": "latest", admin_command.ASKING: True})["fingerprint"]
     charm.detail = dataclasses.replace(charm.detail, sha256="other")
-    with pytest.raises(answering.RefusedError):
-        run(charm, {"backup-id": "latest", launcher.CONFIRMED: confirmed})
+    with pytest.raises(RefusedError):
+        run(charm, {"backup-id": "latest", admin_command.CONFIRMED: confirmed})
     assert charm.peers.proposal() is None
 
 
@@ -180,10 +185,10 @@ class Terminal(io.StringIO):
 @pytest.fixture
 def admin(charm, monkeypatch):
     """Run etcd-admin against the charm. `answer` is typed at a terminal, None without one."""
-    charm.requests, charm.progress = [], launcher.Progress()
+    charm.requests, charm.progress = [], Progress()
 
     def ask(_unit, _charm_dir, environment, _timeout) -> str:
-        charm.requests.append(json.loads(environment[launcher.RESTORE]))
+        charm.requests.append(json.loads(environment[admin_command.RESTORE]))
         return json.dumps({"results": restore.run(charm, charm.requests[-1])})
 
     def main(command: str, answer: str | None = None) -> int:
@@ -196,10 +201,8 @@ def admin(charm, monkeypatch):
     monkeypatch.setattr(etcd_admin, "_told", lambda: config)
     monkeypatch.setattr(juju_exec, "ask", ask)
     monkeypatch.setattr(service, "is_closed", lambda: False)
-    monkeypatch.setattr(
-        launcher.Place, "read", lambda: launcher.Place((), progress=charm.progress)
-    )
-    monkeypatch.setattr(launcher.Place, "client", lambda _: charm.node().client())
+    monkeypatch.setattr(Place, "read", lambda: Place((), progress=charm.progress))
+    monkeypatch.setattr(Place, "client", lambda _: charm.node().client())
     return main
 
 
@@ -218,7 +221,7 @@ def test_admin_restore_asks_only_on_a_terminal(charm, admin, flag, answer, acts)
 @pytest.mark.parametrize(("flag", "answer", "acts"), PROMPTS)
 def test_admin_compact_asks_only_on_a_terminal(admin, monkeypatch, flag, answer, acts):
     compacted = []
-    monkeypatch.setattr(operations.upkeep, "compact", lambda *_: compacted.append(True))
+    monkeypatch.setattr(operations.compact_defrag, "compact", lambda *_: compacted.append(True))
     assert admin(f"compact {flag}", answer) == (0 if acts else 1)
     assert bool(compacted) is acts
 
@@ -234,17 +237,17 @@ def test_admin_restores_exactly_what_was_confirmed(charm, admin, typed, exact):
 @pytest.mark.parametrize(
     ("progress", "code"),
     [
-        (launcher.Progress(2, confirmed=True), 0),
-        (launcher.Progress(3, rolled_back=True, reason="it did not start"), 1),
-        (launcher.Progress(1, confirmed=True, reason="no room"), 1),
-        (launcher.Progress(2, confirmed=True, rolled_back=True), 1),
-        (launcher.Progress(3, confirmed=True), 1),
+        (Progress(2, confirmed=True), 0),
+        (Progress(3, rolled_back=True, reason="it did not start"), 1),
+        (Progress(1, confirmed=True, reason="no room"), 1),
+        (Progress(2, confirmed=True, rolled_back=True), 1),
+        (Progress(3, confirmed=True), 1),
     ],
     ids=["confirmed", "rolled back", "cancelled", "overtaken by a rollback", "replaced"],
 )
 def test_admin_wait_exit_code_is_the_outcome(charm, admin, monkeypatch, capsys, progress, code):
-    charm.progress = launcher.Progress(1, confirmed=True, proposed=2)
-    later = [launcher.Progress(2), progress]
+    charm.progress = Progress(1, confirmed=True, proposed=2)
+    later = [Progress(2), progress]
     monkeypatch.setattr(
         restore_wait.time, "sleep", lambda _: setattr(charm, "progress", later.pop(0))
     )
@@ -253,18 +256,18 @@ def test_admin_wait_exit_code_is_the_outcome(charm, admin, monkeypatch, capsys, 
 
 
 def test_wait_times_out(charm, admin):
-    charm.progress = launcher.Progress(2)
+    charm.progress = Progress(2)
     with pytest.raises(restore_wait.WaitTimeoutError):
         restore_wait.wait(2, timeout=0)
 
 
 def test_progress_of_a_rollback_survives_the_file(charm, tmp_path):
-    detail = generations.Detail(reason="etcd/1: it did not\nstart")
-    charm.peers.record = generations.Generation(3, "one", generations.Source.PREVIOUS, (), detail)
-    place = launcher.Place((), progress=launcher.Progress.of(charm.node()))
+    detail = Detail(reason="etcd/1: it did not\nstart")
+    charm.peers.record = Generation(3, "one", generation.Source.PREVIOUS, (), detail)
+    place = Place((), progress=Progress.of(charm.node()))
     (tmp_path / "admin.json").write_text(place.to_json())
     with pytest.raises(restore_wait.NotRestoredError, match="etcd/1"):
-        restore_wait.is_confirmed(launcher.Place.read(tmp_path / "admin.json").progress, 2)
+        restore_wait.is_confirmed(Place.read(tmp_path / "admin.json").progress, 2)
 
 
 @pytest.mark.parametrize(

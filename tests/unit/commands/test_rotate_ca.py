@@ -9,27 +9,28 @@ from typing import Any
 
 import pytest
 
-from cluster import generation as generations
-from cluster import stages
-from cluster import upgrade as upgrades
-from cluster import view as views
-from commands import rotate_ca
+from cluster.model import generation, rotation_record
+from cluster.model.generation import Generation
+from cluster.model.rotation_record import Rotation
+from cluster.model.upgrade_record import Upgrade
+from cluster.model.view import Unit
+from commands import rotate_ca_preview
 from support import fake_unit
-from tls import authority, handed_out
+from tls import issued
+from tls.ca import Authorities
+from tls.issued import Handed
 
-RECORD = generations.Generation(1, "one", generations.Source.NEW, (), confirmed=True)
+RECORD = Generation(1, "one", generation.Source.NEW, (), confirmed=True)
 
 
 @dataclasses.dataclass
 class Peers(fake_unit.Peers):
     """With the authorities' secret, and what people were handed."""
 
-    ours: authority.Authorities = dataclasses.field(
-        default_factory=lambda: authority.Authorities.create("etcd")
-    )
+    ours: Authorities = dataclasses.field(default_factory=lambda: Authorities.create("etcd"))
     handed: str = ""
 
-    def authorities(self) -> authority.Authorities:
+    def authorities(self) -> Authorities:
         return self.ours
 
     def handed_out(self) -> tuple[str, ...]:
@@ -41,8 +42,8 @@ class Peers(fake_unit.Peers):
 
 def unit(folder: pathlib.Path, **known: Any) -> fake_unit.Unit:
     """One of three, whose client authority signed what its clients see."""
-    others = tuple(views.Unit(f"etcd/{n}") for n in (1, 2))
-    peers = Peers(**{"record": RECORD, "others": others, "told": views.Unit("etcd/0"), **known})
+    others = tuple(Unit(f"etcd/{n}") for n in (1, 2))
+    peers = Peers(**{"record": RECORD, "others": others, "told": Unit("etcd/0"), **known})
     made = fake_unit.made(folder, peers)
     for name, signer in (
         ("peer", peers.ours.peer),
@@ -57,7 +58,7 @@ def unit(folder: pathlib.Path, **known: Any) -> fake_unit.Unit:
 
 
 def test_given_the_peer_authority_when_asked_then_restarts_and_nobody_outside(tmp_path):
-    assert rotate_ca.plan(unit(tmp_path), "peer") == {
+    assert rotate_ca_preview.plan(unit(tmp_path), "peer") == {
         "certificates": "peer, founder on each of 3 units, without a restart",
         "restarts": "6: each member twice, one at a time, the raft leader last",
         "clients": "none: only members know this authority",
@@ -65,14 +66,14 @@ def test_given_the_peer_authority_when_asked_then_restarts_and_nobody_outside(tm
 
 
 def test_given_people_with_certificates_when_asked_then_each_by_name_and_age(tmp_path):
-    now, ours = int(time.time()), authority.Authorities.create("etcd")
-    known, other = stages.mark(ours.client.fingerprint), "0123456789abcdef"
+    now, ours = int(time.time()), Authorities.create("etcd")
+    known, other = rotation_record.mark(ours.client.fingerprint), "0123456789abcdef"
     handed = [
-        handed_out.Handed("ab", "operator", now - 12 * 86400 - 60, now + 86400, "etcd/0", known),
-        handed_out.Handed("cd", "gone", now - 60, now + 86400, "etcd/1", other),
+        Handed("ab", "operator", now - 12 * 86400 - 60, now + 86400, "etcd/0", known),
+        Handed("cd", "gone", now - 60, now + 86400, "etcd/1", other),
     ]
-    node = unit(tmp_path, ours=ours, handed=handed_out.to_text(handed))
-    found = rotate_ca.plan(node, "client")
+    node = unit(tmp_path, ours=ours, handed=issued.to_text(handed))
+    found = rotate_ca_preview.plan(node, "client")
     assert found["certificates"].startswith("server, client, gateway on each of 3 units")
     first, *people = found["clients"].splitlines()
     assert "24 hours" in first
@@ -80,24 +81,24 @@ def test_given_people_with_certificates_when_asked_then_each_by_name_and_age(tmp
 
 
 def test_given_nobody_with_a_certificate_when_asked_then_that_is_said(tmp_path):
-    assert rotate_ca.plan(unit(tmp_path), "client")["clients"].startswith("none: nobody")
+    assert rotate_ca_preview.plan(unit(tmp_path), "client")["clients"].startswith("none: nobody")
 
 
 @pytest.mark.parametrize(
     ("known", "why"),
     [
-        ({"rotating": (stages.Rotation("client", "a", "b"),)}, "is being replaced already"),
+        ({"rotating": (Rotation("client", "a", "b"),)}, "is being replaced already"),
         ({"record": None}, "there is no cluster yet"),
         ({"record": dataclasses.replace(RECORD, confirmed=False)}, "a restore or a recovery"),
         ({"proposed": RECORD}, "a restore or a recovery"),
-        ({"upgraded": upgrades.Upgrade(1, "3.5.35-a", "3.6.16-b")}, "upgrade is under way"),
-        ({"rotating": (stages.Rotation("peer", "a", "b"),)}, ""),
+        ({"upgraded": Upgrade(1, "3.5.35-a", "3.6.16-b")}, "upgrade is under way"),
+        ({"rotating": (Rotation("peer", "a", "b"),)}, ""),
         ({}, ""),
     ],
 )
 def test_given_a_state_when_a_rotation_is_asked_for_then_refused_where_it_cannot_begin(
     tmp_path, known, why
 ):
-    found = rotate_ca.why_not(unit(tmp_path, **known), "client")
+    found = rotate_ca_preview.why_not(unit(tmp_path, **known), "client")
     assert why in found
     assert bool(why) is bool(found)

@@ -13,11 +13,18 @@ import pytest
 from ops import testing
 
 from backup import keeper_files
-from cluster import lead, plan
-from cluster import view as views
-from etcd import install
-from hook import backups, certificates, client_access, course, launcher, options, reconcile
-from relations import juju_units, peer_bag
+from cluster import leadership, plan
+from cluster.model.view import Turn
+from etcd.release import install
+from hook import run
+from hook.backups.manager import Problem
+from hook.certificates import operator_clients
+from hook.certificates.manager import Trust
+from hook.context import config_rollout
+from hook.lifecycle import admin_command
+from hook.lifecycle.admin_command import Place
+from hook.reconcile import driver
+from relations.peer import databags, goal_state
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -28,8 +35,8 @@ if TYPE_CHECKING:
 @pytest.fixture
 def leader(monkeypatch: pytest.MonkeyPatch) -> Iterator[charm.EtcdCharm]:
     """A unit that Juju says to lead, whenever it asks."""
-    monkeypatch.setattr(launcher, "ensure", lambda *_: False)
-    monkeypatch.setattr(launcher.Place, "of", lambda _: None)
+    monkeypatch.setattr(admin_command, "ensure", lambda *_: False)
+    monkeypatch.setattr(Place, "of", lambda _: None)
     state = testing.State(relations=[testing.PeerRelation("cluster")], leader=True)
     context = charm_context.context()
     with context(context.on.update_status(), state) as manager:
@@ -41,14 +48,14 @@ def leader(monkeypatch: pytest.MonkeyPatch) -> Iterator[charm.EtcdCharm]:
 def wait(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
     """Takes longer than Juju's word on the lead holds."""
     now, asked = [100.0], threading.Event()
-    monkeypatch.setattr(lead, "HELD", 0.03)
-    monkeypatch.setattr(juju_units, "is_leader", lambda: asked.set() or True)
-    monkeypatch.setattr(peer_bag.time, "monotonic", lambda: now[0])
+    monkeypatch.setattr(leadership, "HELD", 0.03)
+    monkeypatch.setattr(goal_state, "is_leader", lambda: asked.set() or True)
+    monkeypatch.setattr(databags.time, "monotonic", lambda: now[0])
 
     def passes() -> None:
         for _ in range(4):
             asked.clear()
-            now[0] += 0.45 * lead.HELD
+            now[0] += 0.45 * leadership.HELD
             assert asked.wait(60)
 
     return passes
@@ -66,8 +73,8 @@ def test_given_a_remote_that_does_not_answer_when_a_record_was_written_then_it_i
 ):
     """Else each hook of the leader fails until the remote is back, and no record is written."""
     monkeypatch.setattr(leader, "backups", lambda _: types.SimpleNamespace(ensure=wait))
-    assert leader.peers.set_turn(views.Turn("etcd/0", 1))
-    assert course._instruct(leader, node()) is None
+    assert leader.peers.set_turn(Turn("etcd/0", 1))
+    assert run._instruct(leader, node()) is None
     leader.peers.check_lead()
 
 
@@ -86,10 +93,8 @@ def test_given_a_unit_that_waits_when_agents_are_told_then_nobody_alerts_of_it(
     )
     monkeypatch.setattr(leader, "cos", cos)
     monkeypatch.setattr(leader.peers, "generation", lambda: object() if founded else None)
-    monkeypatch.setattr(client_access, "server_ca", lambda _: b"CA")
-    course._tell_agents(
-        leader, types.SimpleNamespace(settings=types.SimpleNamespace(metrics_port=1))
-    )
+    monkeypatch.setattr(operator_clients, "server_ca", lambda _: b"CA")
+    run._tell_agents(leader, types.SimpleNamespace(settings=types.SimpleNamespace(metrics_port=1)))
     assert told == ([(1, b"CA", served)] if founded else [])
 
 
@@ -97,20 +102,20 @@ def test_given_a_cluster_that_takes_long_to_be_looked_at_when_it_is_acted_on_the
     wait, leader, monkeypatch
 ):
     """Where that takes long each time, no hook could found or recover it."""
-    keyring = types.SimpleNamespace(ensure=lambda: certificates.Trust(True), announce=None)
-    monkeypatch.setattr(course, "_keyring", lambda *_: keyring)
+    keyring = types.SimpleNamespace(ensure=lambda: Trust(True), announce=None)
+    monkeypatch.setattr(run, "_keyring", lambda *_: keyring)
     monkeypatch.setattr(install, "await_packages", lambda: True)
-    monkeypatch.setattr(options, "put_in_place", lambda *_, **__: None)
+    monkeypatch.setattr(config_rollout, "put_in_place", lambda *_, **__: None)
 
     def act(*_: Any, **__: Any) -> None:
         wait()
-        assert leader.peers.set_turn(views.Turn("etcd/0", 1))
+        assert leader.peers.set_turn(Turn("etcd/0", 1))
         leader.peers.check_lead()
         raise InterruptedError
 
-    monkeypatch.setattr(reconcile, "reconcile", act)
+    monkeypatch.setattr(driver, "reconcile", act)
     with pytest.raises(InterruptedError):
-        course.run(leader, node(refuse_small_storage=lambda: None))
+        run.run(leader, node(refuse_small_storage=lambda: None))
 
 
 @pytest.mark.parametrize("passing", [True, False])
@@ -119,22 +124,20 @@ def test_given_backups_amiss_when_a_tick_ends_then_it_looks_again_only_for_what_
 ):
     """A remote with wrong credentials ran a full hook each minute."""
     woken: list[float] = []
-    keyring = types.SimpleNamespace(
-        is_fresh=lambda: True, heed=lambda: certificates.Trust(True), announce=None
-    )
+    keyring = types.SimpleNamespace(is_fresh=lambda: True, heed=lambda: Trust(True), announce=None)
     healthy = plan.Plan((), plan.State.HEALTHY, "Healthy")
-    monkeypatch.setattr(course, "_keyring", lambda *_: keyring)
+    monkeypatch.setattr(run, "_keyring", lambda *_: keyring)
     monkeypatch.setattr(install, "await_packages", lambda: True)
-    monkeypatch.setattr(options, "put_in_place", lambda *_, **__: None)
-    monkeypatch.setattr(options, "try_again", lambda _: None)
-    monkeypatch.setattr(reconcile, "reconcile", lambda *_, **__: healthy)
-    problem = backups.Problem("Backups are not taken: why", passing=passing)
-    monkeypatch.setattr(course, "_instruct", lambda *_: problem)
+    monkeypatch.setattr(config_rollout, "put_in_place", lambda *_, **__: None)
+    monkeypatch.setattr(config_rollout, "try_again", lambda _: None)
+    monkeypatch.setattr(driver, "reconcile", lambda *_, **__: healthy)
+    problem = Problem("Backups are not taken: why", passing=passing)
+    monkeypatch.setattr(run, "_instruct", lambda *_: problem)
     peers = types.SimpleNamespace(
         leads=lambda: False, leading=contextlib.nullcontext, rotations=lambda: (), state=dict
     )
     unit = node(refuse_small_storage=lambda: None, wake=woken.append, me="me", said="me")
     tick = ops.UpdateStatusEvent(None)  # type: ignore[arg-type]
-    found = course.run(types.SimpleNamespace(peers=peers), unit, event=tick)  # type: ignore[arg-type]
+    found = run.run(types.SimpleNamespace(peers=peers), unit, event=tick)  # type: ignore[arg-type]
     assert found.sentence == problem.sentence
     assert bool(woken) is passing

@@ -8,21 +8,24 @@ import pytest
 
 import errors
 from backup import keeper_files
-from cluster import plan as plans
-from cluster import reasons
-from hook import backups as unit_backups
-from hook import certificates as unit_certificates
-from hook import owner, shown
+from cluster import plan
+from cluster.plan import Plan
+from cluster.status import reasons
+from hook import unit_status
+from hook.backups.manager import Problem
+from hook.certificates.manager import Trust
+from hook.lifecycle.machine_owner import ForeignError
+from hook.unit_status import Shown
 
-WELL = plans.Plan((), plans.State.HEALTHY, "Healthy")
-LOST = plans.Plan((), plans.State.QUORUM_LOST, "no quorum")
-TRUST = unit_certificates.Trust(True)
-LATE = unit_certificates.Trust(True, "waiting for another certificate")
-NONE = unit_certificates.Trust(False, "no certificate yet")
-WRONG = unit_certificates.Trust(True, "the certificate is another's", wrong=True)
-FAILS = unit_backups.Problem("Backups fail")
-AWAITED = unit_backups.Problem("waiting for the bucket", waiting=True)
-OPTIONS = unit_backups.Problem("etcd cannot start with it", reason="configuration")
+WELL = Plan((), plan.State.HEALTHY, "Healthy")
+LOST = Plan((), plan.State.QUORUM_LOST, "no quorum")
+TRUST = Trust(True)
+LATE = Trust(True, "waiting for another certificate")
+NONE = Trust(False, "no certificate yet")
+WRONG = Trust(True, "the certificate is another's", wrong=True)
+FAILS = Problem("Backups fail")
+AWAITED = Problem("waiting for the bucket", waiting=True)
+OPTIONS = Problem("etcd cannot start with it", reason="configuration")
 
 
 @pytest.mark.parametrize(
@@ -41,17 +44,17 @@ OPTIONS = unit_backups.Problem("etcd cannot start with it", reason="configuratio
 def test_given_several_things_to_say_when_shown_then_the_gravest_goes_first(
     plan, trust, problem, reason, status, sentence
 ):
-    assert shown.of(plan, trust, problem, "") == shown.Shown(reason, status, sentence)
+    assert unit_status.of(plan, trust, problem, "") == Shown(reason, status, sentence)
     assert reason in reasons.REASONS
 
 
 def test_given_a_reason_when_told_then_it_is_read_and_another_units_file_is_left_alone():
-    shown.of(LOST, TRUST, None, "").tell()
+    unit_status.of(LOST, TRUST, None, "").tell()
     assert keeper_files.reason() == "quorum-lost"
-    shown.fault(owner.ForeignError("another's")).tell()
-    shown.Shown("", "maintenance", "removed").tell()
+    unit_status.fault(ForeignError("another's")).tell()
+    Shown("", "maintenance", "removed").tell()
     assert keeper_files.reason() == "quorum-lost"
-    shown.fault(errors.ToolError("no room")).tell()
+    unit_status.fault(errors.ToolError("no room")).tell()
     assert keeper_files.reason() == "machine-tool"
 
 
@@ -66,7 +69,7 @@ def test_given_a_disk_that_is_not_there_now_when_its_sentence_is_looked_up_then_
     error,
 ):
     """Of the rows of docs/reference/statuses.md that fit, people take the closest."""
-    found = shown.fault(error)
+    found = unit_status.fault(error)
     rows = [(key, each) for key, reason in reasons.REASONS.items() for each in reason.says]
     fit = [row for row in rows if fnmatch.fnmatch(found.sentence, row[1].replace("…", "*"))]
     closest = max(fit, key=lambda row: len(row[1]))

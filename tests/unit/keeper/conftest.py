@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from backup import keeper_files
-from keeper import scheduled
+from keeper.backups.scheduler import Keeper
 from support import memory_store
 
 if TYPE_CHECKING:
@@ -23,8 +23,6 @@ def store(monkeypatch: pytest.MonkeyPatch) -> memory_store.Store:
 
 
 @pytest.fixture
-def keeper(store: memory_store.Store, tmp_path: pathlib.Path) -> scheduled.Keeper:
+def keeper(store: memory_store.Store, tmp_path: pathlib.Path) -> Keeper:
     """One that was told nothing yet."""
-    return scheduled.Keeper(
-        status=tmp_path / "status", cache=tmp_path / "cache", wake=lambda: None
-    )
+    return Keeper(status=tmp_path / "status", cache=tmp_path / "cache", wake=lambda: None)

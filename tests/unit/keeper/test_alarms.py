@@ -9,8 +9,9 @@ import pytest
 
 import errors
 from backup import keeper_files
-from cluster import view as views
-from keeper import alarms
+from cluster.model.view import Member
+from keeper import monitor
+from keeper.monitor import Sight, Watch
 from support import keeper_config
 
 
@@ -26,17 +27,17 @@ class World:
         self.answers = True
         self.refused = False
         self.woken: list[float] = []
-        monkeypatch.setattr(alarms, "see", self.see)
-        self.watch = alarms.Watch(self.wake, self.path, lambda: self.now)
+        monkeypatch.setattr(monitor, "see", self.see)
+        self.watch = Watch(self.wake, self.path, lambda: self.now)
 
     def lead(self, leads: bool) -> None:
         self.path.write_text(keeper_config.told(leads=leads).to_json())
 
-    def see(self, _: keeper_files.Config) -> alarms.Sight:
+    def see(self, _: keeper_files.Config) -> Sight:
         if not self.answers:
             raise errors.UnreachableError("nobody answers")
         names = {f"etcd-{number}": f"etcd-{number}" not in self.silent for number in range(3)}
-        return alarms.Sight(names, self.silent, 3, sum(names.values()), self.reported)
+        return Sight(names, self.silent, 3, sum(names.values()), self.reported)
 
     def wake(self) -> None:
         if self.refused:
@@ -167,13 +168,13 @@ def test_given_an_etcd_that_does_not_answer_when_asked_then_what_was_seen_is_soo
 def test_given_voters_when_some_answer_then_the_margin_is_what_may_be_lost_more(
     voters, answering, margin
 ):
-    assert alarms.Sight({}, (), voters, answering).margin == margin
+    assert Sight({}, (), voters, answering).margin == margin
 
 
 def test_given_a_learner_that_receives_the_data_when_looked_at_then_it_is_not_missed(monkeypatch):
     """An alert would send its operator to a machine that is well."""
     members = tuple(
-        views.Member(number, f"etcd-{number}", (), (f"https://{number}:2379",), learner=number > 3)
+        Member(number, f"etcd-{number}", (), (f"https://{number}:2379",), learner=number > 3)
         for number in (1, 2, 3, 4)
     )
     status = types.SimpleNamespace(member_id=1, errors=())
@@ -182,20 +183,20 @@ def test_given_a_learner_that_receives_the_data_when_looked_at_then_it_is_not_mi
         members=lambda **_: types.SimpleNamespace(members=members),
         statuses=lambda *_: (types.SimpleNamespace(status=types.SimpleNamespace(member_id=2)),),
     )
-    monkeypatch.setattr(alarms.clients, "Client", lambda *_: contextlib.nullcontext(online))
-    seen = alarms.see(keeper_config.told())
+    monkeypatch.setattr(monitor, "Client", lambda *_: contextlib.nullcontext(online))
+    seen = monitor.see(keeper_config.told())
     assert seen.answers == {"etcd-1": True, "etcd-2": True, "etcd-3": False}
 
 
 def test_given_no_room_for_a_thread_when_looked_at_then_the_watch_goes_on(world, monkeypatch):
     seen: list[object] = []
 
-    def see(config: keeper_files.Config) -> alarms.Sight:
+    def see(config: keeper_files.Config) -> Sight:
         seen.append(config)
         if len(seen) == 1:
             raise RuntimeError("can't start new thread")
         return world.see(config)
 
-    monkeypatch.setattr(alarms, "see", see)
+    monkeypatch.setattr(monitor, "see", see)
     world.watch.run(types.SimpleNamespace(wait=lambda _: len(seen) == 2))
     assert world.watch.sight

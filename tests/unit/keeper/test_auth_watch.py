@@ -8,10 +8,11 @@ import types
 
 import pytest
 
-from backup import keeper_files, remote_choice, worker
-from backup import listing as listings
-from cluster import generation as generations
-from hook import backups as unit_backups
+from backup import keeper_files, worker
+from backup.catalog.listing import Listing
+from backup.remote import selection
+from cluster.model.generation import Detail
+from hook.backups.manager import Backups
 from keeper import auth_watch
 from support import fake_unit, keeper_config, memory_store
 
@@ -39,7 +40,7 @@ def leader(tmp_path, monkeypatch):
     (config := tmp_path / "keeper.json").write_text(keeper_config.told(leads=True).to_json())
     seen = (types.SimpleNamespace(members=()), None)
     node = fake_unit.made(tmp_path, online=etcd, leads=True, seen=seen)
-    backups = unit_backups.Backups(node, remote_choice.OFF, "here")
+    backups = Backups(node, selection.OFF, "here")
     monkeypatch.setattr(backups, "remote", memory_store.Store)
     watch = auth_watch.AuthWatch(backups.record_auth, config)
     return types.SimpleNamespace(etcd=etcd, node=node, backups=backups, watch=watch)
@@ -87,7 +88,7 @@ def test_record_survives_unreachable_cluster(leader):
 def test_recovery_follows_record_when_no_backup_shows_auth(leader, enabled):
     leader.etcd.enabled = enabled
     leader.backups.record_auth()
-    backup = generations.Detail(source="remote", carries="alarms")
-    detail = leader.backups._keep_auth(listings.Listing(()), backup)
+    backup = Detail(source="remote", carries="alarms")
+    detail = leader.backups._keep_auth(Listing(()), backup)
     expected = ("moment", "authentication,alarms") if enabled else ("remote", "alarms")
     assert (detail.source, detail.carries) == expected

@@ -18,24 +18,29 @@ from typing import TYPE_CHECKING
 import pytest
 
 import errors
-from cluster import generation as generations
-from cluster import stages
-from cluster import view as views
-from etcd import data
-from etcd import stamp as stamps
-from hook import fencing
-from keeper import fence, systemd_unit
+from cluster.model import generation, rotation_record, view
+from cluster.model.generation import Founder, Generation
+from cluster.model.view import Disk, Etcd, Fenced, Member
+from etcd.datadir import stamp
+from etcd.datadir.root import Root
+from etcd.datadir.stamp import Fence, Stamp
+from hook.backups import fencing
+from keeper import fencing as keeper_fencing
+from keeper import systemd_unit
+from keeper.fencing import Guard, Known
 from support import keeper_config
-from tls import authority, served, store
+from tls import ca, generation_uri, store
+from tls.ca import Authorities, Authority
+from tls.generation_uri import Served
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-OURS = authority.Authority.create("peer CA")
+OURS = Authority.create("peer CA")
 TOKEN, LATER = "0123456789abcdef", "fedcba9876543210"
 
 
-def certificate(folder: pathlib.Path, *uris: str, signer: authority.Authority = OURS):
+def certificate(folder: pathlib.Path, *uris: str, signer: Authority = OURS):
     """A peer's certificate as the charm publishes it; answers its directory."""
     pair = signer.sign("etcd-0", ["127.0.0.1"], uris=uris)
     disk = store.Store(folder, owner=None)
@@ -84,7 +89,7 @@ def peers(tmp_path: pathlib.Path) -> Iterator[list[Peer]]:
 
 def serving(peers: list[Peer], tmp_path: pathlib.Path, number: int, token: str, **signer) -> Peer:
     """One more peer, which serves this generation; 0 for a certificate that names none."""
-    uris = [served.Served.of(number, token).uri] if number else []
+    uris = [Served.of(number, token).uri] if number else []
     peers.append(Peer(certificate(tmp_path / f"peer-{len(peers)}", *uris, **signer)))
     return peers[-1]
 
@@ -95,51 +100,49 @@ def serving(peers: list[Peer], tmp_path: pathlib.Path, number: int, token: str, 
 @pytest.mark.parametrize(
     ("uris", "found"),
     [
-        ([], served.Served()),
-        (["https://example.org/1"], served.Served()),
-        (["urn:etcd-charm:generation:x:01"], served.Served()),
-        (["xurn:etcd-charm:generation:7:01"], served.Served()),
-        (["urn:other", "urn:etcd-charm:generation:7:01234567"], served.Served(7, "01234567")),
+        ([], Served()),
+        (["https://example.org/1"], Served()),
+        (["urn:etcd-charm:generation:x:01"], Served()),
+        (["xurn:etcd-charm:generation:7:01"], Served()),
+        (["urn:other", "urn:etcd-charm:generation:7:01234567"], Served(7, "01234567")),
     ],
 )
 def test_given_the_uris_of_a_certificate_when_read_then_the_generation_or_none(uris, found):
-    assert served.Served.read(uris) == found
+    assert Served.read(uris) == found
 
 
 def test_given_two_generations_when_compared_then_only_later_other_data_replaces():
-    first, later = served.Served.of(7, TOKEN), served.Served.of(8, LATER)
-    assert served.Served.read([first.uri]) == first
+    first, later = Served.of(7, TOKEN), Served.of(8, LATER)
+    assert Served.read([first.uri]) == first
     assert later.replaces(first)
     assert not first.replaces(later)
     assert not first.replaces(first)
-    assert not served.Served.of(9, TOKEN).replaces(first)  # rolled back: the same data
-    assert not served.Served().replaces(first)
+    assert not Served.of(9, TOKEN).replaces(first)  # rolled back: the same data
+    assert not Served().replaces(first)
 
 
 def test_given_peers_when_asked_then_only_those_of_this_authority_answer(peers, tmp_path):
     own = certificate(tmp_path / "own")
     later, silent = serving(peers, tmp_path, 8, LATER), serving(peers, tmp_path, 0, "")
-    foreign = serving(
-        peers, tmp_path, 9, LATER, signer=authority.Authority.create("another cluster's")
-    )
+    foreign = serving(peers, tmp_path, 9, LATER, signer=Authority.create("another cluster's"))
     with socket.create_server(("127.0.0.1", 0)) as deaf:  # a paused machine: it only accepts
         paused = f"https://127.0.0.1:{deaf.getsockname()[1]}"
         began = time.monotonic()
-        found = served.ask_all(
+        found = generation_uri.ask_all(
             [later.url, silent.url, foreign.url, paused, "https://127.0.0.1:1", "https://[::"],
             own,
             timeout=0.5,
         )
         assert time.monotonic() - began < 5
-    assert found == {later.url: served.Served.of(8, LATER), silent.url: served.Served()}
+    assert found == {later.url: Served.of(8, LATER), silent.url: Served()}
 
 
-def rotated(ca: authority.Authority, times: int) -> authority.Authority:
+def rotated(ca: Authority, times: int) -> Authority:
     """Return the peer CA after complete rotations, each stage stored as the secret stores it."""
-    both = authority.Authorities(ca, OURS)
-    for stage in (None, *stages.ORDER[stages.PEER]) * times:
-        content = both.rotated(stages.PEER, stage, "etcd", time.time()).to_secret()
-        both = authority.Authorities.from_secret(content)
+    both = Authorities(ca, OURS)
+    for stage in (None, *rotation_record.ORDER[rotation_record.PEER]) * times:
+        content = both.rotated(rotation_record.PEER, stage, "etcd", time.time()).to_secret()
+        both = Authorities.from_secret(content)
     return both.peer
 
 
@@ -147,19 +150,19 @@ TLS_VERSIONS = pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.T
 
 
 @TLS_VERSIONS
-@pytest.mark.parametrize("rotations", [1, authority.MAX_LINKS])
+@pytest.mark.parametrize("rotations", [1, ca.MAX_LINKS])
 def test_generation_is_read_across_ca_rotations(peers, tmp_path, rotations, version):
     later = serving(peers, tmp_path, 8, LATER, signer=rotated(OURS, rotations))
     later.context.maximum_version = version
-    found = served.ask_all([later.url], certificate(tmp_path / "own"))
-    assert found == {later.url: served.Served.of(8, LATER)}
+    found = generation_uri.ask_all([later.url], certificate(tmp_path / "own"))
+    assert found == {later.url: Served.of(8, LATER)}
     assert later.asked == 0, "the peer rejected the old certificate"
 
 
 @TLS_VERSIONS
 def test_unverified_certificate_is_ignored(peers, tmp_path, version):
     current = rotated(OURS, 1)
-    same_name = authority.Authority.create("peer CA")
+    same_name = Authority.create("peer CA")
     signers = [
         OURS,  # retired
         rotated(same_name, 1),  # another cluster's, with links of its own
@@ -168,14 +171,14 @@ def test_unverified_certificate_is_ignored(peers, tmp_path, version):
     for signer in signers:
         serving(peers, tmp_path, 8, LATER, signer=signer).context.maximum_version = version
     own = certificate(tmp_path / "own", signer=current)
-    assert served.ask_all([peer.url for peer in peers], own) == {}
+    assert generation_uri.ask_all([peer.url for peer in peers], own) == {}
 
 
 def test_alert_without_certificate_is_ignored(peers, tmp_path):
     later = serving(peers, tmp_path, 8, LATER)
     later.context.maximum_version = ssl.TLSVersion.TLSv1_2
     later.context.set_ciphers("ECDHE-RSA-AES128-GCM-SHA256")  # unusable with its EC key
-    assert served.ask_all([later.url], certificate(tmp_path / "own")) == {}
+    assert generation_uri.ask_all([later.url], certificate(tmp_path / "own")) == {}
 
 
 # The keeper
@@ -187,22 +190,22 @@ class Unit:
     def __init__(self, at: pathlib.Path) -> None:
         self.home = at / "unit-etcd-0"
         self.home.mkdir()
-        self.root = data.Root(at / "data", owner=None)
-        self.root.new_current(stamps.Stamp(TOKEN, 7, None, "etcd-0"))
+        self.root = Root(at / "data", owner=None)
+        self.root.new_current(Stamp(TOKEN, 7, None, "etcd-0"))
         self.runs, self.woken = True, 0
         self.known, self.config = at / "fence.json", at / "keeper.json"
         self.tell()
         self.config.write_text(
             keeper_config.told(local="https://127.0.0.1:1", generation=7, token=TOKEN).to_json()
         )
-        self.guard = fence.Guard(
+        self.guard = Guard(
             self.wake, self.known, self.config, certificate(at / "own"), lambda: self.runs,
             self.stop,
         )  # fmt: skip
 
     def tell(self, *urls: str, former: tuple[str, ...] = ()) -> None:
         members, old = dict.fromkeys(urls, "etcd/1"), dict.fromkeys(former, "etcd/2")
-        told = fence.Known(str(self.home), str(self.root.path), members, old)
+        told = Known(str(self.home), str(self.root.path), members, old)
         self.known.write_text(told.to_json())
 
     def wake(self) -> None:
@@ -223,13 +226,13 @@ def test_given_a_later_generation_when_a_member_is_missing_then_etcd_stops_and_t
 ):
     later = serving(peers, tmp_path, 8, LATER)
     unit.tell("https://127.0.0.1:1", former=(later.url,))
-    assert unit.guard.look() == fence.ALERT
+    assert unit.guard.look() == keeper_fencing.ALERT
     assert not unit.runs
     assert unit.woken == 1
     found = unit.root.fenced()
     assert found is not None
     assert (found.number, found.where) == (8, later.url)
-    assert unit.root.disk().fenced == views.Fenced(0, "")  # etcd never began with this data
+    assert unit.root.disk().fenced == Fenced(0, "")  # etcd never began with this data
     asked = later.asked
     unit.guard.look()
     assert later.asked == asked, "an etcd that stands still asks nobody"
@@ -242,7 +245,7 @@ def test_given_no_later_generation_when_a_member_is_missing_then_etcd_goes_on(
     unit, peers, tmp_path, number, token
 ):
     unit.tell(serving(peers, tmp_path, number, token).url)
-    assert unit.guard.look() == fence.ALERT
+    assert unit.guard.look() == keeper_fencing.ALERT
     assert unit.runs
     assert unit.root.fenced() is None
 
@@ -250,7 +253,7 @@ def test_given_no_later_generation_when_a_member_is_missing_then_etcd_goes_on(
 def test_given_data_that_was_returned_to_when_the_undone_generation_is_met_then_etcd_goes_on(
     unit, peers, tmp_path
 ):
-    rolled_back = served.Served.of(9, TOKEN)
+    rolled_back = Served.of(9, TOKEN)
     certificate(tmp_path / "own", rolled_back.uri)
     unit.tell(serving(peers, tmp_path, 8, LATER).url)
     unit.guard.look()
@@ -266,11 +269,15 @@ def test_given_all_members_take_part_when_looked_then_nobody_is_asked(
     later = serving(peers, tmp_path, 8, LATER)
     unit.tell(later.url)
     line = 'etcd_network_active_peers{Local="a",Remote="b"}'
-    monkeypatch.setattr(fence.connected.gateway, "context", lambda *_: None)
-    monkeypatch.setattr(fence.connected.gateway, "page", lambda *_: f"# TYPE x gauge\n{line} 1\n")
-    assert unit.guard.look() == fence.CALM
+    monkeypatch.setattr(keeper_fencing.connected.http_gateway, "context", lambda *_: None)
+    monkeypatch.setattr(
+        keeper_fencing.connected.http_gateway, "page", lambda *_: f"# TYPE x gauge\n{line} 1\n"
+    )
+    assert unit.guard.look() == keeper_fencing.CALM
     assert later.asked == 0
-    monkeypatch.setattr(fence.connected.gateway, "page", lambda *_: f"# TYPE x gauge\n{line} 0\n")
+    monkeypatch.setattr(
+        keeper_fencing.connected.http_gateway, "page", lambda *_: f"# TYPE x gauge\n{line} 0\n"
+    )
     unit.guard.look()
     assert not unit.runs
 
@@ -279,14 +286,14 @@ def test_given_other_data_was_put_in_place_meanwhile_when_a_later_one_was_met_th
     unit, peers, tmp_path, monkeypatch
 ):
     unit.tell(serving(peers, tmp_path, 8, LATER).url)
-    ask = served.ask_all
+    ask = generation_uri.ask_all
 
     def swap(*arguments):
         unit.root.set_aside("replaced")
-        unit.root.new_current(stamps.Stamp(LATER, 8, None, "etcd-0"))
+        unit.root.new_current(Stamp(LATER, 8, None, "etcd-0"))
         return ask(*arguments)
 
-    monkeypatch.setattr(served, "ask_all", swap)
+    monkeypatch.setattr(generation_uri, "ask_all", swap)
     unit.guard.look()
     assert unit.runs
     assert unit.root.fenced() is None
@@ -297,13 +304,13 @@ def test_given_data_that_the_charm_is_replacing_when_a_later_one_was_met_then_wh
 ):
     """The old data is set aside, and the new one is not in its place yet."""
     unit.tell(serving(peers, tmp_path, 8, LATER).url)
-    fenced, stopped = data.Root.fence, []
+    fenced, stopped = Root.fence, []
 
     def fence_late(root, *told):
         root.set_aside("replaced")
         return fenced(root, *told)
 
-    monkeypatch.setattr(data.Root, "fence", fence_late)
+    monkeypatch.setattr(Root, "fence", fence_late)
     unit.guard._stop_etcd = lambda: stopped.append(True)
     unit.guard.look()
     assert not stopped
@@ -315,9 +322,9 @@ def test_given_the_unit_is_gone_when_seen_twice_then_etcd_stops_and_the_keeper_e
     now = 100.0
     monkeypatch.setattr(time, "monotonic", lambda: now)
     unit.home.rmdir()
-    assert unit.guard.look() == fence.GONE
+    assert unit.guard.look() == keeper_fencing.GONE
     assert unit.runs
-    now += fence.GONE
+    now += keeper_fencing.GONE
     assert unit.guard.look() == 0.0
     assert not unit.runs
     found = unit.root.fenced()
@@ -333,7 +340,7 @@ def test_given_the_directory_is_back_when_looked_again_then_etcd_goes_on(unit, m
     unit.home.mkdir()
     unit.guard.look()
     unit.home.rmdir()
-    now += fence.GONE
+    now += keeper_fencing.GONE
     unit.guard.look()
     assert unit.runs
     assert unit.root.fenced() is None
@@ -351,7 +358,7 @@ def test_given_a_directory_that_cannot_be_seen_now_when_looked_then_the_unit_is_
 
     monkeypatch.setattr(os, "stat", stumbles)
     monkeypatch.setattr(pathlib.Path, "is_dir", os.path.isdir)  # as from Python 3.14 on
-    monkeypatch.setattr(fence, "GONE", 0.0)
+    monkeypatch.setattr(keeper_fencing, "GONE", 0.0)
     for _ in range(2):
         with pytest.raises(OSError, match="Input/output error"):
             unit.guard.look()
@@ -359,8 +366,8 @@ def test_given_a_directory_that_cannot_be_seen_now_when_looked_then_the_unit_is_
 
 
 def test_given_a_unit_that_is_gone_when_watched_then_the_keeper_is_told_to_stop(unit, monkeypatch):
-    monkeypatch.setattr(fence, "GONE", 0.05)
-    monkeypatch.setattr(fence, "ALERT", 0.01)
+    monkeypatch.setattr(keeper_fencing, "GONE", 0.05)
+    monkeypatch.setattr(keeper_fencing, "ALERT", 0.01)
     unit.home.rmdir()
     stop = threading.Event()
     watching = threading.Thread(target=unit.guard.run, args=(stop,))
@@ -377,7 +384,7 @@ def test_given_a_disk_that_refuses_the_mark_when_a_later_one_is_met_then_etcd_st
         raise OSError(28, "No space left on device")
 
     stopped = []
-    monkeypatch.setattr(data.Root, "fence", refuse)
+    monkeypatch.setattr(Root, "fence", refuse)
     unit.guard._stop_etcd = lambda: stopped.append(True)
     unit.tell(serving(peers, tmp_path, 8, LATER).url)
     unit.guard.look()
@@ -387,16 +394,16 @@ def test_given_a_disk_that_refuses_the_mark_when_a_later_one_is_met_then_etcd_st
 @pytest.mark.parametrize("text", ["", "{", "[]", '{"home": 1}'])
 def test_given_nothing_told_when_looked_then_etcd_goes_on(unit, text):
     unit.known.write_text(text)
-    assert unit.guard.look() == fence.CALM
+    assert unit.guard.look() == keeper_fencing.CALM
     unit.known.unlink()
-    assert unit.guard.look() == fence.CALM
+    assert unit.guard.look() == keeper_fencing.CALM
     assert unit.runs
 
 
 # The data
 
 
-def began(root: data.Root) -> None:
+def began(root: Root) -> None:
     """Let etcd have written."""
     wal = root.etcd_dir / "member" / "wal"
     wal.mkdir(parents=True)
@@ -405,23 +412,23 @@ def began(root: data.Root) -> None:
 
 def test_given_fenced_data_when_seen_then_by_what_and_a_start_lifts_it(unit):
     began(unit.root)
-    assert unit.root.disk().fenced == views.Fenced(0, "")
-    assert unit.root.fence(TOKEN, stamps.Fence(8, "https://x:2380", "now"))
-    assert unit.root.disk().fenced == views.Fenced(8, "https://x:2380")
+    assert unit.root.disk().fenced == Fenced(0, "")
+    assert unit.root.fence(TOKEN, Fence(8, "https://x:2380", "now"))
+    assert unit.root.disk().fenced == Fenced(8, "https://x:2380")
     unit.root.unfence()
-    assert unit.root.disk().fenced == views.Fenced(0, "")
+    assert unit.root.disk().fenced == Fenced(0, "")
 
 
 def test_given_a_mark_that_a_full_disk_left_empty_when_seen_then_any_later_one_may_be_meant(unit):
     began(unit.root)
-    (unit.root.current / stamps.FENCED).touch()
-    assert unit.root.disk().fenced == views.Fenced(8, "")
+    (unit.root.current / stamp.FENCED).touch()
+    assert unit.root.disk().fenced == Fenced(8, "")
 
 
 def test_given_fenced_data_when_set_aside_then_what_comes_in_its_place_may_run(unit):
-    unit.root.fence(TOKEN, stamps.Fence(8, "", ""))
+    unit.root.fence(TOKEN, Fence(8, "", ""))
     assert unit.root.set_aside("replaced")
-    unit.root.new_current(stamps.Stamp(LATER, 8, None, "etcd-0"))
+    unit.root.new_current(Stamp(LATER, 8, None, "etcd-0"))
     assert unit.root.fenced() is None
 
 
@@ -435,37 +442,35 @@ class Node:
     seen = None
 
     def __init__(self, at: pathlib.Path) -> None:
-        self.root = data.Root(at)
+        self.root = Root(at)
         self.peers = self
-        self.others: tuple[views.Unit, ...] = ()
+        self.others: tuple[view.Unit, ...] = ()
         self.unheard: set[str] = set()
 
-    def units(self) -> tuple[views.Unit, ...]:
-        return (views.Unit("etcd/0", peer_url="https://a:2380"), *self.others)
+    def units(self) -> tuple[view.Unit, ...]:
+        return (view.Unit("etcd/0", peer_url="https://a:2380"), *self.others)
 
-    def generation(self) -> generations.Generation:
-        founders = tuple(
-            generations.Founder(f"etcd/{n}", f"https://{u}:2380") for n, u in enumerate("abc")
-        )
-        return generations.Generation(1, TOKEN, generations.Source.NEW, founders)
+    def generation(self) -> Generation:
+        founders = tuple(Founder(f"etcd/{n}", f"https://{u}:2380") for n, u in enumerate("abc"))
+        return Generation(1, TOKEN, generation.Source.NEW, founders)
 
     def proposal(self) -> None:
         return None
 
     def sees(self, *members: tuple[str, str]) -> None:
-        found = tuple(views.Member(n, name, (url,)) for n, (name, url) in enumerate(members))
-        self.seen = (views.Etcd(members=found), views.Disk())
+        found = tuple(Member(n, name, (url,)) for n, (name, url) in enumerate(members))
+        self.seen = (Etcd(members=found), Disk())
 
 
 def test_given_a_smaller_cluster_when_told_then_former_members_are_remembered(
     tmp_path, monkeypatch
 ):
-    monkeypatch.setattr(fence, "FILE", tmp_path / "fence.json")
+    monkeypatch.setattr(keeper_fencing, "FILE", tmp_path / "fence.json")
     node = Node(tmp_path)
     node.sees(("etcd-0", "https://a:2380"), ("etcd-1", "https://b:2380"), ("", "https://d:2380"))
     assert fencing.tell(node)
     assert not fencing.tell(node)
-    known = fence.Known.read()
+    known = Known.read()
     assert known is not None
     assert known.members == {"https://b:2380": "etcd/1", "https://d:2380": "a new member"}
     assert known.former == {"https://c:2380": "etcd/2"}
@@ -473,7 +478,7 @@ def test_given_a_smaller_cluster_when_told_then_former_members_are_remembered(
     fencing.tell(node)
     node.seen = None  # no quorum answers: what it said last stays
     assert not fencing.tell(node)
-    known = fence.Known.read()
+    known = Known.read()
     assert known is not None
     assert not known.members
     assert set(known.peers) == {"https://b:2380", "https://c:2380", "https://d:2380"}
@@ -483,13 +488,13 @@ def test_given_what_was_told_when_it_cannot_be_read_now_then_former_members_are_
     tmp_path, monkeypatch
 ):
     """They may run on, and clients are let in to a restored cluster when none of them does."""
-    monkeypatch.setattr(fence, "FILE", tmp_path / "fence.json")
-    before = fence.Known("/home", "/root", {}, {"https://z:2380": "etcd/9"})
-    fence.FILE.write_text(before.to_json())
+    monkeypatch.setattr(keeper_fencing, "FILE", tmp_path / "fence.json")
+    before = Known("/home", "/root", {}, {"https://z:2380": "etcd/9"})
+    keeper_fencing.FILE.write_text(before.to_json())
     read = pathlib.Path.read_text
 
     def stumbles(path: pathlib.Path, *given: str) -> str:
-        if path == fence.FILE:
+        if path == keeper_fencing.FILE:
             raise OSError(errno.EIO, os.strerror(errno.EIO), str(path))
         return read(path, *given)
 
@@ -498,19 +503,19 @@ def test_given_what_was_told_when_it_cannot_be_read_now_then_former_members_are_
         with contextlib.suppress(errors.UnreadError):
             assert look(Node(tmp_path)) is None, "taken for nothing"
     monkeypatch.setattr(pathlib.Path, "read_text", read)
-    assert fence.Known.read() == before
+    assert Known.read() == before
 
 
 def test_given_many_that_came_and_went_when_told_then_the_newest_are_remembered(
     tmp_path, monkeypatch
 ):
-    monkeypatch.setattr(fence, "FILE", tmp_path / "fence.json")
+    monkeypatch.setattr(keeper_fencing, "FILE", tmp_path / "fence.json")
     node = Node(tmp_path)
     node.sees(("etcd-0", "https://a:2380"))
     for number in range(1, 60):
-        node.others = (views.Unit(f"etcd/{number}", peer_url=f"https://n{number}:2380"),)
+        node.others = (view.Unit(f"etcd/{number}", peer_url=f"https://n{number}:2380"),)
         fencing.tell(node)
-    known = fence.Known.read()
+    known = Known.read()
     assert known is not None
     assert "https://n59:2380" in known.former
     assert len(known.former) <= 24
@@ -519,15 +524,15 @@ def test_given_many_that_came_and_went_when_told_then_the_newest_are_remembered(
 def test_given_an_old_member_that_serves_when_looked_for_then_named_until_it_stops(
     tmp_path, peers, monkeypatch
 ):
-    monkeypatch.setattr(fence, "FILE", tmp_path / "fence.json")
+    monkeypatch.setattr(keeper_fencing, "FILE", tmp_path / "fence.json")
     old, new = serving(peers, tmp_path, 7, TOKEN), serving(peers, tmp_path, 8, LATER)
     unknown = serving(peers, tmp_path, 0, "")
-    told = fence.Known("/home", "/root", {}, dict.fromkeys([old.url, new.url, unknown.url], "o/1"))
-    fence.FILE.write_text(told.to_json())
+    told = Known("/home", "/root", {}, dict.fromkeys([old.url, new.url, unknown.url], "o/1"))
+    keeper_fencing.FILE.write_text(told.to_json())
     node = Node(tmp_path)
     node.certificates = store.Store(tmp_path / "own", owner=None)
     certificate(tmp_path / "own")
-    record = generations.Generation(8, LATER, generations.Source.SURVIVOR, ())
+    record = Generation(8, LATER, generation.Source.SURVIVOR, ())
     monkeypatch.setattr(node, "generation", lambda: record)
     assert fencing.beside(node) == (f"o/1 at {old.url.removeprefix('https://')}",)
     old.close()
@@ -537,9 +542,9 @@ def test_given_an_old_member_that_serves_when_looked_for_then_named_until_it_sto
 
 
 def test_given_no_certificate_when_looked_for_then_nobody_is_found(tmp_path, monkeypatch):
-    monkeypatch.setattr(fence, "FILE", tmp_path / "fence.json")
-    told = fence.Known("/home", "/root", {"https://127.0.0.1:1": "o/1"}, {})
-    fence.FILE.write_text(told.to_json())
+    monkeypatch.setattr(keeper_fencing, "FILE", tmp_path / "fence.json")
+    told = Known("/home", "/root", {"https://127.0.0.1:1": "o/1"}, {})
+    keeper_fencing.FILE.write_text(told.to_json())
     node = Node(tmp_path)
     node.certificates = store.Store(tmp_path / "none", owner=None)
     assert fencing.beside(node) == ()
@@ -585,7 +590,7 @@ def test_given_any_error_when_watching_then_it_does_not_end_that(unit, monkeypat
             raise error
         return 0.0
 
-    monkeypatch.setattr(fence, "ALERT", 0.01)
+    monkeypatch.setattr(keeper_fencing, "ALERT", 0.01)
     monkeypatch.setattr(unit.guard, "look", look)
     stop = threading.Event()
     unit.guard.run(stop)
@@ -595,9 +600,9 @@ def test_given_any_error_when_watching_then_it_does_not_end_that(unit, monkeypat
 def test_given_a_member_of_an_odd_name_when_told_of_it_then_the_guard_knows_its_peers(tmp_path):
     peers = {"https://198.18.0.2:2380": "two\nlines", "https://198.18.0.3:2380": "etcd/1"}
     for known in (
-        fence.Known("/home", "/root", peers, {}),
-        fence.Known("/home", "/root", {}, peers),
+        Known("/home", "/root", peers, {}),
+        Known("/home", "/root", {}, peers),
     ):
         (tmp_path / "fence.json").write_text(known.to_json())
-        read = fence.Known.read(tmp_path / "fence.json")
+        read = Known.read(tmp_path / "fence.json")
         assert read and read.peers.keys() == peers.keys()

@@ -6,7 +6,8 @@ import dataclasses
 
 import pytest
 
-from backup import keeper_files, remote_settings
+from backup import keeper_files
+from backup.remote import settings as remote_settings
 from keeper import systemd_unit
 from support import keeper_config
 

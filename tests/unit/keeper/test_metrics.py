@@ -15,7 +15,8 @@ import pytest
 import yaml
 
 from backup import keeper_files
-from keeper import alarms, metrics
+from keeper import metrics
+from keeper.monitor import Sight
 from support import keeper_config, memory_store
 
 NOW = 1_795_000_000.0
@@ -57,7 +58,7 @@ def test_given_a_cluster_with_backups_when_rendered_then_the_numbers_are_those_o
 
 def test_given_a_machine_that_died_when_the_others_are_scraped_then_they_say_it_of_that_one():
     answers = {"etcd-0": True, "etcd-1": False, "etcd-2": True}
-    sight = alarms.Sight(answers, ("etcd-1",), 3, 2)
+    sight = Sight(answers, ("etcd-1",), 3, 2)
     lines = metrics.render(CONFIG, STATUS, SEEN, NOW, sight=sight).splitlines()
     assert 'etcd_charm_member_answers{member="etcd-1"} 0' in lines
     assert 'etcd_charm_member_answers{member="etcd-2"} 1' in lines

@@ -11,7 +11,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from machine import codec, outside
+from machine import codec
+from machine.untrusted import OutsideError
 
 
 class Colour(enum.Enum):
@@ -111,12 +112,12 @@ def test_given_a_record_of_a_later_revision_when_read_then_what_is_new_is_passed
     ],
 )
 def test_given_a_value_that_is_none_when_read_then_its_field_is_named(raw, words):
-    with pytest.raises(outside.OutsideError, match=f"^{words}$"):
+    with pytest.raises(OutsideError, match=f"^{words}$"):
         CODEC.read(raw)
 
 
 def test_given_a_secret_that_is_garbled_when_read_then_the_sentence_does_not_tell_it():
-    with pytest.raises(outside.OutsideError) as refused:
+    with pytest.raises(OutsideError) as refused:
         CODEC.read({"name": "hunter2\n"})
     assert "hunter2" not in str(refused.value)
 
@@ -133,11 +134,11 @@ def test_given_forms_when_read_then_texts_and_numbers_are_held_to_them():
     )
     assert strict.read({"name": "abc", "note": "abcdefgh"}).note == "abcd…"
     for raw in ({"name": "a1"}, {"name": "a\n"}, {"name": "a", "at": 6}):
-        with pytest.raises(outside.OutsideError):
+        with pytest.raises(OutsideError):
             strict.read(raw)
     free = codec.Codec(Record, otherwise=codec.Form(free=True, longest=8))
     assert free.read({"name": "a\nb"}).name == "a\nb"
-    with pytest.raises(outside.OutsideError):
+    with pytest.raises(OutsideError):
         free.read({"name": "a" * 9})
 
 
@@ -152,7 +153,7 @@ def test_given_numbers_written_as_texts_when_read_then_only_decimal_ones_pass():
     assert json.loads(outer.to_json(Holder(Point(7), "me"))) == {"inner": {"x": "7"}}
     assert outer.read({"inner": {"x": "7"}}, owner="me") == Holder(Point(7), "me")
     for wrong in (7, "-7", "7.0", "", "0x7", "\N{ARABIC-INDIC DIGIT SEVEN}"):
-        with pytest.raises(outside.OutsideError, match="garbles x"):
+        with pytest.raises(OutsideError, match="garbles x"):
             outer.read({"inner": {"x": wrong}}, owner="me")
 
 

@@ -8,8 +8,9 @@ import subprocess
 
 import pytest
 
-from backup import peer_transfer
-from etcd import install, service
+from backup.restore import peer_transfer
+from etcd.release import install
+from etcd.server import service
 from keeper import systemd_unit
 from machine import juju_exec, libraries, systemd
 

@@ -11,7 +11,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from machine import outside
+from machine import untrusted
+from machine.untrusted import OutsideError
 
 VALUES = st.recursive(
     st.none()
@@ -26,14 +27,14 @@ VALUES = st.recursive(
 
 @given(VALUES)
 def test_given_any_json_of_ours_when_read_then_it_is_the_same(value):
-    assert outside.json_value(json.dumps(value)) == value
+    assert untrusted.json_value(json.dumps(value)) == value
 
 
 @given(st.text(alphabet='[]{}"\\,:1a'))
 def test_given_any_text_when_read_then_a_value_or_our_error(text):
     try:
-        found = outside.json_value(text, depth=5)
-    except outside.OutsideError:
+        found = untrusted.json_value(text, depth=5)
+    except OutsideError:
         return
     assert found == json.loads(text)
 
@@ -55,34 +56,34 @@ def test_given_any_text_when_read_then_a_value_or_our_error(text):
 )
 def test_given_json_out_of_bounds_when_read_then_refused_soon_in_a_sentence(text, sentence):
     began = time.process_time()  # others may have the processor
-    with pytest.raises(outside.OutsideError, match=sentence):
-        outside.json_value(text)
+    with pytest.raises(OutsideError, match=sentence):
+        untrusted.json_value(text)
     assert time.process_time() - began < 2
 
 
 def test_given_brackets_in_a_string_when_read_then_they_do_not_count():
-    assert outside.json_value('["' + "[{" * 50 + '\\"["]') == ["[{" * 50 + '"[']
+    assert untrusted.json_value('["' + "[{" * 50 + '\\"["]') == ["[{" * 50 + '"[']
 
 
 @pytest.mark.parametrize(
-    ("text", "read"), [("{}", outside.json_list), ("[]", outside.json_object)]
+    ("text", "read"), [("{}", untrusted.json_list), ("[]", untrusted.json_object)]
 )
 def test_given_another_kind_of_value_when_read_then_refused(text, read):
-    with pytest.raises(outside.OutsideError, match="not a JSON"):
+    with pytest.raises(OutsideError, match="not a JSON"):
         read(text, 5)
 
 
 def test_given_a_longer_list_than_allowed_when_read_then_refused():
-    assert outside.json_list("[1,2]", 2) == [1, 2]
-    with pytest.raises(outside.OutsideError, match="more than 2 entries"):
-        outside.json_list("[1,2,3]", 2)
+    assert untrusted.json_list("[1,2]", 2) == [1, 2]
+    with pytest.raises(OutsideError, match="more than 2 entries"):
+        untrusted.json_list("[1,2,3]", 2)
 
 
 @given(st.text())
 def test_given_any_text_when_made_printable_then_nothing_steers_a_terminal(text):
-    assert outside.printable(text, 50).isprintable()
-    assert len(outside.printable(text, 50)) <= 50
-    assert all(c.isprintable() or c in "\n\t" for c in outside.printable(text, lines=True))
+    assert untrusted.printable(text, 50).isprintable()
+    assert len(untrusted.printable(text, 50)) <= 50
+    assert all(c.isprintable() or c in "\n\t" for c in untrusted.printable(text, lines=True))
 
 
 def test_given_a_foreign_text_when_logged_then_nothing_in_it_steers_a_terminal():
@@ -91,7 +92,7 @@ def test_given_a_foreign_text_when_logged_then_nothing_in_it_steers_a_terminal()
     root = logging.getLogger()
     root.addHandler(handler)
     try:
-        outside.guard_logs()
+        untrusted.guard_logs()
         logging.getLogger("x").warning("the remote says %s", "\x1b]0;owned\x07\u202e")
     finally:
         root.removeHandler(handler)

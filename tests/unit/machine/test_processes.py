@@ -12,9 +12,11 @@ import time
 
 import pytest
 
-from backup import peer_transfer, worker
-from etcd import install
-from hook import launcher, removal
+from backup import worker
+from backup.restore import peer_transfer
+from etcd.release import install
+from hook.lifecycle import admin_command, removal
+from hook.lifecycle.admin_command import Place
 from keeper import systemd_unit
 from machine import juju_exec, processes, systemd, users
 from tls import pem_files
@@ -123,9 +125,9 @@ def test_given_a_poisonous_caller_when_it_asks_etcd_admin_then_only_the_charms_m
     for name, target in (("src", "src"), ("lib", "lib")):
         (charm / name).symlink_to(ROOT / target)
     (charm / "venv").symlink_to(pathlib.Path(sys.prefix))
-    monkeypatch.setattr(launcher, "COMMAND", tmp_path / "etcd-admin")
-    monkeypatch.setattr(launcher, "PLACE", tmp_path / "etc" / "admin.json")
-    launcher.ensure(charm, launcher.Place(()))
+    monkeypatch.setattr(admin_command, "COMMAND", tmp_path / "etcd-admin")
+    monkeypatch.setattr(admin_command, "PLACE", tmp_path / "etc" / "admin.json")
+    admin_command.ensure(charm, Place(()))
     done = subprocess.run(
         [str(tmp_path / "etcd-admin"), "backup", "list"],
         capture_output=True,
@@ -145,9 +147,9 @@ def test_given_a_person_when_etcd_admin_is_asked_then_nothing_of_the_caller_is_k
     python = tmp_path / "venv" / "bin" / "python"
     python.write_text("#!/bin/sh\nexec /usr/bin/env\n")
     python.chmod(0o755)
-    monkeypatch.setattr(launcher, "COMMAND", tmp_path / "etcd-admin")
-    monkeypatch.setattr(launcher, "PLACE", tmp_path / "etc" / "admin.json")
-    launcher.ensure(tmp_path, launcher.Place(()))
+    monkeypatch.setattr(admin_command, "COMMAND", tmp_path / "etcd-admin")
+    monkeypatch.setattr(admin_command, "PLACE", tmp_path / "etc" / "admin.json")
+    admin_command.ensure(tmp_path, Place(()))
     given = {"HTTPS_PROXY": "http://a proxy:1/$(touch x)", "NO_PROXY": "", "ETCDCTL_USER": "x"}
     given |= person  # whom a pin names
     done = subprocess.run(

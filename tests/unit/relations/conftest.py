@@ -9,7 +9,7 @@ import ops
 import pytest
 from ops import testing
 
-from relations import juju_units
+from relations.peer import goal_state
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -56,6 +56,6 @@ class Juju:
 @pytest.fixture
 def juju(monkeypatch: pytest.MonkeyPatch) -> Juju:
     made = Juju()
-    monkeypatch.setattr(juju_units, "goal_state", lambda: made.goals)
-    monkeypatch.setattr(juju_units, "told_ahead", lambda _, unit: made.ahead.get(unit, {}))
+    monkeypatch.setattr(goal_state, "goal_state", lambda: made.goals)
+    monkeypatch.setattr(goal_state, "told_ahead", lambda _, unit: made.ahead.get(unit, {}))
     return made

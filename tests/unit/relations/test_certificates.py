@@ -12,7 +12,8 @@ from hypothesis import strategies as st
 from ops import testing
 
 from relations import certificates
-from tls import authority, certificate
+from tls import certificate
+from tls.ca import Authority, Pair
 
 NAME = "etcd-0-1a2b3c4d"
 SANS = ["198.18.0.10", "etcd-0"]
@@ -20,12 +21,12 @@ State = certificates.State
 
 
 @functools.cache
-def signer() -> authority.Authority:
-    return authority.Authority.create("easyrsa")
+def signer() -> Authority:
+    return Authority.create("easyrsa")
 
 
 @functools.cache
-def pair() -> authority.Pair:
+def pair() -> Pair:
     return signer().sign(NAME, SANS)
 
 
@@ -154,7 +155,7 @@ def test_given_units_that_answer_differently_when_asked_then_the_newest_certific
 
 
 def test_given_a_chain_when_asked_then_it_is_believed_too(juju):
-    root = authority.Authority.create("root")
+    root = Authority.create("root")
     found = ask(juju, relation(u0={**answer(), "chain": root.cert.decode()}))
     assert found.ca == signer().cert + root.cert
 

@@ -10,19 +10,21 @@ import pytest
 import yaml
 from ops import testing
 
-from cluster import stages
-from hook import client_access
+from cluster.model.rotation_record import Stage
+from hook.certificates import operator_clients
 from minijuju.agent import actions
-from relations import databag, peers
-from tls import authority, client_archive, revocation
+from relations.peer.relation import Peers
+from relations.peer.schema import PeerError
+from tls import client_archive, revocation
+from tls.ca import Authorities
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 ACTIONS = yaml.safe_load((ROOT / "actions.yaml").read_text())
 
 
 @functools.cache
-def cluster() -> authority.Authorities:
-    return authority.Authorities.create("etcd")
+def cluster() -> Authorities:
+    return Authorities.create("etcd")
 
 
 @pytest.fixture
@@ -44,7 +46,7 @@ def people(juju, monkeypatch, tmp_path):
         with juju.hook(kept["state"]) as charm:
             node = types.SimpleNamespace(
                 unit=unit,
-                peers=peers.Peers(charm),
+                peers=Peers(charm),
                 tls=lambda: types.SimpleNamespace(ca=tmp_path / "ca.pem"),
             )
             found = act(node)
@@ -58,16 +60,16 @@ def test_given_certificates_that_were_handed_out_when_asked_then_known_and_taken
     people,
 ):
     for name in ("operator", "backup-job", "operator"):
-        people(lambda node, name=name: client_access.hand_out(node, name, 30))
-    there = people(client_access.handed)
+        people(lambda node, name=name: operator_clients.hand_out(node, name, 30))
+    there = people(operator_clients.handed)
     assert sorted(one.name for one in there) == ["backup-job", "operator", "operator"]
     assert {one.unit for one in there} == {"etcd/0"}
     assert all(29 * 86400 < one.until - one.made <= 31 * 86400 for one in there)
     job = next(one for one in there if one.name == "backup-job")
     spelled = f"0{job.serial}".upper()
-    assert people(lambda node: client_access.take_back(node, spelled, "")) == (job,)
-    assert job.serial in people(client_access.refused)
-    gone = people(lambda node: client_access.take_back(node, "", "operator"))
+    assert people(lambda node: operator_clients.take_back(node, spelled, "")) == (job,)
+    assert job.serial in people(operator_clients.refused)
+    gone = people(lambda node: operator_clients.take_back(node, "", "operator"))
     assert {one.name for one in gone} == {"operator"}
     assert len(gone) == 2
     told = people(lambda node: node.peers.revoked())
@@ -84,9 +86,9 @@ def test_given_certificates_that_were_handed_out_when_asked_then_known_and_taken
     ],
 )
 def test_given_none_to_take_back_when_asked_then_one_sentence(people, serial, name, words):
-    people(lambda node: client_access.hand_out(node, "operator", 30))
+    people(lambda node: operator_clients.hand_out(node, "operator", 30))
     with pytest.raises(client_archive.BundleError, match=words):
-        people(lambda node: client_access.take_back(node, serial, name))
+        people(lambda node: operator_clients.take_back(node, serial, name))
     assert people(lambda node: node.peers.revoked()) == ""
 
 
@@ -94,17 +96,17 @@ def test_given_an_authority_that_is_replaced_when_certificates_are_listed_then_e
     people,
 ):
     def listed() -> dict[str, str]:
-        return {one.name: state for one, state in people(client_access.states)}
+        return {one.name: state for one, state in people(operator_clients.states)}
 
-    people(lambda node: client_access.hand_out(node, "early", 30))
+    people(lambda node: operator_clients.hand_out(node, "early", 30))
     people(lambda node: node.peers.rotate("client"))
-    people(lambda node: client_access.hand_out(node, "while", 30))
-    people(lambda node: node.peers.rotate("client", stages.Stage.TRUST))
-    people(lambda node: client_access.hand_out(node, "late", 30))
-    people(lambda node: client_access.hand_out(node, "lost", 30))
-    people(lambda node: client_access.take_back(node, "", "lost"))
+    people(lambda node: operator_clients.hand_out(node, "while", 30))
+    people(lambda node: node.peers.rotate("client", Stage.TRUST))
+    people(lambda node: operator_clients.hand_out(node, "late", 30))
+    people(lambda node: operator_clients.hand_out(node, "lost", 30))
+    people(lambda node: operator_clients.take_back(node, "", "lost"))
     assert listed() == dict.fromkeys(("early", "while", "late"), "believed") | {"lost": "revoked"}
-    for done in (stages.Stage.LEARN, stages.Stage.SHOW, stages.Stage.FORGET):
+    for done in (Stage.LEARN, Stage.SHOW, Stage.FORGET):
         people(lambda node, done=done: node.peers.rotate("client", done))
     assert listed() == {
         "early": "replaced", "while": "replaced", "late": "believed", "lost": "revoked"
@@ -122,13 +124,13 @@ def test_given_a_unit_without_what_it_takes_when_asked_for_then_nothing_is_hande
         (tmp_path / "ca.pem").unlink()
 
     def unread(*_: object) -> None:
-        raise databag.PeerError("the databag of etcd/0 cannot be read")
+        raise PeerError("the databag of etcd/0 cannot be read")
 
     def ask(node):
         if lacks == "databag":
-            monkeypatch.setattr(peers.Peers, "extras", unread)
-        with pytest.raises((databag.PeerError, client_archive.BundleError)):
-            client_access.hand_out(node, "operator", 30)
+            monkeypatch.setattr(Peers, "extras", unread)
+        with pytest.raises((PeerError, client_archive.BundleError)):
+            operator_clients.hand_out(node, "operator", 30)
 
     people(ask)
     assert not written
@@ -137,10 +139,10 @@ def test_given_a_unit_without_what_it_takes_when_asked_for_then_nothing_is_hande
 def test_given_a_unit_that_handed_out_when_the_leader_remembers_then_it_is_known_without_it(
     people, juju
 ):
-    people(lambda node: client_access.hand_out(node, "operator", 30))
-    people(client_access.remember)
+    people(lambda node: operator_clients.hand_out(node, "operator", 30))
+    people(operator_clients.remember)
     assert people(lambda node: node.peers.tell_handed_out(""))
-    assert [one.name for one in people(client_access.handed)] == ["operator"]
+    assert [one.name for one in people(operator_clients.handed)] == ["operator"]
 
 
 @pytest.mark.parametrize(("name", "told"), [(123, "123"), (1e3, "1000.0"), (True, "true")])
@@ -151,7 +153,7 @@ def test_given_a_name_that_juju_read_as_none_when_asked_for_then_how_to_give_it_
     assert not actions.problems(schema, name)  # Juju hands it on
     node = types.SimpleNamespace(unit="etcd/3")
     with pytest.raises(client_archive.BundleError) as refused:
-        client_access.hand_out(node, name, 7, "rsa")
+        operator_clients.hand_out(node, name, 7, "rsa")
     assert str(refused.value) == (
         f"Juju read common-name as {told}, not as a text; nothing was made: run `juju run etcd/3 "
         "generate-client-certificates 'common-name=\"NAME\"' validity-days=7 key-type=rsa`"
@@ -160,6 +162,6 @@ def test_given_a_name_that_juju_read_as_none_when_asked_for_then_how_to_give_it_
 
 def test_revoke_by_subject_covers_both_spellings(people):
     for typed in ("CN=CN=alice", "/CN=alice", "bob"):
-        people(lambda node, typed=typed: client_access.hand_out(node, typed, 30))
-    revoked = people(lambda node: client_access.take_back(node, "", "CN=alice"))
+        people(lambda node, typed=typed: operator_clients.hand_out(node, typed, 30))
+    revoked = people(lambda node: operator_clients.take_back(node, "", "CN=alice"))
     assert {each.name for each in revoked} == {"CN=alice", "alice"}

@@ -13,19 +13,22 @@ from collections.abc import Callable
 import pytest
 from ops import testing
 
-from cluster import stages
-from cluster import view as views
-from etcd import service
-from hook import consumers, deployment
-from relations import db, peers
-from tls import authority, certificate, revocation
+from cluster.model.rotation_record import Stage
+from cluster.model.view import Disk, Etcd, Member
+from etcd.server import service
+from hook.certificates import db_clients
+from hook.context import deployment
+from relations import db
+from relations.peer.relation import Peers
+from tls import certificate, revocation
+from tls.ca import Authorities, Authority, Usage
 
 STARTED = {"client_url": "https://198.18.0.11:2379", "started": True}
 
 
 @functools.cache
-def cluster() -> authority.Authorities:
-    return authority.Authorities.create("etcd")
+def cluster() -> Authorities:
+    return Authorities.create("etcd")
 
 
 class Unit:
@@ -42,7 +45,7 @@ class Unit:
         )
         self.relations = {number: testing.Relation("db", id=number) for number in (12,)}
         self.secrets = [testing.Secret(cluster().to_secret(), owner="app", label="authorities")]
-        self.members: tuple[views.Member, ...] | None = None
+        self.members: tuple[Member, ...] | None = None
         self.sans: tuple[str, ...] = ()
 
     def hook(self, *, leader: bool = True, started: bool = True) -> dict[int, dict[str, str]]:
@@ -54,15 +57,15 @@ class Unit:
         )
         with self._juju.hook(state) as charm:
             node = types.SimpleNamespace(
-                peers=peers.Peers(charm),
+                peers=Peers(charm),
                 me=types.SimpleNamespace(started=started),
-                seen=(views.Etcd(members=self.members), views.Disk()),
+                seen=(Etcd(members=self.members), Disk()),
                 tls=lambda: types.SimpleNamespace(ca=self._ca),
                 certificates=types.SimpleNamespace(
                     load=lambda _: types.SimpleNamespace(sans=self.sans)
                 ),
             )
-            consumers.publish(node, db.Db(charm), leader=leader)
+            db_clients.publish(node, db.Db(charm), leader=leader)
             self.revoked = set(revocation.of_all(node.peers.revoked()))
         out = self._juju.out
         self._peers = out.get_relation(self._peers.id)
@@ -78,10 +81,10 @@ class Unit:
     def relate(self, number: int) -> None:
         self.relations[number] = testing.Relation("db", id=number)
 
-    def replace(self, change: Callable[[authority.Authorities], authority.Authorities]) -> None:
+    def replace(self, change: Callable[[Authorities], Authorities]) -> None:
         """Have the leader replace the cluster's authorities."""
         (secret,) = (each for each in self.secrets if each.label == "authorities")
-        known = authority.Authorities.from_secret(secret.latest_content or secret.tracked_content)
+        known = Authorities.from_secret(secret.latest_content or secret.tracked_content)
         content = change(known).to_secret()
         for name in ("latest_content", "tracked_content"):
             object.__setattr__(secret, name, content)
@@ -95,9 +98,9 @@ def unit(juju, tmp_path, monkeypatch) -> Unit:
     return Unit(juju, tmp_path / "ca.pem")
 
 
-def members(learner: int | None = None) -> tuple[views.Member, ...]:
+def members(learner: int | None = None) -> tuple[Member, ...]:
     return tuple(
-        views.Member(number, f"etcd-{number}", (), ("https://x:2379",), learner=number == learner)
+        Member(number, f"etcd-{number}", (), ("https://x:2379",), learner=number == learner)
         for number in range(3)
     )
 
@@ -140,7 +143,7 @@ def test_given_it_was_told_when_settled_again_then_it_is_the_same_for_everybody(
 
 def test_given_credentials_that_juju_does_not_find_when_settled_then_consumers_keep_theirs(unit):
     first, secrets = unit.hook(), unit.secrets
-    unit.secrets = [each for each in secrets if each.label != consumers.CREDENTIALS]
+    unit.secrets = [each for each in secrets if each.label != db_clients.CREDENTIALS]
     assert unit.hook() == first
     assert len(unit.secrets) == len(secrets) - 1
     unit.secrets = secrets
@@ -181,8 +184,8 @@ def test_given_a_renewed_certificate_when_its_consumer_goes_then_the_one_of_befo
     unit, monkeypatch
 ):
     had = [unit.hook()[12]]
-    for days in (consumers.DAYS + 1, consumers.DAYS + 1, consumers.RENEW_BELOW):
-        monkeypatch.setattr(consumers, "RENEW_BELOW", days)
+    for days in (db_clients.DAYS + 1, db_clients.DAYS + 1, db_clients.RENEW_BELOW):
+        monkeypatch.setattr(db_clients, "RENEW_BELOW", days)
         had.append(unit.hook()[12])
     assert unit.revoked == set()
     unit.relations.clear()
@@ -196,7 +199,7 @@ def test_given_a_renewed_certificate_when_an_earlier_revision_leads_then_it_has_
 ):
     """It refuses each that stands behind anything but the number of a relation."""
     unit.hook()
-    monkeypatch.setattr(consumers, "RENEW_BELOW", consumers.DAYS + 1)
+    monkeypatch.setattr(db_clients, "RENEW_BELOW", db_clients.DAYS + 1)
     unit.hook()
     state = json.loads(unit._peers.local_app_data["state"])
     assert json.loads(state["consumers"])["given"].keys() == {"12"}
@@ -213,15 +216,15 @@ def test_given_a_leader_that_is_removed_when_its_relations_end_then_nothing_is_r
 def test_given_a_certificate_that_all_share_when_refreshed_then_it_is_refused_a_day_later(
     unit, monkeypatch
 ):
-    pair = cluster().client.sign("client", (), authority.Usage.CLIENT)
+    pair = cluster().client.sign("client", (), Usage.CLIENT)
     content = {"client-cert": pair.cert.decode(), "client-key": pair.key.decode()}
-    unit.secrets.append(testing.Secret(content, owner="app", label=consumers.CREDENTIALS))
+    unit.secrets.append(testing.Secret(content, owner="app", label=db_clients.CREDENTIALS))
     shared = certificate.parse(pair.cert, cluster().client.ca).serial
     assert serial(unit.hook()[12]) != shared
     unit.hook()
     assert unit.revoked == set()
-    later = time.time() + consumers.LEARN + 5
-    monkeypatch.setattr(consumers.time, "time", lambda: later)
+    later = time.time() + db_clients.LEARN + 5
+    monkeypatch.setattr(db_clients.time, "time", lambda: later)
     told = unit.hook()[12]
     assert unit.revoked == {shared}
     assert unit.hook()[12] == told
@@ -229,7 +232,7 @@ def test_given_a_certificate_that_all_share_when_refreshed_then_it_is_refused_a_
 
 def test_given_its_authority_is_replaced_when_settled_then_a_new_certificate_is_told(unit):
     bag = unit.hook()[12]
-    other = authority.Authorities.create("etcd")
+    other = Authorities.create("etcd")
     unit.replace(lambda _: other)
     again = unit.hook()[12]
     assert again["client_cert"] != bag["client_cert"]
@@ -239,7 +242,7 @@ def test_given_its_authority_is_replaced_when_settled_then_a_new_certificate_is_
 def test_given_an_authority_that_ends_soon_when_settled_again_then_no_other_certificate_is_told(
     unit,
 ):
-    ending = authority.Authority.create("etcd", consumers.RENEW_BELOW - 1)
+    ending = Authority.create("etcd", db_clients.RENEW_BELOW - 1)
     unit.replace(lambda all_: dataclasses.replace(all_, client=ending))
     assert unit.hook() == unit.hook()
 
@@ -248,7 +251,7 @@ def test_given_a_rotation_when_all_believe_the_new_authority_then_consumers_get_
     unit,
 ):
     told = [unit.hook()[12]["client_cert"]]
-    for done in (None, stages.Stage.TRUST, stages.Stage.LEARN, stages.Stage.SHOW):
+    for done in (None, Stage.TRUST, Stage.LEARN, Stage.SHOW):
         unit.replace(lambda all_, done=done: all_.rotated("client", done, "etcd", time.time()))
         told.append(unit.hook()[12]["client_cert"])
     assert told[0] == told[1] != told[2] == told[3] == told[4]

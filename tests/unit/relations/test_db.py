@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from ops import testing
 
-from etcd import config as etcd_config
+from etcd.server import config as etcd_config
 from relations import db
 
 GOOD = db.Credentials("cert", "key", "ca", "https://198.18.0.10:2379", "3.5.16")

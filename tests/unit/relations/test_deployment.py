@@ -9,19 +9,22 @@ import time
 import pytest
 from ops import testing
 
-from hook import deployment, options
-from relations import databag, peers
-from tls import authority, handed_out
+from hook.context import config_rollout, deployment
+from relations.peer.relation import Peers
+from relations.peer.schema import PeerError
+from tls import issued as tls_issued
+from tls.ca import Authorities, Authority
+from tls.issued import Handed
 
 RELATION = 7
 OPTION = deployment.TRUST_OPTION
 # The first release gave both CA names one suffix. Later releases draw one for each.
-FIRST_RELEASE_CAS = authority.Authorities(
-    authority.Authority.create("etcd peer CA 0a1b2c3d"),
-    authority.Authority.create("etcd client CA 0a1b2c3d"),
+FIRST_RELEASE_CAS = Authorities(
+    Authority.create("etcd peer CA 0a1b2c3d"),
+    Authority.create("etcd client CA 0a1b2c3d"),
 )
-LATER_CAS = authority.Authorities.create("etcd")
-AGREED = {options.AGREED: json.dumps({OPTION: False})}
+LATER_CAS = Authorities.create("etcd")
+AGREED = {config_rollout.AGREED: json.dumps({OPTION: False})}
 
 
 class Application:
@@ -31,10 +34,10 @@ class Application:
         self._juju = juju
         self.cas = cas
         now = int(time.time())
-        records = [handed_out.Handed("ab", name, now, now + 9999, "etcd/0") for name in issued]
+        records = [Handed("ab", name, now, now + 9999, "etcd/0") for name in issued]
         mark = {"authorities-mark": cas.mark} if cas else {}
         bag = {"state": json.dumps({**mark, **(state or {})})}
-        bag |= {"handed-out": handed_out.to_text(records)} if records else {}
+        bag |= {"handed-out": tls_issued.to_text(records)} if records else {}
         self._peers = testing.PeerRelation("cluster", local_app_data=bag)
 
     def hook(self, config=None, relation=RELATION, leader=True):
@@ -44,7 +47,7 @@ class Application:
             secrets = [testing.Secret(self.cas.to_secret(), owner="app", label="authorities")]
         state = testing.State(leader=leader, relations=[self._peers], secrets=secrets)
         with self._juju.hook(state) as charm:
-            cluster = peers.Peers(charm)
+            cluster = Peers(charm)
             effective = deployment.effective_config(config or {}, cluster, relation)
             name = deployment.default_common_name(cluster)
         self._peers = self._juju.out.get_relation(self._peers.id)
@@ -116,6 +119,6 @@ def test_missing_secret_records_nothing(juju):
     application = Application(juju, FIRST_RELEASE_CAS)
     relation = testing.PeerRelation("cluster", local_app_data=application._peers.local_app_data)
     state = testing.State(leader=True, relations=[relation])
-    with juju.hook(state) as charm, pytest.raises(databag.PeerError):
-        deployment.effective_config({}, peers.Peers(charm), None)
+    with juju.hook(state) as charm, pytest.raises(PeerError):
+        deployment.effective_config({}, Peers(charm), None)
     assert juju.bag(relation, "local_app_data") == relation.local_app_data

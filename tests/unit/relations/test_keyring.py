@@ -16,11 +16,15 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from ops import testing
 
-from cluster import generation as generations
-from cluster import stages
-from hook import certificates as unit_certificates
-from relations import certificates, databag, peers
-from tls import authority, certificate, renewal, store
+from cluster.model import generation, rotation_record
+from cluster.model.generation import Generation
+from hook.certificates import manager as certificate_manager
+from hook.certificates.manager import Keyring, Trust
+from relations import certificates
+from relations.peer import schema
+from relations.peer.relation import Peers
+from tls import certificate, renewal, store
+from tls.ca import Authorities, Authority, Pair
 
 UUID = "1a2b3c4d-0000-4000-8000-000000000000"
 NAME = "etcd-0-1a2b3c4d"
@@ -29,22 +33,22 @@ MOVED = "198.18.0.11"
 
 
 @functools.cache
-def cluster() -> authority.Authorities:
-    return authority.Authorities.create("etcd")
+def cluster() -> Authorities:
+    return Authorities.create("etcd")
 
 
 @functools.cache
-def easyrsa() -> authority.Authority:
-    return authority.Authority.create("easyrsa")
+def easyrsa() -> Authority:
+    return Authority.create("easyrsa")
 
 
 @functools.cache
-def issued(name: str, sans: tuple[str, ...]) -> authority.Pair:
+def issued(name: str, sans: tuple[str, ...]) -> Pair:
     return easyrsa().sign(name, sans)
 
 
 def sans(address: str) -> tuple[str, ...]:
-    return certificate.normal_sans((address, *unit_certificates.LOOPBACK, "etcd-0"))
+    return certificate.normal_sans((address, *certificate_manager.LOOPBACK, "etcd-0"))
 
 
 def network(name: str, address: str) -> testing.Network:
@@ -108,17 +112,17 @@ class Unit:
         self,
         kind: str | None = None,
         address: str = ADDRESS,
-        authorities: authority.Authorities | None = None,
+        authorities: Authorities | None = None,
         made: bool = True,
         says: dict[str, str] | None = None,
-        record: generations.Generation | None = None,
+        record: Generation | None = None,
         token: str | None = None,
         announce: bool = False,
         trust_clients: bool = False,
         others: dict[int, bytes] | None = None,
         extra: tuple[str, ...] = (),
         ended: float = 0.0,
-    ) -> unit_certificates.Trust:
+    ) -> Trust:
         """Run one hook.
 
         Args:
@@ -135,7 +139,7 @@ class Unit:
             extra: names of the server certificate that Juju does not know.
             ended: when an operator ran `finish-rotation`.
         """
-        bag = {"generation": databag.record_text(record)} if record else {}
+        bag = {"generation": schema.record_text(record)} if record else {}
         bag |= {"state": json.dumps({"overlap-ended": str(ended)})} if ended else {}
         told = {
             number: {"extras": json.dumps({"serves-with": pem.decode()})}
@@ -164,9 +168,9 @@ class Unit:
             networks=[network("cluster", address), network("db", address)],
         )
         with self._juju.hook(state) as charm:
-            keyring = unit_certificates.Keyring(
+            keyring = Keyring(
                 self.disk,
-                peers.Peers(charm),
+                Peers(charm),
                 certificates.Certificates(charm),
                 "etcd/0",
                 "etcd",
@@ -215,7 +219,7 @@ def test_given_no_authorities_yet_when_settled_then_not_ready_and_nothing_is_wri
 
 
 def test_given_no_relation_when_settled_then_our_own_authorities_sign_all(unit):
-    assert unit.ensure() == unit_certificates.Trust(True)
+    assert unit.ensure() == Trust(True)
     assert unit.facts("peer").signer == cluster().peer.fingerprint
     assert unit.facts("server").signer == cluster().client.fingerprint
     assert unit.facts("client").signer == cluster().client.fingerprint
@@ -328,7 +332,7 @@ def test_given_a_member_in_another_network_when_it_comes_then_the_peer_certifica
 ):
     unit.ensure()
     assert unit.fresh
-    monkeypatch.setattr(peers.Peers, "sources", lambda _: ("198.51.100.7",))
+    monkeypatch.setattr(Peers, "sources", lambda _: ("198.51.100.7",))
     unit.ensure()
     assert not unit.known and unit.fresh
     assert "198.51.100.7" in unit.facts("peer").sans
@@ -337,8 +341,8 @@ def test_given_a_member_in_another_network_when_it_comes_then_the_peer_certifica
 
 def test_given_all_in_order_hours_ago_when_asked_again_then_not_fresh(unit, monkeypatch):
     unit.ensure()
-    later = unit_certificates.time.time() + unit_certificates.FRESH + 1
-    monkeypatch.setattr(unit_certificates.time, "time", lambda: later)
+    later = certificate_manager.time.time() + certificate_manager.FRESH + 1
+    monkeypatch.setattr(certificate_manager.time, "time", lambda: later)
     unit.ensure()
     assert unit.fresh  # looked at again, and noted
 
@@ -351,13 +355,13 @@ def test_given_a_certificate_of_two_hours_when_a_third_is_left_then_looked_at_be
     now, load = time.time(), unit.disk.load
     short = dataclasses.replace(unit.facts("server"), not_before=now - 2700, not_after=now + 4500)
     monkeypatch.setattr(unit.disk, "load", lambda name: short if name == "server" else load(name))
-    monkeypatch.setattr(unit_certificates.time, "time", lambda: now + later)
+    monkeypatch.setattr(certificate_manager.time, "time", lambda: now + later)
     unit.ensure()
     assert unit.known is known
 
 
-def committed(number: int, token: str) -> generations.Generation:
-    return generations.Generation(number, token, generations.Source.NEW, ())
+def committed(number: int, token: str) -> Generation:
+    return Generation(number, token, generation.Source.NEW, ())
 
 
 def test_given_the_end_of_a_rotation_when_told_then_authorities_are_looked_at_again(unit):
@@ -411,7 +415,7 @@ def test_given_related_before_the_start_when_settled_then_it_waits_for_its_certi
     assert (found.ready, found.wrong) == (False, False)
     assert "easyrsa" in found.message
     assert unit.disk.load("server") is None
-    assert unit.ensure("answer") == unit_certificates.Trust(True)
+    assert unit.ensure("answer") == Trust(True)
     assert unit.facts("server").signer == easyrsa().fingerprint
 
 
@@ -449,7 +453,7 @@ def test_given_other_units_that_serve_with_other_authorities_when_settled_then_a
     unit,
 ):
     """A provider whose root is renewed answers with it to the units that come after."""
-    renewed, older = authority.Authority.create("new root"), authority.Authority.create("old root")
+    renewed, older = Authority.create("new root"), Authority.create("old root")
     unit.ensure("answer")
     assert unit.fresh
     unit.ensure("answer", others={1: renewed.cert, 2: older.cert + renewed.cert, 3: b"garbage"})
@@ -466,7 +470,7 @@ def test_given_other_units_that_serve_with_other_authorities_when_settled_then_a
 def test_given_the_same_news_when_two_units_serve_with_different_ones_then_they_say_the_same(
     unit,
 ):
-    renewed = authority.Authority.create("new root").cert
+    renewed = Authority.create("new root").cert
     unit.ensure("answer", others={1: renewed})
     assert unit.chain == easyrsa().cert
     first = unit.disk.read("client")[2]
@@ -526,7 +530,7 @@ def test_given_the_gateways_certificate_when_read_then_it_is_a_clients_and_has_n
 
 def test_given_the_relation_is_removed_when_settled_then_we_sign_and_forget_the_authority(unit):
     unit.ensure("answer")
-    assert unit.ensure(None) == unit_certificates.Trust(True)
+    assert unit.ensure(None) == Trust(True)
     assert unit.facts("server").signer == cluster().client.fingerprint
     assert unit.believed("server") == [cluster().client.cert]
     unit.ensure(None)
@@ -544,7 +548,7 @@ def test_given_a_new_address_when_settled_then_all_servers_cover_it(unit, kind):
 
 def test_given_a_new_peer_authority_when_settled_then_signed_again_and_both_believed(unit):
     unit.ensure()
-    new = dataclasses.replace(authority.Authority.create("new"), trust=cluster().peer.cert)
+    new = dataclasses.replace(Authority.create("new"), trust=cluster().peer.cert)
     unit.ensure(authorities=dataclasses.replace(cluster(), peer=new))
     assert unit.facts("peer").signer == new.fingerprint
     assert set(unit.believed("peer")) == {new.cert, cluster().peer.cert}
@@ -558,7 +562,7 @@ def test_given_an_outside_authority_when_ours_was_replaced_then_nobody_believes_
     says = signed(unit.csr, days)
     for _ in range(2):
         unit.ensure("nothing", says=says, trust_clients=True)
-    new = authority.Authority.create("new client")
+    new = Authority.create("new client")
     replaced = dataclasses.replace(cluster(), client=new)
     assert unit.ensure("nothing", says=says, trust_clients=True, authorities=replaced).ready
     assert unit.chain == easyrsa().cert
@@ -568,10 +572,10 @@ def test_given_an_outside_authority_when_ours_was_replaced_then_nobody_believes_
 
 def test_given_an_authority_that_signs_requests_when_answered_then_the_key_never_left(unit):
     assert not unit.ensure("nothing").ready
-    assert unit.ensure("nothing", says=signed(unit.csr)) == unit_certificates.Trust(True)
+    assert unit.ensure("nothing", says=signed(unit.csr)) == Trust(True)
     assert unit.facts("server").signer == easyrsa().fingerprint
     before = unit.csr
-    assert unit.ensure("nothing", says=signed(unit.csr)) == unit_certificates.Trust(True)
+    assert unit.ensure("nothing", says=signed(unit.csr)) == Trust(True)
     assert unit.csr == before
 
 
@@ -580,7 +584,7 @@ def test_given_an_authority_that_renews_nothing_when_its_certificate_ends_then_o
 ):
     unit.ensure("answer")
     later = unit.facts("server").not_after - 600
-    monkeypatch.setattr(unit_certificates.time, "time", lambda: later)
+    monkeypatch.setattr(certificate_manager.time, "time", lambda: later)
     for _ in range(3):
         found = unit.ensure("answer")
         assert (found.ready, found.wrong) == (True, True)
@@ -594,10 +598,10 @@ def test_given_an_authority_that_renews_nothing_when_its_certificate_ends_then_l
     """A tick looks at certificates again after six hours, or when one is due."""
     unit.ensure("answer")
     end = unit.facts("server").not_after
-    monkeypatch.setattr(unit_certificates.time, "time", lambda: end - 3 * 3600)
+    monkeypatch.setattr(certificate_manager.time, "time", lambda: end - 3 * 3600)
     unit.ensure("answer")
     assert unit.fresh
-    monkeypatch.setattr(unit_certificates.time, "time", lambda: end - 600)
+    monkeypatch.setattr(certificate_manager.time, "time", lambda: end - 600)
     unit.ensure("answer")
     assert not unit.known
 
@@ -607,15 +611,15 @@ def test_given_an_authority_that_ends_before_its_certificate_when_it_does_then_o
 ):
     """EasyRSA's certificates last as long as its root, which is older than they are."""
     monkeypatch.setitem(globals(), "easyrsa", lambda: short)
-    short = authority.Authority.create("easyrsa", days=100)
+    short = Authority.create("easyrsa", days=100)
     unit.ensure("nothing")
     says = signed(unit.csr)
-    assert unit.ensure("nothing", says=says) == unit_certificates.Trust(True)
+    assert unit.ensure("nothing", says=says) == Trust(True)
     facts = unit.facts("server")
     assert facts.signer == short.fingerprint
     for seconds, words in ((-600, "its authority ends 20"), (600, "authority 'easyrsa' expired")):
         now = facts.chain_ends + seconds
-        monkeypatch.setattr(unit_certificates.time, "time", lambda now=now: now)
+        monkeypatch.setattr(certificate_manager.time, "time", lambda now=now: now)
         found = unit.ensure("nothing", says=says)
         assert (found.ready, found.wrong) == (True, True)
         assert words in found.message
@@ -635,7 +639,7 @@ def test_given_a_signed_certificate_that_ends_soon_when_settled_then_asked_anew_
     second = unit.csr
     assert unit.ensure("nothing", says=says).ready
     assert unit.csr == second
-    assert unit.ensure("nothing", says=signed(second)) == unit_certificates.Trust(True)
+    assert unit.ensure("nothing", says=signed(second)) == Trust(True)
     assert not renewal.ends_soon(unit.facts("server"), time.time())
 
 
@@ -663,7 +667,7 @@ def test_given_any_history_when_it_ends_well_then_the_certificates_are_right(
         assert found.ready == (unit.disk.load("server") is not None)
         assert found.wrong == (kind in ("wrong-name", "wrong-key", "garbage"))
     unit.ensure(last)
-    assert unit.ensure(last) == unit_certificates.Trust(True)
+    assert unit.ensure(last) == Trust(True)
     signer = easyrsa() if last else cluster().client
     assert unit.facts("server").signer == signer.fingerprint
     assert unit.facts("peer").signer == cluster().peer.fingerprint
@@ -674,8 +678,8 @@ def test_given_any_history_when_it_ends_well_then_the_certificates_are_right(
 
 def test_peer_certificate_carries_links_after_rotation(unit):
     cas = cluster()
-    for stage in (None, *stages.ORDER[stages.PEER]):
-        cas = cas.rotated(stages.PEER, stage, "etcd", time.time())
+    for stage in (None, *rotation_record.ORDER[rotation_record.PEER]):
+        cas = cas.rotated(rotation_record.PEER, stage, "etcd", time.time())
         unit.ensure(authorities=cas)
     leaf, link = certificate.split(unit.disk.read("peer")[0])
     assert certificate.parse(leaf + link, cluster().peer.cert).common_name == "etcd-0"

@@ -14,24 +14,29 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from ops import testing
 
-from cluster import changeover as changeovers
-from cluster import generation as generations
-from etcd import service
-from hook import certificates as unit_certificates
-from hook import changeover, client_access
-from relations import certificates, databag, db, peers
-from tls import authority, certificate, handed_out, store
+from cluster.ca import migration
+from cluster.model import generation
+from cluster.model.generation import Generation
+from etcd.server import service
+from hook.certificates import ca_migration, operator_clients
+from hook.certificates.manager import Keyring, Trust
+from relations import certificates, db
+from relations.peer import schema
+from relations.peer.relation import Peers
+from tls import ca, certificate, issued, store
+from tls.ca import Authorities, Authority
+from tls.issued import Handed
 
 UUID = "1a2b3c4d-0000-4000-8000-000000000000"
 UNITS = (0, 1, 2)
-FOUNDED = generations.Generation(1, "first", generations.Source.NEW, ())
+FOUNDED = Generation(1, "first", generation.Source.NEW, ())
 DAY = 86400
 SKEW = datetime.timedelta(days=1)
 
 
 @functools.cache
-def cluster() -> authority.Authorities:
-    return authority.Authorities.create("etcd")
+def cluster() -> Authorities:
+    return Authorities.create("etcd")
 
 
 class Provider:
@@ -52,9 +57,9 @@ class Provider:
         self.between, self._between_key = self._made(f"{self.name} issuer", (self.root, self._key))
 
     def _made(self, name, signer, asked=None, days=365.0):
-        own = authority.Authority.create(name)
+        own = Authority.create(name)
         key = serialization.load_pem_private_key(own.key, None)
-        subject = asked.subject if asked else authority.subject(name)
+        subject = asked.subject if asked else ca.subject(name)
         issuer, signing = signer or (None, key)
         now = datetime.datetime.now(datetime.timezone.utc)
         built = (
@@ -95,7 +100,7 @@ class Cluster:
         self.bags: dict[int, dict[str, str]] = {n: {} for n in UNITS}
         self.asked: dict[int, dict[str, str]] = {n: {} for n in UNITS}
         self.published: dict[int, dict[str, str]] = {n: {} for n in UNITS}
-        self.app: dict[str, str] = {"generation": databag.record_text(FOUNDED)}
+        self.app: dict[str, str] = {"generation": schema.record_text(FOUNDED)}
         self.provider: Provider | None = None
         self.answers: dict[str, dict[str, object]] = {}  # by request
         self.days = 365.0
@@ -104,10 +109,10 @@ class Cluster:
         self.now = time.time()
         self.consumed = True
         juju.goals = {f"etcd/{n}": "active" for n in UNITS}
-        monkeypatch.setattr(changeover.time, "time", lambda: self.now)
+        monkeypatch.setattr(ca_migration.time, "time", lambda: self.now)
         monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
 
-    def hook(self, number: int, *, dies: bool = False) -> unit_certificates.Trust:
+    def hook(self, number: int, *, dies: bool = False) -> Trust:
         """One hook of a unit, which is not written down where it dies."""
         self._juju.become(number)
         others = {n: bag for n, bag in self.bags.items() if n != number}
@@ -140,8 +145,8 @@ class Cluster:
         )
         disk = self.disks[number]
         with self._juju.hook(state) as charm:
-            ours, consumers = peers.Peers(charm), db.Db(charm)
-            keyring = unit_certificates.Keyring(
+            ours, consumers = Peers(charm), db.Db(charm)
+            keyring = Keyring(
                 disk,
                 ours,
                 certificates.Certificates(charm),
@@ -157,10 +162,10 @@ class Cluster:
                 peers=ours, tls=lambda: types.SimpleNamespace(ca=folder / "ca.pem")
             )
             if consumers.related:
-                bundle = client_access.server_ca(node).decode()
+                bundle = operator_clients.server_ca(node).decode()
                 told = db.Credentials("cert", "key", bundle, "https://a:2379", "3.5")
                 consumers.publish(told, consumer.id)
-            changeover.tell(node, consumers)
+            ca_migration.tell(node, consumers)
         if not dies:
             self.bags[number] = self._juju.bag(peer)
             self.app = self._juju.bag(peer, "local_app_data")
@@ -183,9 +188,9 @@ class Cluster:
                 if csr not in self.answers:
                     self.answers[csr] = self.provider.answer(csr, self.days)
 
-    def round(self) -> list[unit_certificates.Trust]:
+    def round(self) -> list[Trust]:
         """One hook of each; whoever believes what any unit publishes verifies all after each."""
-        found: list[unit_certificates.Trust] = []
+        found: list[Trust] = []
         for number in UNITS:
             if number not in self.dead:
                 found.append(self.hook(number))
@@ -214,7 +219,7 @@ class Cluster:
 
     def learn(self) -> None:
         """Applications have had their minute."""
-        self.now += changeovers.LEARN + 1
+        self.now += migration.LEARN + 1
 
 
 def is_root(text: bytes) -> bool:
@@ -231,7 +236,7 @@ def units(juju, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Clus
     return made
 
 
-def move(units: Cluster, provider: Provider | None) -> list[unit_certificates.Trust]:
+def move(units: Cluster, provider: Provider | None) -> list[Trust]:
     """Relate an authority and let it answer; what the units say of it."""
     units.relate(provider)
     units.round()
@@ -369,8 +374,8 @@ def test_given_a_dead_unit_when_an_authority_answers_then_the_others_name_it(uni
 def test_given_a_person_with_a_client_certificate_when_an_authority_answers_then_waits_a_day(
     units,
 ):
-    made = handed_out.Handed("ab", "me", int(units.now) - 5, int(units.now) + 90 * DAY, "etcd/1")
-    units.app["handed-out"] = handed_out.to_text([made])
+    made = Handed("ab", "me", int(units.now) - 5, int(units.now) + 90 * DAY, "etcd/1")
+    units.app["handed-out"] = issued.to_text([made])
     ours = units.signers()
     move(units, Provider("vault"))
     units.round()
@@ -388,10 +393,8 @@ def test_given_a_persons_certificate_that_was_replaced_when_an_authority_answers
     units,
 ):
     """No member believes it since rotate-ca, so that it verifies none either."""
-    made = handed_out.Handed(
-        "ab", "me", int(units.now) - 5, int(units.now) + 90 * DAY, "etcd/1", "0" * 16
-    )
-    units.app["handed-out"] = handed_out.to_text([made])
+    made = Handed("ab", "me", int(units.now) - 5, int(units.now) + 90 * DAY, "etcd/1", "0" * 16)
+    units.app["handed-out"] = issued.to_text([made])
     move(units, Provider("vault"))
     units.settle()
     assert units.signers() == {"vault issuer"}
@@ -400,8 +403,8 @@ def test_given_a_persons_certificate_that_was_replaced_when_an_authority_answers
 def test_given_a_short_certificate_when_it_is_held_back_to_its_end_then_another_is_asked_for(
     units,
 ):
-    made = handed_out.Handed("ab", "me", int(units.now) - 5, int(units.now) + 90 * DAY, "etcd/1")
-    units.app["handed-out"] = handed_out.to_text([made])
+    made = Handed("ab", "me", int(units.now) - 5, int(units.now) + 90 * DAY, "etcd/1")
+    units.app["handed-out"] = issued.to_text([made])
     units.days = 0.5
     move(units, Provider("vault"))
     first = units.asked[0]["certificate_signing_requests"]

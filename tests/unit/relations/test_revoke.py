@@ -11,10 +11,13 @@ import pytest
 from cryptography import x509
 from ops import testing
 
-from cluster import view as views
-from hook import certificates as unit_certificates
-from relations import certificates, peers
-from tls import authority, inventory, revocation, store
+from cluster.model.view import Member
+from hook.certificates import manager as certificate_manager
+from hook.certificates.manager import Keyring
+from relations import certificates
+from relations.peer.relation import Peers
+from tls import inventory, revocation, store
+from tls.ca import Authorities
 
 LATER = int(time.time()) + 90 * 86400
 
@@ -39,11 +42,11 @@ class Application:
         """The leader's hook; answers what is revoked after it."""
         seen = None
         if self.members is not None:
-            seen = tuple(views.Member(n, name, (), ()) for n, name in enumerate(self.members))
+            seen = tuple(Member(n, name, (), ()) for n, name in enumerate(self.members))
         node = types.SimpleNamespace(
             seen=(types.SimpleNamespace(members=seen), None), peers=self, wake_in=self.wake_in
         )
-        self.waits = unit_certificates.revoke(node)  # type: ignore[arg-type]
+        self.waits = certificate_manager.revoke(node)  # type: ignore[arg-type]
         return set(revocation.of_all(self._revoked))
 
     def wake_in(self, _: float) -> None:
@@ -157,8 +160,8 @@ def test_given_more_certificates_than_are_remembered_when_read_then_those_that_e
 
 
 @functools.cache
-def own() -> authority.Authorities:
-    return authority.Authorities.create("etcd")
+def own() -> Authorities:
+    return Authorities.create("etcd")
 
 
 def heed(juju, disk: store.Store, revoked: str) -> dict[str, str]:
@@ -172,8 +175,8 @@ def heed(juju, disk: store.Store, revoked: str) -> dict[str, str]:
     }
     state = testing.State(relations={cluster}, secrets={secret}, networks=networks)
     with juju.hook(state) as charm:
-        keyring = unit_certificates.Keyring(
-            disk, peers.Peers(charm), certificates.Certificates(charm), "etcd/0", "etcd", "uuid"
+        keyring = Keyring(
+            disk, Peers(charm), certificates.Certificates(charm), "etcd/0", "etcd", "uuid"
         )
         keyring.ensure()
     return dict(juju.bag(cluster))
@@ -205,7 +208,7 @@ def test_given_a_leader_that_makes_the_authorities_meanwhile_when_a_first_hook_r
 ):
     """Juju answers each question for a secret anew: the first finds none, the next ones do."""
     disk, answers = store.Store(tmp_path / "tls", owner=None), iter([None])
-    monkeypatch.setattr(peers.Peers, "authorities", lambda _: next(answers, own()))
+    monkeypatch.setattr(Peers, "authorities", lambda _: next(answers, own()))
     heed(juju, disk, "")
     assert disk.load("peer") is None
     heed(juju, disk, text("abc"))

@@ -10,14 +10,17 @@ import ops
 import ops.testing
 import pytest
 
-from backup import remote_choice, remote_settings
+from backup.remote import selection
+from backup.remote import settings as remote_settings
+from backup.remote.selection import Choice
+from backup.remote.settings import Settings
 from relations import s3
-from tls import authority
+from tls.ca import Authority
 
 # The library asks ops for the version of Juju in a way that ops will drop.
 pytestmark = pytest.mark.filterwarnings("ignore:JujuVersion.from_environ:DeprecationWarning")
 
-PEM = authority.Authority.create("s3").cert.decode().strip()
+PEM = Authority.create("s3").cert.decode().strip()
 META = {"name": "etcd", "requires": {"s3-credentials": {"interface": "s3"}}}
 
 
@@ -33,7 +36,7 @@ class Charm(ops.CharmBase):
         self.seen = self.s3.choice()
 
 
-def see(relation=None, event="update_status", leader=True, secrets=()) -> remote_choice.Choice:
+def see(relation=None, event="update_status", leader=True, secrets=()) -> Choice:
     context = ops.testing.Context(Charm, meta=META, juju_version="3.6.1")
     state = ops.testing.State(
         leader=leader, relations=[relation] if relation else [], secrets=list(secrets)
@@ -57,11 +60,11 @@ V0 = {"access-key": "123e4", "secret-key": "s", "bucket": "b", "endpoint": "http
 
 
 def test_given_no_relation_when_asked_then_off():
-    assert see() == remote_choice.OFF
+    assert see() == selection.OFF
 
 
 def test_given_a_silent_provider_when_asked_then_waiting():
-    assert see(relation()).state is remote_choice.State.WAITING
+    assert see(relation()).state is selection.State.WAITING
 
 
 @pytest.mark.parametrize("leader", [True, False])
@@ -69,7 +72,7 @@ def test_given_a_silent_provider_when_asked_then_waiting():
 def test_given_schema_0_when_asked_then_ready_with_values_untouched(leader, event):
     chain = json.dumps([PEM])
     found = see(relation(**V0, **{"tls-ca-chain": chain, "region": "1"}), event, leader)
-    assert found.state is remote_choice.State.READY, found.sentence
+    assert found.state is selection.State.READY, found.sentence
     assert "access_key_id = 123e4" in found.settings.config
     assert "region = 1" in found.settings.config
     assert found.settings.ca == PEM
@@ -82,7 +85,7 @@ def test_given_schema_1_when_asked_then_the_secret_is_read(leader):
     )
     data = {"version": "1", "secret-extra": secret.id, "bucket": "b", "s3-uri-style": "host"}
     found = see(relation(**data), leader=leader, secrets=[secret])
-    assert found.state is remote_choice.State.READY, found.sentence
+    assert found.state is selection.State.READY, found.sentence
     assert "secret_access_key = SK" in found.settings.config
     assert "force_path_style = false" in found.settings.config
 
@@ -90,13 +93,13 @@ def test_given_schema_1_when_asked_then_the_secret_is_read(leader):
 @pytest.mark.parametrize("event", ["update_status", "changed"])
 def test_given_schema_1_without_grant_when_asked_then_waiting(event):
     data = {"version": "1", "secret-extra": "secret:nothing", "bucket": "b"}
-    assert see(relation(**data), event).state is remote_choice.State.WAITING
+    assert see(relation(**data), event).state is selection.State.WAITING
 
 
 @pytest.mark.parametrize("change", [{"version": "one"}, {"path": "[" * 100_000}])
 def test_given_a_garbled_answer_when_it_comes_then_the_hook_goes_on(change):
     found = see(relation(**V0, **change), "changed", leader=False)
-    assert found.state is not remote_choice.State.WAITING
+    assert found.state is not selection.State.WAITING
 
 
 @pytest.mark.parametrize(
@@ -111,7 +114,7 @@ def test_given_a_garbled_answer_when_it_comes_then_the_hook_goes_on(change):
 )
 def test_given_an_unusable_answer_when_asked_then_wrong_in_one_sentence(change):
     found = s3.read({**V0, **change}, "s3-integrator")
-    assert found.state is remote_choice.State.WRONG
+    assert found.state is selection.State.WRONG
     assert "s3-integrator" in found.sentence and "\n" not in found.sentence
 
 
@@ -122,7 +125,7 @@ def test_given_an_option_hidden_behind_another_line_end_when_read_then_it_comes_
     found = s3.read({**V0, "region": hidden}, "s3-integrator")
     if found.settings:
         assert remote_settings.encrypted(found.settings, "AES256").type == "s3"
-    assert found.state is remote_choice.State.WRONG
+    assert found.state is selection.State.WRONG
 
 
 def test_given_base64_certificates_when_read_then_pem():
@@ -133,19 +136,16 @@ def test_given_base64_certificates_when_read_then_pem():
 
 def test_given_both_places_when_chosen_then_wrong():
     related = s3.read(V0, "s3-integrator")
+    assert selection.choose(related, "x:y", "[x]\ntype = local\n").state is selection.State.WRONG
+    assert selection.choose(related, "", None, 512).settings.bandwidth == "512K"
+    assert selection.choose(selection.OFF, "", None) == selection.OFF
+    assert selection.choose(selection.OFF, "x:y", "").state is selection.State.UNREAD
     assert (
-        remote_choice.choose(related, "x:y", "[x]\ntype = local\n").state
-        is remote_choice.State.WRONG
+        selection.choose(selection.OFF, "x:y", "[z]\ntype = local\n").state
+        is selection.State.WRONG
     )
-    assert remote_choice.choose(related, "", None, 512).settings.bandwidth == "512K"
-    assert remote_choice.choose(remote_choice.OFF, "", None) == remote_choice.OFF
-    assert remote_choice.choose(remote_choice.OFF, "x:y", "").state is remote_choice.State.UNREAD
-    assert (
-        remote_choice.choose(remote_choice.OFF, "x:y", "[z]\ntype = local\n").state
-        is remote_choice.State.WRONG
-    )
-    ready = remote_choice.choose(remote_choice.OFF, "x:y", "[x]\ntype = local\n")
-    assert ready.state is remote_choice.State.READY and ready.settings.path == "x:y"
+    ready = selection.choose(selection.OFF, "x:y", "[x]\ntype = local\n")
+    assert ready.state is selection.State.READY and ready.settings.path == "x:y"
 
 
 @pytest.mark.parametrize("separator", [": ", "=", ":"])
@@ -158,12 +158,12 @@ def test_given_headers_of_an_encryption_when_read_then_uploads_ask_for_it(separa
     assert "sse_kms_key_id = k-1\n" in found.settings.config
 
 
-def settings_with(**databag: str) -> remote_settings.Settings:
+def settings_with(**databag: str) -> Settings:
     """Return the settings for a provider that sends these keys, with `_` for `-`."""
     more = {key.replace("_", "-"): value for key, value in databag.items()}
     found = s3.read({**V0, **more}, "s3-integrator")
     assert found.settings is not None, found.sentence
-    assert remote_settings.Settings.from_json(found.settings.to_json()) == found.settings
+    assert Settings.from_json(found.settings.to_json()) == found.settings
     return found.settings
 
 
@@ -234,7 +234,7 @@ def test_explicit_path_style_avoids_the_provider_that_ignores_it(endpoint, style
     "databag", [{"storage-class": "GLACIER"}, {"attributes": "x-amz-storage-class=DEEP_ARCHIVE"}]
 )
 def test_archive_storage_class_is_rejected_at_aws(databag):
-    assert s3.read({**V0, **databag, "endpoint": ""}, "s3").state is remote_choice.State.WRONG
+    assert s3.read({**V0, **databag, "endpoint": ""}, "s3").state is selection.State.WRONG
     assert settings_with(endpoint="", storage_class="GLACIER_IR")
 
 

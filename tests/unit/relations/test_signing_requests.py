@@ -16,7 +16,8 @@ from hypothesis import strategies as st
 from ops import testing
 
 from relations import certificates
-from tls import authority, certificate, csr, store
+from tls import certificate, csr, store
+from tls.ca import KeyType
 
 NAME = "etcd-0-1a2b3c4d"
 SANS = ["198.18.0.10", "2001:db8::10", "etcd-0"]
@@ -245,15 +246,15 @@ def test_given_a_damaged_file_when_ensured_then_made_anew(tmp_path, text):
     assert ours.ensure(NAME, SANS) == ours.ensure(NAME, SANS)
 
 
-def key_type(request: csr.Request) -> authority.KeyType:
+def key_type(request: csr.Request) -> KeyType:
     key = x509.load_pem_x509_csr(request.csr).public_key()
-    return authority.KeyType.RSA if isinstance(key, rsa.RSAPublicKey) else authority.KeyType.EC
+    return KeyType.RSA if isinstance(key, rsa.RSAPublicKey) else KeyType.EC
 
 
 def test_request_is_rsa_until_another_type_is_chosen(tmp_path):
     requests = csr.Requests(tmp_path / "request.json")
-    assert key_type(requests.ensure(NAME, SANS)) is authority.KeyType.RSA
-    for wanted in (authority.KeyType.EC, authority.KeyType.RSA):
+    assert key_type(requests.ensure(NAME, SANS)) is KeyType.RSA
+    for wanted in (KeyType.EC, KeyType.RSA):
         request = requests.ensure(NAME, SANS, key_type=wanted, is_signed=lambda _: True)
         assert key_type(request) is wanted
         assert requests.ensure(NAME, SANS, key_type=wanted) == request
@@ -261,7 +262,7 @@ def test_request_is_rsa_until_another_type_is_chosen(tmp_path):
 
 @pytest.mark.parametrize("signed", [True, False])
 def test_request_of_earlier_revision_is_kept_only_if_signed(juju, tmp_path, signed):
-    old = csr.make(NAME, SANS, authority.KeyType.EC)
+    old = csr.make(NAME, SANS, KeyType.EC)
     names = [NAME, list(certificate.normal_sans(SANS))]
     path = tmp_path / "request.json"
     path.write_text(json.dumps({"for": names, "csr": old.csr.decode(), "key": old.key.decode()}))
@@ -272,4 +273,4 @@ def test_request_of_earlier_revision_is_kept_only_if_signed(juju, tmp_path, sign
         request = csr.Requests(path).ensure(NAME, SANS, is_signed=is_signed)
         renewed = csr.Requests(path).ensure(NAME, SANS, old.key, is_signed=is_signed)
     assert (request == old) is signed
-    assert key_type(renewed) is authority.KeyType.RSA
+    assert key_type(renewed) is KeyType.RSA

@@ -12,25 +12,27 @@ import sys
 import pytest
 from cryptography.hazmat.primitives import serialization
 
-from cluster import stages
-from tls import authority, certificate
+from cluster.model import rotation_record
+from cluster.model.rotation_record import Stage
+from tls import ca, certificate
+from tls.ca import Authorities, Authority, KeyType, Usage
 
 
 @functools.cache
-def ours() -> authority.Authorities:
-    return authority.Authorities.create("etcd")
+def ours() -> Authorities:
+    return Authorities.create("etcd")
 
 
 def test_given_authorities_when_stored_in_a_secret_then_they_come_back_equal():
     content = ours().to_secret()
-    assert authority.Authorities.from_secret(content) == ours()
+    assert Authorities.from_secret(content) == ours()
     assert all(re.fullmatch(r"[a-z](?:-?[a-z0-9]){2,}", key) for key in content)
 
 
 def test_given_a_rotation_when_stored_in_a_secret_then_both_authorities_are_believed():
-    new = authority.Authority.create("new")
+    new = Authority.create("new")
     rotated = dataclasses.replace(ours(), peer=dataclasses.replace(new, trust=ours().peer.cert))
-    back = authority.Authorities.from_secret(rotated.to_secret())
+    back = Authorities.from_secret(rotated.to_secret())
     old_leaf = ours().peer.sign("etcd-0")
     new_leaf = back.peer.sign("etcd-0")
     assert certificate.parse(old_leaf.cert, back.peer.ca).signer == ours().peer.fingerprint
@@ -43,14 +45,14 @@ def test_given_a_secret_without_a_part_when_read_then_one_sentence(missing):
     content = ours().to_secret()
     del content[missing]
     with pytest.raises(ValueError, match=missing):
-        authority.Authorities.from_secret(content)
+        Authorities.from_secret(content)
     content[missing] = "garbage"
     with pytest.raises(ValueError, match="is not PEM"):
-        authority.Authorities.from_secret(content)
+        Authorities.from_secret(content)
 
 
 def test_given_an_application_with_a_long_name_when_made_then_the_names_fit():
-    made = authority.Authorities.create("a" * 200)
+    made = Authorities.create("a" * 200)
     assert made.peer.sign("x" * 64).cert
 
 
@@ -65,7 +67,7 @@ def test_given_the_two_domains_when_tried_on_each_other_then_neither_believes_th
 
 
 def test_given_a_short_authority_when_it_signs_then_the_certificate_ends_with_it():
-    short = authority.Authority.create("short", days=10)
+    short = Authority.create("short", days=10)
     facts = certificate.parse(short.sign("x", days=365).cert, short.ca)
     root = certificate.parse(short.cert, short.ca)
     assert facts.not_after == root.not_after
@@ -76,8 +78,8 @@ def test_given_a_clock_that_is_far_off_when_signed_then_it_is_within_the_authori
     monkeypatch, years
 ):
     """Of a machine that lost its clock: its status is to say so, and no hook to fail."""
-    signer, now = ours().peer, authority._now() + datetime.timedelta(days=365 * years)
-    monkeypatch.setattr(authority, "_now", lambda: now)
+    signer, now = ours().peer, ca._now() + datetime.timedelta(days=365 * years)
+    monkeypatch.setattr(ca, "_now", lambda: now)
     facts = certificate.parse(signer.sign("etcd-0").cert, signer.ca)
     assert facts.chain_begins <= facts.not_before < facts.not_after <= facts.chain_ends
 
@@ -113,7 +115,7 @@ def test_given_the_tls_floor_when_imported_then_cryptography_is_not_loaded():
         "import sys; import tls.authority, tls.client_archive, tls.certificate, tls.store;"
         "sys.exit(any(name.startswith(('cryptography', 'ops')) for name in sys.modules))"
     )
-    path = f"{authority.__file__.rpartition('/tls/')[0]}"
+    path = f"{ca.__file__.rpartition('/tls/')[0]}"
     done = subprocess.run(
         [sys.executable, "-c", code], env={"PYTHONPATH": path}, check=False, timeout=60
     )
@@ -122,24 +124,24 @@ def test_given_the_tls_floor_when_imported_then_cryptography_is_not_loaded():
 
 @pytest.mark.parametrize(("kind", "bits"), [("ec", 256), ("rsa", 3072)])
 def test_given_a_key_type_when_a_client_is_signed_for_then_its_key_is_of_it(kind: str, bits: int):
-    signer = authority.Authority.create("CA")
-    made = signer.sign("alice", (), authority.Usage.CLIENT, key_type=authority.KeyType(kind))
+    signer = Authority.create("CA")
+    made = signer.sign("alice", (), Usage.CLIENT, key_type=KeyType(kind))
     key = serialization.load_pem_private_key(made.key, password=None)
     assert key.key_size == bits
     assert certificate.parse(made.cert, signer.ca).common_name == "alice"
 
 
-@pytest.mark.parametrize("domain", stages.DOMAINS)
+@pytest.mark.parametrize("domain", rotation_record.DOMAINS)
 def test_given_an_authority_when_rotated_to_the_end_then_each_stage_believes_and_signs_as_it_says(
     domain: str,
 ):
-    before = now = authority.Authorities.create("etcd")
+    before = now = Authorities.create("etcd")
     seen: list[tuple[object, int, bool, bool]] = []
     stage = None
     while stage is None or now.rotations:
         now = now.rotated(domain, stage, "etcd", 1000.0)
         own, old = getattr(now, domain), getattr(before, domain)
-        again = authority.Authorities.from_secret(now.to_secret())
+        again = Authorities.from_secret(now.to_secret())
         assert again == now  # whoever dies here goes on from the secret
         assert again.rotated(domain, stage, "etcd", 2000.0) == now  # and does nothing twice
         stage = now.rotations[0].stage if now.rotations else None
@@ -148,13 +150,13 @@ def test_given_an_authority_when_rotated_to_the_end_then_each_stage_believes_and
         if stage is None:
             break
     steps = {
-        stages.Stage.TRUST: (2, True, True),
-        stages.Stage.LEARN: (2, True, False),
-        stages.Stage.SHOW: (2, False, False),
-        stages.Stage.FORGET: (1, False, False),
+        Stage.TRUST: (2, True, True),
+        Stage.LEARN: (2, True, False),
+        Stage.SHOW: (2, False, False),
+        Stage.FORGET: (1, False, False),
     }
     assert seen == [
-        *((each, *steps[each]) for each in stages.ORDER[domain]),
+        *((each, *steps[each]) for each in rotation_record.ORDER[domain]),
         (None, 1, False, False),
     ]
     other = "client" if domain == "peer" else "peer"
@@ -162,27 +164,26 @@ def test_given_an_authority_when_rotated_to_the_end_then_each_stage_believes_and
 
 
 def test_given_a_stage_that_begins_again_when_rotated_then_its_time_alone_is_new():
-    there = authority.Authorities.create("etcd").rotated("peer", None, "etcd", 5000.0)
-    again = there.rotated("peer", stages.Stage.TRUST, "etcd", 1000.0, again=True)
+    there = Authorities.create("etcd").rotated("peer", None, "etcd", 5000.0)
+    again = there.rotated("peer", Stage.TRUST, "etcd", 1000.0, again=True)
     assert again.rotations == (dataclasses.replace(there.rotations[0], since=1000.0),)
     assert dataclasses.replace(again.peer, rotation=there.peer.rotation) == there.peer
 
 
 def test_given_two_authorities_when_either_signs_then_what_etcd_reads_is_the_same():
-    one, two = (authority.Authority.create(name) for name in ("one", "two"))
-    assert (
-        authority.Authority(one.cert, one.key, two.cert).ca
-        == authority.Authority(two.cert, two.key, one.cert).ca
-    )
+    one, two = (Authority.create(name) for name in ("one", "two"))
+    assert Authority(one.cert, one.key, two.cert).ca == Authority(two.cert, two.key, one.cert).ca
 
 
 def test_given_a_secret_of_before_when_read_then_nothing_is_under_way():
     content = ours().to_secret()
-    assert set(content) == {f"{d}-ca-{part}" for d in stages.DOMAINS for part in ("cert", "key")}
-    assert authority.Authorities.from_secret(content).rotations == ()
+    assert set(content) == {
+        f"{d}-ca-{part}" for d in rotation_record.DOMAINS for part in ("cert", "key")
+    }
+    assert Authorities.from_secret(content).rotations == ()
 
 
 @pytest.mark.parametrize("text", ["{", '{"domain": "x", "old": "a", "new": "b"}', "[]"])
 def test_given_a_rotation_that_cannot_be_read_when_the_secret_is_then_it_is_refused(text: str):
     with pytest.raises(ValueError, match=r"\w"):
-        authority.Authorities.from_secret({**ours().to_secret(), "peer-ca-rotation": text})
+        Authorities.from_secret({**ours().to_secret(), "peer-ca-rotation": text})

@@ -12,7 +12,8 @@ from cryptography.x509 import oid
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tls import authority, certificate, renewal
+from tls import certificate, renewal
+from tls.ca import Authorities, Authority, Pair, Usage
 
 DAY = 86400.0
 NAMES = st.from_regex(r"[a-z][a-z0-9-]{0,20}(\.[a-z]{1,8})?", fullmatch=True)
@@ -21,17 +22,17 @@ SANS = st.lists(st.one_of(NAMES, ADDRESSES), max_size=6)
 
 
 @functools.cache
-def ours() -> authority.Authorities:
-    return authority.Authorities.create("etcd")
+def ours() -> Authorities:
+    return Authorities.create("etcd")
 
 
 @functools.cache
-def others() -> authority.Authorities:
-    return authority.Authorities.create("etcd")
+def others() -> Authorities:
+    return Authorities.create("etcd")
 
 
 @functools.cache
-def pair() -> authority.Pair:
+def pair() -> Pair:
     return ours().client.sign("etcd-0", ["198.18.0.10", "etcd-0"], days=90)
 
 
@@ -68,7 +69,7 @@ def new_key() -> ec.EllipticCurvePrivateKey:
 
 
 @settings(max_examples=300, deadline=None)
-@given(sans=SANS, usage=st.sampled_from(authority.Usage), days=st.integers(1, 5000))
+@given(sans=SANS, usage=st.sampled_from(Usage), days=st.integers(1, 5000))
 def test_given_any_names_when_signed_then_the_certificate_says_exactly_them(sans, usage, days):
     signer = ours().peer
     leaf = signer.sign("etcd-0", sans, usage, days, uris=["urn:one", "urn:two"])
@@ -82,7 +83,7 @@ def test_given_any_names_when_signed_then_the_certificate_says_exactly_them(sans
     assert facts.not_after <= root.not_valid_after_utc.timestamp()
     now = datetime.datetime.now().timestamp()
     assert renewal.reason(facts, sans, now, signer.fingerprint, "etcd-0") == ""
-    if usage is not authority.Usage.CLIENT:
+    if usage is not Usage.CLIENT:
         assert certificate.check_pair(leaf.cert, leaf.key, signer.ca, "etcd-0", sans) == facts
 
 
@@ -151,7 +152,7 @@ def test_given_something_that_does_not_fit_when_checked_then_it_says_what(change
 
 
 def test_given_a_client_certificate_when_checked_for_a_server_then_refused():
-    leaf = ours().client.sign("root", (), authority.Usage.CLIENT)
+    leaf = ours().client.sign("root", (), Usage.CLIENT)
     with pytest.raises(certificate.CertificateError, match="may not be used by a server"):
         certificate.check_pair(leaf.cert, leaf.key, ours().client.ca, "root", ())
 
@@ -232,7 +233,7 @@ def test_given_windows_line_ends_when_joined_then_it_is_the_same_authority():
 
 
 def test_given_authorities_in_any_order_when_united_then_first_leads_and_the_rest_are_sorted():
-    own, *others = (authority.Authority.create(f"root {n}").cert for n in range(4))
+    own, *others = (Authority.create(f"root {n}").cert for n in range(4))
     expected = certificate.union(own, *others)
     assert certificate.split(expected)[0] == own
     assert set(certificate.split(expected)) == {own, *others}
@@ -251,7 +252,7 @@ def test_given_an_authority_on_a_curve_that_go_lacks_when_united_then_it_is_left
 
 
 def test_given_more_than_etcd_should_read_when_united_then_the_first_and_what_fits():
-    own = authority.Authority.create("root").cert
-    many = [authority.Authority.create(f"root {n}").cert for n in range(3)]
+    own = Authority.create("root").cert
+    many = [Authority.create(f"root {n}").cert for n in range(3)]
     with mock.patch.object(certificate, "LARGEST", len(own) * 2 + 200):
         assert certificate.split(certificate.union(own, *many)) == [own, min(many)]

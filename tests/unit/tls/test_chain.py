@@ -12,7 +12,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from tls import authority, certificate, chain
+from tls import ca as tls_ca
+from tls import certificate, chain
 
 DAY = datetime.timedelta(days=1)
 
@@ -35,8 +36,8 @@ def made(
     now = datetime.datetime.now(datetime.timezone.utc)
     built = (
         x509.CertificateBuilder()
-        .subject_name(authority.subject(name))
-        .issuer_name(signer.cert.subject if signer else authority.subject(name))
+        .subject_name(tls_ca.subject(name))
+        .issuer_name(signer.cert.subject if signer else tls_ca.subject(name))
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
         .not_valid_before(now + begins * DAY)

@@ -11,10 +11,11 @@ import yaml
 from hypothesis import given, seed, settings
 from hypothesis import strategies as st
 
-from tls import authority, certificate, client_archive
+from tls import certificate, client_archive
+from tls.ca import Authority, Usage
 
-SIGNER = authority.Authority.create("ca")
-PAIR = SIGNER.sign("reader", usage=authority.Usage.CLIENT)
+SIGNER = Authority.create("ca")
+PAIR = SIGNER.sign("reader", usage=Usage.CLIENT)
 URLS = ["https://198.18.0.10:2379", "https://[2001:db8::1]:2379"]
 
 

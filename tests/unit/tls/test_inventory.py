@@ -7,7 +7,8 @@ import time
 
 import pytest
 
-from tls import authority, certificate, inventory, renewal, store
+from tls import ca, certificate, inventory, renewal, store
+from tls.ca import Authorities, Usage
 
 DAY = 86400.0
 
@@ -15,16 +16,16 @@ DAY = 86400.0
 @pytest.fixture
 def held(tmp_path: pathlib.Path) -> store.Store:
     """A unit's certificates as the charm makes them: two domains, one bundle that has both."""
-    made, root = authority.Authorities.create("etcd"), store.Store(tmp_path, owner=None)
+    made, root = Authorities.create("etcd"), store.Store(tmp_path, owner=None)
     both = certificate.bundle(made.client.ca, made.peer.ca)
     sans = ("10.0.0.1", "etcd-0", "127.0.0.1")
-    for name, signer, usage, ca in (
-        ("peer", made.peer, authority.Usage.BOTH, made.peer.ca),
-        ("server", made.client, authority.Usage.BOTH, made.client.ca),
-        ("client", made.client, authority.Usage.CLIENT, both),
+    for name, signer, usage, trusted in (
+        ("peer", made.peer, Usage.BOTH, made.peer.ca),
+        ("server", made.client, Usage.BOTH, made.client.ca),
+        ("client", made.client, Usage.CLIENT, both),
     ):
         pair = signer.sign("etcd-0", sans if name != "client" else (), usage)
-        root.publish(name, pair.cert, pair.key, ca)
+        root.publish(name, pair.cert, pair.key, trusted)
     return root
 
 
@@ -69,4 +70,4 @@ def test_given_no_certificates_when_listed_then_none(tmp_path):
 def test_given_a_chain_when_published_then_its_first_authority_to_end_is_noted(held):
     facts, now = held.load("server"), time.time()
     assert facts.chain_begins < now
-    assert facts.chain_ends == pytest.approx(now + authority.CA_DAYS * DAY, abs=2 * DAY)
+    assert facts.chain_ends == pytest.approx(now + ca.CA_DAYS * DAY, abs=2 * DAY)

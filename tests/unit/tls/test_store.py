@@ -12,17 +12,18 @@ import threading
 
 import pytest
 
-from etcd import config as etcd_config
-from tls import authority, certificate, store
+from etcd.server import config as etcd_config
+from tls import certificate, store
+from tls.ca import Authority, Pair
 
 
 @functools.cache
-def signer() -> authority.Authority:
-    return authority.Authority.create("ca")
+def signer() -> Authority:
+    return Authority.create("ca")
 
 
 @functools.cache
-def pairs() -> tuple[authority.Pair, ...]:
+def pairs() -> tuple[Pair, ...]:
     return tuple(signer().sign("etcd-0", ["127.0.0.1"]) for _ in range(4))
 
 
@@ -57,7 +58,7 @@ def test_given_a_pair_when_published_twice_then_only_the_first_changes_anything(
 def test_given_another_authority_when_published_then_that_is_a_change(disk):
     publish(disk)
     before = disk.load("peer")
-    more = certificate.bundle(signer().ca, authority.Authority.create("new").ca)
+    more = certificate.bundle(signer().ca, Authority.create("new").ca)
     assert publish(disk, ca=more)
     after = disk.load("peer")
     assert before is not None
@@ -133,7 +134,7 @@ def test_given_a_key_of_nobody_when_published_then_what_was_there_stays(disk):
     with pytest.raises(certificate.CertificateError):
         disk.publish("peer", b"garbage", b"", signer().ca)
     with pytest.raises(certificate.CertificateError):
-        disk.publish("peer", pairs()[1].cert, pairs()[1].key, authority.Authority.create("x").ca)
+        disk.publish("peer", pairs()[1].cert, pairs()[1].key, Authority.create("x").ca)
     assert disk.holds("peer", pairs()[0].cert, pairs()[0].key)
     assert names(disk) == {"peer", "peer-1"}
 
@@ -149,7 +150,7 @@ def test_given_a_foreign_answer_when_accepted_then_refused_and_what_was_there_st
 
 
 def test_given_more_trust_when_accepted_then_both_authorities_are_published(disk):
-    pair, own = pairs()[0], authority.Authority.create("own")
+    pair, own = pairs()[0], Authority.create("own")
     disk.accept("server", pair.cert, pair.key, signer().ca, "etcd-0", [], trust=own.ca)
     present = disk.read("server")
     assert present is not None

@@ -22,10 +22,12 @@ import yaml
 from hypothesis import assume, example, given, settings
 from hypothesis import strategies as st
 
-from backup import moments, recorded, schedule
-from cluster import view
-from etcd import membership
-from hook import config
+from backup import schedule
+from backup.pitr import history
+from backup.pitr.recovery_points import MomentError
+from cluster.model import view
+from etcd.admin import membership
+from hook.context import settings as charm_settings
 from values import durations
 
 ROOT = pathlib.Path(__file__).parents[3]
@@ -92,7 +94,9 @@ GO_DURATION = NUMBER | st.lists(joined(NUMBER, one_of(*"hms")), min_size=1, max_
 RULE = joined(one_of("last=", "count=", "hourly=", "daily=", "weekly=", "monthly="), NUMBER) | (
     joined(one_of("age="), NUMBER, one_of("", *"hdw"))
 )
-RETENTION = joined(SPACE, st.lists(joined(RULE, one_of(" ", ",", " ,\n")), max_size=4).map("".join))
+RETENTION = joined(
+    SPACE, st.lists(joined(RULE, one_of(" ", ",", " ,\n")), max_size=4).map("".join)
+)
 SAN = one_of(
     *("etcd.Example.com", "{unit}.lb", "{hostname}", "*.lan", "a_b", "dns", "ip", "ip.dns"),
     *("10.0.0.1", "[10.0.0.2", "10.0.0.3]", "fd00::1", "[FD00::2]", "::1", "::ffff:10.0.0.1"),
@@ -153,7 +157,7 @@ def compare(release: types.SimpleNamespace, change: dict) -> bool:
     if not etcd_could_use(before):
         return False
     agreed = getattr(before, "raw", {})  # 1175b61 recorded no options
-    after = config.resolve(raw, agreed, {}, "etcd")
+    after = charm_settings.resolve(raw, agreed, {}, "etcd")
     assert after.problem == ""
     old, new = meaning(before, release.schedule.Retention), meaning(after, schedule.Retention)
     assert {name: new[name] for name in old} == old
@@ -228,12 +232,12 @@ def test_time_keeps_meaning(releases, text):
         before = old.time_of(text, NOW)
     except old.moments.MomentError:
         return
-    assert recorded.time_of(text, NOW) == before
+    assert history.time_of(text, NOW) == before
 
 
 def test_time_with_a_dot_for_a_colon_is_no_longer_misread():
-    with pytest.raises(moments.MomentError):
-        recorded.time_of("2026-12-27T12.30Z", NOW)
+    with pytest.raises(MomentError):
+        history.time_of("2026-12-27T12.30Z", NOW)
 
 
 @pytest.mark.parametrize("commit", MODULES)

@@ -37,7 +37,35 @@ PARSERS = {
     "sans": sans.parse,
 }
 FRAGMENTS = (
-    *"0 1 12 30 99 2026 9999 0000 h m M d . , : - + / * = @ T Z # [ ] L".split(" "),
+    *[
+        "0",
+        "1",
+        "12",
+        "30",
+        "99",
+        "2026",
+        "9999",
+        "0000",
+        "h",
+        "m",
+        "M",
+        "d",
+        ".",
+        ",",
+        ":",
+        "-",
+        "+",
+        "/",
+        "*",
+        "=",
+        "@",
+        "T",
+        "Z",
+        "#",
+        "[",
+        "]",
+        "L",
+    ],
     *("2026-12-27", "12:00", "Dec", "Sun", "PM", "UTC", "ago", "age=", "last=", "DNS:", "0x"),
     *(" ", " ", " * ", "\n", "\x00", "\u0664", "\u00b2", "\u0130", "9" * 400),
 )
@@ -345,7 +373,9 @@ def test_sans_ignore_spelling(entries, join, data):
     assert sans.parse(join(spelled)) == tuple(entries)
 
 
-@pytest.mark.parametrize("text", ["DNS:10.0.0.1", "IP:etcd.lan", "DNS:", "URI:a", "a..", ".", "a#b"])
+@pytest.mark.parametrize(
+    "text", ["DNS:10.0.0.1", "IP:etcd.lan", "DNS:", "URI:a", "a..", ".", "a#b"]
+)
 def test_sans_invalid(text):
     with pytest.raises(InvalidValueError):
         sans.parse(text)

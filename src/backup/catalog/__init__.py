@@ -1,0 +1,1 @@
+"""The backups on a remote: manifests, pins, signatures and ownership."""

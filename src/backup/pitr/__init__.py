@@ -1,0 +1,1 @@
+"""Point-in-time recovery from backups and the change archive."""

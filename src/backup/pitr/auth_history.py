@@ -1,0 +1,177 @@
+"""What is known about authentication at a recovery point, and which backup matches it best.
+
+A restored cluster gets its users and roles from the base backup, because etcd's API never reveals
+password hashes. The archiver only polls the auth state (`etcd.auth`) and records each reading in a
+segment header. Every backup is a reading too. The state at a recovery point lies between the last
+reading before it and the first reading after it. If these two differ, the state is uncertain:
+
+- the earlier users and roles are used;
+- authentication is enabled if it was enabled in either reading.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import frozen
+from backup.catalog.manifest import Manifest
+from backup.pitr import archive
+from etcd.changelog import auth, segment
+
+if TYPE_CHECKING:
+    import pathlib
+    from collections.abc import Iterable, Sequence
+
+
+AUTHENTICATION = "authentication"
+"""The word in the `carries` field of a manifest or a generation record."""
+
+
+@frozen.dataclass
+class Target:
+    """The auth state that a restore should produce.
+
+    Attributes:
+        revision: the auth revision, 0 if unknown.
+        enabled: whether authentication must be enabled.
+        uncertain: the state changed so close to the recovery point that the order is unknown.
+    """
+
+    revision: int = 0
+    enabled: bool = False
+    uncertain: bool = False
+
+    def mismatch(self, base: Manifest) -> tuple[bool, bool, int, bool]:
+        """Return a sort key by which the backup with the best-matching users comes first.
+
+        Earlier users are preferred to later ones. The exception is a backup without any users
+        when authentication must be enabled, because it would lock out every client.
+        """
+        if not self.revision:
+            return False, False, 0, False
+        held = state_of(base)
+        return (
+            self.enabled and held.revision == auth.NO_USERS,
+            held.revision > self.revision,
+            abs(held.revision - self.revision),
+            held.enabled != self.enabled,
+        )
+
+    def remarks(self, base: Manifest) -> list[str]:
+        """Return what the operator must know about a restore from this backup."""
+        held, remarks = state_of(base), list[str]()
+        if self.uncertain:
+            remarks.append(
+                "users, roles or authentication changed close to that point, and it is unknown "
+                "whether before or after it"
+            )
+        differs = self.revision and held.revision not in (0, self.revision)
+        if differs or self.uncertain:
+            later = 0 < self.revision < held.revision
+            which = "later" if later else "earlier"
+            remarks.append(f"the {which} users and roles of that backup are restored: check them")
+        if self.enabled and not held.enabled:
+            remarks.append(
+                "authentication is disabled in that backup, but will be enabled; if the backup "
+                "has no user root, root is created without a password"
+            )
+        return remarks
+
+
+def state_of(manifest: Manifest) -> auth.AuthState:
+    """Return the auth state in a backup."""
+    return auth.AuthState(manifest.auth_revision, AUTHENTICATION in manifest.carries.split(","))
+
+
+def with_authentication(carries: str) -> str:
+    """Return the value of a `carries` field with authentication added."""
+    return ",".join(dict.fromkeys(filter(None, (AUTHENTICATION, *carries.split(",")))))
+
+
+def read_headers(
+    source: archive.Archive, segments: Sequence[archive.Segment], folder: pathlib.Path
+) -> list[segment.Header]:
+    """Download segments of one cluster and return their headers. Damaged segments are skipped.
+
+    Raises:
+        rclone_errors.RemoteError: the remote cannot be read.
+        errors.ArchiveError: a file matches its checksum but is not a segment.
+    """
+    headers: list[segment.Header] = []
+    for each in source.get_sound(segments, folder):
+        with (folder / each.file).open("rb") as file:
+            headers.append(segment.read_header(file))
+    return headers
+
+
+def target_at(
+    revision: int,
+    at: float | None,
+    backups: Iterable[Manifest],
+    headers: Sequence[segment.Header],
+) -> Target:
+    """Return the auth state to restore for a recovery point.
+
+    Args:
+        revision: the revision to restore.
+        at: the requested time, in seconds since the epoch. None means the instant at which the
+            revision was written.
+        backups: the backups of the same cluster.
+        headers: the headers of the segments around the recovery point.
+    """
+    readings = _readings(backups, headers)
+    before, after = _bracket(readings, revision, at)
+    flags = [state.enabled for state in (before, after) if state]
+    # Older segments record one auth revision, at their end, and no flag.
+    readings += [
+        segment.AuthReading(h.ended, h.last, h.auth_revision, False, h.last, h.ended)
+        for h in headers
+        if not h.auth and h.ended
+    ]
+    counted = [reading for reading in readings if reading.auth_revision]
+    revisions = [state.revision for state in _bracket(counted, revision, at) if state]
+    return Target(
+        revision=min(revisions, default=0),
+        enabled=any(flags),
+        uncertain=len(set(revisions)) > 1 or len(set(flags)) > 1,
+    )
+
+
+def last_enabled(backups: Iterable[Manifest], headers: Sequence[segment.Header]) -> bool:
+    """Return whether authentication was enabled in the latest reading of one cluster."""
+    return max(map(_state, _readings(backups, headers)), default=(0, False))[1]
+
+
+def _readings(
+    backups: Iterable[Manifest], headers: Sequence[segment.Header]
+) -> list[segment.AuthReading]:
+    readings = [reading for header in headers for reading in header.auth]
+    for backup in backups:
+        began, ended = backup.taken_at, backup.taken_at + backup.duration
+        readings.append(
+            segment.AuthReading(
+                int(began * 1e9),
+                backup.revision,
+                *state_of(backup),
+                backup.revision,
+                int(ended * 1e9),
+            )
+        )
+    return readings
+
+
+def _bracket(
+    readings: Sequence[segment.AuthReading], revision: int, at: float | None
+) -> tuple[auth.AuthState | None, auth.AuthState | None]:
+    """Return the last state known to precede a recovery point and the first known to follow it."""
+    if at is None:
+        before = (r for r in readings if r.revision_after < revision)
+        after = (r for r in readings if r.revision_before >= revision)
+    else:
+        before = (r for r in readings if r.revision_after < revision or r.answered <= at * 1e9)
+        after = (r for r in readings if r.revision_before > revision or r.asked >= at * 1e9)
+    return max(map(_state, before), default=None), min(map(_state, after), default=None)
+
+
+def _state(reading: segment.AuthReading) -> auth.AuthState:
+    return auth.AuthState(reading.auth_revision, reading.enabled)

@@ -1,0 +1,266 @@
+"""Archives the tail of a replaced cluster: the revisions that its archiver never uploaded.
+
+During a restore the old members stop one after another, and clients keep writing until quorum is
+lost. No watch can be relied on to see those last writes. But a member applies a write before it
+acknowledges it, so the write is in that member's database file. Each unit therefore reads the
+missing revisions from its own retained database and stores them as ordinary segments.
+
+Only the database is read, and not the WAL. The WAL may end in entries that were never committed,
+and other members may have used the same revision numbers for other writes.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import itertools
+import logging
+import time
+from typing import TYPE_CHECKING
+
+import errors
+import frozen
+from backup.catalog.repository import Catalog
+from backup.catalog.signing import Keys
+from backup.pitr import archive, recovery_points
+from backup.pitr.recovery_points import Moments
+from backup.remote import error_map
+from backup.remote.error_map import RemoteError
+from etcd import protowire
+from etcd.changelog import auth, events, replay, segment
+from etcd.changelog.events import Packer
+from etcd.datadir.stamp import Stamp
+from etcd.storage import bbolt, wal
+from etcd.storage.bbolt import FormatError
+
+if TYPE_CHECKING:
+    import pathlib
+    from collections.abc import Iterator
+
+
+log = logging.getLogger(__name__)
+
+SEGMENTS = "segments"
+"""The folder, inside the working folder, in which the new segments are written."""
+_BLIND = 20_000  # revisions to keep if the remote cannot say where the archive ends
+_SEGMENT_SIZE = 16 << 20  # bytes of a segment, uncompressed
+_TOTAL_SIZE = 1 << 30  # bytes of all segments, uncompressed: a hook writes and uploads them
+_TOMBSTONE = b"t"
+_MAX_DEPTH = 40  # levels of a bbolt tree
+
+
+@frozen.dataclass
+class _End:
+    """Where the restorable history of a cluster ends.
+
+    Attributes:
+        revision: the last restorable revision.
+        at: until when the history is known, in seconds since the epoch.
+        rows: the archived rows of that revision; empty if only a backup has them.
+    """
+
+    revision: int
+    at: float
+    rows: tuple[bytes, ...] = ()
+
+
+def store(
+    data_dir: pathlib.Path,
+    stamp: Stamp,
+    catalog: Catalog,
+    recorded: archive.Archive,
+    keys: Keys,
+    folder: pathlib.Path,
+) -> bool:
+    """Add to the archive the revisions that a stopped member has and the archive lacks.
+
+    Args:
+        data_dir: the member's data directory. It is only read.
+        stamp: the stamp of that data.
+        catalog: the backups.
+        recorded: the archive.
+        keys: the application's signing keys.
+        folder: an empty private folder to work in.
+
+    Returns:
+        False if the remote failed. The segments to upload are then in `folder / SEGMENTS`.
+
+    Raises:
+        errors.ArchiveError: the data is damaged, contradicts the archive, or was compacted past
+            the end of the archive.
+        OSError: a file cannot be read or written.
+    """
+    database = data_dir / "member" / "snap" / "db"
+    try:
+        ids = wal.member_ids(data_dir)
+        if ids is None:
+            return True
+        member_id, cluster_id = ids
+        stopped = min(database.lstat().st_mtime, time.time())
+        with bbolt.File(database) as file:
+            try:
+                end, reachable = _find_end(catalog, recorded, cluster_id, folder), True
+            except RemoteError as error:
+                log.warning("the end of the archive is unknown: %s", error)
+                after = max(bbolt.compacted(file), bbolt.revision(file) - _BLIND)
+                end, reachable = _End(after, stopped), False
+            if end.revision >= bbolt.revision(file):
+                return True
+            _check_continues(file, end)
+            version = file.get(file.bucket(b"cluster"), b"clusterVersion") or b""
+            header = segment.Header(
+                cluster_id, member_id, version.decode(), stamp.generation, stamp.token
+            )
+            written = list(_write(file, header, end, stopped, keys, folder / SEGMENTS))
+    except (ValueError, IndexError) as error:
+        raise errors.ArchiveError(f"{data_dir} is damaged: {error}") from error
+    return reachable and _upload(recorded, written, folder / SEGMENTS)
+
+
+def _find_end(
+    catalog: Catalog, recorded: archive.Archive, cluster_id: int, folder: pathlib.Path
+) -> _End:
+    """Return where a cluster's restorable history ends.
+
+    Raises:
+        rclone_errors.RemoteError: the remote cannot be read, or shows no backup of the cluster,
+            as a disk that is not mounted does.
+    """
+    listing = catalog.read()
+    found = Moments(listing, recorded.read(cluster_id))
+    signed = [m for m in found.trusted_backups(cluster_id) if m.id in listing.authentic]
+    if not signed:
+        raise RemoteError(
+            error_map.Kind.NOT_FOUND, f"the remote has no backup of cluster {cluster_id:x}"
+        )
+    base = signed[-1]
+    chain = recovery_points.chain(found.segments, base.revision, 1 << 63)
+    # A segment that was being uploaded when its unit stopped may be incomplete.
+    for last in reversed(chain[-2:]):
+        if recorded.get_sound([last], folder):
+            records = segment.read(folder / last.file)
+            rows = (c.row for r in records for c in r.changes if c.revision == last.last)
+            until = max(s.ended for s in found.segments if s.last == last.last)
+            return _End(last.last, until, tuple(rows))
+    return _End(base.revision, listing.at(base))
+
+
+def _check_continues(file: bbolt.File, end: _End) -> None:
+    """Raise `errors.ArchiveError` unless the database continues the archive's history."""
+    compacted = bbolt.compacted(file)
+    if end.revision < compacted:
+        raise errors.ArchiveError(
+            f"the archive ends at revision {end.revision}, but etcd compacted the history before "
+            f"revision {compacted}"
+        )
+    if end.rows and end.revision > compacted:
+        same = itertools.takewhile(lambda row: row[0] == end.revision, _rows(file, end.revision))
+        if tuple(row for _, _, row in same) != end.rows:
+            raise errors.ArchiveError(
+                f"this member's data differs from the archive at revision {end.revision}"
+            )
+
+
+def _write(
+    file: bbolt.File,
+    header: segment.Header,
+    end: _End,
+    stopped: float,
+    keys: Keys,
+    folder: pathlib.Path,
+) -> Iterator[archive.Segment]:
+    """Write the revisions after `end` as segments, and yield each finished segment.
+
+    The database does not record when a write happened. All revisions get the time at which the
+    member stopped, so a restore to an earlier time never includes a later write.
+    """
+    (folder / f"{header.cluster_id:x}").mkdir(mode=0o700, parents=True)
+    ttls = {
+        int.from_bytes(lease, "big"): protowire.number(record, 2)
+        for lease, record in file.items(file.bucket(b"lease"))
+    }
+    state, newest, at = auth.read_state(file), bbolt.revision(file), int(stopped * 1e9)
+    reading = segment.AuthReading(at, newest, *state, newest, at)
+    responses = _responses(file, header, end.revision)
+    last, began, total = end.revision, min(end.at, stopped), 0
+    while last < newest:
+        if total > _TOTAL_SIZE:
+            log.warning("revisions %d to %d are too large to be archived now", last + 1, newest)
+            return
+        writer = segment.Writer(folder / "next", header.cluster_id, last)
+        try:
+            leases = _fill(writer, responses, at)
+            known = {f"{lease:x}": ttls[lease] for lease in leases if lease in ttls}
+            done, sha256 = writer.finish(
+                dataclasses.replace(
+                    header, leases=known, auth_revision=state.revision, auth=(reading,)
+                )
+            )
+        finally:
+            writer.drop()
+        name = archive.Segment(done.cluster_id, done.first, done.last, began, stopped, sha256[:32])
+        name = name.sealed(keys, time.time())
+        (folder / "next").replace(folder / name.name)
+        yield name
+        last, began, total = done.last, stopped, total + done.size
+
+
+def _fill(writer: segment.Writer, responses: Iterator[bytes], at: int) -> list[int]:
+    """Add responses to a segment until it is full. Return the leases that its keys use."""
+    leases: set[int] = set()
+    for response in responses:
+        leases.update(change.lease for change in writer.add(at, response))
+        if writer.size >= _SEGMENT_SIZE:
+            break
+    if not writer.size:
+        raise errors.GapError(f"the database lacks revision {writer.last + 1}")
+    return sorted(leases)[: segment.MOST_LEASES]
+
+
+def _responses(file: bbolt.File, header: segment.Header, after: int) -> Iterator[bytes]:
+    """Yield the watch responses that etcd would send for the revisions above `after`."""
+    ids = protowire.fields(header.cluster_id, header.member_id, bbolt.revision(file))
+    packer = Packer(b"\x0a" + protowire.encoded(len(ids)) + ids)  # field 1: the header
+    for revision, deleted, row in _rows(file, after + 1):
+        if complete := packer.add(revision, events.event_of(revision, row, deleted=deleted)):
+            yield complete
+    yield packer.flush()
+
+
+def _rows(file: bbolt.File, first: int) -> Iterator[tuple[int, bool, bytes]]:
+    """Yield (revision, deleted, row) for each change from revision `first` on."""
+    start, bucket = replay.ROW.pack(first, b"_", 0), file.bucket(b"key")
+    if bucket is None:
+        raise FormatError("there is no bucket key")
+    for key, row in _items_from(file, bucket, start, _MAX_DEPTH):
+        yield int.from_bytes(key[:8], "big"), key[replay.ROW.size :] == _TOMBSTONE, row
+
+
+def _items_from(
+    file: bbolt.File, page: bytes, start: bytes, depth: int
+) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the items at or above the key `start`, without reading the pages before it."""
+    if bbolt.is_leaf(page):
+        yield from ((key, value) for _, key, value in bbolt.read_leaf(page) if key >= start)
+        return
+    if not depth:
+        raise FormatError("the tree is too deep")
+    children = bbolt.read_branch(page)
+    first = max(sum(key <= start for key, _ in children) - 1, 0)
+    yield from _items_from(file, file.page(children[first][1]), start, depth - 1)
+    for _, child in children[first + 1 :]:
+        yield from file.items(file.page(child))
+
+
+def _upload(
+    recorded: archive.Archive, written: list[archive.Segment], folder: pathlib.Path
+) -> bool:
+    """Upload segments in order and delete the local files. Return whether all were uploaded."""
+    for each in written:
+        try:
+            recorded.remote.put(folder / each.name, each.name)
+        except RemoteError as error:
+            log.warning("revisions from %d on wait for the remote: %s", each.first, error)
+            return False
+        (folder / each.name).unlink()
+        log.info("archived revisions %d to %d of the replaced cluster", each.first, each.last)
+    return True

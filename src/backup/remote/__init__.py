@@ -1,0 +1,1 @@
+"""Access to remote storage through rclone."""

@@ -1,0 +1,82 @@
+"""What `rclone lsjson` says of a folder: a store's words, which may be anything."""
+
+from __future__ import annotations
+
+import datetime
+import re
+from typing import Any, cast
+
+import frozen
+from machine import untrusted
+
+_ENTRIES = 500_000
+# Those of S3 and of Azure. Google's ARCHIVE and S3's GLACIER_IR can be read directly.
+_ARCHIVE_CLASSES = ("GLACIER", "DEEP_ARCHIVE", "Archive")
+
+
+@frozen.dataclass
+class Entry:
+    """One object on the remote.
+
+    Attributes:
+        name: relative to what was listed.
+        size: bytes.
+        modified: seconds since the epoch, by the remote's clock; 0 when it does not say.
+        archive_class: its storage class, if that is one whose objects must be retrieved in the
+            store before they can be read; otherwise "". A retrieved object keeps its class.
+    """
+
+    name: str
+    size: int
+    modified: float
+    archive_class: str = ""
+
+
+def read(raw: bytes, largest: int) -> tuple[Entry, ...]:
+    """The objects of a listing of at most `largest` bytes, sorted by name.
+
+    Raises:
+        outside.OutsideError: it is none.
+    """
+    found = filter(None, map(_entry, untrusted.json_list(raw, _ENTRIES, largest)))
+    return tuple(sorted(found, key=lambda entry: entry.name))
+
+
+def read_line(line: bytes) -> Entry | None:
+    """Return the object on one line of a listing, or None for a line without one.
+
+    Raises:
+        outside.OutsideError: the line is not valid JSON.
+    """
+    text = line.strip(b"[], \r")
+    return _entry(untrusted.json_value(text)) if text else None
+
+
+def _entry(raw: Any) -> Entry | None:
+    """One object of a listing, None when that can be none."""
+    if not isinstance(raw, dict):
+        return None
+    found = cast("dict[str, Any]", raw)
+    name, size = found.get("Path"), found.get("Size")
+    if not isinstance(name, str) or not isinstance(size, int) or not 0 < len(name) <= 4096:
+        return None
+    tier = str(found.get("Tier", ""))
+    modified = _seconds(str(found.get("ModTime", "")))
+    return Entry(name, size, modified, tier if tier in _ARCHIVE_CLASSES else "")
+
+
+def _seconds(stamp: str) -> float:
+    """RFC 3339, with up to nine digits after the point, as seconds since the epoch; 0 if none."""
+    match = re.fullmatch(
+        r"([0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2})(\.[0-9]{1,9})?"
+        r"(Z|[+-][0-9]{2}:[0-9]{2})",
+        stamp,
+    )
+    if not match:
+        return 0.0
+    zone = "+00:00" if match[3] == "Z" else match[3]
+    try:
+        whole = datetime.datetime.fromisoformat(match[1] + zone).timestamp()
+    except (ValueError, OverflowError):
+        return 0.0
+    return whole + float(match[2] or 0)

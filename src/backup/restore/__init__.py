@@ -1,0 +1,1 @@
+"""Fetches, unpacks and distributes the snapshot for a restore."""

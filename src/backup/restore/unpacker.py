@@ -1,0 +1,550 @@
+"""Find the etcd database in a compressed file or an archive, and write it to a directory.
+
+This module runs as a child process of `backup.snapshot_file` and drops root's privileges before it
+reads any input. Formats are recognised by content. Names in an archive are used only in messages:
+no path from an archive is created, and no link is followed.
+
+Every byte that a decompressor or an archive yields counts against one budget. A database raises
+the budget by the size that its header declares, so a bomb is rejected early while a large, mostly
+empty database is not.
+"""
+
+from __future__ import annotations
+
+import bz2
+import codecs
+import contextlib
+import ctypes
+import dataclasses
+import enum
+import gzip
+import io
+import json
+import lzma
+import os
+import pathlib
+import resource
+import stat
+import struct
+import sys
+import tarfile
+import threading
+import zipfile
+import zlib
+from typing import IO, TYPE_CHECKING, Any, cast
+
+import errors
+import frozen
+from etcd.storage import bbolt
+from etcd.storage.bbolt import FormatError
+from machine import processes, untrusted
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Generator, Sequence
+
+DATABASE = "snapshot.db"
+"""Name of the extracted database in the output directory."""
+HEAD_BYTES = 512
+"""How much of a file `detect_format` needs."""
+MAX_ENTRIES = 10_000
+MAX_DEPTH = 5  # formats nested in each other; a .db.zst in a .tar.gz has three
+
+_CHUNK = 1 << 20
+_BASE_BUDGET = 1 << 30  # bytes; a data directory has several WAL files of 64 MB, mostly zeros
+_BUDGET_RATIO = 20  # bytes of further budget for each byte of input
+_DATABASE_SLACK = 128 << 20  # bytes by which a live database file may exceed its declared size
+_MAX_TAR_HEADER = 1 << 20  # bytes, with long names and extended attributes
+_MAX_ZIP_DIRECTORY = 4 << 20  # bytes
+_MAX_MEMORY = 512 << 20  # bytes of heap
+_PR_SET_NO_NEW_PRIVS = 38
+_LISTED = 10  # names in one message
+_ZSTD_EXIT = 30.0  # seconds
+
+_SIGNATURES = (
+    ("bolt", bbolt.PAGE.size, bbolt.MAGIC.to_bytes(4, "little")),
+    ("tar", 257, b"ustar"),
+    ("gzip", 0, b"\x1f\x8b\x08"),
+    ("zstd", 0, b"\x28\xb5\x2f\xfd"),
+    ("zstd", 0, b"\x50\x2a\x4d\x18"),  # pzstd starts with a skippable frame
+    ("xz", 0, b"\xfd7zXZ\x00"),
+    ("bzip2", 4, b"1AY&SY"),
+    ("zip", 0, b"PK\x03\x04"),
+    ("zip", 0, b"PK\x05\x06"),  # without entries
+)
+_DECOMPRESSORS: dict[str, Callable[[Any], Any]] = {
+    "gzip": gzip.open,
+    "xz": lzma.open,
+    "bzip2": bz2.open,
+}
+# What the standard library raises for malformed input.
+_MALFORMED = (
+    EOFError, IndexError, NotImplementedError, OSError, OverflowError, RecursionError, ValueError,
+    lzma.LZMAError, struct.error, tarfile.TarError, zipfile.BadZipFile, zlib.error,
+)  # fmt: skip
+
+
+class Reason(enum.Enum):
+    """Why no database was extracted."""
+
+    DAMAGED = "damaged"
+    UNSUPPORTED = "unsupported"
+    LIMIT = "limit"
+    TOO_LARGE = "too-large"
+    NO_ROOM = "no-room"
+    NO_DATABASE = "no-database"
+    ETCD2 = "etcd2"
+    SEVERAL = "several"
+    FAILED = "failed"
+
+
+class UnpackError(errors.SnapshotError):
+    """No database was extracted.
+
+    Attributes:
+        reason: the cause.
+        size: for `Reason.TOO_LARGE`, the bytes that the database declares.
+    """
+
+    def __init__(self, reason: Reason, message: str, size: int = 0) -> None:
+        super().__init__(message)
+        self.reason = reason
+        self.size = size
+
+
+@frozen.dataclass
+class Limits:
+    """Bounds for one extraction, in bytes.
+
+    Attributes:
+        room: how much may be on the disk at any time.
+        database: the largest database to accept.
+    """
+
+    room: int
+    database: int
+
+
+@frozen.dataclass
+class Found:
+    """The database that was extracted.
+
+    Attributes:
+        name: its name in the archive or folder, "" if the input was only compressed.
+        archived: it was in an archive or a folder.
+    """
+
+    name: str
+    archived: bool
+
+
+def detect_format(head: bytes) -> str:
+    """Return the format of a file that starts with `head`, or "" if it is unknown."""
+    return next((name for name, at, magic in _SIGNATURES if head.startswith(magic, at)), "")
+
+
+def is_wal(name: str) -> bool:
+    """Return whether a file name is that of etcd's write-ahead log."""
+    return name.endswith(".wal")
+
+
+def list_names(names: Sequence[str]) -> str:
+    """Return the first few names for a message."""
+    shown = ", ".join(untrusted.printable(name, 120) for name in names[:_LISTED])
+    return shown + (f" and {len(names) - _LISTED} more" if len(names) > _LISTED else "")
+
+
+def extract(
+    label: str,
+    sources: Sequence[tuple[str, int]],
+    directory: pathlib.Path,
+    limits: Limits,
+    *,
+    has_wal: bool = False,
+) -> Found:
+    """Write the only etcd database in `sources` to `directory / DATABASE`.
+
+    Args:
+        label: what the operator calls the input.
+        sources: name and descriptor of each file in a folder, or of one file with the name "".
+        directory: an empty directory. The caller removes it, also after an error.
+        limits: bounds on sizes.
+        has_wal: the folder holds a write-ahead log.
+
+    Raises:
+        UnpackError: there is not exactly one etcd database, or the input cannot be read.
+    """
+    input_size = sum(os.fstat(descriptor).st_size for _, descriptor in sources)
+    search = _Search(label, directory, limits, _BASE_BUDGET + _BUDGET_RATIO * input_size)
+    search.has_wal = has_wal
+    try:
+        for name, descriptor in sources:
+            search.scan_file(descriptor, name)
+    except UnpackError:
+        if len(search.databases) < 2:  # otherwise the list is the more useful answer
+            raise
+    return search.result()
+
+
+class _Reader:
+    """A forward-only stream that reports how much is read from it.
+
+    Attributes:
+        position: bytes returned so far.
+        ceiling: reading beyond this position raises `tarfile.ReadError`. None for no limit.
+    """
+
+    def __init__(self, source: IO[bytes], charge: Callable[[int], None]) -> None:
+        self._source = source
+        self._charge = charge
+        self._peeked = b""
+        self.position = 0
+        self.ceiling: int | None = None
+
+    def peek(self) -> bytes:
+        """Return the first `HEAD_BYTES` bytes without consuming them. Call it before `read`."""
+        while (wanted := HEAD_BYTES - len(self._peeked)) and (block := self._source.read(wanted)):
+            self._peeked += block
+        return self._peeked
+
+    def read(self, size: int = _CHUNK) -> bytes:
+        """Return up to `size` bytes. The result is shorter only at the end of the stream."""
+        block, self._peeked = self._peeked[:size], self._peeked[size:]
+        if len(block) < size:
+            block += self._source.read(size - len(block))
+        self.position += len(block)
+        self._charge(len(block))
+        if self.ceiling is not None and self.position > self.ceiling:
+            raise tarfile.ReadError("a header is too large")
+        return block
+
+    def drain(self) -> None:
+        """Read to the end, where compressed formats verify their checksums."""
+        while self.read():
+            pass
+
+
+class _ZipSource(io.BufferedReader):
+    """A file that rejects very large reads, because `zipfile` loads its directory in one."""
+
+    def read(self, size: int | None = -1, /) -> bytes:
+        if size is not None and size > _MAX_ZIP_DIRECTORY:
+            raise MemoryError
+        return super().read(size)
+
+
+class _Search:
+    """One walk through nested formats.
+
+    Attributes:
+        databases: names of the etcd databases seen so far. Only the first is kept on disk.
+        has_wal: a write-ahead log was seen.
+    """
+
+    def __init__(self, label: str, directory: pathlib.Path, limits: Limits, budget: int) -> None:
+        self._label = label
+        self._directory = directory
+        self._limits = limits
+        self._budget = budget
+        self._room = limits.room
+        self._entries = 0
+        self._archived = False
+        self._other_files: list[str] = []
+        self._skipped_links = False
+        self.databases: list[str] = []
+        self.has_wal = False
+
+    def scan_file(self, descriptor: int, name: str) -> None:
+        """Search an open regular file."""
+        self._archived = self._archived or bool(name)
+        with _ZipSource(io.FileIO(descriptor, closefd=False)) as file:
+            self._scan(file, name, 0)
+
+    def result(self) -> Found:
+        """Return the only database, or raise an `UnpackError` that says what was there instead."""
+        if len(self.databases) > 1:
+            raise UnpackError(
+                Reason.SEVERAL,
+                f"{self._label} holds several etcd databases: {list_names(self.databases)}. "
+                "Give the path of the one that you want; extract it first if it is in an archive",
+            )
+        if self.has_wal and (not self.databases or _is_unused(self._directory / DATABASE)):
+            raise UnpackError(
+                Reason.ETCD2,
+                f"{self._label} holds only etcd 2 data: it has a write-ahead log, but no v3 "
+                "database with keys. Only v3 data can be restored. On the classic charm, run "
+                "`juju run UNIT snapshot keys-version=v3`",
+            )
+        if not self.databases:
+            names = [name for name in self._other_files if name]
+            seen = f", only {list_names(names)}" if names else ""
+            links = " (links are not followed)" if self._skipped_links else ""
+            raise UnpackError(
+                Reason.NO_DATABASE, f"{self._label} holds no etcd database{seen}{links}"
+            )
+        return Found(untrusted.printable(self.databases[0], 200), self._archived)
+
+    def _scan(self, source: IO[bytes], name: str, depth: int) -> None:
+        """Search one stream, whatever its format."""
+        if depth > MAX_DEPTH:
+            raise self._over_limit(f"it nests more than {MAX_DEPTH} archives")
+        reader = _Reader(source, self._charge)
+        with self._reading(name):
+            kind = detect_format(reader.peek())
+            if kind == "bolt":
+                self._take_database(reader, name, depth)
+            elif kind == "tar":
+                self._scan_tar(reader, name, depth)
+            elif kind == "zip" and isinstance(source, _ZipSource):
+                self._scan_zip(source, name, depth)
+            elif kind == "zip":
+                self._scan_nested_zip(reader, name, depth)
+            elif kind:
+                with _decompressed(kind, reader) as inner:
+                    self._scan(inner, name, depth + 1)
+            else:
+                self._other_files.append(name)
+
+    def _scan_tar(self, reader: _Reader, name: str, depth: int) -> None:
+        reader.ceiling = _MAX_TAR_HEADER
+        with tarfile.open(fileobj=cast("IO[bytes]", reader), mode="r|") as tar:
+            while (member := tar.next()) is not None:
+                inner_name = self._enter(name, member.name)
+                reader.ceiling = None
+                content = tar.extractfile(member) if member.isreg() else None
+                if content is not None:
+                    self._scan(content, inner_name, depth + 1)
+                self._skipped_links |= member.issym() or member.islnk()
+                # The next header is at `tar.offset`. Reject a huge entry without reading it.
+                self._check_budget(tar.offset - reader.position)
+                reader.ceiling = tar.offset + _MAX_TAR_HEADER
+        reader.ceiling = None
+        reader.drain()
+
+    def _scan_zip(self, file: _ZipSource, name: str, depth: int) -> None:
+        with zipfile.ZipFile(file) as archive:
+            for member in archive.infolist():
+                inner_name = self._enter(name, member.filename)
+                if stat.S_ISLNK(member.external_attr >> 16):
+                    self._skipped_links = True
+                elif not member.is_dir():
+                    self._check_zip_method(member)
+                    with archive.open(member) as content:
+                        self._scan(content, inner_name, depth + 1)
+
+    def _check_zip_method(self, member: zipfile.ZipInfo) -> None:
+        """Reject encryption, and the methods for which `zipfile` does not bound its output."""
+        encrypted = member.flag_bits & 1
+        if encrypted or member.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED):
+            what = "is encrypted" if encrypted else "uses a zip method other than deflate"
+            raise UnpackError(
+                Reason.UNSUPPORTED, f"{self._label} {what}. Extract the snapshot yourself first"
+            )
+
+    def _scan_nested_zip(self, reader: _Reader, name: str, depth: int) -> None:
+        """Copy a zip file to the disk first, because its directory is at its end."""
+        path = self._directory / f"nested-{depth}.zip"
+        self._write(reader, path)
+        with _ZipSource(io.FileIO(path)) as file:
+            self._scan_zip(file, name, depth)
+        self._discard(path)
+
+    def _take_database(self, reader: _Reader, name: str, depth: int) -> None:
+        if len(self.databases) > 1:  # the result is a list of names by now
+            self.databases.append(name)
+            return
+        _, _, page_size, _, _, _, _, pages, _, _ = bbolt.META.unpack_from(
+            reader.peek(), bbolt.PAGE.size
+        )
+        size = page_size * pages
+        if size > self._limits.database:
+            message = f"{self._describe(name)} declares a database of {size >> 20} MiB"
+            raise UnpackError(Reason.TOO_LARGE, message, size)
+        # Each enclosing format may yield the same bytes once more.
+        credit = size * (depth + 1)
+        self._budget += credit
+        path = self._directory / "candidate.db"
+        self._write(reader, path, size + _DATABASE_SLACK)
+        if _is_foreign(path):
+            self._budget -= credit
+            self._other_files.append(name)
+        else:
+            self.databases.append(name)
+            if len(self.databases) == 1:
+                path.rename(self._directory / DATABASE)
+                return
+        self._discard(path)
+
+    def _write(self, reader: _Reader, path: pathlib.Path, most: int | None = None) -> None:
+        with self._writing():
+            file = path.open("xb")
+        with file:
+            while block := reader.read():
+                if most is not None and reader.position > most:
+                    raise self._over_limit("a database is far larger than its header declares")
+                self._room -= len(block)
+                with self._writing():
+                    if self._room < 0:
+                        raise OSError(0, f"only {self._limits.room >> 20} MiB can be spared")
+                    file.write(block)
+                    file.flush()
+
+    def _discard(self, path: pathlib.Path) -> None:
+        self._room += path.stat().st_size
+        path.unlink()
+
+    def _enter(self, archive: str, entry: str) -> str:
+        """Count an entry of an archive, and return its name for messages."""
+        self._entries += 1
+        if self._entries > MAX_ENTRIES:
+            raise self._over_limit(f"it has more than {MAX_ENTRIES} entries")
+        self._archived = True
+        self.has_wal = self.has_wal or is_wal(entry)
+        entry = entry.removeprefix("./")[-200:]
+        return f"{archive}/{entry}" if archive else entry
+
+    def _charge(self, size: int) -> None:
+        self._check_budget(size)
+        self._budget -= size
+
+    def _check_budget(self, size: int) -> None:
+        if size > self._budget:
+            raise self._over_limit("it expands to far more than an etcd database needs")
+
+    def _over_limit(self, why: str) -> UnpackError:
+        return UnpackError(
+            Reason.LIMIT,
+            f"{self._label} was not unpacked: {why}. If you trust it, extract the snapshot "
+            "yourself first",
+        )
+
+    def _describe(self, name: str) -> str:
+        return f"{untrusted.printable(name, 200)} in {self._label}" if name else self._label
+
+    @contextlib.contextmanager
+    def _reading(self, name: str) -> Generator[None]:
+        try:
+            yield
+        except MemoryError as error:
+            raise self._over_limit("reading it needs too much memory") from error
+        except _MALFORMED as error:
+            why = untrusted.printable(str(error) or type(error).__name__, 200)
+            raise UnpackError(
+                Reason.DAMAGED,
+                f"{self._describe(name)} is damaged or incomplete ({why}). Copy it again",
+            ) from error
+
+    @contextlib.contextmanager
+    def _writing(self) -> Generator[None]:
+        try:
+            yield
+        except OSError as error:
+            raise UnpackError(
+                Reason.NO_ROOM,
+                f"{self._label} cannot be unpacked on the disk of etcd's data: {error.strerror}. "
+                "Make room and try again",
+            ) from error
+
+
+def _is_foreign(path: pathlib.Path) -> bool:
+    """Return whether a bolt file is readable and lacks etcd's v3 store.
+
+    A damaged file counts as etcd's, so that verification reports the damage.
+    """
+    try:
+        with bbolt.File(path) as file:
+            return file.bucket(b"key") is None or file.bucket(b"meta") is None
+    except FormatError:
+        return False
+
+
+def _is_unused(path: pathlib.Path) -> bool:
+    """Return whether no v3 key was ever written to a database."""
+    try:
+        with bbolt.File(path) as file:
+            return bbolt.revision(file) <= 1
+    except FormatError:
+        return False
+
+
+def _decompressed(kind: str, reader: _Reader) -> contextlib.AbstractContextManager[IO[bytes]]:
+    if kind == "zstd":
+        return contextlib.closing(cast("IO[bytes]", _Zstd(reader)))
+    return _DECOMPRESSORS[kind](reader)
+
+
+class _Zstd:
+    """The output of the `zstd` program for a stream. Python has no zstd module before 3.14."""
+
+    def __init__(self, reader: _Reader) -> None:
+        program = processes.which("zstd")
+        if program is None:
+            raise UnpackError(
+                Reason.UNSUPPORTED, "zstd is not installed on this unit. Run `apt install zstd`"
+            )
+        self._process = processes.start(
+            [str(program), "-q", "-d", "-c"], stdin=processes.PIPE, stdout=processes.PIPE
+        )
+        self._output = cast("IO[bytes]", self._process.stdout)
+        self._input_error: Exception | None = None
+        self._feeder = threading.Thread(target=self._feed, args=(reader,), daemon=True)
+        self._feeder.start()
+
+    def _feed(self, reader: _Reader) -> None:
+        try:
+            with cast("IO[bytes]", self._process.stdin) as pipe:
+                while block := reader.read():
+                    pipe.write(block)
+        except BrokenPipeError:
+            pass  # zstd has exited, and `read` reports why
+        except Exception as error:  # `read` raises it in the main thread
+            self._input_error = error
+
+    def read(self, size: int) -> bytes:
+        block = self._output.read(size)
+        if len(block) < size:
+            self._feeder.join()
+            if self._input_error is not None:
+                raise self._input_error
+            if self._process.wait(_ZSTD_EXIT):
+                raise ValueError("zstd rejects it")
+        return block
+
+    def close(self) -> None:
+        self._process.kill()
+        self._process.wait()
+        self._feeder.join()
+        self._output.close()
+
+
+def _confine(room: int, user: Sequence[int] | None) -> None:
+    """Limit this process's memory and file sizes, and switch to `user` (uid and gid), if any."""
+    codecs.lookup("cp437")  # `zipfile` would import it later, perhaps without permission
+    resource.setrlimit(resource.RLIMIT_DATA, (_MAX_MEMORY, _MAX_MEMORY))
+    resource.setrlimit(resource.RLIMIT_FSIZE, (room, room))
+    ctypes.CDLL(None).prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
+    if user is not None:
+        uid, gid = user
+        os.setgroups([])
+        os.setgid(gid)
+        os.setuid(uid)
+
+
+def main() -> int:
+    """Serve the JSON request on standard input, and print the result as JSON."""
+    request = json.load(sys.stdin)
+    limits = Limits(**request["limits"])
+    processes.PATH = os.environ["PATH"]
+    os.fchdir(request["directory"])
+    _confine(limits.room, request["user"])
+    try:
+        sources, has_wal = request["sources"], request["has_wal"]
+        found = extract(request["label"], sources, pathlib.Path(), limits, has_wal=has_wal)
+        answer = dataclasses.asdict(found)
+    except UnpackError as error:
+        answer = {"reason": error.reason.value, "message": str(error), "size": error.size}
+    json.dump(answer, sys.stdout)
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

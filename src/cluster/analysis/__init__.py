@@ -1,0 +1,1 @@
+"""Questions that the rules ask about a view."""

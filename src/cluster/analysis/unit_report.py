@@ -1,0 +1,156 @@
+"""What a unit tells the others of itself, and of the voters that it has seen."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+import frozen
+from cluster.analysis import queries
+from cluster.model import generation
+from cluster.model.generation import Generation
+from cluster.model.view import Disk, Etcd, Failure, KnownVoters, Member, Releases, Unit
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+_NO_RELEASES = Releases()
+
+
+@frozen.dataclass
+class Known:
+    """What a unit knows of itself beside its etcd and its disk.
+
+    Attributes:
+        voters: those that it last saw agreed by a quorum (`seen`).
+        peer_url: where peers reach it, None to go on with what it told.
+        client_url: where clients reach it, likewise.
+        joins: how many times it was added as a learner within the last hour.
+        options: fingerprint of the options that its running etcd was last started with.
+        cut_off: its etcd cannot dial a member that answers others.
+        waited: seconds since a quorum last answered, 0 while one does.
+        releases: what its machine has of etcd.
+        believes: marks of the authorities in rotation that its etcd believes once it has started
+            with what is on disk.
+        shows: marks of those that signed what it shows.
+        hung_restarts: how often its hung etcd was restarted within the last hour.
+    """
+
+    voters: KnownVoters
+    peer_url: str | None = None
+    client_url: str | None = None
+    joins: int = 0
+    options: str = ""
+    cut_off: bool = False
+    waited: float = 0.0
+    releases: Releases = _NO_RELEASES
+    believes: tuple[str, ...] = ()
+    shows: tuple[str, ...] = ()
+    hung_restarts: int = 0
+
+
+def describe_unit(
+    me: Unit,
+    etcd: Etcd,
+    disk: Disk,
+    known: Known,
+    *,
+    committed: Generation | None,
+    proposal: Generation | None,
+    patience: float,
+) -> Unit:
+    """This unit's part of the picture, from what it told before and what it has seen now.
+
+    What failed stays told until it is of no consequence: until a quorum answers.
+
+    Args:
+        me: what it told, with what steps have changed since.
+        etcd: its etcd, and the cluster through it.
+        disk: its disk.
+        known: what it knows besides.
+        committed: the committed generation.
+        proposal: the next one.
+        patience: seconds without a quorum that are no news (`Policy.answer_wait`).
+    """
+    answered = etcd.members is not None and committed is not None
+    told = queries.known_voters(
+        KnownVoters(me.voters, me.voters_of), known.voters, me.name, answered=answered
+    )
+    replaced = committed.detail.previous_token if committed else ""
+    here = known.releases if disk.token is not None or disk.prepared else _NO_RELEASES
+    of_disk = {
+        "token": disk.token,
+        "member": disk.member,
+        "prepared": _prepared(disk, proposal) or _prepared(disk, committed),
+        "kept": replaced if replaced in disk.kept else "",
+        "broken": bool(disk.broken),
+        "facts": disk.facts,
+        "release": here.active,
+        "staged": here.offered if here.offered != here.active else "",
+        "before": here.before,
+        "shows": known.shows,
+        "borrows": me.borrows if disk.token is None else "",
+        "lends": me.lends if known.releases.lent else None,
+    }
+    of_etcd = {
+        "peer_url": known.peer_url or me.peer_url,
+        "client_url": known.client_url or me.client_url,
+        "failure": me.failure and _failure(me.failure, etcd, proposal, committed),
+        "member_id": etcd.local_id,
+        "started": etcd.local_id is not None,
+        "heard": committed.token if committed else "",
+        "unanswered": not answered and committed is not None and known.waited > patience,
+        "stale": etcd.stale,
+        "voters": told.voters,
+        "voters_of": told.token,
+        "joins": known.joins,
+        "registered_peer_url": (answered and _registered(etcd)) or me.registered_peer_url,
+        "options": known.options,
+        "cut_off": known.cut_off,
+        "fault": etcd.fault,
+        "hung_restarts": known.hung_restarts,
+        "believes": me.believes if etcd.stale else known.believes,
+    }
+    now: dict[str, Any] = {**vars(me), **of_disk, **of_etcd}
+    return me if now == vars(me) else Unit(*now.values())
+
+
+def _prepared(disk: Disk, record: Generation | None) -> str | None:
+    return record.token if record is not None and queries.ready_for(disk, record) else None
+
+
+def _failure(failure: Failure, etcd: Etcd, *records: Generation | None) -> Failure | None:
+    counts = etcd.members is None or any(r is not None and r.token == failure.of for r in records)
+    return failure if counts else None
+
+
+def _registered(etcd: Etcd) -> str:
+    """The peer URL that etcd lists for the local member, "" for none."""
+    for member in etcd.members or ():
+        if member.id == etcd.local_id and member.peer_urls:
+            return member.peer_urls[0]
+    return ""
+
+
+def seen(
+    etcd: Etcd,
+    committed: Generation | None,
+    units: Sequence[Unit],
+    before: KnownVoters,
+) -> KnownVoters:
+    """The voters that a quorum agrees upon now, else those of before.
+
+    One that has no name yet is known by its address.
+    """
+    if etcd.members is None or committed is None:
+        return before
+    names = [
+        generation.unit_name(m.name) if m.name else _unit_at(m, units)
+        for m in etcd.members
+        if not m.learner
+    ]
+    return KnownVoters(tuple(sorted(filter(None, names))), committed.token)
+
+
+def _unit_at(member: Member, units: Sequence[Unit]) -> str:
+    at = {unit.peer_url: unit.name for unit in units if unit.peer_url}
+    return at.get(next(iter(member.peer_urls), ""), "")

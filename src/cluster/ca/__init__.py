@@ -1,0 +1,1 @@
+"""Rules for rotating and replacing CAs."""

@@ -1,0 +1,1 @@
+"""The planner's input, output and stored records."""

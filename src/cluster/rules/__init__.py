@@ -1,0 +1,1 @@
+"""Rules for membership, restarts, restores and faults."""

@@ -1,0 +1,87 @@
+"""Rules of alarms: whose keys are wrong, and what a removed member leaves behind."""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import TYPE_CHECKING
+
+from cluster.analysis import queries
+from cluster.model import steps
+from cluster.model import view as view_model
+from cluster.model.view import Etcd, Fault, Member, Unit, View
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    Steps = tuple[steps.Step, ...]
+
+DIVERGED = "it differs from the data of the majority"
+
+
+def mark_diverged(etcd: Etcd, units: Iterable[Unit]) -> Etcd:
+    """Return `etcd` with the members marked whose own units report that they have diverged."""
+    reported = {u.member_id for u in units if u.fault is Fault.DIVERGED}
+    if not reported or etcd.members is None:
+        return etcd
+    members = (
+        dataclasses.replace(m, diverged=True) if m.id in reported else m for m in etcd.members
+    )
+    return dataclasses.replace(etcd, members=tuple(members))
+
+
+def is_disputed(view: View) -> bool:
+    """Return whether members are known to differ, with no majority to show which is wrong."""
+    voters = {member.id for member in queries.voters(view)}
+    reported = (u.fault is Fault.DISPUTED and u.member_id in voters for u in view.units)
+    return len(voters) > 1 and (view.etcd.disputed or any(reported))
+
+
+def compare(view: View) -> Steps | None:
+    """Leader: members hold different keys: find out whose are wrong, where a majority can tell."""
+    if view_model.UNNAMED not in view.etcd.alarms:
+        return None
+    voters = queries.voters(view)
+    able = sum(member.healthy for member in voters)
+    return (steps.Compare(),) if able >= queries.quorum(len(voters)) else None
+
+
+def disarm(view: View) -> Steps | None:
+    """Disarm the alarms of members that are no more: etcd keeps them, and clients cannot write.
+
+    Data that an earlier revision of the charm restored bears one until it is confirmed.
+    """
+    if not view.etcd.alarms or view.etcd.members is None:
+        return None
+    if view.generation is not None and view.generation.closed:
+        return None
+    there = {view_model.UNNAMED.member_id, *(member.id for member in view.etcd.members)}
+    gone = (alarm for alarm in view.etcd.alarms if alarm.member_id not in there)
+    return tuple(steps.Disarm(alarm) for alarm in gone) or None
+
+
+def tell(view: View) -> Steps:
+    """Start an etcd that gave up because another holds other keys, and let all be compared.
+
+    It need not be the one that is wrong. Nobody writes until that is known.
+    """
+    arm, start = steps.Arm(view_model.UNNAMED), steps.Start(compare=False)
+    return (start, arm) if view.etcd.members is None else (arm, start)
+
+
+def proven(view: View, member: Member) -> str:
+    """Why this unit's keys are known to be wrong, "" when they are not.
+
+    A CORRUPT alarm is believed when a majority of voters is without it, and a difference when
+    it is one from a majority.
+    """
+    if member.diverged:
+        return DIVERGED
+    if not member.corrupt and not view.disk.differs:
+        return ""
+    voters = queries.voters(view)
+    needed = queries.quorum(len(voters))
+    if member.corrupt and sum(not m.corrupt for m in voters) >= needed:
+        return "etcd reports its data corrupt"
+    if view.disk.differs >= needed:
+        return "most members hold other keys"
+    return ""

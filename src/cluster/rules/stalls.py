@@ -1,0 +1,123 @@
+"""Rules and messages for a member that runs but serves no reads.
+
+The member's own unit diagnoses the stall and publishes it as `Unit.fault`. A stalled member gives
+up raft leadership. A hung member is also restarted, under the restart lock and at most
+`RESTART_LIMIT` times an hour.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from cluster.analysis import queries, wording
+from cluster.model import steps
+from cluster.model.view import Fault, Member, Unit, View
+from cluster.rules import local_member
+
+if TYPE_CHECKING:
+    Steps = tuple[steps.Step, ...]
+
+RESTART_LIMIT = 3
+_RETRY = 10.0  # seconds
+_CAUSES = {
+    Fault.HUNG: "is hung and serves no reads",
+    Fault.SLOW_DISK: "serves no reads because its disk is too slow",
+    Fault.BUSY: "serves no reads while it catches up or does maintenance",
+}
+
+
+def needs_restart(view: View, unit: Unit) -> bool:
+    """Return whether the unit's member is hung and may still be restarted."""
+    if unit.fault is not Fault.HUNG or unit.hung_restarts >= RESTART_LIMIT:
+        return False
+    member = queries.member_of(view, unit)
+    return queries.committed(view, unit) and (member is None or not member.healthy)
+
+
+def can_spare(view: View, member: Member) -> bool:
+    """Return whether the other voters keep the cluster going while this hung member restarts.
+
+    Other stalled members count if their raft log is current. Otherwise two hung members of three
+    would wait for each other forever.
+    """
+    others = [m for m in queries.voters(view) if m.id != member.id]
+    newest = max((m.raft_index for m in others), default=0)
+    in_raft = sum(
+        queries.keeps_up(view, m) or (m.stalled and newest - m.raft_index <= queries.CATCH_UP)
+        for m in others
+    )
+    return queries.may_restart(view, member) or in_raft >= queries.quorum(len(others) + 1)
+
+
+def restart_hung(view: View) -> Steps | None:
+    """Kill and restart this unit's hung etcd.
+
+    A hung member may still acknowledge raft entries, so the others must be able to spare it.
+    Without a quorum there is no restart lock. The restart then waits until the cluster has served
+    no reads for `Policy.answer_wait`.
+    """
+    own = queries.me(view)
+    if not view.ready or not needs_restart(view, own):
+        return None
+    restart = steps.Restart(hung=True)
+    if view.etcd.members is None:
+        return (restart, steps.Wake(_RETRY)) if queries.unanswered(view) else None
+    member = queries.mine(view)
+    if member is None or not can_spare(view, member):
+        return None
+    if not member.learner and not queries.has_turn(view):
+        return None
+    return (*_transfer(view, member), restart)
+
+
+def yield_leadership(view: View) -> Steps | None:
+    """Move raft leadership away from this unit's stalled member."""
+    member = queries.mine(view)
+    if view.etcd.fault not in _CAUSES or member is None:
+        return None
+    transfer = _transfer(view, member)
+    return (*transfer, steps.Wake(_RETRY)) if transfer else None
+
+
+def _transfer(view: View, member: Member) -> Steps:
+    moves = local_member.hand_over(view, member)
+    return tuple(steps.YieldLeadership(m.to) for m in moves if isinstance(m, steps.MoveLeader))
+
+
+def needs_operator(view: View, unit: Unit) -> bool:
+    """Return whether the unit's member is hung and the charm will not restart it."""
+    if unit.fault is not Fault.HUNG:
+        return False
+    member = queries.member_of(view, unit)
+    return unit.hung_restarts >= RESTART_LIMIT or not (member is None or can_spare(view, member))
+
+
+def describe_member(view: View, member: Member) -> str:
+    """Return a status message if the member is stalled, otherwise an empty string."""
+    unit = queries.unit_of(view, member)
+    if unit is not None and (message := describe_unit(view, unit)):
+        return message
+    return f"{wording.name_of(member)} responds but serves no reads" if member.stalled else ""
+
+
+def describe_unit(view: View, unit: Unit) -> str:
+    """Return a status message if the unit reports a stall, otherwise an empty string."""
+    if unit.fault not in _CAUSES:
+        return ""
+    if unit.fault is Fault.SLOW_DISK:
+        advice = f"Check the disk of {unit.name}"
+    elif unit.fault is Fault.BUSY:
+        advice = "Wait for it"
+    elif unit.hung_restarts >= RESTART_LIMIT:
+        advice = (
+            f"{unit.hung_restarts} restarts did not help. "
+            f"Check journald, the disk and the network on {unit.name}"
+        )
+    elif needs_operator(view, unit):
+        advice = (
+            "A restart would interrupt quorum. Bring the other members back, or run "
+            f"`juju exec --unit {unit.name} -- systemctl kill -s KILL etcd`"
+        )
+    else:
+        advice = "The charm will restart it"
+    return f"{unit.name.replace('/', '-')} {_CAUSES[unit.fault]}. {advice}"

@@ -1,0 +1,1 @@
+"""Unit statuses and their reason keys."""

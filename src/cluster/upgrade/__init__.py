@@ -1,0 +1,1 @@
+"""Rules for upgrading and downgrading etcd."""

@@ -1,0 +1,1 @@
+"""Health reports, membership changes and maintenance."""

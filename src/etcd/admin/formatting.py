@@ -1,0 +1,210 @@
+"""Answers as tables for people and as records for programs: endpoints, members, alarms, sizes."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import json
+import re
+from typing import TYPE_CHECKING, Any
+
+import errors
+import frozen
+from cluster.model.view import Alarm, Member
+from etcd.admin.compact_defrag import Defragmented
+from etcd.client import responses
+from etcd.client.api import Client
+from machine import untrusted
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+
+_KEY = re.compile(r"[a-z]([a-z0-9-]*[a-z0-9])?")
+"""What Juju takes as part of a key of an action's results."""
+
+
+def labels(names: Sequence[str]) -> list[str]:
+    """A key of an action's results for each: the name where it can be one, else its number.
+
+    Whoever may add members to etcd names them as they like.
+    """
+    found: list[str] = []
+    for number, name in enumerate(names):
+        usable = _KEY.fullmatch(name) and name not in found
+        found.append(name if usable else f"number-{number}")
+    return found
+
+
+_STATUS_COLUMNS = (
+    "ENDPOINT", "ID", "VERSION", "STORAGE VERSION", "DB SIZE", "IN USE", "IS LEADER",
+    "IS LEARNER", "RAFT TERM", "RAFT INDEX", "RAFT APPLIED INDEX", "ERRORS",
+)  # fmt: skip
+_MEMBER_COLUMNS = ("ID", "STATUS", "NAME", "PEER ADDRS", "CLIENT ADDRS", "IS LEARNER")
+
+
+@frozen.dataclass
+class Endpoints:
+    """`endpoint status` of all members: who answered what, and the version that all can do."""
+
+    probes: tuple[responses.Probe, ...]
+    cluster_version: str = ""
+
+    def table(self) -> str:
+        """As etcdctl's users know it."""
+        drawn = table(_STATUS_COLUMNS, [_status_row(probe) for probe in self.probes])
+        version = self.cluster_version
+        return f"{drawn}\ncluster version {version}" if version else drawn
+
+    def records(self) -> list[dict[str, Any]]:
+        """For programs; IDs are hexadecimal, sizes bytes, latency seconds."""
+        records: list[dict[str, Any]] = []
+        for probe in self.probes:
+            record: dict[str, Any] = {"endpoint": probe.endpoint, "error": probe.error}
+            if probe.status:
+                record |= dataclasses.asdict(probe.status)
+                for key in ("member_id", "cluster_id", "leader"):
+                    record[key] = f"{record[key]:x}"
+                record["is_leader"] = probe.status.leader == probe.status.member_id
+                record["cluster_version"] = self.cluster_version
+            records.append(record)
+        return records
+
+
+def endpoints(online: Client) -> Endpoints:
+    """Ask all members for their status.
+
+    Raises:
+        errors.EtcdError: nobody says which members there are.
+    """
+    urls = [url for m in online.observe().members for url in m.client_urls[:1]]
+    version = ""
+    with contextlib.suppress(errors.EtcdError):
+        version = online.cluster_version()
+    return Endpoints(online.statuses(urls), version)
+
+
+def member_table(members: Sequence[Member]) -> str:
+    """`member list` as etcdctl's users know it."""
+    rows = [
+        (
+            f"{m.id:x}",
+            "started" if m.name else "unstarted",
+            m.name,
+            ",".join(m.peer_urls),
+            ",".join(m.client_urls),
+            str(m.learner).lower(),
+        )
+        for m in members
+    ]
+    return table(_MEMBER_COLUMNS, rows)
+
+
+def member_records(members: Sequence[Member]) -> list[dict[str, Any]]:
+    """`member list` for programs; IDs are hexadecimal."""
+    return [
+        {
+            "id": f"{m.id:x}",
+            "name": m.name,
+            "started": bool(m.name),
+            "peer_urls": list(m.peer_urls),
+            "client_urls": list(m.client_urls),
+            "learner": m.learner,
+            "healthy": m.healthy,
+            "corrupt": m.corrupt,
+        }
+        for m in members
+    ]
+
+
+def alarm_words(alarms: Sequence[Alarm]) -> str:
+    """Armed alarms for people, one a line."""
+    words = [f"{alarm.kind} on {alarm.member_id:x}" for alarm in alarms]
+    return "\n".join(words) or "no alarm is armed"
+
+
+_DEFRAG_COLUMNS = ("MEMBER", "ID", "DB SIZE BEFORE", "AFTER", "RECLAIMED", "SECONDS")
+
+
+def defrag_table(done: Sequence[Defragmented]) -> str:
+    """What a defragmentation gave back, for people."""
+    rows = [
+        (
+            each.member.name,
+            f"{each.member.id:x}",
+            size(each.before),
+            size(each.after),
+            size(each.reclaimed),
+            f"{each.seconds:.1f}",
+        )
+        for each in done
+    ]
+    return table(_DEFRAG_COLUMNS, rows)
+
+
+def defrag_records(done: Sequence[Defragmented]) -> list[dict[str, Any]]:
+    """The same for programs; sizes in bytes."""
+    return [
+        {
+            "member": each.member.name,
+            "id": f"{each.member.id:x}",
+            "before": each.before,
+            "after": each.after,
+            "reclaimed": each.reclaimed,
+            "seconds": round(each.seconds, 3),
+        }
+        for each in done
+    ]
+
+
+def table(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
+    """A framed table, as etcdctl draws it; each row is one line, whoever chose what is in it."""
+    rows = [[untrusted.printable(cell, len(cell)) for cell in row] for row in rows]
+    widths = [
+        max(len(column), *(len(row[index]) for row in rows), 0) if rows else len(column)
+        for index, column in enumerate(columns)
+    ]
+    rule = "+" + "+".join("-" * (width + 2) for width in widths) + "+"
+
+    def line(cells: Sequence[str]) -> str:
+        padded = (f" {cell:<{width}} " for cell, width in zip(cells, widths, strict=True))
+        return "|" + "|".join(padded) + "|"
+
+    return "\n".join([rule, line(columns), rule, *(line(row) for row in rows), rule])
+
+
+def to_json(value: Any) -> str:
+    """Records as JSON, one document, indented."""
+    return json.dumps(value, indent=2, sort_keys=True)
+
+
+def size(count: int) -> str:
+    """Bytes for people: `20 kB`, `1.3 GB`, decimal as etcdctl shows them."""
+    amount = float(count)
+    for unit in ("B", "kB", "MB", "GB"):
+        if amount < 1000 or unit == "GB":
+            return (
+                f"{amount:.0f} {unit}" if amount >= 10 or unit == "B" else f"{amount:.1f} {unit}"
+            )
+        amount /= 1000
+    raise AssertionError
+
+
+def _status_row(probe: responses.Probe) -> tuple[str, ...]:
+    status = probe.status
+    if status is None:
+        return (probe.endpoint, *[""] * (len(_STATUS_COLUMNS) - 2), probe.error)
+    return (
+        probe.endpoint,
+        f"{status.member_id:x}",
+        status.version,
+        status.storage_version,
+        size(status.db_size),
+        size(status.db_in_use),
+        str(status.leader == status.member_id).lower(),
+        str(status.learner).lower(),
+        str(status.raft_term),
+        str(status.raft_index),
+        str(status.raft_applied),
+        ", ".join(status.errors),
+    )

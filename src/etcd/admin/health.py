@@ -1,0 +1,410 @@
+"""How the whole cluster is, at one moment: for people in words, for programs as flat keys."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+from typing import TYPE_CHECKING
+
+import errors
+import frozen
+from cluster.analysis import wording
+from cluster.model import versions, view
+from cluster.model.view import Alarm, Fault, Member
+from etcd.admin import formatting
+from etcd.client import responses
+from etcd.client.api import Client
+from etcd.faults import consistency, fault_reports, stall
+from etcd.faults.comparison import Comparison
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+
+HASH_LIMIT = 256 << 20
+"""Bytes of the largest database that `look` hashes. A member applies no writes while it hashes,
+and monitoring may call `health` often. The keeper hashes larger databases on its own schedule."""
+_OUTAGES = ("quorum-lost", "different", "corrupt", "hung", "down")
+"""Status reasons that cannot be true of a healthy cluster."""
+_SERVING = ("", "healthy", "backups", "configuration", "packages")
+"""Status reasons that imply that the cluster serves normally."""
+_STALLS = {
+    Fault.HUNG: "it is hung",
+    Fault.SLOW_DISK: "its disk is too slow",
+    Fault.BUSY: "it is catching up or doing maintenance",
+}
+
+
+@frozen.dataclass
+class EndpointHealth:
+    """One endpoint: healthy, seconds its linearizable read took, and why it is not."""
+
+    endpoint: str
+    healthy: bool
+    latency: float
+    reason: str = ""
+
+
+@frozen.dataclass
+class Health:
+    """The whole cluster at one moment.
+
+    Attributes:
+        members: the member list, with health.
+        cluster_id: etcd's cluster ID, None when nobody answers.
+        leader: member ID of the raft leader, None without one.
+        endpoints: health of each member's endpoint.
+        statuses: what the endpoints that answered say.
+        alarms: armed alarms, or None if the cluster could not list them.
+        quota: bytes of the database that arm NOSPACE, 0 unknown.
+        free: bytes free on the disk of this unit's data, None unknown.
+        certificate_days: days left, by certificate (`peer`, `server`, ...), and of the authority
+            above it that ends first (`peer-authority`, ...); negative once it has ended.
+        cluster_version: the version that all members can do, "" when nobody tells.
+        problem: why the cluster does not work, "" when it does.
+        extra: further facts to show, flat, in order.
+        quorum: a quorum of members responded.
+        comparison: the result of comparing the members' data, or None without a quorum.
+    """
+
+    members: tuple[Member, ...]
+    cluster_id: int | None
+    leader: int | None
+    endpoints: tuple[EndpointHealth, ...]
+    statuses: tuple[responses.EndpointStatus, ...]
+    alarms: tuple[Alarm, ...] | None
+    quota: int = 0
+    free: int | None = None
+    certificate_days: Mapping[str, int] = dataclasses.field(default_factory=dict[str, int])
+    cluster_version: str = ""
+    problem: str = ""
+    extra: Mapping[str, str] = dataclasses.field(default_factory=dict[str, str])
+    quorum: bool = True
+    comparison: Comparison | None = None
+
+    @property
+    def healthy(self) -> bool:
+        """Every member is a voter that works, there is a leader, and no alarm is armed."""
+        return not self.cause
+
+    @property
+    def cause(self) -> str:
+        """The most important reason why the cluster is unhealthy, or "" if it is healthy."""
+        return self.problem or next(self._causes(), "")
+
+    def _causes(self) -> Iterator[str]:
+        if (compared := self.comparison) and compared.conflicts:
+            names = wording.listed(sorted(self.name(id_) for id_ in compared.diverged))
+            yield (
+                f"the data of {names} differs from the majority's: {compared.describe()}"
+                if names
+                else f"members hold different data, and no majority agrees: {compared.describe()}"
+            )
+        for alarm in self.alarms or ():
+            yield f"alarm {alarm.kind} on {self.name(alarm.member_id)}"
+        for endpoint, label in zip(self.endpoints, self._labels(), strict=True):
+            if not endpoint.healthy:
+                yield f"{label}: {endpoint.reason}"
+        if not self.members:
+            yield "no member is known"
+        if self.leader is None:
+            yield "the members do not agree on a leader"
+        yield from (f"{self.name(m.id)} is still a learner" for m in self.members if m.learner)
+        if len(self.endpoints) != len(self.members):
+            yield "a member has not started yet"
+        if self.alarms is None:
+            yield "the alarms could not be listed"
+
+    def reason(self, last_status: str) -> str:
+        """Return the status reason key that matches this result.
+
+        Args:
+            last_status: the reason of the unit's Juju status, which dates from its last hook. It
+                is returned unless this result contradicts it.
+        """
+        if self.healthy:
+            return "healthy" if last_status in ("", *_OUTAGES) else last_status
+        if last_status not in _SERVING:
+            return last_status
+        if not self.quorum:
+            return "quorum-lost"
+        disputed = self.comparison is not None and self.comparison.disputed
+        return "different" if disputed or view.UNNAMED in (self.alarms or ()) else "degraded"
+
+    @property
+    def consistency(self) -> str:
+        """The outcome of comparing the members' data, and how thorough the comparison was."""
+        compared = self.comparison
+        if compared is None or len(compared.revisions) < len(compared.voters):
+            return "different" if compared and compared.conflicts else "unknown"
+        if compared.conflicts:
+            return "different"
+        hashes = list(compared.hashes.values())
+        same = bool(hashes) and hashes.count(hashes[0]) == len(compared.voters)
+        return "same-hash" if same else "same-revision"
+
+    @property
+    def raft_term(self) -> int:
+        """The newest raft term that an endpoint knows."""
+        return max((s.raft_term for s in self.statuses), default=0)
+
+    @property
+    def raft_index(self) -> int:
+        """The newest raft index that an endpoint knows."""
+        return max((s.raft_index for s in self.statuses), default=0)
+
+    @property
+    def version(self) -> str:
+        """The lowest version among the members that answered."""
+        versions = [s.version for s in self.statuses]
+        return min(versions, key=_numbers) if versions else ""
+
+    @property
+    def storage_version(self) -> str:
+        """The lowest version of a store among the members that answered, "" before etcd 3.6."""
+        versions = [s.storage_version for s in self.statuses if s.storage_version]
+        return min(versions, key=_numbers) if versions else ""
+
+    def name(self, member_id: int | None) -> str:
+        """A member's name, or its ID in hexadecimal where it has none yet."""
+        if member_id is None:
+            return "none"
+        found = next((m for m in self.members if m.id == member_id), None)
+        return found.name if found and found.name else f"{member_id:x}"
+
+    def _labels(self) -> list[str]:
+        """A key for each endpoint: its member's name where that can be one, else its number."""
+        names = {url: m.name for m in self.members for url in m.client_urls}
+        return formatting.labels([names.get(endpoint.endpoint, "") for endpoint in self.endpoints])
+
+    def _versions(self) -> list[str]:
+        """For people: what runs where members differ, and what all of them can do."""
+        running: dict[str, list[str]] = {}
+        for status in self.statuses:
+            running.setdefault(status.version, []).append(self.name(status.member_id))
+        found: list[str] = []
+        if len(running) > 1:
+            each = sorted(running.items(), key=lambda item: _numbers(item[0]))
+            told = "; ".join(f"etcd {version} on {', '.join(names)}" for version, names in each)
+            found.append(f"members run several versions: {told}")
+        if self.cluster_version:
+            storage = self.storage_version
+            found.append(
+                f"cluster version {self.cluster_version}"
+                + (f", storage version {storage}" if storage else "")
+            )
+        return found
+
+    def _disk(self) -> list[str]:
+        """For people: the room for this unit's data, and whether the quota comes too late."""
+        if self.free is None:
+            return []
+        largest = max((s.db_size for s in self.statuses), default=0)
+        early = largest + self.free < self.quota
+        return [
+            f"the disk of this unit's data has {formatting.size(self.free)} free"
+            + (": it is full before the database reaches its quota" if early else "")
+        ]
+
+    def words(self) -> str:
+        """For people: what is well, what is not, in a few lines."""
+        voters = [m for m in self.members if not m.learner]
+        lines = [
+            f"cluster is {'healthy' if self.healthy else 'unhealthy'}"
+            + (f": {self.cause}" if self.cause else "")
+        ]
+        lines += [
+            f"{e.endpoint} is healthy: answered in {e.latency * 1000:.1f} ms"
+            if e.healthy
+            else f"{e.endpoint} is unhealthy: {e.reason}"
+            for e in self.endpoints
+        ]
+        learners = len(self.members) - len(voters)
+        lines.append(
+            f"{len(voters)} voters"
+            + (f", {learners} learners" if learners else "")
+            + f", leader {self.name(self.leader)}, raft term {self.raft_term}, "
+            f"raft index {self.raft_index}"
+        )
+        if self.statuses:
+            largest = max(self.statuses, key=lambda s: s.db_size)
+            used = f", {formatting.size(largest.db_in_use)} in use" if largest.db_in_use else ""
+            quota = f", quota {formatting.size(self.quota)}" if self.quota else ""
+            lines.append(
+                f"etcd {self.version}, largest database "
+                f"{formatting.size(largest.db_size)}{used}{quota}"
+            )
+        lines += self._disk()
+        lines += filter(None, [versions.advice(self.version), *self._versions()])
+        lines += [f"alarm {a.kind} on {self.name(a.member_id)}" for a in self.alarms or ()]
+        lines += [
+            f"the {_certificate(name)} {f'ends in {days} days' if days >= 0 else 'has ended'}"
+            for name, days in self.certificate_days.items()
+        ]
+        lines += [f"{key}: {value}" for key, value in self.extra.items()]
+        return "\n".join(lines)
+
+    def keys(self) -> dict[str, str]:
+        """For programs and actions: flat keys, lower case with dashes and dots."""
+        found = {
+            "healthy": str(self.healthy).lower(),
+            "cluster-id": "" if self.cluster_id is None else f"{self.cluster_id:x}",
+            "members": str(len(self.members)),
+            "voters": str(sum(not m.learner for m in self.members)),
+            "leader": self.name(self.leader),
+            "raft-term": str(self.raft_term),
+            "raft-index": str(self.raft_index),
+            "version": self.version,
+            "cluster-version": self.cluster_version,
+            "storage-version": self.storage_version,
+            "db-size": str(max((s.db_size for s in self.statuses), default=0)),
+            "db-in-use": str(max((s.db_in_use for s in self.statuses), default=0)),
+            "quota": str(self.quota),
+            "disk-free": "" if self.free is None else str(self.free),
+            "alarms": self._alarm_list(),
+            "consistency": self.consistency,
+        }
+        statuses = {s.endpoint: s for s in self.statuses}
+        for endpoint, label in zip(self.endpoints, self._labels(), strict=True):
+            found[f"endpoint.{label}.url"] = endpoint.endpoint
+            found[f"endpoint.{label}.health"] = "healthy" if endpoint.healthy else endpoint.reason
+            if endpoint.healthy:
+                found[f"endpoint.{label}.latency-ms"] = f"{endpoint.latency * 1000:.1f}"
+            if status := statuses.get(endpoint.endpoint):
+                found[f"endpoint.{label}.version"] = status.version
+                if status.storage_version:
+                    found[f"endpoint.{label}.storage-version"] = status.storage_version
+        for name, days in self.certificate_days.items():
+            found[f"certificate-days.{name}"] = str(days)
+        if advice := versions.advice(self.version):
+            found["version-advice"] = advice
+        if self.cause:
+            found["problem"] = self.cause
+        return found | dict(self.extra)
+
+    def _alarm_list(self) -> str:
+        if self.alarms is None:
+            return "unknown"
+        return ",".join(f"{a.kind}:{self.name(a.member_id)}" for a in self.alarms) or "none"
+
+
+def look(
+    online: Client,
+    quota: int = 0,
+    certificate_days: Mapping[str, int] | None = None,
+    extra: Mapping[str, str] | None = None,
+    free: int | None = None,
+) -> Health:
+    """Look at the whole cluster; what cannot be had is said in the result, nothing is raised.
+
+    Args:
+        online: a client of the cluster.
+        quota: configured bytes.
+        certificate_days: days left by certificate.
+        extra: further facts to show.
+        free: bytes free on the disk of this unit's data, None unknown.
+    """
+    problem, cluster_id = "", None
+    members: tuple[Member, ...] = ()
+    comparison = None
+    try:
+        membership = online.observe()
+        members, cluster_id = membership.members, membership.cluster_id
+        comparison = _compare(online, membership)
+    except errors.EtcdError as error:
+        problem = str(error)
+        try:
+            membership = online.members(linearizable=False)
+            members, cluster_id = membership.members, membership.cluster_id
+        except errors.EtcdError:
+            pass
+    urls = tuple(m.client_urls[0] for m in members if m.client_urls) or online.endpoints
+    probes = online.statuses(urls)
+    quorum = not problem
+    alarms: tuple[Alarm, ...] | None = None
+    try:
+        alarms = online.alarms()
+    except errors.EtcdError as error:
+        problem = problem or str(error)
+    version = ""
+    with contextlib.suppress(errors.EtcdError):
+        version = online.cluster_version()
+    statuses = tuple(p.status for p in probes if p.status)
+    leaders = {s.leader for s in statuses if s.leader}
+    clusters = {s.cluster_id for s in statuses}
+    if len(clusters) > 1:
+        problem = "the endpoints are of different clusters"
+    reported = fault_reports.read(fault_reports.DATA)
+    own = next((m for m in members if m.id == reported.member_id), None)
+    if own is not None and not (comparison and (comparison.conflicts or comparison.hashes)):
+        problem = problem or f"the last comparison of hashes found that {own.name} differs"
+    stalled = {m.id for m in members if m.stalled}
+    diverged = comparison.diverged if comparison else frozenset[int]()
+    return Health(
+        members=members,
+        cluster_id=cluster_id,
+        leader=leaders.pop() if len(leaders) == 1 else None,
+        endpoints=tuple(_endpoint_health(online, p, stalled, diverged) for p in probes),
+        statuses=statuses,
+        alarms=alarms,
+        quota=quota,
+        free=free,
+        certificate_days=dict(certificate_days or {}),
+        cluster_version=version,
+        problem=problem,
+        extra=dict(extra or {}),
+        quorum=quorum,
+        comparison=comparison,
+    )
+
+
+def _compare(online: Client, membership: responses.Membership) -> Comparison | None:
+    """Return the comparison of revisions, extended by hashes if the database is small."""
+    base = membership.comparison
+    if base is None or len(base.voters) < 2 or any(m.size > HASH_LIMIT for m in base.voters):
+        return base
+    return consistency.compare_hashes(online, base, membership.leader)
+
+
+def _endpoint_health(
+    online: Client, probe: responses.Probe, stalled: set[int], diverged: frozenset[int]
+) -> EndpointHealth:
+    status = probe.status
+    if status is None:
+        return EndpointHealth(probe.endpoint, False, 0.0, probe.error)
+    if status.learner:
+        healthy = bool(status.leader)
+        return EndpointHealth(
+            probe.endpoint, healthy, status.latency, "" if healthy else "it knows no leader"
+        )
+    sample = None
+    if status.member_id in stalled:
+        sample = stall.take_sample(online, probe.endpoint, status)
+    try:
+        latency = online.health(probe.endpoint)
+    except errors.EtcdError as error:
+        reason = _diagnose(online, probe.endpoint, sample) if sample else str(error)
+        return EndpointHealth(probe.endpoint, False, 0.0, reason)
+    if status.member_id in diverged:
+        reason = "its data differs from the majority's"
+        return EndpointHealth(probe.endpoint, False, latency, reason)
+    if status.errors:
+        return EndpointHealth(probe.endpoint, False, latency, ", ".join(status.errors))
+    return EndpointHealth(probe.endpoint, True, latency)
+
+
+def _diagnose(online: Client, endpoint: str, older: stall.Sample) -> str:
+    """Return why a member has served no read since the sample was taken."""
+    (probe,) = online.statuses([endpoint])
+    newer = stall.take_sample(online, endpoint, probe.status)
+    return f"it serves no reads: {_STALLS[stall.diagnose(older, newer, newer.at - older.at)]}"
+
+
+def _certificate(name: str) -> str:
+    """What `peer` or `peer-authority` is called."""
+    of, _, authority = name.partition("-")
+    return f"{of} certificate's authority" if authority else f"{of} certificate"
+
+
+def _numbers(version: str) -> tuple[int, ...]:
+    return tuple(int(part) for part in version.split("-")[0].split(".") if part.isdigit())

@@ -1,0 +1,90 @@
+"""Manual membership changes, with the same safety checks as the charm's own policy."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import errors
+from cluster.analysis import queries
+from cluster.model.view import Member, Unit
+from etcd.client.api import Client
+from values import members as values_members
+from values.invalid import InvalidValueError, quote
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+
+class OperatorError(errors.EtcdError):
+    """The operator's request was rejected. The message says why, and what to do."""
+
+
+def find(members: Sequence[Member], which: str) -> Member:
+    """Return the member that a member name, a unit name or an ID refers to.
+
+    Raises:
+        OperatorError: no member fits, or several do.
+    """
+    try:
+        found = values_members.parse(which, {member.id: member.name for member in members})
+    except InvalidValueError as error:
+        raise OperatorError(f"Cannot find the member {quote(which)}. {error}") from error
+    return next(member for member in members if member.id == found)
+
+
+def remove(online: Client, which: str, units: Iterable[Unit]) -> Member:
+    """Remove a member, unless it belongs to a unit or the others would lose quorum.
+
+    Args:
+        online: a client of the cluster.
+        which: the member, in any form that `find` accepts.
+        units: the application's units.
+
+    Raises:
+        OperatorError: the member does not exist, belongs to a unit, or is needed for quorum.
+        errors.EtcdError: etcd rejected the request, or did not respond.
+    """
+    members = online.observe().members
+    member = find(members, which)
+    unit = next((u for u in units if u.alive and queries.is_member_of(member, u)), None)
+    if unit is not None:
+        raise OperatorError(
+            f"{which} was not removed. It belongs to the unit {unit.name}, which would rejoin. "
+            f"Run `juju remove-unit {unit.name}` instead"
+        )
+    left = [m for m in members if not m.learner and m.id != member.id]
+    healthy = sum(m.healthy for m in left)
+    needed = len(left) // 2 + 1
+    if not member.learner and healthy < needed:
+        raise OperatorError(
+            f"{member.name or which} was not removed. Quorum would need {needed} healthy voting "
+            f"members, and only {healthy} would remain. Bring an unhealthy member back first"
+        )
+    online.remove(member.id)
+    return member
+
+
+def move_leader(online: Client, which: str = "") -> Member:
+    """Transfer raft leadership to a member, by default the most up-to-date other voter.
+
+    Raises:
+        OperatorError: the member does not exist, or cannot become leader.
+        errors.EtcdError: etcd rejected the request, or did not respond.
+    """
+    members = online.observe().members
+    leader = online.leader()
+    able = [m for m in members if not m.learner and m.healthy and m.id != leader]
+    if which:
+        chosen = find(members, which)
+        if chosen.id == leader:
+            return chosen
+        if chosen not in able:
+            raise OperatorError(
+                f"{which} cannot become leader, because it is a learner or is not responding"
+            )
+    elif able:
+        chosen = max(able, key=lambda m: m.raft_index)
+    else:
+        raise OperatorError("Leadership was not moved. No other voting member is healthy")
+    online.move_leader(chosen.id)
+    return chosen

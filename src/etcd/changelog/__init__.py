@@ -1,0 +1,1 @@
+"""Records etcd's changes, and replays them onto a snapshot."""

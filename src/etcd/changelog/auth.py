@@ -1,0 +1,101 @@
+"""The state of etcd's authentication, and how to enable it in a snapshot file.
+
+Users, roles and the enabled flag are not part of the key space: changing them creates no revision
+and no watch event. etcd counts changes of users and roles in a separate *auth revision*.
+`auth disable` increments that counter, but `auth enable` does not. The pair of counter and flag
+therefore identifies a state, and it only ever grows.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from etcd import protowire
+from etcd.client.api import Client
+from etcd.storage import bbolt, bbolt_writer
+
+if TYPE_CHECKING:
+    import pathlib
+
+
+NO_USERS = 1
+"""The auth revision of a cluster in which no user or role was ever created."""
+_ROOT = b"root"
+_NAME, _ROLES, _OPTIONS = 1, 3, 4  # fields of authpb.User
+_NO_PASSWORD = b"\x08\x01"  # authpb.UserAddOptions with no_password = true
+
+
+class AuthState(NamedTuple):
+    """A state of authentication. Within one cluster, a later state compares greater.
+
+    Attributes:
+        revision: the auth revision, 0 if unknown.
+        enabled: whether authentication is enabled.
+    """
+
+    revision: int
+    enabled: bool
+
+
+def read_state(file: bbolt.File) -> AuthState:
+    """Return the state stored in a database file."""
+    enabled = file.get(file.bucket(b"auth"), b"authEnabled") == b"\x01"
+    return AuthState(bbolt.auth_revision(file), enabled)
+
+
+def differs(client: Client, state: AuthState) -> bool:
+    """Return whether a running cluster has left the given state.
+
+    Users and roles are compared only while authentication is enabled. They have no effect
+    otherwise, and reading the auth revision would load gRPC into the keeper.
+
+    Raises:
+        errors.EtcdError: etcd does not respond.
+    """
+    if client.auth_enabled() != state.enabled:
+        return True
+    if not state.enabled:
+        return False
+    return (client.auth_revision() or client.auth_revision_of_metrics()) > state.revision
+
+
+def enable(path: pathlib.Path) -> None:
+    """Enable authentication in a snapshot, in place. Do nothing if it is already enabled.
+
+    etcd requires a user `root` with the role `root`. If the user is missing, it is created without
+    a password, so that only a client certificate with the common name `root` can act as it.
+
+    Args:
+        path: a private copy of a snapshot. Discard it if this function fails.
+
+    Raises:
+        ValueError: the file is not a valid etcd database.
+        OSError: the file cannot be read or written.
+    """
+    with bbolt.File(path) as file:
+        if read_state(file).enabled:
+            return
+    with bbolt_writer.opened(path) as change:
+        settings = dict(change.file.items(change.file.bucket(b"auth")))
+        users = dict(change.file.items(change.file.bucket(b"authUsers")))
+        root = users.get(_ROOT) or _field(_NAME, _ROOT) + _field(_OPTIONS, _NO_PASSWORD)
+        change.replace(b"auth", sorted({**settings, b"authEnabled": b"\x01"}.items()))
+        change.replace(b"authUsers", sorted({**users, _ROOT: _with_root_role(root)}.items()))
+    bbolt_writer.check(path)
+    bbolt_writer.seal(path)
+
+
+def _with_root_role(user: bytes) -> bytes:
+    """Return a serialized user with the role `root`. etcd needs the roles in sorted order."""
+    roles = {*protowire.chunks(user, _ROLES), _ROOT}
+    fields = [(_ROLES, role) for role in sorted(roles)]
+    fields += [
+        (number, bytes(value))
+        for number, value in protowire.walk(user)
+        if number != _ROLES and not isinstance(value, int)
+    ]
+    return b"".join(_field(*field) for field in sorted(fields, key=lambda field: field[0]))
+
+
+def _field(number: int, value: bytes) -> bytes:
+    return protowire.encoded(number << 3 | 2) + protowire.encoded(len(value)) + value

@@ -1,0 +1,1 @@
+"""Detects members that are stalled or whose data has diverged."""

@@ -1,0 +1,94 @@
+"""The result of comparing the members' data, and which members it shows to be wrong."""
+
+from __future__ import annotations
+
+import dataclasses
+import itertools
+from typing import TYPE_CHECKING, Protocol
+
+import frozen
+from cluster.analysis import queries, wording
+from cluster.model.view import Member
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+
+Pair = frozenset[int]
+"""Two member IDs."""
+
+
+class Hash(Protocol):
+    """A member's response to HashKV."""
+
+    @property
+    def hash(self) -> int:
+        """The hash of its keys."""
+        ...
+
+    @property
+    def revision(self) -> int:
+        """The last revision that the hash covers."""
+        ...
+
+    @property
+    def compact_revision(self) -> int:
+        """The revision of its last compaction."""
+        ...
+
+
+@frozen.dataclass
+class Comparison:
+    """The result of comparing the voters.
+
+    Attributes:
+        voters: all voters, including those that did not respond.
+        revisions: the last revision returned by each member that served a read, by member ID.
+        conflicts: pairs of member IDs whose data is known to differ.
+        hashes: the hashes that were obtained, by member ID.
+    """
+
+    voters: tuple[Member, ...]
+    revisions: Mapping[int, int]
+    conflicts: frozenset[Pair] = frozenset()
+    hashes: Mapping[int, Hash] = dataclasses.field(default_factory=dict[int, Hash])
+
+    @property
+    def quorum(self) -> int:
+        """The number of voters that form a majority."""
+        return queries.quorum(len(self.voters))
+
+    @property
+    def diverged(self) -> frozenset[int]:
+        """IDs of the members that differ from a majority whose members agree with each other."""
+        return frozenset(m.id for m in self.voters if self._is_outvoted(m.id))
+
+    @property
+    def disputed(self) -> bool:
+        """Whether members differ and no majority shows which of them is wrong."""
+        return bool(self.conflicts) and not self.diverged
+
+    def _is_outvoted(self, member_id: int) -> bool:
+        opponents = [m.id for m in self.voters if Pair((m.id, member_id)) in self.conflicts]
+        return any(
+            not any(Pair(pair) in self.conflicts for pair in itertools.combinations(group, 2))
+            for group in itertools.combinations(opponents, self.quorum)
+        )
+
+    def hash_confirmed(self, member_id: int) -> bool:
+        """Return whether a majority of the voters has the same hash as this member."""
+        own = self.hashes.get(member_id)
+        return own is not None and list(self.hashes.values()).count(own) >= self.quorum
+
+    def describe(self) -> str:
+        """Return each voter's hash, or its revision if it was not hashed."""
+        parts: list[str] = []
+        for member in self.voters:
+            name = wording.name_of(member)
+            if found := self.hashes.get(member.id):
+                parts.append(f"{name} has hash {found.hash:08x} at revision {found.revision}")
+            elif member.id in self.revisions:
+                parts.append(f"{name} is at revision {self.revisions[member.id]}")
+            else:
+                parts.append(f"{name} did not respond")
+        return ", ".join(parts)

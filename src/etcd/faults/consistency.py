@@ -1,0 +1,172 @@
+"""Find members whose data differs from that of the others.
+
+Two checks are available. Both are valid while clients write.
+
+Revisions: every member applies the same raft log, so a linearizable read on any member returns a
+revision at least as high as that of every read that completed earlier. A member that returns a
+lower one has reached the same raft index with different data. This costs one read per member.
+
+Hashes: members that hold the same data return the same HashKV for a revision. This also finds
+damaged values, but each member has to read its whole database and applies no writes meanwhile.
+"""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import dataclasses
+import itertools
+from typing import TYPE_CHECKING
+
+import errors
+from cluster.analysis import queries
+from cluster.model.view import Member
+from etcd.client import maintenance, responses
+from etcd.faults.comparison import Comparison, Hash, Pair
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+
+_EXTRA_ROUNDS = 3  # of reads, after a round that showed a conflict
+_HASH_TIMEOUT = 60.0  # seconds, in addition to the time to read the database
+
+
+class DivergedError(errors.EtcdError):
+    """Members hold different data, and no member can be trusted as a source."""
+
+
+def compare_revisions(
+    online: maintenance.Maintenance,
+    voters: tuple[Member, ...],
+    endpoints: Mapping[int, str],
+    timeout: float,
+) -> Comparison:
+    """Read from the voters in rounds, and record where a revision goes backwards.
+
+    Args:
+        online: a client of the cluster.
+        voters: all voters.
+        endpoints: the URL of each voter to read from, by member ID.
+        timeout: seconds for each round.
+    """
+    revisions = online.read_revisions(endpoints, timeout)
+    if len(set(revisions.values())) < 2:
+        return Comparison(voters, revisions)
+    seen: collections.Counter[Pair] = collections.Counter()
+    for _ in range(1 + _EXTRA_ROUNDS):
+        earlier = revisions
+        revisions = online.read_revisions({id_: endpoints[id_] for id_ in earlier}, timeout)
+        seen.update(
+            {
+                Pair((one, other))
+                for one, other in itertools.permutations(revisions, 2)
+                if revisions[one] < earlier[other]
+            }
+        )
+        if not seen:
+            break
+    # A conflict must repeat: some etcd releases can serve one stale read after a process pause.
+    return Comparison(voters, revisions, frozenset(pair for pair in seen if seen[pair] > 1))
+
+
+def compare_hashes(
+    online: maintenance.Maintenance, base: Comparison, leader: int, subject: int | None = None
+) -> Comparison:
+    """Return `base` extended by a comparison of hashes.
+
+    A difference counts only if a second pass shows it too, because a hash can depend on how far a
+    running compaction has got.
+
+    Args:
+        online: a client of the cluster.
+        base: the comparison of revisions, with the members' versions and sizes.
+        leader: the raft leader's member ID. It is hashed last.
+        subject: stop as soon as a majority agrees with this member. None hashes all members.
+    """
+    first = _hash_members(online, base, leader, subject)
+    conflicts = _hash_conflicts(first)
+    if not conflicts:
+        return first
+    second = _hash_members(online, base, leader, subject)
+    confirmed = conflicts & _hash_conflicts(second)
+    return dataclasses.replace(second, conflicts=base.conflicts | confirmed)
+
+
+def _hash_members(
+    online: maintenance.Maintenance, base: Comparison, leader: int, subject: int | None
+) -> Comparison:
+    members = [m for m in base.voters if m.id in base.revisions and m.id not in base.diverged]
+    members.sort(key=lambda m: (m.id != subject, m.id == leader))
+    revision = min((base.revisions[m.id] for m in members), default=0)
+    result = base
+    for member, found in _hash_in_turn(online, members, revision):
+        result = dataclasses.replace(result, hashes={**result.hashes, member.id: found})
+        if subject is not None and result.hash_confirmed(subject):
+            break
+    return result
+
+
+def _hash_conflicts(comparison: Comparison) -> frozenset[Pair]:
+    """Return the pairs whose hashes differ although they are comparable.
+
+    Hashes are comparable for the same compaction and the same etcd version. Patch releases have
+    changed which deleted keys a hash covers.
+    """
+    versions = {member.id: member.version for member in comparison.voters}
+    return frozenset(
+        Pair((one, other))
+        for (one, a), (other, b) in itertools.combinations(comparison.hashes.items(), 2)
+        if versions[one] == versions[other] and _contradict(a, b)
+    )
+
+
+def _contradict(a: Hash, b: Hash) -> bool:
+    return a.compact_revision == b.compact_revision and a.hash != b.hash
+
+
+def _hash_in_turn(
+    online: maintenance.Maintenance, members: list[Member], revision: int
+) -> Iterator[tuple[Member, responses.HashKV]]:
+    """Hash one member at a time. Skip members that fail or have compacted the revision."""
+    for member in members:
+        with contextlib.suppress(errors.EtcdError):
+            yield (
+                member,
+                online.hash_kv(member.client_urls[0], revision, hash_timeout(member.size)),
+            )
+
+
+def hash_timeout(size: int) -> float:
+    """Return the seconds that a member on a slow disk may need to hash `size` bytes."""
+    return _HASH_TIMEOUT + size / queries.READ
+
+
+def majority_hash(
+    online: maintenance.Maintenance, membership: responses.Membership, local: str, revision: int
+) -> responses.HashKV | None:
+    """Return the hash that a backup at `revision` must have, or None if no member can provide it.
+
+    Members are hashed until a majority agrees, so that a diverged member cannot vouch for its own
+    backup. If they differ without a majority, the result contradicts the local member's hash.
+
+    Args:
+        online: a client of the cluster.
+        membership: the result of `Client.observe`.
+        local: the endpoint of this unit's member. Only members of its etcd version are hashed,
+            because the backup is opened with that version.
+        revision: the backup's revision.
+
+    Raises:
+        errors.EtcdError: this unit's member does not respond.
+    """
+    here = online.status(local)
+    voters = [m for m in membership.members if not m.learner]
+    usable = [m for m in voters if m.healthy and not m.diverged and m.version == here.version]
+    usable.sort(key=lambda m: (m.id != here.member_id, m.id == membership.leader))
+    hashes: list[responses.HashKV] = []
+    for _, found in _hash_in_turn(online, usable, revision):
+        hashes.append(found)
+        if hashes.count(found) >= queries.quorum(len(voters)):
+            return found
+    return next((h for h in hashes if _contradict(h, hashes[0])), hashes[0] if hashes else None)

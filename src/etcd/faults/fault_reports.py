@@ -1,0 +1,79 @@
+"""The files in which the keeper reports a fault of this unit's member to hooks and actions."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from typing import TYPE_CHECKING
+
+import errors
+import frozen
+from cluster.model.view import Fault
+from etcd.faults import stall
+from etcd.server import service
+from machine import codec, files, processes
+
+if TYPE_CHECKING:
+    import pathlib
+
+STALL = files.MEMORY / "stall.json"
+"""Exists while the member serves no reads. The keeper rewrites it every few seconds."""
+DATA = files.MEMORY / "divergence.json"
+"""Exists while the member's data differs from that of other members."""
+_FRESH = 30.0  # seconds for which a report of a stall is valid
+
+
+@frozen.dataclass
+class Report:
+    """A fault of this unit's member.
+
+    Attributes:
+        fault: what is wrong.
+        member_id: the member whose data differs. A member that replaces it has another ID.
+        pid: the etcd process that is stalled.
+        at: when the stall was last seen, in monotonic seconds.
+    """
+
+    fault: Fault = Fault.NONE
+    member_id: int = 0
+    pid: int = 0
+    at: float = 0.0
+
+
+_REPORT = codec.Codec(Report)
+
+
+def read(path: pathlib.Path) -> Report:
+    """Return the report in a file, or a report of no fault if there is none."""
+    return _REPORT.read_file(path) if path.exists() else Report()
+
+
+def write(path: pathlib.Path, report: Report) -> None:
+    """Store a report, or remove the file if there is no fault."""
+    if report.fault is Fault.NONE:
+        path.unlink(missing_ok=True)
+    else:
+        files.write(path, _REPORT.to_json(report))
+
+
+def ready_pid() -> int:
+    """Return the PID of etcd if systemd knows that it has finished starting, otherwise 0."""
+    command = ["systemctl", "show", service.UNIT, "--property=ActiveState,MainPID"]
+    with contextlib.suppress(errors.ToolError, KeyError, ValueError):
+        shown = dict(line.split("=", 1) for line in processes.checked(command).split())
+        return int(shown["MainPID"]) if shown["ActiveState"] == "active" else 0
+    return 0
+
+
+def current_stall() -> Fault:
+    """Return why the running etcd process serves no reads, or NONE if no stall is reported."""
+    report = read(STALL)
+    if report.fault is Fault.NONE or time.monotonic() - report.at > _FRESH:
+        return Fault.NONE
+    if report.pid != ready_pid():
+        return Fault.NONE
+
+    # The keeper's sandbox hides etcd's threads, so this part of the diagnosis is made here.
+    if report.fault is Fault.HUNG and stall.waits_for_disk(report.pid):
+        return Fault.SLOW_DISK
+    return report.fault

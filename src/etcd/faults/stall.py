@@ -1,0 +1,120 @@
+"""Diagnose a member that runs but serves no linearizable read.
+
+A restart helps only a member that is hung. It harms one that waits for its disk, catches up,
+receives a snapshot or is being defragmented. Samples of its progress and metrics tell them apart.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import pathlib
+import re
+import time
+
+import errors
+import frozen
+from cluster.analysis import queries
+from cluster.model.view import Fault
+from etcd.client import maintenance, responses
+
+_SLOW_SYNC = 0.1  # seconds per sync, on average; etcd's guidance is 0.01
+_TASK_TIMEOUT = 600.0  # seconds for a long task, in addition to the time to read the database
+_SYNCS = ("etcd_disk_wal_fsync_duration_seconds", "etcd_disk_backend_commit_duration_seconds")
+_RECEIVING = "etcd_network_snapshot_receive_inflights_total"
+_TASKS = ("etcd_disk_defrag_inflight", "etcd_server_snapshot_apply_in_progress_total")
+_HASH_LABEL = 'grpc_method="Hash'
+
+
+@frozen.dataclass
+class Sample:
+    """A stalled member at one instant.
+
+    Attributes:
+        at: monotonic seconds.
+        applied: its applied raft index, or 0 if it did not report its status.
+        size: bytes of its database, or 0 likewise.
+        syncs: total seconds and count of WAL syncs, and of database commits. Empty if the member
+            did not serve its metrics.
+        receiving: it is receiving a snapshot from the raft leader.
+        working: it is defragmenting, hashing or installing a snapshot.
+    """
+
+    at: float
+    applied: int = 0
+    size: int = 0
+    syncs: tuple[tuple[float, float], ...] = ()
+    receiving: bool = False
+    working: bool = False
+
+
+def take_sample(
+    online: maintenance.Maintenance, endpoint: str, status: responses.EndpointStatus | None
+) -> Sample:
+    """Return a sample of the member at `endpoint`, with as much as it still reports."""
+    applied, size = (status.raft_applied, status.db_size) if status else (0, 0)
+    try:
+        page = online.metrics(endpoint)
+    except errors.EtcdError:
+        return Sample(time.monotonic(), applied, size)
+    hashing = _total(page, "grpc_server_started_total", _HASH_LABEL) > _total(
+        page, "grpc_server_handled_total", _HASH_LABEL
+    )
+    return Sample(
+        time.monotonic(),
+        applied,
+        size,
+        tuple((_total(page, f"{name}_sum"), _total(page, f"{name}_count")) for name in _SYNCS),
+        receiving=_total(page, _RECEIVING) > 0,
+        working=hashing or any(_total(page, name) > 0 for name in _TASKS),
+    )
+
+
+def _total(page: str, metric: str, label: str = "") -> float:
+    """Return the sum of a metric's series whose labels contain `label`."""
+    series = re.findall(rf"^{metric}(\{{[^}}\n]*\}})? (\d+(?:\.\d+)?(?:e[+-]?\d+)?)$", page, re.M)
+    return sum(float(value) for labels, value in series if label in labels)
+
+
+def diagnose(older: Sample, newer: Sample, stalled_for: float) -> Fault:
+    """Return why a member served no read between two samples.
+
+    Args:
+        older: an earlier sample of the same stall.
+        newer: the latest sample.
+        stalled_for: seconds since the stall began. A long task that never ends counts as hung.
+    """
+    if newer.receiving:
+        return Fault.BUSY
+    if newer.working and stalled_for < _TASK_TIMEOUT + newer.size / queries.READ:
+        return Fault.BUSY
+    for (seconds_before, count_before), (seconds, count) in zip(
+        older.syncs, newer.syncs, strict=False
+    ):
+        spent, syncs = seconds - seconds_before, count - count_before
+        if syncs > 0 and spent / syncs >= _SLOW_SYNC and spent >= (newer.at - older.at) / 2:
+            return Fault.SLOW_DISK
+    return Fault.BUSY if 0 < older.applied < newer.applied else Fault.HUNG
+
+
+def waits_for_disk(pid: int) -> bool:
+    """Return whether a thread of the process stays in uninterruptible sleep.
+
+    etcd's metrics count a sync only when it has finished, so they miss a disk that has stopped.
+    """
+    waiting = _threads_in_disk_wait(pid)
+    for _ in range(4):
+        if not waiting:
+            break
+        time.sleep(0.05)
+        waiting &= _threads_in_disk_wait(pid)
+    return bool(waiting)
+
+
+def _threads_in_disk_wait(pid: int) -> set[str]:
+    found: set[str] = set()
+    with contextlib.suppress(OSError):
+        for thread in pathlib.Path(f"/proc/{pid}/task").iterdir():
+            with contextlib.suppress(OSError):
+                if (thread / "stat").read_text().rpartition(") ")[2].startswith("D"):
+                    found.add(thread.name)
+    return found

@@ -1,0 +1,1 @@
+"""Operations on snapshots and on the data of a stopped member."""

@@ -1,0 +1,114 @@
+"""A snapshot of data whose etcd does not run."""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+import time
+from typing import TYPE_CHECKING
+
+import errors
+from etcd.client.api import Client
+from etcd.datadir import inspection
+from etcd.offline import integrity, snapshot
+from etcd.offline.snapshot import SnapshotInfo
+from etcd.server import temporary
+from etcd.server.temporary import ScratchError
+from etcd.storage import wal
+from machine import files
+
+if TYPE_CHECKING:
+    import pathlib
+    from collections.abc import Generator
+
+
+def salvage(
+    data_dir: pathlib.Path,
+    workdir: pathlib.Path,
+    timeout: float = 600.0,
+    *,
+    allow_damaged_log: bool = False,
+) -> SnapshotInfo:
+    """Make a snapshot of a stopped member's data, its log included; the original is only read.
+
+    A copy is started as a cluster of one on loopback, over TLS with certificates that live as
+    long as it, and asked for a snapshot. Nothing that the survivor acknowledged, or knew from
+    the leader, is left out (`wal.commit_tail`).
+
+    Args:
+        data_dir: a survivor's `--data-dir`; no etcd runs on it.
+        workdir: where to work; the snapshot is `salvage.db` in it. Needs room for two copies.
+        timeout: seconds for the copy to come up, beside reading its database, and for the snapshot
+            beside reading and writing it.
+        allow_damaged_log: if the write-ahead log is damaged or missing, use the database file
+            alone. That loses the writes which had reached only the log.
+
+    Raises:
+        errors.EtcdError: the data cannot be started from.
+    """
+    if allow_damaged_log and inspection.database_size(data_dir) and integrity.log_broken(data_dir):
+        return _copy_database(data_dir, workdir)
+    if not inspection.has_data(data_dir):
+        raise errors.DataError(f"there is no etcd data in {data_dir} to recover from")
+    workdir.mkdir(mode=0o700, parents=True, exist_ok=True)
+    folder = workdir / "scratch"
+    if folder.exists():
+        shutil.rmtree(folder)
+    size = sum(p.stat().st_size for p in data_dir.rglob("*") if p.is_file())
+    snapshot.refuse_full(workdir, 2 * size)
+    target, timeout = workdir / "salvage.db", timeout + 2 * size / snapshot.SLOW_DISK
+    try:
+        folder.mkdir(mode=0o700)
+        place = folder / "etcd"
+        place.mkdir()
+        files.copy_tree(data_dir, place / "data")
+        try:
+            wal.commit_tail(place / "data")
+        except ValueError as error:
+            raise errors.DataError(f"{data_dir} cannot be recovered from: {error}") from error
+        with _alone(place, timeout) as online:
+            online.snapshot(target, timeout=timeout)
+    finally:
+        shutil.rmtree(folder, ignore_errors=True)
+    return snapshot.verify(target)
+
+
+def _copy_database(data_dir: pathlib.Path, workdir: pathlib.Path) -> SnapshotInfo:
+    """Copy a member's database file to `salvage.db` and verify every page of the copy."""
+    workdir.mkdir(mode=0o700, parents=True, exist_ok=True)
+    snapshot.refuse_full(workdir, 2 * inspection.database_size(data_dir))
+    folder, target = workdir / "scratch", workdir / "salvage.db"
+    files.remove(folder)
+    try:
+        # The etcd user controls everything below data_dir, so no link there is followed.
+        with files.folder(data_dir) as top, files.folder("member", top) as member:
+            files.copy_tree("snap", folder, source_fd=member)
+        (folder / "db").replace(target)
+        return snapshot.verify(target, allow_missing_hash=True)
+    except (errors.SnapshotError, OSError) as error:
+        target.unlink(missing_ok=True)
+        raise errors.DataError(
+            f"The write-ahead log in {data_dir} is damaged, and its database file cannot be used "
+            f"either: {error}. The data is unchanged. Recover from another unit, or restore a "
+            "backup"
+        ) from error
+    finally:
+        files.remove(folder)
+
+
+@contextlib.contextmanager
+def _alone(folder: pathlib.Path, timeout: float) -> Generator[Client]:
+    """A running etcd on `folder/data`, forced to be a cluster of one, and a client of it."""
+    until = time.monotonic() + timeout
+
+    def in_time() -> None:
+        if time.monotonic() > until:
+            raise errors.DataError(f"the copied data did not come up within {timeout:.0f} s")
+
+    config = temporary.config("salvage", folder)
+    try:
+        with temporary.on_copy(config) as member, member.client() as online:
+            member.await_healthy(online, in_time)
+            yield online
+    except ScratchError as error:
+        raise errors.DataError(f"the data cannot be recovered from: {error}") from error

@@ -1,0 +1,1 @@
+"""Configures and controls the etcd process."""

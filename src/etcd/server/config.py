@@ -1,0 +1,281 @@
+"""Renders and writes etcd's configuration files, and reads values back from them."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import enum
+import functools
+import hashlib
+import pathlib
+import re
+from typing import Any
+
+import errors
+import frozen
+from machine import files
+from tls import pem_files
+
+CONFIG = pathlib.Path("/etc/etcd/etcd.conf.yaml")
+CLOSED_CONFIG = pathlib.Path("/etc/etcd/etcd-closed.conf.yaml")
+GATEWAY = "gateway"
+"""Directory of the JSON gateway's client certificate. Its `ca.pem` holds the client CAs."""
+OWN_GATEWAY = (3, 5, 0)
+"""The first version whose gateway can have its own certificate instead of the server's."""
+CLOSED_TLS = "founder"
+"""Directory of the admin certificate that etcd trusts while client access is blocked."""
+TLS = pathlib.Path("/etc/etcd/tls")
+REVOKED = TLS / "revoked.crl"
+"""The CRL. etcd reads it at every handshake, so it must exist once it is configured."""
+LISTENING = pathlib.Path("/run/etcd/listening")
+TEMPLATES = pathlib.Path(__file__).resolve().parents[2] / "templates"
+CIPHERS = tuple(
+    f"TLS_ECDHE_{key}_WITH_AES_{cipher}"
+    for key in ("ECDSA", "RSA")
+    for cipher in ("128_GCM_SHA256", "256_GCM_SHA384")
+)
+"""The TLS 1.2 cipher suites, under names that etcd 3.4 to 3.7 all accept."""
+OPENSSL_CIPHERS = "ECDHE+AESGCM"
+"""The same cipher suites for the charm's own servers."""
+TLS_1_2 = "TLS1.2"
+TLS_1_3_FROM = {(3, 4): (3, 4, 25), (3, 5): (3, 5, 8)}
+"""The first release of 3.4 and of 3.5 that has `tls-min-version`. Later versions all have it."""
+GiB = 1024**3
+
+
+class Initial(enum.Enum):
+    """`initial-cluster-state`: whether a member without data bootstraps or joins."""
+
+    NEW = "new"
+    EXISTING = "existing"
+
+
+def tls_files(name: str, root: pathlib.Path | None = None) -> pem_files.TLSFiles:
+    """Return the paths in one of this unit's certificate directories, such as `peer`."""
+    folder = (root or TLS) / name
+    return pem_files.TLSFiles(folder / "ca.pem", folder / "cert.pem", folder / "key.pem")
+
+
+def served_tls(root: pathlib.Path | None = None) -> pem_files.TLSFiles:
+    """Return the server certificate and key, with the CAs that clients are verified against.
+
+    The CA that signed the server certificate is not necessarily trusted for clients.
+    """
+    shown = tls_files("server", root)
+    return dataclasses.replace(shown, ca=tls_files(GATEWAY, root).ca)
+
+
+@frozen.dataclass
+class Config:
+    """The values in etcd's configuration file.
+
+    Attributes:
+        name: the member name, such as `etcd-0`.
+        data_dir: etcd's `--data-dir`.
+        version: the etcd version that will read the file. Some option names depend on it.
+        listen_client_urls: where to serve clients.
+        advertise_client_urls: the URLs advertised to clients.
+        listen_peer_urls: where to serve peers.
+        advertise_peer_urls: the URLs advertised to peers.
+        server_tls: the server certificate, and the CAs that clients are verified against.
+        gateway_tls: the JSON gateway's client certificate, or None to use the server's.
+        peer_tls: the peer certificate and the peer CA.
+        token: `initial-cluster-token`.
+        initial_cluster: `etcd-0=https://...,etcd-1=https://...`; "" once data exists.
+        initial: whether a member without data bootstraps or joins.
+        heartbeat_ms: milliseconds between heartbeats.
+        election_ms: milliseconds without a heartbeat until an election, at least 5 heartbeats.
+        quota_bytes: the database size that raises the NOSPACE alarm.
+        auto_compaction_mode: `periodic` or `revision`.
+        auto_compaction_retention: hours or a duration, or a number of revisions; "0" is off.
+        snapshot_count: raft entries between two raft snapshots.
+        max_request_bytes: largest request.
+        max_txn_ops: most operations of a transaction.
+        watch_progress: seconds between progress notifications to an idle watch.
+        log_level: debug, info, warn, error.
+        tls_min_version: `TLS1.2` or `TLS1.3`, see `unknown`.
+        gateway: serve the JSON gateway.
+        compare: run the initial corruption check against the peers before serving.
+        metrics_urls: additional HTTPS URLs that serve only metrics and health.
+        revoked: the path of the CRL, or None for no CRL.
+    """
+
+    name: str
+    data_dir: pathlib.Path
+    version: tuple[int, int, int]
+    listen_client_urls: tuple[str, ...]
+    advertise_client_urls: tuple[str, ...]
+    listen_peer_urls: tuple[str, ...]
+    advertise_peer_urls: tuple[str, ...]
+    server_tls: pem_files.TLSFiles = dataclasses.field(default_factory=served_tls)
+    gateway_tls: pem_files.TLSFiles | None = None
+    peer_tls: pem_files.TLSFiles = dataclasses.field(default_factory=lambda: tls_files("peer"))
+    token: str = ""
+    initial_cluster: str = ""
+    initial: Initial = Initial.EXISTING
+    heartbeat_ms: int = 100
+    election_ms: int = 1000
+    quota_bytes: int = 8 * GiB
+    auto_compaction_mode: str = "periodic"
+    auto_compaction_retention: str = "0"
+    snapshot_count: int = 10000
+    max_request_bytes: int = 1536 * 1024
+    max_txn_ops: int = 128
+    watch_progress: int = 5
+    log_level: str = "info"
+    tls_min_version: str = TLS_1_2
+    gateway: bool = True
+    metrics_urls: tuple[str, ...] = ()
+    compare: bool = True
+    revoked: pathlib.Path | None = None
+
+    def __post_init__(self) -> None:
+        """Reject any URL that would serve plaintext."""
+        for address in (
+            *self.listen_client_urls,
+            *self.advertise_client_urls,
+            *self.listen_peer_urls,
+            *self.advertise_peer_urls,
+            *self.metrics_urls,
+        ):
+            if not address.startswith("https://"):
+                raise errors.EtcdError(f"{address} is not an https URL. etcd only serves TLS")
+
+
+def url(host: str, port: int) -> str:
+    """Return `https://host:port`, with an IPv6 address in brackets."""
+    return f"https://[{host}]:{port}" if ":" in host else f"https://{host}:{port}"
+
+
+def render(config: Config, force_new_cluster: bool = False) -> str:
+    """Return the text of the configuration file.
+
+    Args:
+        config: the values to render.
+        force_new_cluster: start a one-member cluster from existing data. Use only on a copy.
+    """
+    values = {field.name: getattr(config, field.name) for field in dataclasses.fields(config)}
+    values |= {
+        "data_dir": str(config.data_dir),
+        "initial": config.initial.value,
+        "gates": [
+            f"InitialCorruptCheck={str(config.compare).lower()}",
+            "CompactHashCheck=true",
+            "StopGRPCServiceOnDefrag=true",
+        ],
+        "ciphers": CIPHERS,
+        "own_gateway": OWN_GATEWAY,
+        "force_new_cluster": force_new_cluster,
+        "revoked": config.revoked and str(config.revoked),
+    }
+    return template("etcd.conf.yaml.j2").render(values)
+
+
+def unknown(config: Config) -> str:
+    """Return why this etcd version cannot apply the configuration, or "" if it can.
+
+    A test start would not show this, because old versions ignore unknown options in the file.
+    """
+    version = config.version
+    first = TLS_1_3_FROM.get(version[:2], TLS_1_3_FROM[3, 5])
+    if config.tls_min_version == TLS_1_2 or version >= first:
+        return ""
+    here = ".".join(map(str, version))
+    needed = ".".join(map(str, first))
+    return f"requiring {config.tls_min_version} needs etcd {needed} or later, and this is {here}"
+
+
+def ensure_config(config: Config) -> bool:
+    """Write the configuration, and its variant that blocks client access.
+
+    Returns:
+        Whether a file changed. etcd reads the files only at start-up.
+    """
+    CONFIG.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
+    wrote = files.write(CLOSED_CONFIG, render(closed_to_clients(config)), 0o644)
+    return files.write(CONFIG, render(config), 0o644) or wrote
+
+
+def digest(config: Config) -> str:
+    """Return a hash of the configuration, ignoring the options that `lasting` removes."""
+    return hashlib.sha256(lasting(render(config)).encode()).hexdigest()
+
+
+def in_place(config: Config) -> bool:
+    """Return whether the file on disk matches, ignoring the options that `lasting` removes."""
+    with contextlib.suppress(OSError):
+        return lasting(CONFIG.read_text()) == lasting(render(config))
+    return False
+
+
+def lasting(text: str) -> str:
+    """Return the text without the options that matter only at start-up.
+
+    These are the `initial-*` options and the initial corruption check.
+    """
+    lines = (x for x in text.splitlines(keepends=True) if not re.match(FOUNDING, x))
+    return "".join(re.sub(COMPARING, "", line) for line in lines)
+
+
+def closed_to_clients(config: Config) -> Config:
+    """Return a configuration that blocks clients, by trusting only the peer CA on their port.
+
+    The client port presents the peer certificate, which the JSON gateway also connects with.
+    """
+    return dataclasses.replace(config, server_tls=config.peer_tls, gateway_tls=None, gateway=True)
+
+
+_LISTEN = re.compile(r'^listen-(client|peer)-urls: "([^"\n]{1,2000})"$', re.MULTILINE)
+_PLACE = re.compile(r"https://[0-9A-Za-z.:\[\]-]{1,260}:([0-9]{1,5})")
+
+
+def listening() -> frozenset[str]:
+    """Return the URLs that the running etcd was started with. Empty if etcd is not running."""
+    return frozenset(url for urls in _places(LISTENING).values() for url in urls)
+
+
+def client_port() -> int | None:
+    """Return the client port of the running etcd, or else the port for its next start.
+
+    Return None if etcd is not configured yet.
+    """
+    urls = (_places(LISTENING) or _places(CONFIG)).get("client", ())
+    found = _PLACE.fullmatch(urls[-1]) if urls else None
+    return int(found[1]) if found else None
+
+
+def quota() -> int:
+    """Return the configured quota in bytes, or 0 if etcd is not configured yet."""
+    with contextlib.suppress(OSError):
+        found = re.search(r"^quota-backend-bytes: ([0-9]+)$", CONFIG.read_text(), re.MULTILINE)
+        return int(found[1]) if found else 0
+    return 0
+
+
+def _places(path: pathlib.Path) -> dict[str, tuple[str, ...]]:
+    """Return the listen URLs in a file. It is untrusted, as the `etcd` user may write to it."""
+    with contextlib.suppress(OSError, ValueError):
+        found = {kind: tuple(urls.split(",")) for kind, urls in _LISTEN.findall(files.read(path))}
+        if all(_PLACE.fullmatch(url) for urls in found.values() for url in urls):
+            return found
+    return {}
+
+
+@functools.cache
+def template(name: str) -> Any:
+    """Return one of the charm's templates as a `jinja2.Template`."""
+    import jinja2  # Slow to import, and most hooks render nothing.
+
+    environment = jinja2.Environment(
+        loader=jinja2.FileSystemLoader(TEMPLATES),
+        undefined=jinja2.StrictUndefined,
+        trim_blocks=True,
+        lstrip_blocks=True,
+        keep_trailing_newline=True,
+        autoescape=False,  # noqa: S701 - YAML and systemd syntax; strings go through tojson
+    )
+    return environment.get_template(name)
+
+
+FOUNDING = "^initial-"
+COMPARING = "(initial-corrupt-check: |InitialCorruptCheck=)(true|false)"

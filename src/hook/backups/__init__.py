@@ -1,0 +1,1 @@
+"""Backup configuration and restores, as seen from a hook."""

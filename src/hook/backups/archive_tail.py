@@ -1,0 +1,47 @@
+"""The step after a restore or a recovery that completes the archive of the replaced cluster."""
+
+from __future__ import annotations
+
+import logging
+import pathlib
+
+import errors
+from backup import create, keeper_files
+from backup.pitr import archive, tail
+from backup.remote.error_map import RemoteError
+from etcd.datadir import inspection
+from etcd.datadir.retained import Kept
+from keeper.archiver import outbox
+
+log = logging.getLogger(__name__)
+
+
+def archive_tail(kept: Kept, config_file: pathlib.Path = keeper_files.CONFIG) -> None:
+    """Archive the revisions that only this retained data has, if the archive is enabled.
+
+    If the remote is unreachable, the segments are left for the keeper to upload. Other errors are
+    logged and not raised, because they must not hold up the new cluster.
+
+    Args:
+        kept: this unit's data of the replaced cluster.
+        config_file: the keeper's configuration, which says where the cluster was archived.
+    """
+    try:
+        config = keeper_files.Config.read(config_file)
+    except ValueError:
+        return
+    if config.off or not config.archive_interval or kept.stamp is None:
+        return
+    if keeper_files.Status.read().foreign:  # the folder belongs to another application
+        return
+    try:
+        remote, keys = config.root(), config.seals()
+        recorded = archive.Archive(remote, config.folder, keys=keys)
+        data_dir = kept.path / inspection.ETCD
+        with create.scratch(pathlib.Path(config.workdir)) as folder:
+            if not tail.store(
+                data_dir, kept.stamp, config.catalog(remote), recorded, keys, folder
+            ):
+                outbox.Outbox(outbox.FOLDER).take_all(folder / tail.SEGMENTS)
+    except (errors.EtcdError, RemoteError, OSError) as error:
+        log.warning("the last revisions in %s were not archived: %s", kept.path, error)

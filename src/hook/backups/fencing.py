@@ -1,0 +1,77 @@
+"""What the keeper is told of its peers, and which of them serve an earlier generation."""
+
+from __future__ import annotations
+
+import logging
+from typing import TYPE_CHECKING
+
+from cluster.model import generation
+from cluster.model.view import Member
+from etcd.server import service
+from hook.context.unit import Node
+from keeper import fencing
+from keeper.fencing import Known
+from machine import files
+from tls import generation_uri
+from tls.generation_uri import Served
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+
+log = logging.getLogger(__name__)
+
+_MOST = 24  # former members that are remembered
+
+
+def tell(node: Node) -> bool:
+    """Tell the keeper which peers there are; True when that changed."""
+    before = Known.read()
+    units = {u.peer_url: u.name for u in node.peers.units() if u.peer_url}
+    members = dict(before.members) if before else {}
+    if node.seen is not None and node.seen[0].members is not None:
+        members = _others(node.seen[0].members, node.member, units)
+    former = {**(before.peers if before else {}), **units}
+    for record in (node.peers.generation(), node.peers.proposal()):
+        former |= {f.peer_url: f.unit for f in record.founders} if record else {}
+    former = {u: name for u, name in former.items() if u != node.peer_url and u not in members}
+    former = dict(list(former.items())[-_MOST:])
+    known = Known(str(service.HOME), str(node.root.path), members, former)
+    return files.write(fencing.FILE, known.to_json())
+
+
+def _others(members: Iterable[Member], own: str, units: Mapping[str, str]) -> dict[str, str]:
+    """Peer URLs of all members but this unit's, with their units."""
+    return {
+        url: generation.unit_name(m.name) if m.name else units.get(url, "a new member")
+        for m in members
+        if m.name != own
+        for url in m.peer_urls
+    }
+
+
+def beside(node: Node) -> tuple[str, ...]:
+    """Members of an earlier generation that serve beside the committed one, as far as seen."""
+    known, committed = Known.read(), node.peers.generation()
+    if known is None or committed is None:
+        return ()
+    new = Served.of(committed.number, committed.token)
+    asked = [url for url in known.peers if url not in node.unheard]
+    found = ask(node, asked)
+    node.unheard.update(url for url in asked if url not in found)
+    return tuple(
+        sorted(
+            fencing.place(known.peers, url)
+            for url, old in found.items()
+            if old.number and new.replaces(old)
+        )
+    )
+
+
+def ask(node: Node, urls: Iterable[str]) -> dict[str, Served]:
+    """What peers serve, as this unit sees it; those that do not answer are left out."""
+    try:
+        return generation_uri.ask_all(urls, node.certificates.path("peer"))
+    except OSError as error:
+        log.warning("other generations were not looked for: %s", error)
+        return {}

@@ -1,0 +1,565 @@
+"""Snapshot files: taken on request, turned into a proposal, fetched by its founders."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import datetime
+import itertools
+import math
+import os
+import pathlib
+import pwd
+import secrets
+import shutil
+import stat
+import tempfile
+import time
+import urllib.parse
+from typing import TYPE_CHECKING
+
+import errors
+import frozen
+from backup import create, keeper_files
+from backup.admin import operations
+from backup.remote.error_map import RemoteError
+from backup.restore import fetch, peer_transfer, snapshot_file, unpacker
+from cluster.analysis import queries, revision_bump
+from cluster.model import generation
+from cluster.model.generation import Detail, Founder, Generation
+from cluster.rules import restore
+from etcd.client.api import Client
+from etcd.datadir import root as data_root
+from etcd.datadir.root import Root
+from etcd.datadir.stamp import Stamp
+from etcd.offline import salvage, snapshot
+from etcd.offline.snapshot import SnapshotInfo
+from etcd.server import service
+from hook.context.unit import Node
+from hook.lifecycle import upgrade
+from machine import files, processes
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Generator
+
+
+MARGIN = 64 * 1024**2  # bytes that must stay free
+_PERSON = "ubuntu"  # whom juju scp and juju ssh log in as
+_LARGEST_REQUEST = 1536 << 10  # bytes; etcd rejects a write that would cross its quota
+_GIB = 1 << 30
+
+
+class QuotaError(errors.TargetError):
+    """The restored database would be too large for `quota-backend-bytes`."""
+
+
+@frozen.dataclass
+class VerifiedFile:
+    """A private, verified copy of the database in an operator's file or folder.
+
+    Attributes:
+        copy: where it is, and how it was packed.
+        info: what it holds.
+    """
+
+    copy: snapshot_file.Copy
+    info: SnapshotInfo
+
+
+@frozen.dataclass
+class Source:
+    """A verified snapshot on this unit, ready to be restored.
+
+    Attributes:
+        path: the file.
+        bump: how far the revision is raised, so that no watcher is fooled.
+    """
+
+    path: pathlib.Path
+    bump: int = 0
+
+
+def take(node: Node, target: str) -> SnapshotInfo:
+    """Save a snapshot of the cluster in the directory `target` on this unit.
+
+    Raises:
+        errors.EtcdError: the directory cannot be used, or no snapshot could be had.
+    """
+    return save(node.client, node.root, target)
+
+
+def save(
+    connect: Callable[[], contextlib.AbstractContextManager[Client]],
+    root: Root,
+    target: str,
+    file_name: str = "",
+) -> SnapshotInfo:
+    """Save a verified snapshot. No existing file is replaced.
+
+    Args:
+        connect: opens a connection to the cluster.
+        root: this unit's data, inside which no snapshot may be saved.
+        target: the directory; it is created if necessary.
+        file_name: by default, a name with the time. A number is added if the name is taken.
+
+    Raises:
+        errors.EtcdError: the directory cannot be used, or no snapshot could be had.
+    """
+    directory = pathlib.Path(target)
+    if not directory.is_absolute():
+        raise errors.TargetError(f"target {target!r} is not an absolute path: nothing was written")
+    _refuse_data(root, directory)
+    now = datetime.datetime.now(datetime.timezone.utc)
+    try:
+        with files.reached(directory, create=True) as there, connect() as client:
+            name = file_name or _free_name(f"etcd-{now:%Y%m%d-%H%M%S}", there)
+            need = client.status().db_size + MARGIN
+            free = files.free_bytes(files.through(there))
+            if free < need:
+                raise errors.TargetError(
+                    f"{directory} has {free >> 20} MiB free and the snapshot needs "
+                    f"{(need >> 20) + 1} MiB: nothing was written; make room or choose another "
+                    "target"
+                )
+            with _unreachable(there) as own:
+                info = _taken(client, files.through(own) / name, directory / name)
+                files.give(name, _owner(there), own)
+                kept = _reserved(name, there)
+                os.rename(name, kept, src_dir_fd=own, dst_dir_fd=there)
+            os.fsync(there)
+    except OSError as error:
+        raise errors.TargetError(
+            f"{directory} cannot be written: {error.strerror}; nothing was kept there"
+        ) from error
+    return dataclasses.replace(info, path=directory / kept)
+
+
+def _free_name(stem: str, there: int) -> str:
+    """A name that no file of an open directory has; short, because it ends in a command."""
+    taken = set(os.listdir(there))
+    names = (f"{stem}{f'-{number}' if number else ''}.db" for number in itertools.count())
+    return next(name for name in names if name not in taken)
+
+
+def _reserved(name: str, there: int) -> str:
+    """This name in an open directory, or one like it: units that share one may have the same."""
+    while True:
+        with contextlib.suppress(FileExistsError):
+            os.close(os.open(name, os.O_CREAT | os.O_EXCL, 0o600, dir_fd=there))
+            return name
+        name = _free_name(name.removesuffix(".db"), there)
+
+
+def _taken(client: Client, path: pathlib.Path, shown: pathlib.Path) -> SnapshotInfo:
+    """A verified snapshot at `path`, which is called `shown` in all that is said of it."""
+    with _called(shown, path), create.not_defragmented(wait=600.0):
+        taken = client.snapshot(path)
+        info = snapshot.verify(path, sha256=taken.sha256)
+    return dataclasses.replace(info, path=shown)
+
+
+@contextlib.contextmanager
+def _called(shown: pathlib.Path | str, path: pathlib.Path) -> Generator[None]:
+    """Errors of a file call it by the name that the operator knows."""
+    try:
+        yield
+    except errors.EtcdError as error:
+        error.args = tuple(str(each).replace(str(path), str(shown)) for each in error.args)
+        raise
+
+
+@contextlib.contextmanager
+def _unreachable(there: int) -> Generator[int]:
+    """A directory of ours in an open one, which its owner can rename and remove, but not enter."""
+    name = f".snapshot-{secrets.token_hex(8)}"
+    os.mkdir(name, 0o700, dir_fd=there)
+    with processes.ending_in_order(), files.folder(name, there) as own:
+        try:
+            yield own
+        finally:
+            for left in os.listdir(own):
+                os.unlink(left, dir_fd=own)
+            with contextlib.suppress(OSError):  # somebody moved it: it is empty
+                os.rmdir(name, dir_fd=there)
+
+
+def _refuse_data(root: Root, directory: pathlib.Path) -> None:
+    """Refuse a directory in which etcd, or the charm, moves and removes what it finds.
+
+    Raises:
+        errors.TargetError: it is in the data, or where the charm works beside that.
+    """
+    cleared = (root.path / name for name in (*data_root.WORK, upgrade.REHEARSAL))
+    for own in (root.current, root.prepared_dir, root.kept_dir, *cleared):
+        if directory.resolve().is_relative_to(own.resolve()):
+            raise errors.TargetError(
+                f"target {directory} is inside etcd's own data, {own}: nothing was changed; "
+                "choose a directory outside of it"
+            )
+
+
+def _owner(there: int) -> str | None:
+    """The person whose home an open directory is in, to whom a snapshot there is given."""
+    with contextlib.suppress(KeyError):  # no such user: root keeps the file
+        home = pathlib.Path(pwd.getpwnam(_PERSON).pw_dir)
+        return _PERSON if files.path_of(there).is_relative_to(home) else None
+    return None
+
+
+def can_be_copied(path: pathlib.Path) -> bool:
+    """Return whether `juju scp`, which runs as the user ubuntu, can read a saved snapshot."""
+    try:
+        uid = pwd.getpwnam(_PERSON).pw_uid
+        folders = [folder.stat() for folder in {*path.parents, *path.resolve().parents}]
+        owned = path.stat().st_uid == uid
+    except (KeyError, OSError):
+        return False
+    return owned and all(
+        each.st_mode & (stat.S_IXUSR if each.st_uid == uid else stat.S_IXOTH) for each in folders
+    )
+
+
+@contextlib.contextmanager
+def verified_file(
+    node: Node, path: str, *, allow_missing_hash: bool = False
+) -> Generator[VerifiedFile]:
+    """Copy or unpack the database at `path`, verify the copy, and delete it afterwards.
+
+    A copy is verified because another user may be able to change the original. Every unit compares
+    what it restores with the SHA-256 of this copy.
+
+    A database from an archive or a folder needs no hash, because a copy of `member/snap/db` never
+    has one. A single file without a hash may be a truncated snapshot, so it needs
+    `allow_missing_hash`. Every page is checked in both cases.
+
+    Raises:
+        errors.EtcdError: the file cannot be restored on this cluster.
+    """
+    folder = node.fetched / "given"
+    try:
+        copy = _copy_database(node, pathlib.Path(path), folder)
+        with _called(f"{copy.name} in {path}" if copy.name else path, copy.path):
+            info = snapshot.verify(
+                copy.path,
+                binary_version=service.version(),
+                allow_missing_hash=allow_missing_hash or copy.archived,
+                empty=upgrade.is_empty(node),
+            )
+        check_quota(node, snapshot.database_size(copy.path))
+        yield VerifiedFile(copy, info)
+    finally:
+        shutil.rmtree(folder, ignore_errors=True)
+        with contextlib.suppress(OSError):  # a restore that is under way has files there
+            node.fetched.rmdir()
+
+
+def _copy_database(node: Node, path: pathlib.Path, folder: pathlib.Path) -> snapshot_file.Copy:
+    try:
+        return snapshot_file.copy_database(path, folder, node.settings.quota_bytes)
+    except unpacker.UnpackError as error:
+        if error.reason is unpacker.Reason.TOO_LARGE:
+            check_quota(node, error.size)  # otherwise the disk is too small
+        raise
+
+
+def check_quota(node: Node, size: int) -> None:
+    """Reject a database of `size` bytes if the restored cluster would accept no writes.
+
+    Raises:
+        QuotaError: the quota leaves no room for a write.
+    """
+    quota = node.settings.quota_bytes
+    if size + _LARGEST_REQUEST < quota:
+        return
+    application = node.unit.rpartition("/")[0]
+    enough = math.ceil(size * 1.25 / _GIB) * _GIB
+    raise QuotaError(
+        f"the database to restore has {math.ceil(size / 2**20)} MiB and quota-backend-bytes is "
+        f"{quota >> 20} MiB, so the cluster would accept no writes. Nothing was changed. Run "
+        f"`juju config {application} quota-backend-bytes={enough}`, then restore again"
+    )
+
+
+def file_detail(node: Node, path: str, info: SnapshotInfo) -> Detail:
+    """Return the generation record's description of a verified file on this unit.
+
+    If there are other units, the caller must serve the file to them with `serve`.
+    """
+    detail = Detail(
+        unit=node.unit,
+        path=path,
+        revision=info.revision,
+        carries=info.carries,
+        size=info.size,
+        sha256=info.sha256,
+    )
+    if any(unit.alive and unit.name != node.unit for unit in node.peers.units()):
+        port = peer_transfer.free_port(node.addresses.peer_bind)
+        share = _share(node, pathlib.Path(path), port)
+        return dataclasses.replace(detail, source="share", url=share.url)
+    return detail
+
+
+def _share(node: Node, path: pathlib.Path, port: int) -> peer_transfer.Share:
+    at = node.addresses
+    return peer_transfer.Share(path, at.peer, at.peer_bind, port, *node.peer_files())
+
+
+def serve(node: Node, proposal: Generation, unpacked: pathlib.Path | None = None) -> None:
+    """Serve this unit's file to the other founders, over mutual TLS, until `end_share`.
+
+    Nothing may refuse the proposal after this: it takes the place of what was served before.
+
+    Args:
+        node: this unit.
+        proposal: the restore.
+        unpacked: the file to serve if the proposal names a packed one. It may be deleted as soon
+            as this returns; its disk space is freed when the share ends.
+
+    Raises:
+        rclone_errors.RemoteError: it cannot be served.
+    """
+    if _is_shared_by(node, proposal):
+        port = urllib.parse.urlsplit(proposal.detail.url).port or 0
+        seconds = restore.patience(proposal, node.settings.policy)
+        _share(node, unpacked or pathlib.Path(proposal.detail.path), port).start(seconds)
+
+
+def end_share(node: Node) -> None:
+    """Serve no longer than the restore needs it that asked for it."""
+    committed = node.peers.generation()
+    now = time.time()
+    unsettled = committed if committed and _unsettled(node, committed, now) else None
+    waiting = [record for record in (node.peers.proposal(), unsettled) if record]
+    if not any(_is_shared_by(node, record) for record in waiting):
+        peer_transfer.Share.stop()
+
+
+def _is_shared_by(node: Node, record: Generation) -> bool:
+    return record.detail.source == "share" and record.detail.unit == node.unit
+
+
+def propose(
+    node: Node,
+    detail: Detail,
+    *,
+    known: Callable[[], int] = lambda: 0,
+    keep: str = "",
+    skip_backup: bool = False,
+) -> Generation:
+    """The next generation, restored on every unit from what `detail` names.
+
+    Args:
+        node: this unit, Juju's leader.
+        detail: of a file (`file_detail`) or of a backup (`backups.Backups.chosen`).
+        known: the highest revision that the backups know of, asked where the cluster is silent
+            and `detail` does not tell it.
+        keep: directory for the replaced data, "" beside the data.
+        skip_backup: drop the replaced data once the new generation is healthy.
+
+    Raises:
+        errors.EtcdError: no unit is ready yet, or `keep` cannot be used.
+    """
+    if keep:
+        check_keep(node, keep)
+    committed = node.peers.generation()
+    founders = tuple(
+        Founder(unit.name, unit.peer_url)
+        for unit in node.peers.units()
+        if unit.alive and unit.peer_url
+    )
+    if not founders:
+        raise errors.DataError("no unit has etcd installed yet: wait until one has")
+    told = node.peers.units()
+    # Where the data could not found, nothing else ends the wait; it is set aside, not deleted.
+    if committed is None and any(u.token for u in told) and not any(u.failure for u in told):
+        raise errors.DataError(
+            "attached disks hold a cluster's data, nothing was changed: wait until it is founded"
+        )
+    if node.peers.proposal() is not None or (committed and _unsettled(node, committed)):
+        raise errors.DataError("a restore is under way already: wait for its end in juju status")
+    high = _begin(node, detail, committed, known)
+    return Generation(
+        number=committed.number + 1 if committed else 1,
+        token=secrets.token_hex(16),
+        source=generation.Source.BACKUP,
+        founders=founders,
+        detail=dataclasses.replace(detail, high=high),
+        keep=keep,
+        skip_backup=skip_backup,
+    )
+
+
+def _begin(
+    node: Node,
+    detail: Detail,
+    committed: Generation | None,
+    known: Callable[[], int],
+) -> int:
+    """The revision that a restore begins with, above all that this unit can learn of."""
+    live, backups = 0, detail.high
+    disks = [unit.facts for unit in node.peers.units()]
+    try:
+        with node.client() as client:
+            live = client.revision()
+    except errors.EtcdError:
+        disks.append(node.root.disk(facts=True).facts)
+        backups = backups or known()
+    return revision_bump.begin(
+        snapshot=detail.revision,
+        live=live,
+        disks=disks,
+        record=committed,
+        backups=backups,
+    )
+
+
+def _unsettled(node: Node, committed: Generation, unknown: float = 0.0) -> bool:
+    """The last restore or recovery is neither confirmed nor given up yet.
+
+    Args:
+        node: this unit.
+        committed: its record.
+        unknown: when it began where this unit has not noted that.
+    """
+    if committed.confirmed or committed.source is generation.Source.NEW:
+        return False
+    began = node.notes.since().get(queries.confirm_key(committed), unknown)
+    return time.time() - began <= queries.confirm_bound(committed, node.settings.policy)
+
+
+def check_keep(node: Node, keep: str) -> None:
+    """Refuse a directory for replaced data that cannot take it.
+
+    Raises:
+        errors.TargetError: not absolute, not writable, or too small.
+    """
+    directory = pathlib.Path(keep)
+    if not directory.is_absolute():
+        raise errors.TargetError(f"target {keep!r} is not an absolute path: nothing was changed")
+    if directory.resolve() != node.root.kept_dir.resolve():  # where it is anyway
+        _refuse_data(node.root, directory)
+    try:
+        with (
+            files.reached(directory, create=True) as there,
+            tempfile.TemporaryFile(dir=files.through(there)),  # it has no name
+        ):
+            free = files.free_bytes(files.through(there))
+    except OSError as error:
+        raise errors.TargetError(
+            f"target {keep} cannot be written: {error.strerror}; nothing was changed"
+        ) from error
+    need = node.root.used_bytes() + MARGIN
+    if free < need:
+        raise errors.TargetError(
+            f"target {keep} has {free >> 20} MiB free and the replaced data needs "
+            f"{(need >> 20) + 1} MiB: nothing was changed; make room or choose another target"
+        )
+
+
+def _source(node: Node, detail: Detail) -> fetch.Source:
+    """Where this unit gets the file of a record from."""
+    if detail.unit == node.unit:
+        return fetch.File(detail.path, detail.sha256, detail.size)
+    return fetch.from_detail(detail)
+
+
+def prepare(node: Node, proposal: Generation, founder: Founder) -> None:
+    """Restore the data of a proposal beside the running cluster's.
+
+    Args:
+        node: this unit.
+        proposal: what is to be restored.
+        founder: this unit's part in it.
+
+    Raises:
+        errors.EtcdError: it cannot be had, or is not what the proposal names.
+    """
+    stamp = Stamp(proposal.token, proposal.number, None, founder.member)
+    with _opened(node, proposal) as source:
+        snapshot.restore(
+            source.path,
+            node.root.preparing(stamp) / "etcd",
+            founder.member,
+            proposal.initial_cluster,
+            proposal.token,
+            founder.peer_url,
+            bump=source.bump,
+            skip_hash_check=True,  # all of it was just compared with what the record says
+        )
+
+
+def _refuse_full(node: Node, need: int) -> None:
+    """Refuse a restore without room; what a killed one had fetched is gone on with.
+
+    Raises:
+        errors.TargetError: there is none.
+    """
+    free = node.root.free_bytes()
+    if node.fetched.is_dir():
+        free += files.used_bytes(node.fetched)
+    if free < need:
+        raise errors.TargetError(
+            f"{free >> 20} MiB are free beside the data and the restore needs "
+            f"{(need >> 20) + 1} MiB: the cluster was left as it was; make room and restore again"
+        )
+
+
+@contextlib.contextmanager
+def _opened(node: Node, proposal: Generation) -> Generator[Source]:
+    """The snapshot that a proposal is made from, on this unit's disk and verified.
+
+    Raises:
+        errors.EtcdError: it cannot be had, or is not what the proposal names.
+    """
+    detail, directory = proposal.detail, node.fetched
+    node.root.ensure()  # without what a killed one had restored: it would take the room of this
+    if proposal.source is generation.Source.SURVIVOR:
+        shutil.rmtree(directory, ignore_errors=True)
+        try:
+            info = salvage.salvage(node.root.etcd_dir, directory)
+            high = max(revision_bump.high(proposal), revision_bump.begin(snapshot=info.revision))
+            yield Source(info.path, high - info.revision)
+        finally:
+            shutil.rmtree(directory, ignore_errors=True)
+        return
+    bump = revision_bump.high(proposal) - detail.revision
+    try:
+        _refuse_full(node, detail.size * 2 + MARGIN)
+        path = _fetch(node, detail, directory)
+        snapshot.refuse_newer(path, empty=upgrade.is_empty(node))
+        # The size of a point in time is known only now. After a total loss, a cluster that can
+        # be read is better than none, so the quota only protects existing data.
+        if _has_current_data(node):
+            check_quota(node, snapshot.database_size(path))
+        yield Source(path, bump)
+    except (RemoteError, operations.BackupError) as error:
+        raise errors.EtcdError(str(error)) from error
+    finally:
+        shutil.rmtree(directory, ignore_errors=True)
+
+
+def _fetch(node: Node, detail: Detail, directory: pathlib.Path) -> pathlib.Path:
+    """Bring the snapshot that a record names into `directory`, and return its path."""
+    if detail.unit == node.unit and snapshot_file.is_packed(pathlib.Path(detail.path)):
+        path = _copy_database(node, pathlib.Path(detail.path), directory).path
+        if files.sha256(path) != detail.sha256:
+            raise errors.BadHashError(f"{detail.path} has changed since it was verified")
+        return path
+    remotes = node.remote(detail) if detail.folder and node.remote else (None, None)
+    return fetch.fetch(
+        _source(node, detail),
+        directory,
+        remote=remotes[0],
+        tls=node.peer_files(),
+        other=remotes[1],
+        keys=node.peers.ensure_backup_keys(keeper_files.keys()),
+    ).path
+
+
+def _has_current_data(node: Node) -> bool:
+    """Return whether a living unit holds data of the committed generation."""
+    committed = node.peers.generation()
+    return committed is not None and any(
+        unit.alive and unit.token == committed.token for unit in node.peers.units()
+    )

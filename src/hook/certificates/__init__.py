@@ -1,0 +1,1 @@
+"""Issues and installs certificates, and tracks which CAs are trusted."""

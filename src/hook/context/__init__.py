@@ -1,0 +1,1 @@
+"""The settings and state that every part of a hook shares."""

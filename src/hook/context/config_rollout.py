@@ -1,0 +1,220 @@
+"""Applies the options that etcd reads: checks them first, and reverts them if etcd rejects them.
+
+The leader records two things in the application databag: the options that all units last ran
+with, and any options that etcd cannot start with on some unit. While a rejection is recorded, no
+unit applies those options, and units that already did revert. It is cleared when the operator
+changes the options, or when the unit that rejected them can use them after all.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import json
+import logging
+from typing import TYPE_CHECKING, cast
+
+import errors
+from cluster.model.view import Failure, Service, Unit
+from etcd.server import config as etcd_config
+from etcd.server import exit_reason, service
+from etcd.server.exit_reason import FailureKind
+from hook.context import settings as charm_settings
+from hook.context.settings import Settings, SettingsError
+from hook.context.unit import Node
+from machine import files, untrusted
+from machine.untrusted import OutsideError
+from relations.peer.relation import Peers
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+
+log = logging.getLogger(__name__)
+
+AGREED = "options"
+REFUSED = "refused-options"  # "FINGERPRINT REASON"
+REFUSED_BY = "refused-options-by"  # "FINGERPRINT UNIT"
+FAILED = files.MEMORY / "failed-options"  # fingerprint of options that failed at a restart
+RETRY = 60.0  # seconds before a configuration check that could not run is repeated
+_OPTIONS = (FailureKind.ADDRESS, FailureKind.OTHER)
+"""The kinds of start-up failure that new options can cause."""
+
+
+def read(
+    raw: charm_settings.Raw,
+    peers: Peers,
+    application: str,
+    own: Failure | None = None,
+) -> Settings:
+    """Return the settings that this unit should use.
+
+    Args:
+        raw: the output of `config-get`.
+        peers: the peer relation.
+        application: the application's name.
+        own: a rejection by this unit's etcd that is not yet published.
+
+    Raises:
+        configs.SettingsError: the options are unusable, and there are no previous ones.
+        peers.PeerError: the peer relation cannot be read.
+    """
+    state = peers.state()
+    fingerprint, _, reason = state.get(REFUSED, "").partition(" ")
+    refused = {fingerprint: reason} if fingerprint else {}
+    published = [unit.refused for unit in peers.units()]
+    refused |= {each.of: each.reason for each in (*published, own) if each}
+    return charm_settings.resolve(raw, _agreed(state.get(AGREED, "")), refused, application)
+
+
+def _agreed(text: str) -> charm_settings.Raw:
+    if not text:
+        return {}
+    try:
+        return cast("charm_settings.Raw", untrusted.json_object(text))
+    except OutsideError:
+        log.warning("Ignoring the record of the previous options, because it is malformed")
+        return {}
+
+
+def put_in_place(node: Node, *, told: bool) -> None:
+    """Write etcd's configuration, or keep the current one if etcd rejects the new options.
+
+    Args:
+        node: this unit.
+        told: whether the options are the only part of the configuration that can have changed.
+
+    Raises:
+        configs.SettingsError: etcd rejects the options, and there are no previous ones.
+    """
+    if node.me.refused and node.me.refused.of != node.settings.wanted:
+        node.me = dataclasses.replace(node.me, refused=None)
+    started = node.root.stamp() is not None
+    if told and (not started or node.configured == node.settings.fingerprint):
+        return
+    try:
+        if started:
+            node.keep_configured()
+        elif node.ready and not etcd_config.CONFIG.exists():
+            node.try_options()
+    except errors.OptionsError as error:
+        if node.settings.fingerprint == node.me.options:
+            log.warning("Keeping etcd's current configuration: %s", error)
+            return  # etcd already runs with these options, so they are not the cause.
+        log.warning("etcd cannot start with the new options: %s", error)
+        node.refuse_options(str(error))
+        node.keep_configured()
+    except errors.EtcdError as error:
+        if not started:
+            raise
+        log.warning("Cannot check etcd's new configuration, will retry: %s", error)
+        if node.reread is not None:
+            # Revert the settings, or this unit would publish a port that etcd does not listen on.
+            with contextlib.suppress(SettingsError):
+                node.settings = node.reread(Failure(node.settings.fingerprint, str(error)))
+        node.settings = dataclasses.replace(node.settings, problem=str(error))
+        node.wake(RETRY)
+
+
+def try_again(node: Node) -> None:
+    """Check rejected options again, and withdraw this unit's rejection if they now pass.
+
+    The cause may be gone: the database has shrunk, etcd was upgraded, or a port is free. Options
+    that passed the check but failed at the restart are not retried, because every retry would
+    cost another restart.
+    """
+    used, wanted = node.settings, node.settings.refused
+    if wanted is None or node.me.refused is None or _failed() == wanted.fingerprint:
+        return
+    node.settings = wanted
+    try:
+        node.try_options()
+        node.me = dataclasses.replace(node.me, refused=None)
+    except errors.EtcdError as error:
+        log.info("etcd still cannot start with the new options: %s", error)
+    finally:
+        node.settings = used
+
+
+def _failed() -> str:
+    try:
+        return FAILED.read_text()
+    except OSError:
+        return ""
+
+
+def judge(node: Node, wait: float) -> None:
+    """Revert to the previous options if etcd failed at its rolling restart with new ones.
+
+    Args:
+        node: this unit.
+        wait: seconds to wait for etcd to be ready with the previous options.
+    """
+    if node.me.options in ("", node.settings.fingerprint):
+        return
+    if service.state() is not Service.FAILED:
+        return
+    failure = exit_reason.why_failed()
+    if failure is None or failure.kind not in _OPTIONS:
+        return
+    log.warning("Reverting the options, because etcd failed with them: %s", failure.sentence)
+    files.write(FAILED, node.settings.fingerprint)
+    try:
+        node.refuse_options(failure.sentence)
+    except SettingsError as error:
+        log.warning("Cannot revert, because there are no previous options: %s", error)
+        # A published rejection would leave every unit without usable options.
+        node.me = dataclasses.replace(node.me, refused=None)
+        return
+    node.configure()
+    service.restart(wait)
+
+
+def agree(node: Node, *, healthy: bool) -> None:
+    """Record the options that all units run with, and any options that a unit rejected.
+
+    Args:
+        node: this unit. Nothing is recorded unless it is the Juju leader.
+        healthy: whether all members are healthy.
+    """
+    if not node.leads:
+        return
+    used = node.settings
+    living = [node.me, *(u for u in node.peers.units() if u.alive and u.name != node.unit)]
+    _record_rejection(node.peers, used.wanted, living)
+    same = all(u.options == used.fingerprint and not u.stale for u in living)
+    if healthy and same and not used.problem:
+        node.peers.set_state(AGREED, json.dumps(dict(used.raw), sort_keys=True))
+
+
+def _record_rejection(peers: Peers, wanted: str, living: list[Unit]) -> None:
+    """Record or clear the rejection of the options with the fingerprint `wanted`.
+
+    A rejection outlives its unit. Otherwise, removing that unit would roll the options out.
+    """
+    for unit in sorted(living, key=lambda unit: unit.name):
+        if unit.refused and unit.refused.of == wanted:
+            peers.set_state(REFUSED, f"{wanted} {unit.refused.reason}")
+            peers.set_state(REFUSED_BY, f"{wanted} {unit.name}")
+            return
+    state = peers.state()
+    if REFUSED not in state and REFUSED_BY not in state:
+        return
+    outdated = state.get(REFUSED, "").partition(" ")[0] != wanted
+    withdrawn = _rejecting_unit(state) in (unit.name for unit in living)
+    if outdated or withdrawn:
+        peers.set_state(REFUSED, "")
+        peers.set_state(REFUSED_BY, "")
+
+
+def _rejecting_unit(state: Mapping[str, str]) -> str:
+    """Return the unit whose rejection is recorded.
+
+    A leader of an earlier charm revision neither writes nor clears `REFUSED_BY`. It names the
+    unit only at the end of the reason, as `(etcd/1)`.
+    """
+    fingerprint, _, reason = state.get(REFUSED, "").partition(" ")
+    recorded_for, _, unit = state.get(REFUSED_BY, "").partition(" ")
+    if recorded_for == fingerprint:
+        return unit
+    return reason.rpartition("(")[2].removesuffix(")")

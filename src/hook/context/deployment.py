@@ -1,0 +1,112 @@
+"""Defaults that a cluster keeps from the charm revision that it was deployed with.
+
+The first release trusted client certificates from the CA on the `certificates` relation, and
+named generated client certificates `client`. Later releases do neither. The first release did not
+record its version, so it is recognised by its CAs: it gave both names the same random suffix.
+
+The leader records the result once, because a CA rotation replaces that evidence. Until it has
+done so, the other units derive the same result from the same data.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+
+from hook.context import config_rollout
+from hook.context import settings as charm_settings
+from relations.peer import app_secrets
+from relations.peer.relation import Peers
+from relations.peer.schema import PeerError
+from tls import certificate
+from tls import issued as tls_issued
+
+log = logging.getLogger(__name__)
+
+TRUST_OPTION = "trust-client-authority"
+COMMON_NAME = "operator"
+LEGACY_COMMON_NAME = "client"
+
+# Keys in the application's state. The first is always recorded, the second only where it applies.
+_DEFAULT_COMMON_NAME = "default-common-name"
+_TRUSTED_RELATION = "inherited-client-trust"
+
+
+def effective_config(
+    config: charm_settings.Raw, cluster: Peers, relation_id: int | None
+) -> charm_settings.Raw:
+    """Return Juju's options, with `trust-client-authority` on where the cluster inherited it.
+
+    On the leader, also record the inherited defaults. Call this before any reconcile.
+
+    Args:
+        config: the options as Juju has them. Unset options are absent.
+        cluster: the peer relation.
+        relation_id: ID of the `certificates` relation, or None without one.
+
+    Raises:
+        databag.PeerError: the peer relation or the CA secret cannot be read.
+    """
+    inherited = inherits_client_trust(config, cluster, relation_id)
+    # A unit that is being removed loses relations that the application keeps.
+    if cluster.leads() and not cluster.dying:
+        cluster.set_state(_DEFAULT_COMMON_NAME, default_common_name(cluster))
+        changed = cluster.set_state(_TRUSTED_RELATION, str(relation_id) if inherited else "")
+        if changed and inherited:
+            log.warning(
+                "Clients of the CA on the certificates relation remain trusted after the "
+                "refresh. Set %s=false to end that.",
+                TRUST_OPTION,
+            )
+    return {**config, TRUST_OPTION: True} if inherited else config
+
+
+def inherits_client_trust(
+    config: charm_settings.Raw, cluster: Peers, relation_id: int | None
+) -> bool:
+    """Return whether clients of the related CA are trusted although the option is unset.
+
+    This applies only to the relation that existed at the refresh, and ends permanently once the
+    operator gives the option a value. The arguments are those of `effective_config`.
+    """
+    if TRUST_OPTION in config or relation_id is None:
+        return False
+    state = cluster.state()
+    if _DEFAULT_COMMON_NAME in state:
+        return state.get(_TRUSTED_RELATION) == str(relation_id)
+    # A later release records the agreed options once every member has restarted with its
+    # configuration. The trust ended with those restarts, and must not come back.
+    return config_rollout.AGREED not in state and _is_from_first_release(cluster)
+
+
+def default_common_name(cluster: Peers) -> str:
+    """Return the common name of a client certificate for which the operator gave none.
+
+    Raises:
+        databag.PeerError: the peer relation or the CA secret cannot be read.
+    """
+    if recorded := cluster.state().get(_DEFAULT_COMMON_NAME):
+        return recorded
+    if not _is_from_first_release(cluster):
+        return COMMON_NAME
+    # If the cluster has already issued certificates under the newer default, people rely on it.
+    issued = tls_issued.known(cluster.handed_out(), time.time())
+    in_use = any(each.name == COMMON_NAME for each in issued)
+    return COMMON_NAME if in_use else LEGACY_COMMON_NAME
+
+
+def _is_from_first_release(cluster: Peers) -> bool:
+    if not cluster.authorities_mark():
+        return False  # a new deployment, which has no CAs yet
+    authorities = cluster.authorities()
+    if authorities is None:
+        raise PeerError(
+            f"Juju cannot find the secret {app_secrets.AUTHORITIES!r}, which holds the cluster's "
+            "CAs. Nothing was changed. Check `juju secrets`."
+        )
+    return _name_suffix(authorities.peer.cert) == _name_suffix(authorities.client.cert)
+
+
+def _name_suffix(ca: bytes) -> str:
+    subject = certificate.loaded(ca, "the cluster's CA")[0].subject
+    return certificate.common_name_of(subject).rpartition(" ")[2]

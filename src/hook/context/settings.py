@@ -1,0 +1,487 @@
+"""Parses the application's options into an immutable `Settings`. No I/O."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import hashlib
+import itertools
+import json
+import re
+import shlex
+from typing import TYPE_CHECKING, TypeAlias, TypeVar
+
+import errors
+import frozen
+from backup import schedule
+from backup.catalog import repository
+from backup.remote import settings as remote_settings
+from cluster.model.view import Policy
+from values import choices, durations, sans
+from values.invalid import InvalidValueError, quote
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+T = TypeVar("T")
+Value: TypeAlias = "bool | int | float | str"
+Raw: TypeAlias = "Mapping[str, Value]"
+
+RANGES: Mapping[str, tuple[int, int]] = {
+    # Whether etcd may bind a port below 1024 depends on the machine, so each unit checks that.
+    "port": (1, 65535),
+    "peer-port": (1, 65535),
+    "metrics-port": (1, 65535),
+    "heartbeat-interval": (10, 10_000),
+    "election-timeout": (50, 50_000),
+    "quota-backend-bytes": (64 * 1024**2, 64 * 1024**3),
+    "max-request-bytes": (64 * 1024, 10 * 1024**2),
+    "max-txn-ops": (1, 65536),
+    "snapshot-count": (1, 1_000_000),
+    "backup-bandwidth": (1, 10_000_000),
+}
+"""The lowest and highest value of each integer option. `config.yaml` states the same limits."""
+OFF = ("metrics-port", "backup-bandwidth")
+"""Integer options that also accept 0, which turns them off."""
+ETCD: Mapping[str, str] = {
+    "port": "port",
+    "peer-port": "peer_port",
+    "heartbeat-interval": "heartbeat_ms",
+    "election-timeout": "election_ms",
+    "quota-backend-bytes": "quota_bytes",
+    "auto-compaction-mode": "compaction_mode",
+    "auto-compaction-retention": "compaction_retention",
+    "max-request-bytes": "max_request_bytes",
+    "max-txn-ops": "max_txn_ops",
+    "snapshot-count": "snapshot_count",
+    "watch-progress-notify-interval": "watch_progress",
+    "log-level": "log_level",
+    "tls-min-version": "tls_min_version",
+}
+"""The options that etcd reads at start-up, each with its attribute of `Settings`."""
+CHOICES: Mapping[str, Mapping[str, Sequence[str]]] = {
+    "auto-compaction-mode": {"periodic": (), "revision": ()},
+    # No higher level: etcd reports a removed member and diverged data only as warnings.
+    "log-level": {"debug": (), "info": (), "warn": ("warning",)},
+    "tls-min-version": {
+        "TLS1.2": ("TLSv1.2", "1.2", "TLS12", "VersionTLS12"),
+        "TLS1.3": ("TLSv1.3", "1.3", "TLS13", "VersionTLS13"),
+    },
+    "upgrade-policy": {"patch": (), "minor": (), "none": ("off",)},
+    "s3-encryption": {"AES256": ("AES-256",), "aws:kms": (), "": ()},
+    "certificate-key-type": {"rsa": (), "ec": ("ecdsa",)},
+}
+"""The options that take one of a few words: each canonical word, with its aliases."""
+MOST_REVISIONS = 2**63 - 1
+LONGEST_HISTORY = (2**63 - 1) // 10**9  # seconds; etcd counts nanoseconds in 64 bits
+PROGRESS = (1, 3600)  # limits of watch-progress-notify-interval, in seconds
+_FALLBACKS: Raw = {
+    "archive-interval": "10s",
+    "archive-retention": "7d",
+    "authority-overlap": "1d",
+    "certificate-key-type": "rsa",
+}
+"""The defaults of options that may be empty, or missing from an earlier revision's record."""
+_NEED_UNIT = ("archive-retention", "authority-overlap")
+"""Options that delete data or lock clients out if a number of days is read as seconds."""
+_ETCD_DURATION = re.compile(r"[0-9]+|(?:[0-9]+[hms])+")
+
+
+class SettingsError(errors.Error):
+    """The options cannot be used. The message is shown in `juju status`."""
+
+
+@frozen.dataclass
+class Settings:
+    """The parsed options. Durations are in seconds unless the name says otherwise.
+
+    Attributes:
+        port: the client port.
+        peer_port: the peer port.
+        metrics_port: the metrics port on loopback, or 0 for none.
+        heartbeat_ms: the raft heartbeat interval.
+        election_ms: the raft election timeout.
+        quota_bytes: the database size at which etcd rejects writes.
+        compaction_mode: `periodic` or `revision`.
+        compaction_retention: in etcd's own syntax. `0` turns auto-compaction off.
+        max_request_bytes: the size limit of a request.
+        max_txn_ops: the most operations in a transaction.
+        snapshot_count: raft entries between two raft snapshots.
+        watch_progress: time between progress notifications to an idle watch.
+        log_level: `debug`, `info` or `warn`.
+        tls_min_version: `TLS1.2` or `TLS1.3`.
+        backup_remote: an rclone path, or "" for none.
+        backup_interval: time between two backups, or 0 if off. See `schedule.Schedule`.
+        backup_cron: a cron expression for backups, or "" for a fixed interval.
+        backup_retention: the text that `schedule.Retention` parses.
+        backup_bandwidth: KiB per second, or 0 for no limit.
+        backup_compact: whether backups omit the database's free pages.
+        archive: whether every change is archived.
+        archive_interval: time between two archive segments, or 0 if off.
+        archive_retention: how far back a point-in-time restore can go, or 0 for no limit.
+        backup_copy_remote: an rclone path for copies of backups, or "" for none.
+        s3_encryption: `AES256`, `aws:kms`, or "" for the related bucket's default.
+        s3_kms_key: the KMS key, or "" for the store's default key.
+        cluster_name: the folder on the remote, or "" to derive it from model and application.
+        extra_sans: additional SANs of the server certificates, with placeholders. See `sans`.
+        authority_overlap: how long the old CA stays trusted after a new CA starts signing.
+        trust_client_authority: whether the related CA's client certificates are trusted.
+        certificate_key_type: `rsa` or `ec`, for signing requests to the related CA.
+        upgrades: see `cluster.view.Policy`.
+        recover_quorum_loss: see `cluster.view.Policy`.
+        recover_total_loss: see `cluster.view.Policy`.
+        raw: the options that these settings were parsed from, in canonical spelling.
+        problem: why the options set in Juju are not in use, or "". It blocks the unit.
+        notice: advice on options that are in use, or "". It does not block the unit.
+        wanted: the fingerprint of the options set in Juju.
+        refused: the settings that the operator asked for, if etcd cannot start with them.
+    """
+
+    port: int = 2379
+    peer_port: int = 2380
+    metrics_port: int = 2381
+    heartbeat_ms: int = 100
+    election_ms: int = 1000
+    quota_bytes: int = 8 * 1024**3
+    compaction_mode: str = "periodic"
+    compaction_retention: str = "0"
+    max_request_bytes: int = 1536 * 1024
+    max_txn_ops: int = 128
+    snapshot_count: int = 10_000
+    watch_progress: int = 5
+    log_level: str = "info"
+    tls_min_version: str = "TLS1.2"
+    backup_remote: str = ""
+    backup_interval: float = 3600.0
+    backup_cron: str = ""
+    backup_retention: str = "last=24 hourly=24 daily=7 weekly=4 monthly=12"
+    backup_bandwidth: int = 0
+    backup_compact: bool = False
+    archive: bool = False
+    archive_interval: float = 10.0
+    archive_retention: float = 7 * 86400.0
+    backup_copy_remote: str = ""
+    s3_encryption: str = ""
+    s3_kms_key: str = ""
+    cluster_name: str = ""
+    extra_sans: tuple[str, ...] = ()
+    authority_overlap: float = 86400.0
+    trust_client_authority: bool = False
+    certificate_key_type: str = "rsa"
+    upgrades: str = "patch"
+    recover_quorum_loss: bool = False
+    recover_total_loss: bool = False
+    raw: Raw = dataclasses.field(default_factory=dict[str, Value], compare=False, repr=False)
+    problem: str = dataclasses.field(default="", compare=False)
+    notice: str = dataclasses.field(default="", compare=False)
+    wanted: str = dataclasses.field(default="", compare=False)
+    refused: Settings | None = dataclasses.field(default=None, compare=False, repr=False)
+
+    @classmethod
+    def parse(cls, raw: Raw) -> Settings:
+        """Parse the output of `config-get`.
+
+        Raises:
+            SettingsError: a value is invalid, or two values conflict.
+        """
+        raw = _canonical(raw)
+        backups = _parse(raw, "backup-interval", schedule.Schedule.parse)
+        settings = cls(
+            port=_integer(raw, "port"),
+            peer_port=_integer(raw, "peer-port"),
+            metrics_port=_integer(raw, "metrics-port"),
+            heartbeat_ms=_integer(raw, "heartbeat-interval"),
+            election_ms=_integer(raw, "election-timeout"),
+            quota_bytes=_integer(raw, "quota-backend-bytes"),
+            compaction_mode=str(raw["auto-compaction-mode"]),
+            compaction_retention=str(raw["auto-compaction-retention"]),
+            max_request_bytes=_integer(raw, "max-request-bytes"),
+            max_txn_ops=_integer(raw, "max-txn-ops"),
+            snapshot_count=_integer(raw, "snapshot-count"),
+            watch_progress=int(_parse(raw, "watch-progress-notify-interval", durations.parse)),
+            log_level=str(raw["log-level"]),
+            tls_min_version=str(raw["tls-min-version"]),
+            backup_remote=str(raw.get("backup-remote", "")),
+            backup_interval=backups.interval,
+            backup_cron=backups.cron,
+            backup_retention=" ".join(str(raw["backup-retention"]).split()),
+            backup_bandwidth=_integer(raw, "backup-bandwidth"),
+            backup_compact=bool(raw.get("backup-compact", False)),
+            archive=bool(raw.get("archive", False)),
+            archive_interval=_parse(raw, "archive-interval", _archive_interval),
+            archive_retention=_parse(raw, "archive-retention", _up_to_a_year),
+            backup_copy_remote=str(raw.get("backup-copy-remote", "")),
+            s3_encryption=str(raw["s3-encryption"]),
+            s3_kms_key=str(raw.get("s3-kms-key-id", "")).strip(),
+            cluster_name=_cluster_name(raw),
+            extra_sans=_parse(raw, "certificate-extra-sans", sans.parse),
+            authority_overlap=_parse(raw, "authority-overlap", lambda t: _up_to_a_year(t, 30)),
+            trust_client_authority=bool(raw.get("trust-client-authority", False)),
+            certificate_key_type=str(raw["certificate-key-type"]),
+            upgrades=str(raw["upgrade-policy"]),
+            recover_quorum_loss=bool(raw.get("recover-quorum-loss", False)),
+            recover_total_loss=bool(raw.get("recover-total-loss", False)),
+            raw={key: value for key, value in raw.items() if key != "rclone-config"},
+            notice=_retention_notice(raw, backups),
+            wanted=_fingerprint(raw),
+        )
+        _check_conflicts(settings)
+        return settings
+
+    @property
+    def fingerprint(self) -> str:
+        """A hash of the options that etcd reads. It is the same on all units."""
+        return _fingerprint(self.raw)
+
+    def sans(self, unit: str, hostname: str) -> tuple[str, ...]:
+        """Return `extra_sans` for a unit, such as `etcd/0`, and the host name of its machine."""
+        return tuple(sans.expand(entry, unit, hostname) for entry in self.extra_sans)
+
+    @property
+    def usual(self) -> bool:
+        """Whether every option that etcd reads has its default value."""
+        defaults = Settings()
+        return all(getattr(self, name) == getattr(defaults, name) for name in ETCD.values())
+
+    @property
+    def policy(self) -> Policy:
+        """The settings that the planner reads."""
+        return Policy(
+            # A member that has just started calls an election within two timeouts.
+            answer_wait=max(Policy.answer_wait, 3 * self.election_ms / 1000),
+            recover_quorum_loss=self.recover_quorum_loss,
+            recover_total_loss=self.recover_total_loss,
+            upgrades=self.upgrades,
+        )
+
+
+def resolve(raw: Raw, agreed: Raw, refused: Mapping[str, str], application: str) -> Settings:
+    """Return the settings to use: those set in Juju, or the previous ones if those are unusable.
+
+    Args:
+        raw: the output of `config-get`.
+        agreed: the options that all units last ran with, or {} if none are recorded.
+        refused: for each fingerprint that etcd cannot start with, the reason.
+        application: the application's name, for the commands in messages.
+
+    Raises:
+        SettingsError: the options are unusable, and there are no previous ones.
+    """
+    raw, problems, notices = _require_units(raw, agreed, application)
+    settings = _choose(raw, agreed, refused, application)
+    return dataclasses.replace(
+        settings,
+        problem=settings.problem or next(iter(problems), ""),
+        notice="; ".join(filter(None, [*notices, settings.notice])),
+    )
+
+
+def _require_units(raw: Raw, agreed: Raw, application: str) -> tuple[Raw, list[str], list[str]]:
+    """Replace dangerous numbers without a unit by the previous value, or else by the default.
+
+    A number of a day or more can only be meant as seconds, and is accepted. A smaller number that
+    is already in use stays in use, so that a refresh does not block the cluster.
+
+    Returns:
+        The options to parse, the problems that block the unit, and the notices that do not.
+    """
+    usable = dict(raw)
+    problems: list[str] = []
+    notices: list[str] = []
+    for key in _NEED_UNIT:
+        number = durations.whole_number(_text(raw, key))
+        if not number or number >= durations.DAY:
+            continue
+        previous = _text(agreed, key)
+        if durations.whole_number(previous) == number:
+            notices.append(f"{key}={number} means {number} seconds: add a unit, such as s or d")
+            continue
+        usable[key] = previous
+        example = f"{number}d" if number <= 365 else f"{number}s"
+        problems.append(
+            f"{key}={number} needs a unit. Still using {previous}. "
+            f"Run, for example, `juju config {application} {key}={example}`"
+        )
+    return usable, problems, notices
+
+
+def _choose(raw: Raw, agreed: Raw, refused: Mapping[str, str], application: str) -> Settings:
+    """Return the parsed options, or the previous ones with a problem. See `resolve`."""
+    try:
+        wanted = _keep_agreed_spelling(Settings.parse(raw), agreed)
+    except SettingsError as error:
+        if (kept := _previous(raw, agreed)) is None:
+            raise
+        problem = f"{error}. Still using the previous options"
+        return dataclasses.replace(kept, problem=problem, wanted=_fingerprint(raw))
+    if (reason := refused.get(wanted.fingerprint)) is None:
+        return wanted
+    kept = _previous(raw, {key: agreed[key] for key in ETCD if key in agreed})
+    if kept is None or kept.fingerprint == wanted.fingerprint:
+        raise SettingsError(
+            f"etcd cannot start with these options: {reason}. Nothing was changed. "
+            f"Set other values with `juju config {application}`"
+        )
+    changed = [key for key in ETCD if kept.raw[key] != wanted.raw[key]]
+    new, old = (_assignments(each.raw, changed) for each in (wanted, kept))
+    problem = (
+        f"etcd cannot start with {new}: {reason}. Still using the previous options. "
+        f"Set another value, or run `juju config {application} {old}`"
+    )
+    return dataclasses.replace(kept, problem=problem, wanted=wanted.fingerprint, refused=wanted)
+
+
+def _keep_agreed_spelling(settings: Settings, agreed: Raw) -> Settings:
+    """Keep the previous text of `auto-compaction-retention` if it means the same duration.
+
+    The text goes into etcd's configuration, so changing `1` to `1h` would restart all members.
+    """
+    key = "auto-compaction-retention"
+    previous, current = str(agreed.get(key, "")), settings.compaction_retention
+    if settings.compaction_mode == "periodic" and previous != current:
+        with contextlib.suppress(InvalidValueError):
+            if _history_seconds(previous) == _history_seconds(current):
+                return Settings.parse({**settings.raw, key: previous})
+    return settings
+
+
+def _previous(raw: Raw, agreed: Raw) -> Settings | None:
+    try:
+        return Settings.parse({**raw, **agreed}) if agreed else None
+    except SettingsError:
+        return None
+
+
+def _assignments(raw: Raw, keys: Sequence[str]) -> str:
+    return " ".join(f"{key}={shlex.quote(str(raw[key]))}" for key in keys)
+
+
+def _fingerprint(raw: Raw) -> str:
+    text = json.dumps({key: raw.get(key) for key in ETCD})
+    return hashlib.sha256(text.encode()).hexdigest()[:16]
+
+
+def _canonical(raw: Raw) -> Raw:
+    """Return the options with choices, and the durations that etcd reads, in canonical spelling.
+
+    A spelling that etcd itself understands is never changed. Units of different charm revisions
+    compare fingerprints of these texts, and a changed text restarts etcd.
+    """
+    result = dict(raw)
+    for key, words in CHOICES.items():
+        result[key] = _parse(raw, key, lambda text, words=words: choices.parse(text, words))
+    periodic = result["auto-compaction-mode"] == "periodic"
+    for key, convert in {
+        "auto-compaction-retention": _periodic_retention if periodic else _revision_retention,
+        "watch-progress-notify-interval": _watch_progress,
+    }.items():
+        result[key] = _parse(raw, key, convert)
+    return result
+
+
+def _text(raw: Raw, key: str) -> str:
+    return str(raw.get(key, "")).strip() or str(_FALLBACKS.get(key, ""))
+
+
+def _parse(raw: Raw, key: str, parser: Callable[[str], T]) -> T:
+    """Parse one option. Raise a SettingsError that names the option and its value."""
+    text = _text(raw, key)
+    try:
+        return parser(text)
+    except InvalidValueError as error:
+        raise SettingsError(f"Invalid {key}={quote(text)}. {error}") from error
+
+
+def _integer(raw: Raw, key: str) -> int:
+    value, (low, high) = raw[key], RANGES[key]
+    number = value if isinstance(value, int) and not isinstance(value, bool) else -1
+    if low <= number <= high or (number == 0 and key in OFF):
+        return number
+    off = ", or 0 to turn it off" if key in OFF else ""
+    raise SettingsError(f"Invalid {key}={value}. Use a whole number from {low} to {high}{off}")
+
+
+def _cluster_name(raw: Raw) -> str:
+    name = _text(raw, "cluster-name")
+    try:
+        return name and repository.folder(cluster_name=name)
+    except ValueError as error:
+        raise SettingsError(str(error)) from error
+
+
+def _up_to_a_year(text: str, least: int = 1) -> float:
+    seconds = durations.parse(text, bare_unit=1)
+    if seconds and not least <= seconds <= durations.YEAR:
+        raise InvalidValueError(f"Use a duration from {least}s to 365d, or 0")
+    return seconds
+
+
+def _archive_interval(text: str) -> float:
+    return 0.0 if durations.is_off(text) else _up_to_a_year(text)
+
+
+def _history_seconds(text: str) -> float:
+    return durations.parse(text, bare_unit=durations.HOUR)
+
+
+def _periodic_retention(text: str) -> str:
+    if durations.is_off(text):
+        return "0"
+    seconds = _history_seconds(text)
+    if seconds > LONGEST_HISTORY:
+        raise InvalidValueError(
+            f"Use at most {LONGEST_HISTORY // 3600}h, or 0 to keep all history"
+        )
+    return _etcd_duration(text, seconds)
+
+
+def _revision_retention(text: str) -> str:
+    revisions = 0 if durations.is_off(text) else durations.whole_number(text)
+    if revisions is None or revisions > MOST_REVISIONS:
+        raise InvalidValueError("With auto-compaction-mode=revision, use a number of revisions")
+    return text if _ETCD_DURATION.fullmatch(text) else str(revisions)
+
+
+def _watch_progress(text: str) -> str:
+    seconds, (low, high) = durations.parse(text), PROGRESS
+    if not low <= seconds <= high:
+        raise InvalidValueError(f"Use a duration from {low}s to {durations.format_seconds(high)}")
+    return _etcd_duration(text, seconds)
+
+
+def _etcd_duration(text: str, seconds: float) -> str:
+    """Return a duration in etcd's syntax, which has no days and no spaces."""
+    if not seconds.is_integer():
+        raise InvalidValueError("Use a whole number of seconds")
+    if _ETCD_DURATION.fullmatch(text):
+        return text
+    return durations.format_seconds(seconds, days=False)
+
+
+def _retention_notice(raw: Raw, backups: schedule.Schedule) -> str:
+    """Validate `backup-retention`, and return a notice if its age cuts other rules short."""
+    retention = _parse(raw, "backup-retention", schedule.Retention.parse)
+    rules = retention.overridden(0.0 if backups.cron else backups.interval)
+    if not rules:
+        return ""
+    age = durations.format_seconds(retention.age)
+    return f"age={age} in backup-retention deletes backups that {' '.join(rules)} would keep"
+
+
+def _check_conflicts(settings: Settings) -> None:
+    """Raise SettingsError if two valid options cannot be combined."""
+    ports = {
+        "port": settings.port,
+        "peer-port": settings.peer_port,
+        "metrics-port": settings.metrics_port,
+    }
+    for (one, first), (other, second) in itertools.combinations(ports.items(), 2):
+        if first == second:
+            raise SettingsError(f"{one} and {other} are both {first}. Use different ports")
+    if problem := remote_settings.encryption_problem(settings.s3_encryption, settings.s3_kms_key):
+        raise SettingsError(f"Invalid s3-encryption or s3-kms-key-id: {problem}")
+    if settings.election_ms < 5 * settings.heartbeat_ms:  # etcd would not start
+        raise SettingsError(
+            f"election-timeout={settings.election_ms} is less than five times "
+            f"heartbeat-interval={settings.heartbeat_ms}. Use at least {5 * settings.heartbeat_ms}"
+        )

@@ -1,0 +1,175 @@
+"""etcd-admin as a command of this unit: its files, and what it reaches by them."""
+
+from __future__ import annotations
+
+import contextlib
+import pathlib
+import shlex
+import urllib.parse
+
+import errors
+import frozen
+from cluster.model import generation
+from cluster.model.view import Unit
+from etcd.client.api import Client
+from etcd.server import config as etcd_config
+from etcd.server import service
+from hook.context.unit import Node
+from machine import codec, files, processes, untrusted
+from tls import pem_files
+
+PLACE = pathlib.Path("/etc/etcd/admin.json")
+"""Where the charm writes what a person on the unit needs: endpoints and quota."""
+COMMAND = pathlib.Path("/usr/local/bin/etcd-admin")
+ALIAS = COMMAND.with_name("flyadmin")
+"""A symlink to `COMMAND`, under the name that users of fly-etcd know."""
+ETCDCTL_ENV = PLACE.with_name("etcdctl.env")
+"""Shell settings that let root run `etcdctl` without flags."""
+RESTORE = "ETCD_ADMIN_RESTORE"
+"""Variable that carries a request from etcd-admin to the charm, as JSON.
+
+The request holds the parameters of the `restore` action, or of `recover` if it has the key
+`"action": "recover"`.
+"""
+ASKING = "asking"
+"""Key in a request: only describe the restore, because a person has yet to confirm it."""
+CONFIRMED = "confirmed"
+"""Key in a request: the fingerprint of the source that the person has confirmed."""
+
+_ETCDCTL_ENV = """\
+# Written by the charm; changes made here are lost. As root, run: . {path}
+unset ETCDCTL_API
+export ETCDCTL_ENDPOINTS={endpoint}
+export ETCDCTL_CACERT={ca}
+export ETCDCTL_CERT={cert}
+export ETCDCTL_KEY={key}
+# Prefer the etcdctl of an attached release, and bypass any proxy.
+export PATH={release}:"$PATH"
+export NO_PROXY={host}"${{NO_PROXY:+,$NO_PROXY}}${{no_proxy:+,$no_proxy}}"
+export no_proxy="$NO_PROXY"
+"""
+
+
+@frozen.dataclass
+class Progress:
+    """The generation records as this unit last saw them. `etcd-admin restore --wait` polls this.
+
+    Attributes:
+        committed: number of the committed generation, 0 if there is none.
+        confirmed: the leader has seen that generation healthy.
+        rolled_back: that generation puts back the data that the one before it had replaced.
+        proposed: number of the proposed generation, 0 if there is none.
+        reason: why the last proposal was cancelled or, failing that, rolled back.
+    """
+
+    committed: int = 0
+    confirmed: bool = False
+    rolled_back: bool = False
+    proposed: int = 0
+    reason: str = ""
+
+    @classmethod
+    def of(cls, node: Node) -> Progress:
+        """Return the current state of the peer relation's records."""
+        committed, proposal = node.peers.generation(), node.peers.proposal()
+        proposed = proposal.number if proposal else 0
+        cancelled = node.peers.state().get("withdrawn", "")
+        reason = untrusted.printable(cancelled or (committed.detail.reason if committed else ""))
+        if committed is None:
+            return cls(proposed=proposed, reason=reason)
+        rolled_back = committed.source is generation.Source.PREVIOUS
+        return cls(committed.number, committed.confirmed, rolled_back, proposed, reason)
+
+
+@frozen.dataclass
+class Place:
+    """The cluster as this unit reaches it.
+
+    Attributes:
+        endpoints: client URLs, this unit's first.
+        quota: configured quota of the database, bytes.
+        member: name of this unit's member.
+        units: the units that Juju has, with their names and what tells their members.
+        progress: how far a restore or a recovery is.
+    """
+
+    endpoints: tuple[str, ...]
+    quota: int = 0
+    member: str = ""
+    units: tuple[Unit, ...] = ()
+    progress: Progress = Progress()
+
+    @classmethod
+    def of(cls, node: Node) -> Place:
+        """The cluster as this unit reaches it now."""
+        units = (
+            Unit(u.name, peer_url=u.peer_url, member_id=u.member_id)
+            for u in node.peers.units()
+            if u.alive
+        )
+        quota = node.settings.quota_bytes
+        return cls(node.endpoints(), quota, node.member, tuple(units), Progress.of(node))
+
+    def to_json(self) -> str:
+        """The file's text."""
+        return _PLACE.to_json(self) + "\n"
+
+    @classmethod
+    def read(cls, path: pathlib.Path = PLACE) -> Place:
+        """Read the file.
+
+        Raises:
+            errors.EtcdError: the charm has not written it yet.
+        """
+        try:
+            return _PLACE.read_json(path.read_text())
+        except (OSError, ValueError) as error:
+            raise errors.EtcdError(
+                f"{path} cannot be read: wait until juju status says that etcd is installed, and "
+                "run this as root"
+            ) from error
+
+    def client(self) -> Client:
+        """A connection, as the administrator."""
+        return Client(self.endpoints, admin_tls())
+
+
+_PLACE = codec.Codec(Place, {"units": codec.Form(sparse=True)})
+
+
+def admin_tls() -> pem_files.TLSFiles:
+    """The administrator's certificate that the etcd of this unit believes now."""
+    return etcd_config.tls_files(etcd_config.CLOSED_TLS if service.is_closed() else "client")
+
+
+def ensure(charm_dir: pathlib.Path, place: Place) -> bool:
+    """Give people on the unit the command; answers whether anything changed."""
+    env, alone, *command = processes.charm_python(charm_dir, "commands.etcd_admin")
+    person = '${SUDO_USER:+"SUDO_USER=$SUDO_USER"}'  # whom a pin names
+    text = f'#!/bin/sh\numask 077\nexec {env} {alone} {person} {shlex.join(command)} "$@"\n'
+    files.ensure_dir(PLACE.parent)
+    changed = files.write(COMMAND, text, mode=0o755)
+    with contextlib.suppress(FileExistsError):  # ours already, or another program's
+        COMMAND.with_name(ALIAS.name).symlink_to(COMMAND.name)
+        changed = True
+    if place.endpoints:
+        changed = files.write(ETCDCTL_ENV, etcdctl_env(place.endpoints[0]), mode=0o644) or changed
+    return files.write(PLACE, place.to_json(), mode=0o644) or changed
+
+
+def etcdctl_env(endpoint: str) -> str:
+    """Return the text of `ETCDCTL_ENV`.
+
+    It names a single endpoint, because `etcdctl snapshot save` rejects a list.
+    """
+    tls = etcd_config.tls_files("client")
+    values = {
+        "path": ETCDCTL_ENV,
+        "endpoint": endpoint,
+        "ca": tls.ca,
+        "cert": tls.cert,
+        "key": tls.key,
+        "release": service.INSTALLED,
+        "host": urllib.parse.urlsplit(endpoint).hostname,
+    }
+    return _ETCDCTL_ENV.format(**{name: shlex.quote(str(each)) for name, each in values.items()})

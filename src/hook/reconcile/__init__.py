@@ -1,0 +1,1 @@
+"""Connects the planner to Juju, etcd and the machine."""

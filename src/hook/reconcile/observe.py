@@ -1,0 +1,235 @@
+"""The frozen picture for policy: Juju, etcd and this unit's disk, read once."""
+
+from __future__ import annotations
+
+import dataclasses
+import logging
+import secrets
+import time
+from typing import TYPE_CHECKING, NamedTuple, Protocol
+
+import errors
+from cluster.model import generation, versions
+from cluster.model.view import Disk, Etcd, Fault, Releases, Service, View
+from cluster.rules import alarms
+from etcd.client import responses
+from etcd.client.api import Client
+from etcd.faults import fault_reports
+from etcd.offline import integrity
+from etcd.server import exit_reason, service
+from etcd.server.exit_reason import Failure
+from hook.backups import fencing
+from hook.certificates import clock_skew, trust_state
+from hook.context.unit import Node
+from hook.lifecycle import upgrade
+
+if TYPE_CHECKING:
+    import contextlib
+    import pathlib
+    from collections.abc import Sequence
+
+
+log = logging.getLogger(__name__)
+
+
+class Seen(NamedTuple):
+    """What one look found on this machine and in the cluster."""
+
+    etcd: Etcd
+    disk: Disk
+    releases: Releases
+
+
+def observe(node: Node) -> Seen:
+    """Look at etcd and at this unit's disk; what Juju says is read anew after that."""
+    etcd = look(node)
+    # After etcd: a member that was seen has its unit in Juju, or that unit is gone for good.
+    node.peers.look_again()
+    failure = _failure(node, etcd) if etcd.service is Service.FAILED else None
+    if failure is not None and not failure.data_broken:
+        etcd = dataclasses.replace(etcd, failure=failure.sentence)
+    return Seen(etcd, _disk(node, etcd, failure), upgrade.releases(node))
+
+
+def view(node: Node, seen: Seen, *, leader: bool, recover: str | None = None) -> View:
+    """Everything that policy may know.
+
+    Args:
+        node: this unit.
+        seen: by the last look, of which it has told.
+        leader: this unit is Juju's leader.
+        recover: an operator's confirmed order to found anew from this unit's disk.
+    """
+    etcd, disk, here = seen
+    units = node.peers.units()
+    lost = disk.token is None and not any(unit.token for unit in units)
+    beside = _beside(node, etcd) if leader else ()
+    newest, held = node.origin() if leader and lost and node.ready else (None, "")
+    return View(
+        me=node.unit,
+        leader=leader,
+        now=time.time(),
+        ready=node.ready,
+        dying=node.peers.dying,
+        planned=node.peers.planned(),
+        units=units,
+        generation=node.peers.generation(),
+        proposal=node.peers.proposal(),
+        disk=disk,
+        etcd=alarms.mark_diverged(etcd, units),
+        fresh_token=secrets.token_hex(16),
+        since=tuple(node.notes.since().items()),
+        recover=recover,
+        policy=node.settings.policy,
+        turn=node.peers.turn(),
+        newest_backup=newest,
+        held=held,
+        beside=beside,
+        said_unanswered=node.said.unanswered,
+        upgrade=node.peers.upgrade(),
+        releases=here,
+        rotations=node.peers.rotations(),
+        ending=trust_state.ending(node.certificates) if leader else (),
+        overlap=node.peers.overlap(node.settings.authority_overlap),
+    )
+
+
+def _beside(node: Node, etcd: Etcd) -> tuple[str, ...]:
+    """Old members that the committed generation is not confirmed beside."""
+    record = node.peers.generation()
+    replacing = (generation.Source.BACKUP, generation.Source.SURVIVOR)
+    if record is None or record.confirmed or record.source not in replacing:
+        return ()
+    if etcd.members is None and record.source is not generation.Source.SURVIVOR:
+        return ()  # it is not confirmed now, whoever is there
+
+    return fencing.beside(node)
+
+
+class Reach(Protocol):
+    """What has to be known of a unit to look at its etcd."""
+
+    @property
+    def ready(self) -> bool:
+        """Whether etcd may run."""
+        ...
+
+    @property
+    def storage(self) -> pathlib.Path | None:
+        """Attached storage that the data has yet to move to."""
+        ...
+
+    @property
+    def local_url(self) -> str:
+        """Where the etcd of this unit is reached."""
+        ...
+
+    def endpoints(self) -> Sequence[str]:
+        """Client URLs of the members, this unit's first."""
+        ...
+
+    def client(self) -> contextlib.AbstractContextManager[Client]:
+        """A client of them all."""
+        ...
+
+
+def look(node: Reach) -> Etcd:
+    """Look at the cluster through its members."""
+    if not node.ready or not node.endpoints():
+        return _alone(node, service.state())
+    stall = fault_reports.current_stall()
+    with node.client() as client:
+        local = _local(client, node.local_url)
+        if stall is not Fault.NONE:
+            client.avoid(node.local_url)
+        # One that answers runs: systemd need not be asked.
+        seen = _alone(node, Service.RUNNING if local else service.state())
+        seen = dataclasses.replace(seen, local_id=local.member_id if local else None)
+        try:
+            membership = client.observe(local)
+            leader = membership.leader or client.leader()
+            alarms = client.alarms() if membership.alarms is None else membership.alarms
+        except errors.EtcdError as error:
+            log.info("the cluster does not answer: %s", error)
+            return dataclasses.replace(seen, clock_skewed=_clock_skewed(node, error), fault=stall)
+    corrupt = {alarm.member_id for alarm in alarms if alarm.kind == "CORRUPT"}
+    return dataclasses.replace(
+        seen,
+        members=tuple(dataclasses.replace(m, corrupt=m.id in corrupt) for m in membership.members),
+        cluster_id=membership.cluster_id,
+        leader=leader,
+        alarms=tuple(alarms),
+        installed=_installed(local, seen.stale),
+        fault=_local_fault(membership, seen.local_id, stall),
+        disputed=membership.disputed,
+    )
+
+
+def _local_fault(membership: responses.Membership, local_id: int | None, stall: Fault) -> Fault:
+    """Return the fault that the keeper reports, unless this observation shows that it is over."""
+    own = membership.by_id(local_id) if local_id is not None else None
+    if stall is not Fault.NONE and (own is None or not own.healthy):
+        return stall
+    report = fault_reports.read(fault_reports.DATA)
+    return report.fault if report.member_id == local_id else Fault.NONE
+
+
+def _installed(local: responses.EndpointStatus | None, stale: bool) -> str:
+    """Version of the installed etcd; what runs is that one, unless it was replaced since."""
+    if not stale:
+        return local.version if local else ""
+    try:
+        return versions.dotted(service.version())
+    except errors.ToolError:
+        return ""
+
+
+def _clock_skewed(node: Reach, error: errors.EtcdError) -> bool:
+    """Whether nobody answers because this machine's clock is far off."""
+    if not isinstance(error, errors.UnreachableError):
+        return False
+
+    return clock_skew.is_off([url for url in node.endpoints() if url != node.local_url])
+
+
+def _alone(node: Reach, state: Service) -> Etcd:
+    """What can be said of this unit's etcd without asking it."""
+    running = state is Service.RUNNING
+    stale = running and (node.storage is not None or service.stale())
+    return Etcd(service=state, stale=stale)
+
+
+def _local(client: Client, local_url: str) -> responses.EndpointStatus | None:
+    """What this unit's etcd says, None when it does not answer or is of another cluster."""
+    if local_url not in client.endpoints:
+        return None
+    try:
+        return client.status(local_url, timeout=3)
+    except errors.EtcdError as error:
+        log.info("the local etcd does not answer: %s", error)
+        return None
+
+
+def _failure(node: Node, etcd: Etcd) -> Failure | None:
+    """Why etcd gave up; broken data only when the member list or the disk says the same."""
+    failure = exit_reason.why_failed()
+    if failure is None or not failure.data_broken:
+        return failure
+
+    listed = None if etcd.members is None else [member.id for member in etcd.members]
+    looked = f"{failure} {listed} {integrity.mark(node.root.etcd_dir)}"
+    found = node.notes.examined(looked)
+    if found is None:
+        try:
+            found = integrity.confirms(failure, node.root.etcd_dir, listed)
+        except errors.ToolError as error:  # the next hook looks again
+            return integrity.unconfirmed(failure, str(error))
+        node.notes.note_examined(looked, found)
+    return failure if found else integrity.unconfirmed(failure)
+
+
+def _disk(node: Node, etcd: Etcd, failure: Failure | None) -> Disk:
+    broken = failure.sentence if failure is not None and failure.data_broken else ""
+    disk = node.root.disk(broken, facts=etcd.members is None)
+    differs = failure.differs if failure is not None else 0
+    return dataclasses.replace(disk, differs=differs, finished=node.finished())

@@ -1,0 +1,1 @@
+"""The process that copies etcd's changes to the archive."""

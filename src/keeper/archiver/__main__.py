@@ -1,0 +1,8 @@
+"""Entry point of the archiver. Keepers of earlier revisions also start it by this name."""
+
+import sys
+
+from keeper.archiver import process
+
+if __name__ == "__main__":
+    sys.exit(process.main())

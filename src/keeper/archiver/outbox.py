@@ -1,0 +1,69 @@
+"""Uploads segments that no archiver on this unit is responsible for.
+
+There are two sources. An archiver leaves its spool behind when another unit takes over. And the
+charm leaves the last segments of a replaced cluster here when the remote is unreachable
+(`backup.tail`). Both may be the only copy of their revisions, so every unit's keeper uploads them.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import shutil
+import threading
+import time
+from typing import TYPE_CHECKING
+
+from backup import archiver_status, keeper_files
+from backup.pitr import archive
+from backup.remote.error_map import RemoteError
+from keeper.archiver import spool
+
+if TYPE_CHECKING:
+    import pathlib
+
+
+log = logging.getLogger("etcd-keeper")
+
+FOLDER = archiver_status.FILE.with_name("outbox")
+_RETRY = 30.0  # seconds between a failed upload and the next attempt
+_SEGMENTS = "*/*.seg"
+
+
+class Outbox:
+    """A folder of finished segments, laid out like the archive."""
+
+    def __init__(self, folder: pathlib.Path) -> None:
+        self._folder = folder
+        self._thread: threading.Thread | None = None
+        self._retry_at = -math.inf
+
+    def take_all(self, source: pathlib.Path) -> None:
+        """Move all finished segments here from a folder with the same layout.
+
+        Raises:
+            OSError: a segment cannot be moved. It stays where it was.
+        """
+        for path in sorted(source.glob(_SEGMENTS)):
+            target = self._folder / path.relative_to(source)
+            self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+            target.parent.mkdir(mode=0o700, exist_ok=True)
+            # The source may be on another file system, and an upload may start at any time.
+            part = target.with_suffix(".part")
+            shutil.move(path, part)
+            part.replace(target)
+
+    def upload(self, config: keeper_files.Config) -> None:
+        """Start uploading in the background, if there are segments and no upload is running."""
+        busy = self._thread is not None and self._thread.is_alive()
+        if busy or time.monotonic() < self._retry_at or not any(self._folder.glob(_SEGMENTS)):
+            return
+        self._thread = threading.Thread(target=self._send, args=(config,), daemon=True)
+        self._thread.start()
+
+    def _send(self, config: keeper_files.Config) -> None:
+        try:
+            spool.Spool(self._folder, archive.Archive(config.root(), config.folder).remote).send()
+        except (RemoteError, OSError) as error:
+            log.warning("segments in %s were not uploaded yet: %s", self._folder, error)
+            self._retry_at = time.monotonic() + _RETRY

@@ -1,0 +1,1 @@
+"""Scheduled backups: taking, verifying, copying and pruning them."""

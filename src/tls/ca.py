@@ -1,0 +1,485 @@
+"""The cluster's own CAs, one for peers and one for clients, kept in one Juju secret.
+
+When the peer CA is rotated, the old CA signs the new CA's public key. This is a link certificate
+("new with old" in RFC 4210, section 4.4), and peers present the links after their own certificate.
+A machine that was cut off before the rotation trusts only an old CA. Through the links it can
+still verify a current peer, learn that its generation was replaced, and stop (`keeper.fence`).
+Links work in one direction: they give no trust to anything that an old CA signed.
+
+Every CA here has a path length of 0, which allows no intermediate CA except a self-issued one
+(RFC 5280, section 4.2.1.9). A new peer CA therefore keeps the name of the CA that it replaces.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import enum
+import hashlib
+import ipaddress
+import json
+import re
+import secrets
+from typing import TYPE_CHECKING, Any, cast
+
+import frozen
+from cluster.model import rotation_record
+from cluster.model.rotation_record import Rotation, Stage
+from machine import codec, untrusted
+from tls import certificate
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from cryptography import x509
+    from cryptography.hazmat.primitives.asymmetric import ec, rsa
+
+CA_DAYS = 3650
+LEAF_DAYS = 365
+MAX_LINKS = 8
+"""The number of link certificates that are kept.
+
+Go checks at most 100 signatures per handshake. With equal names it tries each link against each
+of the others, which takes about 50 checks for eight links.
+"""
+ROTATION = codec.Codec(
+    Rotation, {"domain": codec.Form(re.compile("|".join(rotation_record.DOMAINS)))}
+)
+"""How the record of a rotation is written, beside the keys and in databags."""
+SKEW = datetime.timedelta(hours=24)
+"""Certificates are valid from this long before they are made: machines' clocks disagree."""
+
+
+class KeyType(enum.Enum):
+    """What kind of private key a certificate is made for."""
+
+    EC = "ec"  # P-256
+    RSA = "rsa"
+
+
+class Usage(enum.Enum):
+    """What a certificate may be used for."""
+
+    SERVER = "server"
+    CLIENT = "client"
+    BOTH = "both"  # etcd's peers are both; its gateway dials its own server as a client
+
+
+@frozen.dataclass
+class Pair:
+    """A PEM certificate and its unencrypted PEM private key."""
+
+    cert: bytes
+    key: bytes = dataclasses.field(repr=False)
+
+
+@frozen.dataclass
+class Authority:
+    """A certificate authority that can sign.
+
+    Attributes:
+        cert: PEM certificate of the authority that signs.
+        key: its PEM private key (EC P-256).
+        trust: PEM of further authorities to believe, while one replaces another.
+        rotation: how far that is, None where none is under way.
+        successor: the one that takes over, until it signs what members show.
+        links: PEM of the link certificates from earlier CAs to this CA, newest first.
+    """
+
+    cert: bytes
+    key: bytes = dataclasses.field(repr=False)
+    trust: bytes = b""
+    rotation: Rotation | None = None
+    successor: Pair | None = None
+    links: bytes = b""
+
+    @property
+    def ca(self) -> bytes:
+        """PEM bundle of all authorities to believe, the same whichever of them signs.
+
+        Members restart for every change of it.
+        """
+        return b"".join(sorted(certificate.split(certificate.bundle(self.cert, self.trust))))
+
+    def with_links(self, cert: bytes) -> bytes:
+        """Return the first certificate in `cert`, followed by this CA's link certificates."""
+        return certificate.split(cert)[0] + self.links
+
+    @property
+    def for_clients(self) -> Authority:
+        """What signs clients' certificates: the successor as soon as every member believes it."""
+        learns = self.rotation is not None and self.rotation.stage is Stage.LEARN
+        if self.successor is None or not learns:
+            return self
+        return Authority(self.successor.cert, self.successor.key)
+
+    def rotated(
+        self,
+        domain: str,
+        done: Stage | None,
+        common_name: str,
+        now: float,
+        *,
+        again: bool = False,
+    ) -> Authority:
+        """The same after a stage of its rotation; itself where that stage is not the present one.
+
+        Args:
+            domain: `peer` or `client`.
+            done: the stage that is over, None to begin.
+            common_name: of a new client CA. A new peer CA keeps the name of the old one.
+            now: Unix seconds.
+            again: that stage is not over, and begins again now.
+        """
+        if done is not (self.rotation and self.rotation.stage):
+            return self
+        if self.rotation is None:
+            new = Authority.create(
+                self._common_name() if domain == rotation_record.PEER else common_name
+            )
+            marks = rotation_record.mark(self.fingerprint), rotation_record.mark(new.fingerprint)
+            record = Rotation(domain, *marks, since=now)
+            successor = Pair(new.cert, new.key)
+            return Authority(self.cert, self.key, new.cert, record, successor, self.links)
+        if again:
+            return dataclasses.replace(
+                self, rotation=dataclasses.replace(self.rotation, since=now)
+            )
+        after = self.rotation.followed(now)
+        if after is None:
+            return Authority(self.cert, self.key, links=self.links)
+        if after.stage is Stage.SHOW and self.successor is not None:
+            links = self._links_to(self.successor.cert) if domain == rotation_record.PEER else b""
+            successor = self.successor
+            return Authority(successor.cert, successor.key, self.cert, after, links=links)
+        trust = b"" if after.stage is Stage.FORGET else self.trust
+        return dataclasses.replace(self, trust=trust, rotation=after)
+
+    def _common_name(self) -> str:
+        return certificate.common_name_of(certificate.loaded(self.cert, "the CA")[0].subject)
+
+    def _signing_key(self) -> ec.EllipticCurvePrivateKey:
+        from cryptography.hazmat.primitives import serialization
+        from cryptography.hazmat.primitives.asymmetric import ec
+
+        key = serialization.load_pem_private_key(self.key, password=None)
+        if not isinstance(key, ec.EllipticCurvePrivateKey):
+            raise ValueError("the authority's key is not an elliptic curve key")
+        return key
+
+    def _links_to(self, successor: bytes) -> bytes:
+        """Sign a link certificate for the successor, and return it with the earlier links."""
+        from cryptography import x509
+        from cryptography.hazmat.primitives import hashes
+
+        old, new = (x509.load_pem_x509_certificate(each) for each in (self.cert, successor))
+        if new.subject != old.subject:
+            return b""  # an earlier revision began this rotation, and no link would verify
+        key = self._signing_key()
+        builder = (
+            x509.CertificateBuilder()
+            .subject_name(new.subject)
+            .issuer_name(old.subject)
+            .public_key(new.public_key())
+            .serial_number(x509.random_serial_number())
+            .not_valid_before(old.not_valid_before_utc)
+            .not_valid_after(old.not_valid_after_utc)
+            .add_extension(
+                x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key()),
+                critical=False,
+            )
+        )
+        for extension in new.extensions:
+            builder = builder.add_extension(extension.value, extension.critical)
+        links = [_pem(builder.sign(key, hashes.SHA256())), *certificate.split(self.links)]
+        return b"".join(links[:MAX_LINKS])
+
+    @property
+    def fingerprint(self) -> str:
+        """SHA-256 of the signing certificate, hexadecimal: `Facts.signer` of what it signs."""
+        return certificate.fingerprint(self.cert)
+
+    @classmethod
+    def create(cls, common_name: str, days: int = CA_DAYS) -> Authority:
+        """Make a new self-signed authority, valid for `days`."""
+        from cryptography import x509
+        from cryptography.hazmat.primitives import hashes
+        from cryptography.hazmat.primitives.asymmetric import ec
+
+        key = ec.generate_private_key(ec.SECP256R1())
+        name = subject(common_name)
+        now = _now()
+        identifier = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
+        made = (
+            x509.CertificateBuilder()
+            .subject_name(name)
+            .issuer_name(name)
+            .public_key(key.public_key())
+            .serial_number(x509.random_serial_number())
+            .not_valid_before(now - SKEW)
+            .not_valid_after(now + datetime.timedelta(days=days))
+            .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
+            .add_extension(_key_usage(authority=True), critical=True)
+            .add_extension(identifier, critical=False)
+            .sign(key, hashes.SHA256())
+        )
+        return cls(_pem(made), key_pem(key))
+
+    def sign(
+        self,
+        common_name: str,
+        sans: Iterable[str] = (),
+        usage: Usage = Usage.BOTH,
+        days: float = LEAF_DAYS,
+        uris: Iterable[str] = (),
+        key_type: KeyType = KeyType.EC,
+    ) -> Pair:
+        """Make a key and sign a certificate for it.
+
+        Args:
+            common_name: CN, at most 64 characters (RFC 5280, ub-common-name).
+            sans: addresses (IPv4 or IPv6) and host names.
+            usage: extended key usage.
+            days: lifetime, cut to what the authority itself has left.
+            uris: names that no address is checked against.
+            key_type: of the key that is made.
+
+        Raises:
+            ValueError: a name that cannot stand in a certificate.
+        """
+        from cryptography import x509
+        from cryptography.hazmat.primitives import hashes
+
+        ours = x509.load_pem_x509_certificate(self.cert)
+        signer = self._signing_key()
+        key = new_key(key_type)
+        # A machine's clock may be years off: what it needs is signed all the same.
+        now = min(max(_now(), ours.not_valid_before_utc), ours.not_valid_after_utc)
+        until = min(now + datetime.timedelta(days=days), ours.not_valid_after_utc)
+        builder = (
+            x509.CertificateBuilder()
+            .subject_name(subject(common_name))
+            .issuer_name(ours.subject)
+            .public_key(key.public_key())
+            .serial_number(x509.random_serial_number())
+            .not_valid_before(max(now - SKEW, ours.not_valid_before_utc))
+            .not_valid_after(until)
+            .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+            .add_extension(_key_usage(authority=False), critical=True)
+            .add_extension(_extended(usage), critical=False)
+            .add_extension(
+                x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False
+            )
+            .add_extension(
+                x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key()),
+                critical=False,
+            )
+        )
+        names = [general_name(san) for san in certificate.normal_sans(sans)]
+        names += [x509.UniformResourceIdentifier(uri) for uri in uris]
+        if names:
+            builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
+        return Pair(_pem(builder.sign(signer, hashes.SHA256())), key_pem(key))
+
+
+@frozen.dataclass
+class Authorities:
+    """The application's two trust domains."""
+
+    peer: Authority
+    client: Authority
+
+    @classmethod
+    def create(cls, application: str) -> Authorities:
+        """Make both."""
+        return cls(
+            *(Authority.create(_name(application, domain)) for domain in rotation_record.DOMAINS)
+        )
+
+    @property
+    def rotations(self) -> tuple[Rotation, ...]:
+        """How far those are that are being replaced."""
+        return tuple(each.rotation for each in (self.peer, self.client) if each.rotation)
+
+    def rotated(
+        self,
+        domain: str,
+        done: Stage | None,
+        application: str,
+        now: float,
+        *,
+        again: bool = False,
+    ) -> Authorities:
+        """Both after a stage of the rotation of one, see `Authority.rotated`."""
+        own: Authority = getattr(self, domain)
+        after = own.rotated(domain, done, _name(application, domain), now, again=again)
+        return dataclasses.replace(self, **{domain: after})
+
+    @property
+    def mark(self) -> str:
+        """A short public fingerprint of everything to believe and of who signs."""
+        parts = "\n".join(
+            (
+                self.peer.fingerprint,
+                certificate.bundle_fingerprint(self.peer.ca),
+                self.client.fingerprint,
+                certificate.bundle_fingerprint(self.client.ca),
+                *(f"{each.domain} {each.stage.value}" for each in self.rotations),
+            )
+        )
+        return hashlib.sha256(parts.encode()).hexdigest()[:16]
+
+    def to_secret(self) -> dict[str, str]:
+        """The content of the Juju secret."""
+        content = {
+            "peer-ca-cert": self.peer.cert.decode(),
+            "peer-ca-key": self.peer.key.decode(),
+            "client-ca-cert": self.client.cert.decode(),
+            "client-ca-key": self.client.key.decode(),
+        }
+        for domain, own in zip(rotation_record.DOMAINS, (self.peer, self.client), strict=True):
+            if own.trust:
+                content[f"{domain}-ca-trust"] = own.trust.decode()
+            if own.links:
+                content[f"{domain}-ca-links"] = own.links.decode()
+            if own.rotation:
+                content[f"{domain}-ca-rotation"] = ROTATION.to_json(own.rotation)
+            if own.successor:
+                content[f"{domain}-ca-next-cert"] = own.successor.cert.decode()
+                content[f"{domain}-ca-next-key"] = own.successor.key.decode()
+        return content
+
+    @classmethod
+    def from_secret(cls, content: Mapping[str, str]) -> Authorities:
+        """Read the content of the Juju secret.
+
+        Raises:
+            ValueError: a part is missing or is not PEM.
+        """
+        try:
+            return cls(_load(content, "peer"), _load(content, "client"))
+        except KeyError as error:
+            raise ValueError(f"the authorities secret has no {error}") from error
+
+
+def rotations_text(rotations: Iterable[Rotation]) -> str:
+    """What all may know of them, "" for none."""
+    told = [ROTATION.to_object(each) for each in rotations]
+    return json.dumps(told, sort_keys=True) if told else ""
+
+
+def read_rotations(text: str) -> tuple[Rotation, ...]:
+    """What `rotations_text` wrote.
+
+    Raises:
+        ValueError: it is anything else.
+    """
+    told: object = untrusted.json_value(text) if text else []
+    if not isinstance(told, list):
+        raise ValueError("no list")
+    try:
+        return tuple(ROTATION.read(each) for each in cast("list[dict[str, Any]]", told))
+    except (TypeError, AttributeError) as error:
+        raise ValueError(f"no record: {error}") from error
+
+
+def _load(content: Mapping[str, str], domain: str) -> Authority:
+    cert = content[f"{domain}-ca-cert"].encode()
+    key = content[f"{domain}-ca-key"].encode()
+    if not certificate.split(cert) or b"PRIVATE KEY-----" not in key:
+        raise ValueError(f"the authorities secret's {domain} authority is not PEM")
+    told = content.get(f"{domain}-ca-rotation", "")
+    coming = content.get(f"{domain}-ca-next-cert", "").encode()
+    return Authority(
+        cert,
+        key,
+        content.get(f"{domain}-ca-trust", "").encode(),
+        ROTATION.read_json(told) if told else None,
+        Pair(coming, content[f"{domain}-ca-next-key"].encode()) if coming else None,
+        content.get(f"{domain}-ca-links", "").encode(),
+    )
+
+
+def _name(application: str, domain: str) -> str:
+    """Return a CA name with a random suffix; `hook.deployment` relies on a new one for each CA."""
+    return f"{application[:40]} {domain} CA {secrets.token_hex(4)}"
+
+
+def _now() -> datetime.datetime:
+    return datetime.datetime.now(datetime.timezone.utc).replace(microsecond=0)
+
+
+def subject(common_name: str) -> x509.Name:
+    """A name that is only a CN, or nothing."""
+    from cryptography import x509
+    from cryptography.x509 import oid
+
+    names = [x509.NameAttribute(oid.NameOID.COMMON_NAME, common_name)] if common_name else []
+    return x509.Name(names)
+
+
+def general_name(san: str) -> x509.GeneralName:
+    """An address or a host name as certificates have it."""
+    from cryptography import x509
+
+    try:
+        return x509.IPAddress(ipaddress.ip_address(san))
+    except ValueError:
+        return x509.DNSName(san)
+
+
+def _key_usage(*, authority: bool) -> x509.KeyUsage:
+    from cryptography import x509
+
+    return x509.KeyUsage(
+        digital_signature=True,
+        content_commitment=False,
+        key_encipherment=False,
+        data_encipherment=False,
+        key_agreement=False,
+        key_cert_sign=authority,
+        crl_sign=authority,
+        encipher_only=False,
+        decipher_only=False,
+    )
+
+
+def _extended(usage: Usage) -> x509.ExtendedKeyUsage:
+    from cryptography import x509
+    from cryptography.x509 import oid
+
+    server = oid.ExtendedKeyUsageOID.SERVER_AUTH
+    client = oid.ExtendedKeyUsageOID.CLIENT_AUTH
+    if usage is Usage.SERVER:
+        return x509.ExtendedKeyUsage([server])
+    if usage is Usage.CLIENT:
+        return x509.ExtendedKeyUsage([client])
+    return x509.ExtendedKeyUsage([server, client])
+
+
+def _pem(cert: x509.Certificate) -> bytes:
+    from cryptography.hazmat.primitives import serialization
+
+    return cert.public_bytes(serialization.Encoding.PEM)
+
+
+def new_key(
+    key_type: KeyType, rsa_bits: int = 3072
+) -> ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey:
+    """Generate a private key."""
+    from cryptography.hazmat.primitives.asymmetric import ec, rsa
+
+    if key_type is KeyType.RSA:
+        return rsa.generate_private_key(public_exponent=65537, key_size=rsa_bits)
+    return ec.generate_private_key(ec.SECP256R1())
+
+
+def key_pem(key: ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey) -> bytes:
+    """The key as unencrypted PEM (PKCS #8)."""
+    from cryptography.hazmat.primitives import serialization
+
+    return key.private_bytes(
+        serialization.Encoding.PEM,
+        serialization.PrivateFormat.PKCS8,
+        serialization.NoEncryption(),
+    )

@@ -1,0 +1,123 @@
+"""What an operator asks of a folder that may be another application's."""
+
+from __future__ import annotations
+
+import dataclasses
+import pathlib
+import types
+
+import pytest
+
+from backup import verify, worker
+from backup.admin import operations
+from backup.catalog import listing as backup_listing
+from backup.catalog import owner
+from backup.catalog.listing import Listing
+from backup.catalog.manifest import Manifest
+from backup.catalog.repository import Catalog
+from backup.catalog.signing import Keys
+from backup.catalog.write_access import Claimant
+from backup.remote import lsjson
+from backup.restore import fetch
+from backup.verify import Proof
+from support import memory_store
+from unit.backup.catalog.test_catalog import NOW, manifest, sealed
+
+CLAIMANT = Claimant("etcd", "prod", "01234567-89ab", "t")
+THEIRS = owner.Owner("etcd", "stage", "76543210-89ab", "abc", "theirs")
+
+
+class Folder(Catalog):
+    """A folder that is what a test says, and notes what is done to it."""
+
+    def __init__(self, listing: Listing) -> None:
+        self.listing = listing
+        self.deleted: list[str] = []
+
+    def read(self) -> Listing:
+        return self.listing
+
+    def delete(self, manifest: Manifest) -> None:
+        self.deleted.append(manifest.id)
+
+
+@pytest.fixture
+def ours(monkeypatch: pytest.MonkeyPatch):
+    folder = Folder(Listing(()))
+    monkeypatch.setattr(operations.Operations, "_catalog", lambda *_: folder)
+    archived = types.SimpleNamespace(read=tuple)
+    monkeypatch.setattr(operations.Operations, "archive", lambda *_: archived)
+    monkeypatch.setattr(operations.time, "time", lambda: NOW)
+    asked = operations.Operations(
+        remote=None,  # type: ignore[arg-type]
+        folder="shared",
+        about=None,
+        workdir=pathlib.Path("/nowhere"),
+        cluster=worker.Cluster((), "", None),  # type: ignore[arg-type]
+        retention="last=1",
+        claimant=CLAIMANT,
+    )
+    return asked, folder
+
+
+def test_given_anothers_folder_when_told_to_delete_then_refused_and_nothing_is(ours):
+    asked, folder = ours
+    folder.listing = Listing((manifest(), manifest(NOW - 60)), owner=THEIRS, claimed=True)
+    with pytest.raises(operations.BackupError, match="belongs to application etcd of model stage"):
+        asked.delete("latest")
+    assert folder.deleted == []
+    folder.listing = dataclasses.replace(folder.listing, owner=CLAIMANT.owner(1))
+    asked.delete("latest")
+    assert folder.deleted == [folder.listing.manifests[0].id]
+
+
+def test_given_backups_that_should_be_gone_when_listed_then_it_is_told_once_they_had_time(ours):
+    asked, folder = ours
+    folder.listing = Listing((manifest(NOW - 60), manifest(NOW - 120)))
+    assert asked.moments().listing.problems == ()
+    folder.listing = Listing((manifest(NOW - 3600), manifest(NOW - 7200)))
+    assert (
+        "1 backups stay that backup-retention does not keep" in asked.moments().listing.problems[0]
+    )
+    assert asked.moments("another").listing.problems == ()
+
+
+def test_given_manifests_of_several_hands_when_shown_then_what_each_is_worth(ours):
+    one, other = manifest(NOW, revision=9), manifest(NOW - 60, revision=8)
+    keys = Keys().renewed(NOW)
+    there = [lsjson.Entry(m.file, m.stored_size, NOW) for m in (one, other)]
+    there += [lsjson.Entry(f"{m.id}.json", 500, NOW) for m in (one, other)]
+    found = sealed(one, keys=keys) | sealed(other, keys=Keys().renewed(NOW))
+    listing = backup_listing.judge(there, found, NOW, keys)
+    shown = operations.table(listing)
+    (ours,) = (line for line in shown.splitlines() if one.id in line)
+    (others,) = (line for line in shown.splitlines() if other.id in line)
+    assert "| yes " in ours and "| no " in others
+    assert "this application's key did not seal the manifest" in shown
+    assert [record["authentic"] for record in operations.records(listing)] == [True, False]
+
+
+def test_given_an_archive_that_is_proven_when_a_backup_is_verified_then_both_proofs_stay(
+    tmp_path, monkeypatch
+):
+    """Else EtcdArchiveNotProven fires for as long as nobody writes."""
+    store, keys = memory_store.Store(), Keys().renewed(NOW)
+    made = memory_store.add(store, 0, 30, keys, proven_at=None)
+    asked = operations.Operations(
+        remote=store,  # type: ignore[arg-type]
+        folder="here",
+        about=None,
+        workdir=tmp_path,
+        cluster=worker.Cluster((), "", None),  # type: ignore[arg-type]
+        keys=keys,
+    )
+
+    def prove(*_: object) -> Proof:
+        memory_store.folder(store, keys).describe(dataclasses.replace(made, archive_proven_at=5.0))
+        return Proof(30, 1, 7, 1, None, 1.0, 1)
+
+    monkeypatch.setattr(fetch, "fetch", lambda *_: fetch.Fetched(tmp_path, 1, ""))
+    monkeypatch.setattr(verify, "prove", prove)
+    asked.verify("latest")
+    (found,) = memory_store.folder(store, keys).read().manifests
+    assert found.archive_proven_at and found.proven_at and found.hash == 7

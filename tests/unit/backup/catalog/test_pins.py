@@ -1,0 +1,125 @@
+"""Pinned backups: what retention, deletion and a damaged record make of them."""
+
+from __future__ import annotations
+
+import pytest
+
+from backup import schedule, worker
+from backup.admin import operations
+from backup.catalog import listing as backup_listing
+from backup.catalog import pins
+from backup.catalog.listing import Listing
+from backup.remote import error_map, lsjson
+from backup.remote.error_map import RemoteError
+from support import memory_store
+from unit.backup.admin.test_operations import ours
+from unit.backup.catalog.test_catalog import NOW, entries, manifest, texts
+
+__all__ = ["ours"]
+PIN = pins.Pin("before the upgrade", "etcd/0", NOW)
+
+
+def pinned(*wanted, text: str = PIN.to_json()) -> tuple[list[lsjson.Entry], dict[str, str]]:
+    names = [f"{each.id}{pins.SUFFIX}" for each in wanted]
+    return [lsjson.Entry(name, len(text), NOW) for name in names], dict.fromkeys(names, text)
+
+
+def test_given_a_pin_when_written_and_read_then_the_same():
+    assert pins.Pin.from_json(PIN.to_json()) == PIN
+
+
+@pytest.mark.parametrize("label", ["", "  ", "a\nb", "\x1b[31m", "x" * 201])
+def test_given_no_usable_label_when_pinned_then_one_sentence_and_nothing_is(ours, label):
+    with pytest.raises(operations.BackupError, match="nothing was pinned"):
+        ours[0].pin("latest", label, "etcd/0")
+
+
+@pytest.mark.parametrize("rule", ["last=2", "hourly=2", "last=2 age=1h"])
+def test_given_pinned_backups_when_thinned_then_neither_counted_nor_removed(rule):
+    backups = [manifest(NOW - 3600 * n, revision=99 - n) for n in range(6)]
+    there, texts_there = pinned(backups[0], backups[5])
+    listing = backup_listing.judge(
+        [*entries(*backups), *there], {**texts(*backups), **texts_there}, NOW
+    )
+    assert listing.problems == () and len(listing.manifests) == 6
+    doomed = listing.doomed(schedule.Retention.parse(rule), NOW)
+    kept = [n for n, each in enumerate(backups) if each.id not in doomed]
+    assert kept == ([0, 1, 5] if "age" in rule else [0, 1, 2, 5])
+
+
+@pytest.mark.parametrize("text", ["", "{", '{"format": 2}', '{"format": 1, "at": "x"}'])
+def test_given_a_pin_that_cannot_be_read_when_thinned_then_its_backup_stays(text):
+    new, old = manifest(NOW, revision=9), manifest(NOW - 60)
+    there, texts_there = pinned(old, text=text)
+    listing = backup_listing.judge(
+        [*entries(new, old), *there], {**texts(new, old), **texts_there}, NOW
+    )
+    assert listing.doomed(schedule.Retention.parse("last=1"), NOW) == frozenset()
+    assert "its pin cannot be read" in operations.table(listing)
+
+
+def test_given_a_pinned_file_whose_manifest_is_gone_when_judged_then_it_is_not_swept():
+    one = manifest()
+    there, found = pinned(one)
+    later = lsjson.Entry("y", 1, NOW + 9 * 86400)
+    listing = backup_listing.judge([entries(one)[0], *there, later], found, NOW + 9 * 86400)
+    assert listing.leftovers == () and "what there is of it stays" in listing.problems[1]
+    listing = backup_listing.judge([entries(one)[0], later], {}, NOW + 9 * 86400)
+    assert listing.leftovers == (f"snapshots/{one.file}",)
+
+
+def test_given_a_pinned_backup_when_deleted_then_refused_with_the_command_that_lets_it_go(ours):
+    asked, folder = ours
+    new, old = manifest(NOW, revision=9), manifest(NOW - 60)
+    folder.listing = Listing((new, old), pins={old.id: PIN})
+    command = f"`juju run etcd/leader unpin-backup backup-id={old.id}`"
+    with pytest.raises(operations.BackupError, match=command) as refused:
+        asked.delete(old.id)
+    assert "before the upgrade (etcd/0)" in str(refused.value)
+    with pytest.raises(operations.BackupError, match="is not pinned: nothing was changed"):
+        asked.unpin(new.id)
+    assert folder.deleted == []
+
+
+def test_given_a_pinned_backup_when_listed_then_who_and_why():
+    one, other = manifest(NOW, revision=9), manifest(NOW - 60)
+    listing = Listing((one, other), pins={other.id: PIN})
+    assert "| before the upgrade (etcd/0) |" in operations.table(listing)
+    told = {"label": "before the upgrade", "by": "etcd/0", "at": "2026-11-18T11:06:40Z"}
+    assert [each["pinned"] for each in operations.records(listing)] == [None, told]
+
+
+def test_given_a_pinned_backup_with_a_copy_when_unpinned_then_both_can_be_deleted(tmp_path):
+    remotes = memory_store.Store(), memory_store.Store()
+    memory_store.add(remotes[0], 0, 20)
+    old = memory_store.add(remotes[0], 1, 10)
+    remotes[1].objects.update(remotes[0].objects)
+    for each in remotes:
+        memory_store.folder(each).pin(old.id, PIN)
+    nowhere = worker.Cluster((), "", None)  # type: ignore[arg-type]
+    given = (remotes[0], "here", None, tmp_path, nowhere)
+    asked = operations.Operations(*given, copy=remotes[1])  # type: ignore[arg-type]
+    asked.unpin(old.id)
+    assert asked.delete(old.id) == (old, "10", "")
+    assert [memory_store.ids(each) for each in remotes] == [memory_store.ids(remotes[0])] * 2
+
+
+class Silent(memory_store.Store):
+    """Does not answer."""
+
+    def list(self, prefix: str = "") -> tuple[lsjson.Entry, ...]:
+        raise RemoteError(error_map.Kind.UNREACHABLE, "no route to the store")
+
+
+def test_given_a_silent_first_remote_when_a_copy_is_pinned_then_refused_as_it_would_not_hold(
+    tmp_path,
+):
+    """The keeper gives copies the pins of the first remote as soon as that answers again."""
+    copy = memory_store.Store()
+    old = memory_store.add(copy, 1, 10)
+    nowhere = worker.Cluster((), "", None)  # type: ignore[arg-type]
+    given = (Silent(), "here", None, tmp_path, nowhere)
+    asked = operations.Operations(*given, copy=copy)  # type: ignore[arg-type]
+    with pytest.raises(operations.BackupError, match=r"no route to the store; .* was not pinned"):
+        asked.pin(old.id, "before the upgrade", "etcd/0")
+    assert memory_store.folder(copy).read().pins == {}

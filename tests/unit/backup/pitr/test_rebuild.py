@@ -1,0 +1,56 @@
+"""A moment made of a backup and the archive, on a disk that etcd writes to as well."""
+
+from __future__ import annotations
+
+import shutil
+from typing import TYPE_CHECKING, NoReturn
+
+import pytest
+
+from backup.catalog.signing import Keys
+from backup.pitr import archive, rebuild
+from backup.remote import error_map
+from backup.remote.error_map import RemoteError
+from support import memory_store
+
+if TYPE_CHECKING:
+    import pathlib
+
+
+class Recorded(archive.Archive):
+    """Has changes that nobody may download."""
+
+    def __init__(self, *segments: archive.Segment) -> None:
+        self.segments = segments
+
+    def read(self, _: int | None = None) -> tuple[archive.Segment, ...]:
+        return self.segments
+
+    def get(self, *_: object) -> NoReturn:
+        raise AssertionError("the disk would be full")
+
+
+@pytest.mark.parametrize("known", [True, False])
+def test_given_changes_laid_beside_ours_when_rebuilt_then_from_those_that_were_chosen(
+    tmp_path: pathlib.Path, known: bool
+):
+    """Also where who chose had no keys yet."""
+    keys, size = Keys().renewed(1.0), shutil.disk_usage(tmp_path).free
+    ours = archive.Segment(7, 11, 16, 1.0, 2.0, "0" * 32, size=size).sealed(keys, 2.0)
+    forged = archive.Segment(7, 11, 99, 1.0, 2.0, "0" * 32, size=size)
+    base, digest = memory_store.add(memory_store.Store(), 3, 10), archive.digest([ours])
+    if not known:
+        digest = archive.digest([forged])
+    with pytest.raises(RemoteError, match="make room"):
+        rebuild.rebuild(tmp_path / "db", base, 16, digest, Recorded(ours, forged), keys)
+
+
+def test_given_more_changes_than_the_disk_takes_when_rebuilt_then_refused_before_any_comes(
+    tmp_path: pathlib.Path,
+):
+    free = shutil.disk_usage(tmp_path).free
+    way = [archive.Segment(7, n, n, 1.0, 2.0, "0" * 32, size=free // 4) for n in range(11, 17)]
+    base = memory_store.add(memory_store.Store(), 3, 10)
+    with pytest.raises(RemoteError, match="make room") as refused:
+        rebuild.rebuild(tmp_path / "db", base, 16, archive.digest(way), Recorded(*way))
+    assert refused.value.kind is error_map.Kind.FULL

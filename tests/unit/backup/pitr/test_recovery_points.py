@@ -1,0 +1,388 @@
+"""Which moments can be restored: pure, from names and manifests."""
+
+from __future__ import annotations
+
+import dataclasses
+import pathlib
+import re
+import types
+
+import pytest
+
+import errors
+from backup import schedule
+from backup.admin import operations, restore_target
+from backup.admin.restore_target import Chosen
+from backup.catalog.listing import Listing
+from backup.catalog.manifest import Manifest
+from backup.catalog.signing import Keys
+from backup.pitr import archive, history, recovery_points
+from backup.pitr.history import Found, Records
+from backup.pitr.recovery_points import MomentError, Moments, Way
+from support import memory_store
+
+CLUSTER = 7
+
+
+def base(
+    revision: int, first: int = 0, at: float = 0.0, cluster_id: int = CLUSTER, size: int = 1000
+):
+    name = f"20261218T190000Z-g1-r{revision}-{cluster_id:06x}"
+    return Manifest(
+        id=name, file=f"{name}.db", cluster_id=cluster_id, generation=1, token="t",
+        revision=revision, raft_index=1, etcd_version="3.5.16", storage_version="", size=size,
+        sha256="0" * 64, stored_size=1, stored_sha256="0" * 64, compression="", keys=0,
+        members=(), taken_by="etcd/0", taken_at=at or float(revision), duration=0.0,
+        compacted=first or revision,
+    )  # fmt: skip
+
+
+def segment(first: int, last: int, began: float = 0.0, ended: float = 0.0, cluster_id=CLUSTER):
+    """Its times are its revisions, where they are not given."""
+    began, ended = began or float(first), ended or float(last)
+    return archive.Segment(cluster_id, first, last, began, ended, "0" * 32, size=10)
+
+
+def held(*parts: Manifest | archive.Segment) -> Moments:
+    """Backups newest first, as a listing has them, and segments in any order."""
+    bases = [part for part in parts if isinstance(part, Manifest)]
+    found = tuple(part for part in parts if isinstance(part, archive.Segment))
+    return Moments(Listing(tuple(bases)), found)
+
+
+def recorded_with(*segments: archive.Segment, keys: Keys) -> tuple[archive.Segment, ...]:
+    """What an application reads where these lie."""
+    store = memory_store.Store()
+    for each in segments:
+        store.put_bytes(f"here/archive/{each.name}", bytes(10))
+    return archive.Archive(store, "here", keys=keys).read()  # type: ignore[arg-type]
+
+
+def test_given_changes_laid_beside_ours_when_a_moment_is_asked_for_then_it_is_made_of_ours():
+    """Whoever may only add objects could undo all that was archived."""
+    keys = Keys().renewed(1.0)
+    ours = [segment(n, n + 9).sealed(keys, 2.0) for n in (51, 61, 71)]
+    further, foreign = segment(51, 10**6), segment(1, 9, 75.0, 99.0, cluster_id=8)
+    found = held(base(50), *recorded_with(*ours, further, foreign, keys=keys))
+    assert found.way(75).segments == tuple(ours) and found.windows[-1].last == 80
+    assert found.recorded_at(76) == ours[-1]
+    assert set(found.needed(0.0)[1]).isdisjoint(ours)
+
+
+def test_given_backups_laid_beside_ours_when_a_moment_is_asked_for_then_it_is_made_of_ours():
+    """And retention lets none go from which the archive leads on."""
+    ours, changes = base(50), (segment(51, 70), segment(71, 90))
+    nearer = (base(80, 75, size=1), base(70, size=1), base(99, 1, cluster_id=8))
+    listing = Listing((*reversed(nearer), ours), authentic=frozenset({ours.id}))
+    found = Moments(listing, changes)
+    assert found.way(75) == Way(75, ours, changes)
+    assert found.needed(80.0) == (frozenset({ours.id}), ())
+    alone = dataclasses.replace(found, segments=())
+    assert alone.way(75, CLUSTER).base == nearer[0], "better than none: who restores is told"
+
+
+def test_given_an_archive_from_before_ours_when_read_then_it_can_still_be_restored():
+    """Of an application without keys, or of one with others, in whose place ours came."""
+    keys = Keys().renewed(1.0)
+    old, new = segment(51, 60), segment(901, 920, 1100, 1120, cluster_id=8).sealed(keys, 2.0)
+    assert recorded_with(old, new, keys=keys) == (old, new)
+    assert recorded_with(old, keys=keys) == recorded_with(old, keys=Keys()) == (old,)
+
+
+def test_given_a_segment_when_named_then_the_name_tells_it_again_and_who_wrote_it():
+    keys = Keys().renewed(1.0)
+    named = segment(5, 9, 1797622743.034, 1797622744.151).sealed(keys, 2.0)
+    read = archive.Segment.read(named.name, 10)
+    assert read == named and read.authentic(keys)
+    assert len(named.name.rpartition("/")[2]) < 143  # what rclone's crypt can hide in a name
+    forged = named.name.replace("0000000000000009", "0000000000000008")
+    assert not archive.Segment.read(forged).authentic(keys)
+    assert archive.Segment.read("7/owner.json") is None
+
+
+def test_given_backups_and_segments_when_joined_then_one_window_without_a_gap():
+    found = held(base(100, 60), base(50), segment(51, 70), segment(71, 99), segment(100, 130))
+    (window,) = found.windows
+    assert (window.first, window.last, window.ended) == (50, 130, 130.0) and found.gaps == ()
+    assert "(revision 50)" in found.words and "(revision 130), no gap" in found.words
+
+
+def test_given_a_hole_in_the_archive_when_a_later_backup_has_the_history_then_no_gap():
+    holed = (base(50), segment(51, 60), segment(81, 130))
+    assert len(held(base(100, 100), *holed).windows) == 2
+    assert len(held(base(100, 61), *holed).windows) == 1
+    with pytest.raises(MomentError, match=r"revision 70 cannot .*130\), 1 gap"):
+        held(base(100, 100), *holed).way(70)
+
+
+def test_given_two_ways_when_chosen_then_the_cheaper_one():
+    before, after, changes = base(50), base(100, 50), segment(51, 99)
+    cut = held(after, before, changes).way(70)
+    assert cut.base == after and cut.segments == () and "cut back from 100" in cut.words
+    large = base(100, 50, size=100_000)
+    rolled = held(large, before, changes).way(70)
+    assert rolled.base == before and rolled.segments == (changes,)
+    assert held(after, before).way(50).base == before  # as it is
+
+
+def test_given_segments_that_overlap_when_chained_then_those_that_lead_furthest():
+    parts = (segment(51, 60), segment(51, 80), segment(61, 70), segment(75, 90), segment(99, 110))
+    found = recovery_points.chain(parts, 50, 200)
+    assert [(s.first, s.last) for s in found] == [(51, 80), (75, 90)]
+    assert [(s.first, s.last) for s in recovery_points.chain(parts, 50, 60)] == [(51, 80)]
+    assert recovery_points.chain(parts, 40, 60) == ()
+
+
+def test_given_two_that_archived_when_a_time_is_asked_for_then_the_one_that_still_did():
+    """The unit that was replaced began its last segment later, and ended it before."""
+    longer, late = segment(51, 80, 1000, 1060), segment(61, 70, 1010, 1020)
+    found = held(base(50, at=990), longer, late)
+    assert found.recorded_at(1015) == late and found.recorded_at(1050) == longer
+    with pytest.raises(MomentError, match="nothing was archived"):
+        found.recorded_at(1070)
+
+
+def test_given_a_clock_that_was_ahead_for_a_while_when_a_time_is_asked_for_then_not_what_it_said():
+    """It was an hour ahead from 1010 to 1030."""
+    ahead = (segment(61, 70, 1010, 4620), segment(71, 80, 4620, 4630))
+    right = (segment(51, 60, 1000, 1010), segment(81, 90, 1030, 1040), segment(91, 99, 1040, 4625))
+    later = segment(100, 110, 4615, 4635)
+    found = held(base(50, at=990), *ahead, *right, later)
+    assert found.recorded_at(1035) == right[1] and found.recorded_at(4625) == later
+
+
+def test_given_two_timelines_when_a_time_is_asked_for_then_the_one_that_was_current():
+    old, new = segment(51, 60, 1000, 1060), segment(901, 920, 1100, 1120, cluster_id=8)
+    found = held(base(900, at=1099, cluster_id=8), base(50, at=990), old, new)
+    assert found.recorded_at(1030) == old and found.recorded_at(1101) == new
+    with pytest.raises(MomentError, match="nothing was archived"):
+        found.recorded_at(1080)
+    assert "another cluster took the place of 7" in found.gaps[0]
+    assert found.way(55).base.cluster_id == 7 and found.way(910).base.cluster_id == 8
+
+
+def test_given_backups_alone_when_a_time_is_asked_for_then_the_newest_before_it_is_named():
+    found = held(base(90), base(70), base(50))
+    with pytest.raises(MomentError, match="take revision 70 instead"):
+        found.recorded_at(80)
+    with pytest.raises(MomentError, match=r"^(?!.*take revision)"):
+        found.recorded_at(40)
+
+
+def test_given_a_quiet_time_when_asked_for_then_the_last_change_before_it_but_not_beside_a_gap():
+    """What was written in the gap is not known: another moment would come back."""
+    quiet = segment(51, 60, 1000, 1010)
+    after, behind = segment(61, 70, 1030, 1040), segment(63, 70, 1030, 1040)
+    assert held(base(50, at=990), quiet, after).recorded_at(1020) == quiet
+    idle, changed = base(60, at=1025), base(62, at=1025)
+    assert held(idle, base(50, at=990), quiet, behind).recorded_at(1020) == quiet
+    with pytest.raises(MomentError, match="nothing was archived"):
+        held(changed, base(50, at=990), quiet, behind).recorded_at(1020)
+
+
+def test_given_two_clusters_that_had_a_revision_when_one_is_meant_then_no_other_ones_comes_back():
+    """A time tells which one is meant."""
+    newer, older = base(100, 50, cluster_id=8), base(90, 50)
+    assert held(newer, older).way(70, CLUSTER).base == older
+    assert held(newer, older).way(70).base == newer
+    with pytest.raises(MomentError):
+        held(newer, older).way(95, CLUSTER)
+
+
+def test_given_an_application_that_was_deployed_anew_when_a_time_is_asked_for_then_it_is_its_own():
+    """It writes to the same folder, and its revisions begin at 1 again."""
+    old, new = segment(51, 900, 1000, 1060), segment(5, 90, 1100, 1120, cluster_id=8)
+    found = held(base(4, at=1099, cluster_id=8), base(50, at=990), old, new)
+    assert found.recorded_at(1110) == new and found.recorded_at(1030) == old
+    assert found.around(70, 3) == found.around(70, 3, 8) == (new,)
+    assert found.around(70, 3, CLUSTER) == (old,)
+
+
+def test_given_an_application_that_was_deployed_anew_when_its_history_is_told_then_both_clusters(
+    monkeypatch, tmp_path
+):
+    old, new = segment(51, 52, 1000, 1060), segment(5, 6, 1100, 1120, cluster_id=8)
+
+    def read(path: pathlib.Path):
+        each = {"old": old, "new": new}[path.name]
+        changes = [types.SimpleNamespace(revision=each.first, deleted=False, key=b"k")]
+        yield types.SimpleNamespace(at=each.began * 1e9, changes=changes)
+
+    def get(wanted: list[archive.Segment], folder: pathlib.Path) -> list[pathlib.Path]:
+        paths = [folder / ("old" if each == old else "new") for each in wanted]
+        for path in paths:
+            path.touch()
+        return paths
+
+    monkeypatch.setattr(history.segment, "read", read)
+    place = types.SimpleNamespace(get=get)
+    found = Records(held(new, old), place, tmp_path).history(b"k", 0.0, 9)  # type: ignore
+    assert [change.revision for change in found] == [51, 5]
+
+
+def test_given_a_time_before_it_was_deployed_anew_when_restored_then_the_old_cluster_comes_back(
+    monkeypatch, tmp_path
+):
+    def client():
+        raise errors.UnreachableError("nobody answers")
+
+    own = types.SimpleNamespace(
+        moments=lambda _: held(base(100, 50, cluster_id=8), base(90, 50)),
+        archive=lambda _: archive.Archive(memory_store.Store(), "here"),
+        workdir=tmp_path,
+        cluster=types.SimpleNamespace(client=client),
+    )
+    then = Found(70, CLUSTER)
+    monkeypatch.setattr(Records, "at", lambda *_: then)
+    assert restore_target.choose(own, 0, "10m").way.base == base(90, 50)
+
+
+def test_given_changes_that_somebody_else_wrote_when_restored_then_they_are_not_taken_for_ours():
+    keys = Keys().renewed(1.0)
+    ours, forged = segment(51, 60).sealed(keys, 2.0), segment(61, 70)
+    found = Moments(Listing((base(50),), authentic=frozenset({base(50).id})))
+    for way, believed in (((ours,), True), ((ours, forged), False)):
+        moment = Chosen(Way(70, base(50), way), found, 0)
+        assert moment.authentic(keys) is believed
+        assert not dataclasses.replace(moment, found=held(base(50))).authentic(keys)
+
+
+@pytest.mark.parametrize(("revision", "named"), [(70, "10m"), (0, "")])
+def test_given_a_time_and_a_revision_or_neither_when_restored_then_refused(revision, named):
+    own = types.SimpleNamespace(workdir=pathlib.Path("/nowhere"))
+    with pytest.raises(operations.BackupError, match="give a time or a revision, and not both"):
+        restore_target.choose(own, revision, named)  # type: ignore[arg-type]
+
+
+def test_given_an_archive_that_is_kept_for_ever_when_thinned_then_no_change_goes():
+    found = held(base(90), base(50), *(segment(n, n + 9) for n in range(51, 91, 10)))
+    assert found.needed(found.kept_since(0))[1] == ()
+    assert found.needed(found.kept_since(86400))[1] == found.segments
+
+
+def test_given_retention_when_thinned_then_the_base_of_the_oldest_moment_stays_with_its_way():
+    parts = [segment(n, n + 9) for n in range(51, 151, 10)]
+    needed, old = held(base(140), base(85), base(50), *parts).needed(since=105)
+    assert needed == {base(85).id}
+    assert [s.last for s in old] == [60, 70, 80]
+
+
+@pytest.mark.parametrize(
+    ("text", "at"),
+    [
+        ("10m", 1797621400.0),
+        ("2h ago", 1797614800.0),
+        ("2026-12-18T19:00:00Z", 1797620400.0),
+        ("2026-12-18T20:00:00+01:00", 1797620400.0),
+        ("999999999d", 0.0),
+        ("0001-01-01T00:00:00+12:00", 0.0),
+    ],
+)
+def test_given_a_time_with_a_zone_or_an_age_when_read_then_that_moment(text, at):
+    assert history.time_of(text, 1797622000.0) == at
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "yesterday",
+        "2026-12-18T19:00:00",
+        "10",
+        "2027-01-01T00:00:00Z",
+        "9999-12-31T23:59:59-01:00",  # in the year 10000, by UTC
+    ],
+)
+def test_given_a_time_that_tells_no_moment_when_read_then_refused_with_an_example(text):
+    with pytest.raises(MomentError, match=r"zone|still to come"):
+        history.time_of(text, 1797622000.0)
+
+
+def test_given_a_gap_when_thinned_then_the_backup_behind_it_stays_as_well():
+    parts = (segment(51, 80), segment(101, 120), segment(121, 150))
+    bases = (base(140), base(130), base(110), base(50))
+    assert held(*bases, *parts).needed(since=0)[0] == {base(50).id, base(110).id}
+    assert held(*bases, *parts).needed(since=110)[0] == {base(110).id}
+
+
+def test_given_changes_between_two_gaps_when_thinned_then_the_backup_with_their_history_stays():
+    """Nothing leads to them, and none was taken among them: they are cut from a later one."""
+    parts = (segment(46, 54), segment(64, 70))
+    bases = (base(105, 101), base(62, 42), base(42))
+    assert held(*bases, *parts).way(50).base == base(62, 42)
+    assert held(*bases, *parts).needed(since=44)[0] == {base(62, 42).id}
+
+
+def test_given_a_backup_when_it_would_be_deleted_then_the_revisions_that_only_it_has_are_told():
+    parts = (segment(51, 80), segment(101, 120))
+    found = held(base(110, 90), base(50, 30), *parts)
+    assert found.lost_without(base(50, 30)) == "30 to 80"
+    assert found.lost_without(base(110, 90)) == "90 to 120"
+    closed = held(base(110, 70), base(90, 40), base(50, 30), *parts)
+    assert closed.lost_without(base(50, 30)) == "30 to 39"
+    assert closed.lost_without(base(90, 40)) == ""
+
+
+def test_given_more_segments_than_can_be_listed_when_thinned_then_the_oldest_go(monkeypatch):
+    monkeypatch.setattr(recovery_points, "MOST", 3)
+    parts = [segment(n, n + 9) for n in range(51, 111, 10)]
+    _, old = held(base(50), base(80), *parts).needed(since=0)
+    assert [s.last for s in old] == [60, 70, 80]
+
+
+def test_given_a_retention_of_few_backups_when_thinned_for_long_then_the_archive_does_not_grow(
+    monkeypatch,
+):
+    """Each hour a backup and ten segments; every moment of the last 20 hours is to stay."""
+    monkeypatch.setattr(recovery_points, "_FAR", 100)
+    retention, found = schedule.Retention(last=2), held()
+    counts: list[int] = []
+    for hour in range(1, 121):
+        at = hour * 100
+        parts = [segment(at - 99 + n, at - 90 + n) for n in range(0, 100, 10)]
+        backups = (base(at), *found.listing.manifests)
+        found = held(*backups, *found.segments, *parts)
+        needed, old = found.needed(since=max(at - 2000, 0))
+        listing = dataclasses.replace(found.listing, needed=needed)
+        listing = listing.without(listing.doomed(retention, at))
+        found = Moments(listing, tuple(s for s in found.segments if s not in old))
+        counts.append(len(found.segments))
+        assert len(found.way(max(at - 1950, 100)).segments) <= 110
+    assert max(counts) <= 200 + 110 and len(found.listing.manifests) < 10
+
+
+def test_given_the_ends_of_what_is_recoverable_when_asked_for_as_told_then_both_are_there():
+    """A backup that holds nothing newer says that nothing was written until then."""
+    found = held(base(70, at=1065.0), base(50, at=1000.5), segment(51, 70, 1000.5, 1060.2))
+    told = re.findall(r"from (\S+) .* to (\S+) ", found.words)[0]
+    assert told == ("1970-01-01T00:16:41Z", "1970-01-01T00:17:45Z")
+    for text in told:
+        assert found.recorded_at(history.time_of(text, 2000.0)) == found.segments[0]
+
+
+def test_given_the_first_moment_when_looked_around_then_what_was_written_after_it_is_told():
+    """What was there when the archive began is a backup's revision, and no segment's."""
+    found = held(base(50), segment(51, 70), segment(71, 90))
+    assert [s.first for s in found.around(50, 3)] == [51]
+    assert [s.first for s in found.around(70, 3)] == [51, 71]
+    with pytest.raises(MomentError, match="does not have revision 49"):
+        found.around(49, 3)
+
+
+def test_given_a_damaged_segment_when_a_later_backup_has_the_moment_then_that_is_cut_back(
+    tmp_path,
+):
+    """Only users and roles of then would have come from it."""
+    store, changes = memory_store.Store(), segment(51, 99)
+    store.put_bytes(f"here/archive/{changes.name}", b"bits that rotted")
+
+    def client():
+        raise errors.UnreachableError("nobody answers")
+
+    own = types.SimpleNamespace(
+        moments=lambda _: held(base(100, 50, size=100_000), base(50), changes),
+        archive=lambda _: archive.Archive(store, "here"),
+        workdir=tmp_path,
+        cluster=types.SimpleNamespace(client=client),
+    )
+    way = restore_target.choose(own, 70, "").way
+    assert (way.base.revision, way.segments) == (100, ())

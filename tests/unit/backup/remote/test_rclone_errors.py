@@ -1,0 +1,109 @@
+"""How rclone's words become ours."""
+
+from __future__ import annotations
+
+import pytest
+
+from backup.remote import error_map
+
+
+@pytest.mark.parametrize(
+    ("code", "said", "kind"),
+    [
+        (1, "x509: certificate signed by unknown authority", error_map.Kind.CA),
+        (1, "write /mnt/x: no space left on device", error_map.Kind.FULL),
+        (1, "InsufficientStorage: 507", error_map.Kind.FULL),
+        (1, "SignatureDoesNotMatch: no\n\tstatus code: 403", error_map.Kind.CREDENTIALS),
+        (1, "InvalidAccessKeyId: no\n\tstatus code: 403", error_map.Kind.CREDENTIALS),
+        (1, "AccessDenied: Access Denied\n\tstatus code: 403", error_map.Kind.READ_ONLY),
+        (1, "open /x: read-only file system", error_map.Kind.READ_ONLY),
+        (1, "RequestTimeTooSkewed: too large\n\tstatus code: 403", error_map.Kind.CLOCK),
+        (1, "AccessDenied: because object protected by object lock", error_map.Kind.LOCKED),
+        (1, "ObjectLocked: Object, 'x' is WORM protected", error_map.Kind.LOCKED),
+        (1, "403: Object is subject to bucket's retention policy", error_map.Kind.LOCKED),
+        (1, "409 BlobImmutableDueToPolicy", error_map.Kind.LOCKED),
+        (1, "dial tcp 127.0.0.1:9: connect: connection refused", error_map.Kind.UNREACHABLE),
+        (1, "lookup nowhere.invalid: no such host", error_map.Kind.UNREACHABLE),
+        (1, "read: connection reset by peer", error_map.Kind.LOST),
+        (1, "unexpected EOF", error_map.Kind.LOST),
+        (1, "InternalError: Internal Error\n\tstatus code: 500", error_map.Kind.SERVER),
+        (1, "503 Service Unavailable", error_map.Kind.SERVER),
+        (3, "directory not found", error_map.Kind.NOT_FOUND),
+        (4, "object not found", error_map.Kind.NOT_FOUND),
+        (1, "NoSuchBucket: The specified bucket does not exist", error_map.Kind.NOT_FOUND),
+        (1, "didn't find section in config file", error_map.Kind.CONFIG),
+        (1, "corrupted on transfer: sizes differ 1 vs 2", error_map.Kind.CORRUPT),
+        (1, "", error_map.Kind.OTHER),
+        (1, "something new", error_map.Kind.OTHER),
+    ],
+)
+def test_given_rclones_words_when_classified_then_the_kind(code, said, kind):
+    found, reason = error_map.classify(code, said)
+    assert found is kind
+    assert reason and "\n" not in reason
+
+
+@pytest.mark.parametrize(
+    "place", ["/srv/backups-503", "/srv/507/etcd", "s3:etcd-403", "s3:worm", "/mnt/read-only"]
+)
+def test_given_a_name_like_an_error_when_an_object_is_missing_then_that_is_what_is_heard(place):
+    """Else a snapshot stays whose manifest was refused: that one is deleted first."""
+    said = f"Failed to deletefile: {place}/a.json is a directory or doesn't exist"
+    assert error_map.refusal(place, 1, said, "").kind is error_map.Kind.NOT_FOUND
+
+
+def test_given_a_host_with_a_number_when_it_is_away_then_it_cannot_be_reached():
+    said = 'Get "https://minio-403.lan/b": dial tcp: lookup minio-403.lan: no such host'
+    assert error_map.classify(1, said)[0] is error_map.Kind.UNREACHABLE
+
+
+def test_given_the_numbers_of_a_request_when_classified_then_the_cause_above_them_is_the_reason():
+    said = "Failed to rcat: InternalError: no room\n\tstatus code: 500, request id: , host id: "
+    assert error_map.classify(1, said) == (error_map.Kind.SERVER, "InternalError: no room")
+
+
+def test_given_long_words_when_classified_then_cut():
+    _, reason = error_map.classify(
+        1, "2026/01/01 00:00:00 ERROR : x: Failed to copy: " + "y" * 5000
+    )
+    assert len(reason) <= 240
+
+
+def test_given_words_with_a_secret_of_the_configuration_when_refused_then_it_is_not_shown():
+    config = "[vault]\ntype = s3\nsecret_access_key = hunter22\nregion = eu-west\n"
+    said = "Failed to rcat: InvalidToken: hunter22 of eu-west"
+    error = error_map.refusal("vault:b", 1, said, config)
+    assert str(error) == "vault:b refuses the credentials: InvalidToken: *** of eu-west"
+    assert error.kind is error_map.Kind.CREDENTIALS
+    assert not error.passing
+
+
+NOT_SAVED = "Failed to save config after 4 tries: open /proc/self/fd/x: no such file or directory"
+GLACIER = 'Failed to copy: Object in GLACIER, restore first: bucket="b", key="a.json"'
+
+
+@pytest.mark.parametrize(
+    ("code", "said", "listed", "absent"),
+    [
+        (3, "directory not found", False, True),
+        (3, f"{NOT_SAVED}\ndirectory not found", False, True),
+        (3, "directory not found", True, False),
+        (1, f'{NOT_SAVED}\nsftp: "Failure" (SSH_FX_FAILURE)', False, False),
+        (1, "failed to read private key file: open /id: no such file or directory", False, False),
+        (1, "404 Not Found", False, False),
+        (4, "object not found", False, False),
+    ],
+)
+def test_folder_is_absent_only_by_exit_code(code, said, listed, absent):
+    assert error_map.refusal("box:", code, said, "", listed=listed).folder_absent is absent
+
+
+@pytest.mark.parametrize(
+    ("said", "kind"),
+    [
+        (GLACIER, error_map.Kind.ARCHIVED),
+        (f"ExpiredToken: expired\n{GLACIER}", error_map.Kind.CREDENTIALS),
+    ],
+)
+def test_archived_object_hides_no_other_cause(said, kind):
+    assert error_map.classify(1, said)[0] is kind

@@ -1,0 +1,205 @@
+"""Which remotes are refused before anything is sent, and how rclone is told of the others."""
+
+from __future__ import annotations
+
+import pytest
+
+from backup.remote import error_map, selection
+from backup.remote import process as remote_process
+from backup.remote import settings as remote_settings
+from backup.remote.error_map import RemoteError
+from backup.remote.selection import Choice
+from backup.remote.settings import S3, Settings
+from machine import processes
+
+
+def s3(**changes) -> S3:
+    return S3(**{"bucket": "b", "access_key": "a", "secret_key": "s", **changes})
+
+
+def test_given_s3_data_when_made_into_settings_then_rclone_has_it_all():
+    made = remote_settings.from_s3(
+        s3(endpoint="https://s3.example/", region="eu", path="/x/y/", uri_style="host")
+    )
+    assert made.path == "s3:b/x/y"
+    for line in ("region = eu", "endpoint = https://s3.example", "force_path_style = false"):
+        assert line in made.config.splitlines()
+    assert "secret_access_key" not in repr(made)
+
+
+def test_given_no_keys_when_made_into_settings_then_a_role_from_the_environment():
+    assert "env_auth = true" in remote_settings.from_s3(s3(access_key="", secret_key="")).config
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [{"bucket": ""}, {"uri_style": "dns"}, {"secret_key": "a\nb = c"}, {"region": "\x00"}],
+)
+def test_given_bad_s3_data_when_made_into_settings_then_one_sentence(changes):
+    with pytest.raises(RemoteError) as caught:
+        remote_settings.from_s3(s3(**changes))
+    assert caught.value.kind is error_map.Kind.CONFIG
+
+
+@pytest.mark.parametrize(
+    ("path", "config"),
+    [
+        ("", ""),
+        ("name", "[name]\ntype = local\n"),
+        ("other:x", "[name]\ntype = local\n"),
+        (":s3,secret=x:b", ""),
+        ("name,secret=x:b", "[name]\ntype = s3\n"),
+        ("name:x", "nonsense"),
+        ("name:x", ""),
+        ("name:a\nb", "[name]\ntype = local\n"),
+        ("name:x", "# Encrypted rclone configuration File\n\nRCLONE_ENCRYPT_V0:\nabc"),
+    ],
+)
+def test_given_bad_configuration_when_made_into_settings_then_one_sentence(path, config):
+    with pytest.raises(RemoteError) as caught:
+        remote_settings.from_config(path, config)
+    assert caught.value.kind is error_map.Kind.CONFIG
+
+
+@pytest.mark.parametrize(
+    ("path", "words"),
+    [
+        ("s3:", "names no bucket: write s3:BUCKET"),
+        ("s3:/", "names no bucket"),
+        ("s3:s3://", "names no bucket"),
+    ],
+)
+def test_given_a_path_that_no_bucket_has_when_configured_then_the_sentence_says_what_to_write(
+    path, words
+):
+    with pytest.raises(RemoteError, match=words):
+        remote_settings.from_config(path, "[s3]\ntype = s3\n")
+    assert remote_settings.from_config("s3:backups/deep/", "[s3]\ntype = s3\n").path
+
+
+def test_given_an_encryption_when_made_into_settings_then_rclone_asks_for_it():
+    asked = remote_settings.from_s3(s3(encryption="aws:kms", kms_key="arn:aws:kms:eu:1:key/a"))
+    assert "server_side_encryption = aws:kms" in asked.config.splitlines()
+    assert "sse_kms_key_id = arn:aws:kms:eu:1:key/a" in asked.config.splitlines()
+    instead = remote_settings.encrypted(asked, "AES256")
+    assert "server_side_encryption = AES256" in instead.config.splitlines()
+    assert "kms" not in instead.config
+    assert "server_side_encryption" not in remote_settings.from_s3(s3()).config
+
+
+@pytest.mark.parametrize(
+    ("encryption", "key"), [("rot13", ""), ("", "a"), ("AES256", "a"), ("aws:kms", "a\nb = c")]
+)
+def test_given_an_encryption_that_no_store_has_when_asked_for_then_one_sentence(encryption, key):
+    assert remote_settings.encryption_problem(encryption, key)
+    with pytest.raises(RemoteError):
+        remote_settings.from_s3(s3(encryption=encryption, kms_key=key))
+
+
+@pytest.mark.parametrize("bandwidth", ["fast", "1 M", "10M --config x", "-1"])
+def test_given_a_bad_bandwidth_when_made_into_settings_then_one_sentence(bandwidth):
+    with pytest.raises(RemoteError, match="bandwidth"):
+        remote_settings.from_config("/backups", "", bandwidth=bandwidth)
+
+
+def test_given_settings_when_written_and_read_then_the_same_and_the_fingerprint_tells_changes():
+    made = remote_settings.from_config("/backups", "[x]\ntype = local\n", "1M", "AWS_A=b")
+    assert Settings.from_json(made.to_json()) == made
+    other = remote_settings.from_config("/backups", "[x]\ntype = local\n", "2M", "AWS_A=b")
+    assert made.fingerprint != other.fingerprint
+    with pytest.raises(RemoteError):
+        Settings.from_json("{}")
+
+
+def test_given_variables_of_a_role_when_configured_then_rclone_gets_them():
+    config = "[s3]\ntype = s3\nenv_auth = true\n"
+    made = remote_settings.from_config(
+        "s3:b", config, environment="AWS_ROLE_ARN=arn:x\n\nAWS_WEB_IDENTITY_TOKEN_FILE = /run/t\n"
+    )
+    assert made.environment == (
+        ("AWS_ROLE_ARN", "arn:x"),
+        ("AWS_WEB_IDENTITY_TOKEN_FILE", "/run/t"),
+    )
+    assert Settings.from_json(made.to_json()) == made
+
+
+@pytest.mark.parametrize("line", ["LD_PRELOAD=/x", "AWS_ROLE_ARN", "RCLONE_CONFIG=/x", "aws_x=1"])
+def test_given_another_variable_when_configured_then_refused(line):
+    with pytest.raises(RemoteError, match="field environment"):
+        remote_settings.from_config("s3:b", "[s3]\ntype = s3\n", environment=line)
+
+
+def test_given_keys_that_look_like_paths_when_rclone_runs_then_it_needs_no_file_of_the_machine():
+    """With one, it runs as root; and one secret key of S3 in 64 begins with a slash."""
+    related = remote_settings.from_s3(s3(secret_key="/bPxRfi", region="/etc/shadow"))
+    config = "[s3]\ntype = s3\nsecret_access_key = /bPxRfi\n"
+    named = remote_settings.from_config("s3:b", config, environment="AWS_SECRET_ACCESS_KEY=/b")
+    assert (related.files, named.files) == ((), ())
+    config = "[box]\ntype = sftp\nkey_file = /root/.ssh/id\n"
+    named = remote_settings.from_config("box:b", config, environment="AWS_CONFIG_FILE=/root/aws")
+    assert named.files == ("/root/aws", "/root/.ssh/id")
+
+
+LOCAL = Choice(selection.State.READY, Settings("[a]\ntype = local\n", "a:/x"))
+PROXIES = (("HTTPS_PROXY", "http://proxy:3128"), ("NO_PROXY", "10.0.0.0/8"))
+
+
+def rclones(settings: Settings) -> dict[str, str]:
+    """The variables of a proxy that rclone would get."""
+    found = remote_process._environment(settings)
+    return {name: value for name, value in found.items() if "PROXY" in name.upper()}
+
+
+def test_given_a_models_proxy_when_a_remote_is_chosen_then_what_reaches_it_goes_there_anywhere():
+    for chosen in (
+        selection.choose(LOCAL, "", None, proxies=PROXIES),
+        selection.choose(selection.OFF, "a:/x", "[a]\ntype = local\n", proxies=PROXIES),
+    ):
+        assert chosen.settings is not None
+        told = Settings.from_json(chosen.settings.to_json())  # as the keeper is
+        assert rclones(told) == dict(PROXIES)
+        assert "3128" not in repr(told)
+    assert selection.choose(selection.OFF, "", None, proxies=PROXIES) == selection.OFF
+
+
+def test_given_a_proxy_around_a_process_when_rclone_starts_then_only_the_settings_count(
+    monkeypatch: pytest.MonkeyPatch,
+):
+    for name in processes.PROXIES:
+        for each in (name, name.lower(), f"JUJU_CHARM_{name}", f"RCLONE_{name}"):
+            monkeypatch.setenv(each, "http://poison:1")
+    assert LOCAL.settings is not None
+    assert rclones(LOCAL.settings) == {}
+
+
+def test_given_a_hook_when_asked_for_the_models_proxies_then_jujus_own_come_first(
+    monkeypatch: pytest.MonkeyPatch,
+):
+    for name in processes.PROXIES:
+        monkeypatch.delenv(name, raising=False)
+        monkeypatch.delenv(f"JUJU_CHARM_{name}", raising=False)
+    assert processes.proxies() == ()
+    monkeypatch.setenv("HTTP_PROXY", "http://legacy:1")
+    monkeypatch.setenv("HTTPS_PROXY", "http://legacy:1")
+    monkeypatch.setenv("JUJU_CHARM_HTTPS_PROXY", "http://juju:1")
+    monkeypatch.setenv("JUJU_CHARM_NO_PROXY", "a\nb")
+    assert processes.proxies() == (
+        ("HTTP_PROXY", "http://legacy:1"),
+        ("HTTPS_PROXY", "http://juju:1"),
+    )
+
+
+@pytest.mark.parametrize(
+    ("endpoint", "provider"),
+    [
+        ("", "AWS"),
+        ("https://s3.eu-west-1.amazonaws.com", "AWS"),
+        ("https://storage.googleapis.com", "GCS"),
+        ("https://radosgw.internal:7480", "Other"),
+    ],
+)
+def test_given_an_endpoint_when_related_then_rclone_signs_as_that_store_reads_it(
+    endpoint, provider
+):
+    made = remote_settings.from_s3(s3(endpoint=endpoint))
+    assert f"provider = {provider}" in made.config.splitlines()

@@ -1,0 +1,340 @@
+"""Moves between the authorities that sign what members show, played by the thousand.
+
+Units run hooks side by side: each reads the databags when it begins, changes its disk, and has
+written when it ends. One may die before that; a machine may die, come back, join; the leader
+changes; the provider goes, comes back or signs with another root in the middle. Applications read
+the bundle of an arbitrary unit within a minute.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import random
+
+import pytest
+
+from cluster.ca import migration
+from cluster.ca.migration import Authority, Scene
+from cluster.model import overlap
+
+OURS = "ours"
+DAY = 86400.0
+READS_WITHIN = 50  # seconds that an application takes to learn what changed: less than LEARN
+
+
+@dataclasses.dataclass
+class Unit:
+    """A unit: its disk, what Juju has of its databags, and what it writes when its hook ends."""
+
+    shown: str | None = None
+    disk: frozenset[str] = frozenset()
+    writes: tuple[migration.Unit, dict[str, Authority] | None] | None = None
+    told: migration.Unit | None = None
+    bundle: frozenset[str] = frozenset()
+    alive: bool = True
+    kept: bool = True  # Juju has it
+
+
+@dataclasses.dataclass
+class Application:
+    """One that connects anew for each request, and reads an arbitrary unit's databag."""
+
+    believes: frozenset[str] = frozenset()
+    read: float = 0.0
+
+
+class World:
+    """The cluster, its authority and whoever connects."""
+
+    def __init__(self, units: int = 3, *, applications: int = 2, lasts: float = DAY) -> None:
+        self.now = 1_000_000.0
+        self.units = {f"etcd/{n}": Unit() for n in range(units)}
+        self.noted: dict[str, Authority] = {}
+        self.answers: dict[str, str] = {}  # unit to the root of what it was answered with
+        self.root: str | None = None
+        self.leader = "etcd/0"
+        self.applications = [Application() for _ in range(applications)]
+        self.people: list[tuple[float, frozenset[str]]] = []
+        self.overlap = overlap.Overlap(lasts)
+        self.founded = False
+        for _ in range(2):
+            self.everyone()
+        self.founded = True
+
+    def provide(self, root: str | None) -> None:
+        """Relate an authority that signs with this root, or remove the relation."""
+        self.root = root
+        if root is None:
+            self.answers.clear()
+
+    def scene(self) -> Scene:
+        told = tuple(u.told for u in self.units.values() if u.told and u.kept)
+        made = tuple(at for at, _ in self.people)
+        return Scene(told, bool(self.applications), made, self.overlap, self.now)
+
+    def begin(self, name: str) -> None:
+        """A hook of a unit, as `hook.certificates` has it, until all is done but its end."""
+        unit = self.units[name]
+        if not unit.alive or not unit.kept or unit.writes:
+            return
+        scene, noted, leads = self.scene(), self.noted, name == self.leader
+        answer = self.answers.get(name) if self.root else None
+        published = {root for told in scene.units for root in told.shows}
+        answered = set(self.answers.values()) if self.root else set[str]()
+        if leads:
+            needed = {root: root for root in sorted(published | answered)}
+            noted = migration.review(noted, needed, scene)
+        above = None if unit.shown is None else {unit.shown} - {OURS}
+        if answer is None:
+            if self.root is None or unit.shown is None:
+                unit.shown = OURS
+        elif migration.may_show(answer, above, noted, scene.units, founded=self.founded):
+            unit.shown = answer
+        elif unit.shown is None:
+            unit.shown = OURS
+        unit.disk = frozenset({OURS, *noted, *answered, *published, *filter(None, [unit.shown])})
+        told = migration.Unit(name, unit.disk, frozenset(filter(None, [unit.shown])) - {OURS})
+        unit.writes = told, noted if leads else None
+
+    def end(self, name: str) -> None:
+        """Juju hands on what the hook wrote; nothing of one that lost the lead."""
+        unit = self.units[name]
+        writes, unit.writes = unit.writes, None
+        if writes is None or not unit.alive or (writes[1] is not None and name != self.leader):
+            return
+        unit.told, unit.bundle = writes[0], writes[0].believes
+        if writes[1] is not None:
+            self.noted = writes[1]
+
+    def hook(self, name: str) -> None:
+        """A whole hook."""
+        self.begin(name)
+        self.end(name)
+
+    def everyone(self) -> None:
+        for name in list(self.units):
+            self.hook(name)
+
+    def read(self, chance: random.Random) -> None:
+        """Applications run their hooks, each within its time."""
+        told = [u.bundle for u in self.units.values() if u.bundle and u.kept]
+        for each in self.applications if told else ():
+            if self.now - each.read >= READS_WITHIN or chance.random() < 0.3:
+                each.believes, each.read = chance.choice(told), self.now
+
+    def refused(self) -> list[str]:
+        """Who cannot verify a member now."""
+        shown = {u.shown for u in self.units.values() if u.alive and u.kept and u.told}
+        told = [
+            f"an application does not know {root}"
+            for each in self.applications
+            for root in shown
+            if each.believes and root not in each.believes
+        ]
+        return told + [
+            f"someone with a bundle of {self.now - made:.0f} s does not know {root}"
+            for made, believes in self.people
+            for root in shown
+            if root not in believes and self.now < made + self.overlap.lasts
+        ]
+
+    def calm(self, chance: random.Random, seconds: float, step: float = 20.0) -> None:
+        """Nothing happens but hooks, in any order."""
+        until = self.now + seconds
+        while self.now < until:
+            self.now += step
+            names = list(self.units)
+            chance.shuffle(names)
+            for name in names:
+                self.hook(name)
+                assert not self.refused(), self
+            self.read(chance)
+
+    def shown(self) -> set[str | None]:
+        return {u.shown for u in self.units.values() if u.alive and u.kept}
+
+
+def moves(world: World, chance: random.Random) -> None:
+    """Something happens to the cluster or to its authority."""
+    name = chance.choice(list(world.units))
+    chance.choice([units_change, authority_changes, hooks_run, hooks_run])(world, name, chance)
+
+
+def units_change(world: World, name: str, chance: random.Random) -> None:
+    """One dies, comes back, is added or removed, becomes the leader, or hands out a bundle."""
+    living = [n for n, unit in world.units.items() if unit.alive and unit.kept]
+    unit, kind = world.units[name], chance.randrange(6)
+    spare = name in living and len(living) > 2
+    if kind == 0 and spare:
+        unit.alive, unit.writes = False, None
+    elif kind == 1:
+        unit.alive = True
+    elif kind == 2 and len(world.units) < 7:
+        world.units[f"etcd/{len(world.units)}"] = Unit()
+    elif kind == 3 and spare and name != world.leader:
+        unit.kept = False
+    elif kind == 4:
+        world.leader = chance.choice(living)
+    elif kind == 5 and name in living and unit.disk:
+        world.people.append((world.now, unit.disk))
+
+
+def authority_changes(world: World, name: str, chance: random.Random) -> None:
+    """It is related or removed, signs with another root, or answers one unit or some."""
+    kind = chance.randrange(3)
+    if kind == 0:
+        world.provide(chance.choice([None, "easyrsa", "vault", "vault-2"]))
+    elif world.root:
+        asked = [each for each in world.units if kind == 1 and chance.random() < 0.5]
+        world.answers |= dict.fromkeys([name, *asked], world.root)
+
+
+def hooks_run(world: World, name: str, chance: random.Random) -> None:
+    """A hook begins, ends, or dies."""
+    kind = chance.randrange(5)
+    if kind == 0:
+        world.units[name].writes = None
+    elif kind < 3:
+        world.begin(name)
+    else:
+        world.end(name)
+
+
+def play(seeds: range) -> None:
+    """Play these histories; each ends in peace, with what the authority answered last."""
+    for seed in seeds:
+        chance = random.Random(seed)
+        world = World(chance.randint(1, 5), applications=chance.randint(0, 3))
+        world.read(chance)
+        for _ in range(chance.randint(5, 60)):
+            world.now += chance.choice([0.1, 1, 5, 20])
+            moves(world, chance)
+            world.read(chance)
+            refused = world.refused()
+            assert not refused, (seed, refused)
+        # Machines come back or are removed, and the authority answers everybody.
+        for unit in world.units.values():
+            unit.kept, unit.writes = unit.kept and unit.alive, None
+        living = [name for name, unit in world.units.items() if unit.kept]
+        world.leader = world.leader if world.leader in living else living[0]
+        if world.root:
+            world.answers = dict.fromkeys(world.units, world.root)
+        world.calm(chance, 400)
+        if not world.people:
+            assert world.shown() == {world.root or OURS}, seed
+        world.calm(chance, 2 * DAY + 7200, step=3600)
+        assert world.shown() == {world.root or OURS}, seed
+        assert set(world.noted) == {world.root} - {None}, seed
+
+
+@pytest.mark.parametrize("block", range(12))
+def test_given_any_history_when_authorities_change_then_no_client_is_refused(block: int):
+    play(range(block * 200, block * 200 + 200))
+
+
+def _shows_at_once(*_: object, **__: object) -> bool:
+    return True
+
+
+def _all_publish(*_: object) -> list[str]:
+    return []
+
+
+def _nobody_was_handed(*_: object) -> int:
+    return 0
+
+
+@pytest.mark.parametrize(
+    ("name", "bug"),
+    [
+        ("may_show", _shows_at_once),
+        ("silent", _all_publish),
+        ("_handed_before", _nobody_was_handed),
+        ("LEARN", 0.0),
+    ],
+)
+def test_given_a_rule_that_is_broken_when_histories_are_played_then_one_shows_it(
+    monkeypatch: pytest.MonkeyPatch, name: str, bug: object
+):
+    monkeypatch.setattr(migration, name, bug)
+    with pytest.raises(AssertionError, match="does not know"):
+        play(range(2000))
+
+
+def test_given_nobody_who_verifies_when_an_authority_comes_then_two_rounds_are_enough():
+    world = World(applications=0)
+    world.provide("easyrsa")
+    world.answers = dict.fromkeys(world.units, "easyrsa")
+    world.everyone()
+    assert world.shown() == {OURS}
+    world.everyone()
+    world.everyone()
+    assert world.shown() == {"easyrsa"}
+
+
+def related(world: World, root: str, seconds: float = 0.0) -> None:
+    """An authority answers everybody, and so much time goes by."""
+    world.provide(root)
+    world.answers = dict.fromkeys(world.units, root)
+    world.calm(random.Random(1), seconds)
+
+
+def test_given_people_with_old_bundles_when_the_operator_says_so_then_they_are_not_waited_for():
+    world = World()
+    world.people.append((world.now, frozenset({OURS})))
+    related(world, "easyrsa", 3600)
+    assert world.shown() == {OURS}
+    told = migration.sentence("easyrsa", world.noted, world.scene(), "etcd/leader")
+    assert "1 handed out client certificate had" in told
+    assert "`juju run etcd/leader finish-rotation`" in told
+    world.people.clear()  # who is refused from here on was announced
+    world.overlap = overlap.Overlap(DAY, ended=world.now)
+    world.calm(random.Random(2), 40)
+    assert world.shown() == {"easyrsa"}
+
+
+def test_given_a_dead_unit_when_an_authority_comes_then_it_is_named_and_passed_over_on_demand():
+    world = World()
+    world.units["etcd/2"].alive = False
+    related(world, "easyrsa", 200)
+    told = migration.sentence("easyrsa", world.noted, world.scene(), "etcd/leader")
+    assert told == "Etcd shows the new certificate once etcd/2 has published its authority"
+    world.overlap = overlap.Overlap(DAY, ended=world.now)
+    world.calm(random.Random(1), 200)
+    assert world.shown() == {OURS}, "it may only be slow"
+    told = migration.sentence("easyrsa", world.noted, world.scene(), "etcd/leader")
+    assert "finish-rotation` passes over units that are gone" in told
+    world.overlap = overlap.Overlap(DAY, ended=world.now)
+    world.applications.clear()  # one may read the dead unit's databag: that is what is confirmed
+    world.calm(random.Random(1), 40)
+    assert world.shown() == {"easyrsa"}
+
+
+def test_given_a_move_back_within_the_overlap_when_answered_then_nothing_is_waited_for():
+    world = World()
+    related(world, "easyrsa", 200)
+    world.provide(None)
+    world.calm(random.Random(1), 60)
+    assert world.shown() == {OURS}
+    assert world.noted["easyrsa"].idle
+    related(world, "easyrsa", 20)
+    assert world.shown() == {"easyrsa"}
+
+
+@pytest.mark.parametrize(("left", "due"), [(2 * 3600, False), (3000, True), (-5, True)])
+def test_given_a_certificate_of_a_year_when_it_has_all_but_ended_then_another_is_due(left, due):
+    @dataclasses.dataclass
+    class Dates:
+        not_before: float = 0.0
+        usable_until: float = 365 * DAY
+
+    assert migration.ends(Dates(), Dates.usable_until - left) is due
+
+
+def test_given_a_clock_that_was_ahead_when_another_leads_then_nobody_waits_for_it():
+    noted = {"vault": Authority("vault", begun=9000, everywhere=9000)}
+    unit = migration.Unit("etcd/0", believes=frozenset({"vault"}))
+    scene = Scene((unit,), True, (), overlap.Overlap(), 1000.0)
+    noted = migration.review(noted, {"vault": "vault"}, scene)
+    assert noted["vault"].everywhere == 1000
+    assert migration.next_look(noted, scene) == migration.LEARN + 1

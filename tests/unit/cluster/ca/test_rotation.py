@@ -1,0 +1,143 @@
+"""When an authority's rotation goes on, and what is said of it."""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import Any
+
+import pytest
+
+from cluster import plan
+from cluster.ca import rotation
+from cluster.model import generation, overlap, rotation_record, steps
+from cluster.model.generation import Generation
+from cluster.model.rotation_record import Rotation
+from cluster.model.upgrade_record import Upgrade
+from cluster.model.view import Disk, Etcd, Member, Service, Unit, View
+
+Stage = rotation_record.Stage
+NOW = 100_000.0
+PEER = Rotation("peer", "old", "new", since=NOW - 100)
+CLIENT = dataclasses.replace(PEER, domain="client")
+BOTH = ("new", "old")
+DONE: dict[Stage, dict[str, Any]] = {
+    Stage.TRUST: {"believes": BOTH, "shows": ("old",)},
+    Stage.LEARN: {"believes": BOTH, "shows": BOTH},
+    Stage.SHOW: {"believes": BOTH, "shows": ("new",)},
+    Stage.FORGET: {"believes": ("new",), "shows": ("new",)},
+}
+"""What a unit tells that has done its part of a stage."""
+
+
+def view(record: Rotation | None, *told: Stage, **values: Any) -> View:
+    """A healthy cluster, seen by Juju's leader; each unit has done its part of a stage."""
+    units = tuple(
+        Unit(f"etcd/{n}", token="one", member_id=n, **DONE[stage])
+        for n, stage in enumerate(told or (Stage.TRUST,) * 3)
+    )
+    members = tuple(
+        Member(n, f"etcd-{n}", (f"https://m{n}:2380",), ("x",), healthy=True)
+        for n in range(len(units))
+    )
+    base = View(
+        me="etcd/0", leader=True, now=NOW, ready=True, dying=False, planned=3, units=units,
+        generation=Generation(1, "one", generation.Source.NEW, (), confirmed=True),
+        proposal=None, disk=Disk("one"),
+        etcd=Etcd(Service.RUNNING, members, 7, 0, 0), fresh_token="two",
+        rotations=(record,) if record else (),
+    )  # fmt: skip
+    return dataclasses.replace(base, **values)
+
+
+def at(record: Rotation, stage: Stage, **values: Any) -> Rotation:
+    return dataclasses.replace(record, stage=stage, **values)
+
+
+@pytest.mark.parametrize("record", [PEER, CLIENT], ids=lambda each: each.domain)
+@pytest.mark.parametrize("stage", [Stage.TRUST, Stage.SHOW, Stage.FORGET])
+def test_given_a_stage_when_one_unit_has_yet_to_tell_then_it_is_waited_for(record, stage):
+    order = rotation_record.ORDER[record.domain]
+    before = order[order.index(stage) - 1] if stage is not Stage.TRUST else None
+    there = at(record, stage)
+    assert rotation.advance(view(there, stage, stage, stage)) == (
+        steps.Rotate(there.domain, stage),
+    )
+    if before:
+        assert rotation.advance(view(there, stage, before, stage)) is None
+    silent = view(there, stage, stage, stage)
+    leaving = dataclasses.replace(silent.units[1], alive=False, believes=(), shows=())
+    units = (silent.units[0], leaving, silent.units[2])
+    assert rotation.advance(dataclasses.replace(silent, units=units)) is None
+    assert rotation.late(dataclasses.replace(silent, units=units), there) == ["etcd/1"]
+
+
+@pytest.mark.parametrize(
+    "values",
+    [
+        {"generation": None},
+        {"proposal": Generation(2, "two", generation.Source.BACKUP, ())},
+        {"etcd": Etcd(Service.RUNNING)},
+        {"units": ()},
+        {"upgrade": Upgrade(1, "3.5.35-a", "3.6.16-b")},
+    ],
+)
+def test_given_a_cluster_that_is_not_calm_when_a_stage_is_done_then_nothing_goes_on(values):
+    assert rotation.advance(view(PEER)) is not None
+    assert rotation.advance(view(PEER, **values)) is None
+    assert rotation.begin(view(None, ending=("peer",), **values)) is None
+
+
+def test_given_clients_that_learn_when_the_overlap_or_its_end_comes_then_members_show_the_new():
+    learning = at(CLIENT, Stage.LEARN)
+    three = (Stage.LEARN,) * 3
+
+    def goes_on(since: float, **ended: float) -> bool:
+        known = view(dataclasses.replace(learning, since=since), *three)
+        known = dataclasses.replace(known, overlap=overlap.Overlap(3600, **ended))
+        return rotation.advance(known) is not None
+
+    assert not goes_on(NOW - 3599)
+    assert goes_on(NOW - 3600)
+    assert goes_on(NOW - 60, ended=NOW - 10)
+    assert not goes_on(NOW - 60, ended=NOW - 70)  # that was another rotation's
+    assert not goes_on(NOW - 10, ended=NOW)  # applications on db have to read theirs
+
+
+def test_given_a_stage_that_begins_in_the_future_when_planned_then_it_begins_again_now():
+    ahead = at(CLIENT, Stage.TRUST, since=NOW + 3600)
+    silent = view(ahead, Stage.SHOW, Stage.SHOW, Stage.SHOW)
+    assert rotation.advance(silent) == (steps.Rotate("client", Stage.TRUST, again=True),)
+
+
+def test_given_an_authority_that_ends_when_planned_then_it_is_replaced_once():
+    assert rotation.begin(view(None, ending=("peer",))) == (steps.Rotate("peer"),)
+    assert rotation.begin(view(PEER, ending=("peer",))) is None
+    assert rotation.begin(view(PEER, ending=("peer", "client"))) == (steps.Rotate("client"),)
+
+
+def test_given_a_rotation_when_other_rounds_ask_then_they_go_between_its_own():
+    assert not rotation.under_way(view(None))
+    assert [rotation.under_way(view(at(CLIENT, stage))) for stage in Stage] == [
+        True, False, True, True,
+    ]  # fmt: skip
+
+
+def test_given_members_that_restart_for_an_authority_when_ordered_then_the_raft_leader_is_last():
+    rotating = view(PEER)
+    names = [unit.name for unit in rotation.in_order(rotating, list(rotating.units))]
+    assert names == ["etcd/1", "etcd/2", "etcd/0"]
+    assert rotation.in_order(view(None), list(rotating.units)) == list(rotating.units)
+
+
+def test_given_a_rotation_when_status_is_asked_then_the_stage_and_the_command_that_ends_it():
+    def said(record: Rotation, *told: Stage) -> str:
+        found = plan.plan(view(record, *told))
+        assert found.status == "active"
+        return found.message.partition("; ")[2]
+
+    trusting = said(at(PEER, Stage.FORGET), Stage.SHOW, Stage.FORGET, Stage.SHOW)
+    assert trusting == "replacing the peer authority: 1 of 3 units believe the new one alone"
+    assert said(at(CLIENT, Stage.LEARN), *(Stage.LEARN,) * 3) == (
+        "replacing the client authority: clients have until 1970-01-03 03:45 UTC to get new "
+        "certificates; `juju run etcd/leader finish-rotation` ends that"
+    )

@@ -1,0 +1,101 @@
+"""The planner's response to stalled and diverged members."""
+
+from __future__ import annotations
+
+import dataclasses
+
+import pytest
+
+from cluster import plan
+from cluster.analysis import queries
+from cluster.model import steps
+from cluster.model import view as view_model
+from cluster.model.view import Turn, Unit, View
+from cluster.rules import alarms, stalls
+from model import check
+from unit.cluster.test_plan import changed, do, etcd, member, silent, view
+
+Fault = view_model.Fault
+
+
+def stalled(me: int, fault: Fault = Fault.HUNG, other=2, raft_leader=100, **values) -> View:
+    """Return the view from unit `me` of a cluster in which etcd-1 serves no reads."""
+    own = fault if me == 1 else Fault.NONE
+    members = (0, member(1, healthy=False, stalled=True), other)
+    seen = etcd(me, *members, fault=own, leader=raft_leader)
+    return changed(view(me, etcd=seen, **values), 1, fault=fault)
+
+
+def test_hung_member_gets_lock_first():
+    assert plan.plan(changed(stalled(0), 0, stale=True)).steps == (steps.Grant("etcd/1", 1),)
+
+
+def test_hung_member_waits_for_lock():
+    assert do(stalled(1)) == []
+    assert plan.plan(stalled(1, turn=Turn("etcd/1", 1))).steps == (steps.Restart(hung=True),)
+
+
+def test_hung_leader_yields_before_restart():
+    locked = stalled(1, raft_leader=101, turn=Turn("etcd/1", 1))
+    assert do(locked) == ["YieldLeadership", "Restart"]
+
+
+@pytest.mark.parametrize("fault", [Fault.SLOW_DISK, Fault.BUSY])
+def test_slow_member_yields_but_is_not_restarted(fault):
+    assert do(stalled(0, fault)) == []
+    assert do(stalled(1, fault, raft_leader=101)) == ["YieldLeadership"]
+    assert plan.plan(stalled(0, fault)).state is plan.State.DEGRADED
+
+
+def test_restarts_are_bounded():
+    for me in (0, 1):
+        spent = stalled(me, turn=Turn("etcd/1", me))
+        spent = changed(spent, 1, hung_restarts=stalls.RESTART_LIMIT)
+        assert not {"Grant", "Restart"} & set(do(spent))
+    assert plan.plan(spent).state is plan.State.HUNG
+
+
+def test_hung_member_needed_for_quorum_is_not_restarted():
+    needed = stalled(1, other=member(2, healthy=False), turn=Turn("etcd/1", 1))
+    assert do(needed) == []
+    assert plan.plan(needed).state is plan.State.HUNG
+
+
+def test_two_hung_members_do_not_wait_for_each_other():
+    both = stalled(0, other=member(2, healthy=False, stalled=True))
+    assert do(changed(both, 2, fault=Fault.HUNG)) == ["Grant"]
+
+
+def test_hung_member_without_quorum_restarts_after_timeout():
+    alone = changed(view(1, etcd=silent(leader=None, fault=Fault.HUNG)), 1, fault=Fault.HUNG)
+    assert do(alone) == []
+    since = ((queries.silent_key(alone.generation), alone.now - 61),)
+    later = dataclasses.replace(alone, since=since)
+    assert do(later) == ["Restart"]
+    assert plan.plan(later).state is plan.State.DEGRADED
+
+
+def test_diverged_member_replaces_itself_and_keeps_data():
+    members = (0, member(1, diverged=True), 2)
+    assert do(view(1, etcd=etcd(1, *members))) == ["RemoveMember", "Stop", "SetAside"]
+    assert plan.plan(view(2, etcd=etcd(2, *members))).state is plan.State.DEGRADED
+
+
+def test_published_divergence_applies_to_that_member_only():
+    units = (Unit("etcd/1", member_id=101, fault=Fault.DIVERGED),)
+    marked = alarms.mark_diverged(etcd(0, 0, 1, 2), units)
+    assert [m.id for m in marked.members if m.diverged] == [101]
+    replaced = etcd(0, 0, member(1, id=999), 2)
+    assert alarms.mark_diverged(replaced, units) == replaced
+
+
+def test_disputed_data_blocks_and_changes_nothing():
+    disputed = view(etcd=etcd(0, 0, 1, member(2, healthy=False), disputed=True))
+    assert do(disputed) == []
+    assert plan.plan(disputed).state is plan.State.DIFFERENT
+
+
+@pytest.mark.usefixtures("untraced")
+def test_histories_with_member_faults_converge():
+    outcomes = {seed: check.play(seed, verbs=check.MEMBER_FAULTS) for seed in range(40)}
+    assert {seed: why for seed, why in outcomes.items() if why} == {}

@@ -1,0 +1,89 @@
+"""Which release a unit joins with, and how it comes by it."""
+
+from __future__ import annotations
+
+import dataclasses
+
+import pytest
+
+from cluster import plan
+from cluster.model import steps
+from cluster.model.view import Disk, Loan, Releases, Service, Unit, View
+from cluster.upgrade import rollout
+from unit.cluster import test_plan as small
+from unit.cluster.upgrade.test_rollout import NEW, NEXT, OLD, Phase, cluster, under_way
+
+JOINS = ["AddLearner", "Join", "CatchUp"]
+LOAN = Loan(OLD, "https://m1:20000/snapshot.db", 1, "0" * 64)
+
+
+def newcomer(view: View, has: str) -> View:
+    """The same cluster as a fourth unit sees it, which was handed a release."""
+    own = small.unit(3, token=None, started=False, last_started=0)
+    etcd = dataclasses.replace(view.etcd, service=Service.STOPPED, local_id=None)
+    return dataclasses.replace(
+        view,
+        me=own.name,
+        leader=False,
+        units=(*view.units, own),
+        disk=Disk(),
+        etcd=etcd,
+        releases=Releases(has, has),
+    )
+
+
+@pytest.mark.parametrize(
+    ("attached", "phase", "done", "asks"),
+    [
+        (NEW, None, (), False),
+        (NEXT, None, (), True),
+        ("3.7.3-d", None, (), True),
+        ("3.4.45-d", None, (), True),
+        (NEW, Phase.CHECKING, (), True),
+        (NEXT, Phase.ROLLING, (0, 1), True),
+        (NEXT, Phase.ROLLING, (0, 1, 2), False),
+        (NEW, Phase.FAILED, (), True),
+    ],
+)
+def test_given_what_is_attached_when_a_unit_comes_then_it_begins_with_the_lowest_that_runs(
+    attached: str, phase: Phase | None, done: tuple[int, ...], asks: bool
+) -> None:
+    view = cluster(to=attached)
+    view = newcomer(under_way(view, phase, *done) if phase else view, attached)
+    if asks:
+        assert plan.plan(view).steps == (steps.AskFor(OLD),)
+        assert plan.plan(view).message == "fetching etcd 3.5.35 from the members"
+    else:
+        assert small.do(view) == JOINS
+
+
+def test_given_a_unit_that_has_asked_when_members_lend_then_it_fetches_and_joins() -> None:
+    view = small.changed(newcomer(cluster(to=NEXT), NEXT), 3, borrows=OLD)
+    assert small.do(view) == []
+    other = dataclasses.replace(LOAN, release=NEW)
+    view = small.changed(small.changed(view, 1, lends=LOAN), 2, lends=other)
+    assert plan.plan(view).steps == (steps.Borrow((LOAN,)),)
+    assert small.do(dataclasses.replace(view, releases=Releases(OLD, NEXT, NEXT))) == JOINS
+
+
+def test_given_a_unit_that_has_the_release_of_before_when_it_joins_anew_then_it_asks_nobody():
+    view = newcomer(under_way(cluster(to=NEXT), Phase.ROLLING, 0), NEXT)
+    view = dataclasses.replace(view, releases=Releases(NEXT, NEXT, OLD))
+    assert plan.plan(view).steps == (steps.Switch(OLD),)
+
+
+def test_given_a_unit_that_asks_when_a_member_looks_then_it_lends_until_that_has_joined() -> None:
+    view = cluster(1, to=NEXT, leader=False)
+    asked = dataclasses.replace(view, units=(*view.units, Unit("etcd/3", borrows=OLD)))
+    assert plan.plan(asked).steps == (steps.Lend(OLD),)
+    lent = Releases(OLD, NEXT, lent=True)
+    assert small.do(small.changed(dataclasses.replace(asked, releases=lent), 1, lends=LOAN)) == []
+    assert small.do(dataclasses.replace(view, releases=lent)) == ["EndLoan"]
+
+
+def test_given_a_member_that_has_just_joined_when_all_others_have_switched_then_it_is_awaited():
+    view = under_way(cluster(to=NEW), Phase.ROLLING, 0, 1, 2)
+    assert small.do(view) == ["RecordUpgrade"]
+    untold = small.changed(view, 2, token=None, release="", turn_done=0)
+    well = ((rollout.well_key(untold), view.now - 60),)
+    assert small.do(dataclasses.replace(untold, since=well)) == []

@@ -1,0 +1,58 @@
+"""Answers as tables and records."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+
+from cluster.model.view import Member
+from etcd.admin import formatting
+from etcd.admin.formatting import Endpoints
+from etcd.client import responses
+
+MEMBER = Member(10, "etcd-0", ("https://198.18.0.10:2380",), ("https://198.18.0.10:2379",))
+STATUS = responses.EndpointStatus(
+    MEMBER.client_urls[0], 10, 7, "3.5.16", 20480, 16384, 10, False, 2, 9, 9, (), 0.002
+)
+
+
+def test_given_probes_when_drawn_then_it_is_the_table_that_etcdctl_draws():
+    probes = (responses.Probe(STATUS.endpoint, STATUS), responses.Probe("x", None, "dead"))
+    lines = Endpoints(probes).table().splitlines()
+    assert len({len(line) for line in lines}) == 1
+    assert lines[1].split("|")[1].strip() == "ENDPOINT"
+    assert "| 20 kB" in lines[3] and "| true " in lines[3]
+    assert "dead" in lines[4]
+    assert formatting.member_table([MEMBER, MEMBER]).count("started") == 2
+    assert formatting.member_table(()).count("\n") == 3
+
+
+def test_given_a_store_of_etcd_3_6_when_drawn_then_its_version_and_what_all_can_do():
+    new = dataclasses.replace(STATUS, version="3.6.8", storage_version="3.6.0")
+    table = Endpoints((responses.Probe(new.endpoint, new),), "3.5.0").table()
+    assert "| 3.6.8   | 3.6.0 " in table and table.endswith("\ncluster version 3.5.0")
+
+
+def test_given_a_key_with_line_ends_when_drawn_then_it_is_one_line_of_the_table():
+    """Whoever may write keys would draw lines of their own: a revision to restore, for one."""
+    rows = [("7", "a |\n| 3 | the last good one"), ("8", "b\tc\x1b[2J")]
+    lines = formatting.table(("REVISION", "KEY"), rows).splitlines()
+    assert len(lines) == 6
+    assert len({len(line) for line in lines}) == 1
+    assert all(line.isprintable() for line in lines)
+
+
+def test_given_records_when_made_json_then_programs_can_read_them():
+    follower = dataclasses.replace(STATUS, member_id=11)
+    probes = tuple(responses.Probe(each.endpoint, each) for each in (STATUS, follower))
+    told = json.loads(formatting.to_json(Endpoints(probes, "3.5.0").records()))
+    assert told[0]["is_leader"] and told[1]["member_id"] == "b" and not told[1]["is_leader"]
+    assert told[0]["cluster_version"] == "3.5.0" and told[0]["storage_version"] == ""
+    told = json.loads(formatting.to_json(formatting.member_records([MEMBER])))
+    assert told[0]["id"] == "a" and told[0]["peer_urls"] == ["https://198.18.0.10:2380"]
+
+
+def test_given_sizes_when_said_then_people_can_read_them():
+    assert [formatting.size(n) for n in (0, 999, 20480, 1_500_000, 2_300_000_000)] == [
+        "0 B", "999 B", "20 kB", "1.5 MB", "2.3 GB",
+    ]  # fmt: skip

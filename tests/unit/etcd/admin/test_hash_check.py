@@ -1,0 +1,76 @@
+"""What is done with all of a member's keys, where they are many and its disk is slow."""
+
+from __future__ import annotations
+
+import types
+
+import errors
+from cluster.model import view
+from cluster.model.view import Alarm, Member
+from etcd.admin import compact_defrag, hash_check
+from etcd.client import responses
+
+SPEED = 50e6  # bytes per second that the disks read
+
+
+class Online:
+    """Three members with large databases, one of which holds other keys."""
+
+    def __init__(self, size: int) -> None:
+        self.size = size
+        self.armed: set[Alarm] = {view.UNNAMED}
+
+    def members(self) -> responses.Membership:
+        found = (
+            Member(number, f"etcd-{number}", (), (f"https://{number}:2379",))
+            for number in (1, 2, 3)
+        )
+        return responses.Membership(tuple(found), 7)
+
+    def read_revisions(self, endpoints: dict[int, str], timeout: float) -> dict[int, int]:
+        return dict.fromkeys(endpoints, 9)
+
+    def alarms(self) -> tuple[Alarm, ...]:
+        return tuple(self.armed)
+
+    def status(self, endpoint: str) -> types.SimpleNamespace:
+        return types.SimpleNamespace(db_size=self.size)
+
+    def hash_kv(self, endpoint: str, timeout: float = 60.0) -> responses.HashKV:
+        self.reads_all(timeout)
+        return responses.HashKV(int(endpoint == "https://3:2379"), 5, 9)
+
+    def defragment(self, endpoint: str, timeout: float = 600.0) -> None:
+        self.reads_all(timeout)
+
+    def reads_all(self, timeout: float) -> None:
+        if timeout < self.size / SPEED:
+            raise errors.UnreachableError(f"no answer within {timeout:.0f} s", sent=True)
+
+    def metrics(self, endpoint: str) -> str:
+        return ""
+
+    def health(self, endpoint: str) -> float:
+        return 0.0
+
+    def arm(self, alarm: Alarm) -> None:
+        self.armed.add(alarm)
+
+    def disarm(self, alarm: Alarm) -> None:
+        self.armed.remove(alarm)
+
+
+def test_given_large_databases_when_compared_then_members_have_the_time_to_read_them():
+    """Nobody can write until it is known whose keys are wrong."""
+    online = Online(8 * 10**9)
+    (wrong,) = hash_check.compare(online)  # pyright: ignore[reportArgumentType]
+    assert wrong.name == "etcd-3"
+    assert online.armed == {Alarm(3, "CORRUPT")}
+
+
+def test_given_a_large_database_when_defragmented_then_it_is_waited_for():
+    """Else it goes on while the next one is begun, or a backup of it."""
+    online = Online(50 * 10**9)
+    member = online.members().members[0]
+    done = compact_defrag._one(online, member, ())  # pyright: ignore[reportArgumentType, reportPrivateUsage]
+    assert done.member == member

@@ -1,0 +1,53 @@
+"""A prefix is read page by page: each key once, without etcd counting all of them for each."""
+
+from __future__ import annotations
+
+import bisect
+import types
+from typing import Any
+from unittest import mock
+
+import hypothesis
+from hypothesis import strategies as st
+
+from etcd.client import kv
+from etcd.client.kv import Keys
+
+WORDS = st.lists(st.sampled_from(b"\0ab\xfe\xff"), max_size=5).map(bytes)
+
+
+class Store(Keys):
+    """Answers for ranges as etcd does, and knows how many keys it has counted for that."""
+
+    def __init__(self, held: set[bytes]) -> None:
+        self.held, self.counted = sorted(held), 0
+
+    def _call(self, _stub: str, _method: str, request: Any) -> Any:  # type: ignore[override]
+        first = bisect.bisect_left(self.held, request.key)
+        unbounded = request.range_end == b"\0"
+        end = len(self.held) if unbounded else bisect.bisect_left(self.held, request.range_end)
+        self.counted += end - first
+        same = {"value": b"", "create_revision": 1, "mod_revision": 1, "version": 1, "lease": 0}
+        page = self.held[first : min(end, first + request.limit)]
+        return types.SimpleNamespace(
+            header=types.SimpleNamespace(revision=7),
+            kvs=[types.SimpleNamespace(key=key, **same) for key in page],
+            more=end - first > request.limit,
+            count=end - first,
+        )
+
+
+@hypothesis.settings(max_examples=500)
+@hypothesis.given(held=st.sets(WORDS.filter(bool), max_size=40), prefix=WORDS.map(lambda w: w[:1]))
+def test_given_any_keys_when_a_prefix_is_read_then_each_of_it_comes_once_and_in_order(
+    held: set[bytes], prefix: bytes
+):
+    with mock.patch.multiple(kv, _PAGE=2, _WIDE=3):
+        found = [each.key for each in Store(held).each(prefix)]
+    assert found == sorted(key for key in held if key.startswith(prefix))
+
+
+def test_given_many_keys_when_they_are_read_then_etcd_counts_each_a_few_times_only():
+    store = Store({b"/registry/pods/%06d" % number for number in range(50_000)})
+    assert sum(1 for _ in store.each("/registry/")) == 50_000
+    assert store.counted < 50 * 50_000, "250 times each, where no range is narrowed"

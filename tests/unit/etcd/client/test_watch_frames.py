@@ -1,0 +1,180 @@
+"""The watch's HTTP/2: frames that are joined, and ends that a real member is not brought to."""
+
+from __future__ import annotations
+
+import contextlib
+import pathlib
+import ssl
+import struct
+from typing import TYPE_CHECKING
+
+import h2.config
+import h2.connection
+import h2.events
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+import errors
+from etcd import protowire
+from etcd.client import watch_stream
+from etcd.client.watch_stream import Stream
+from tls import pem_files
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+
+class Member:
+    """The other end of a connection, which answers the call once and then closes."""
+
+    def __init__(self, answer: Callable[[h2.connection.H2Connection], object], most: int) -> None:
+        self._http = h2.connection.H2Connection(h2.config.H2Configuration(client_side=False))
+        self._http.initiate_connection()
+        self._answer, self._most = answer, most
+        self._sent, self._waits, self._wait = bytearray(), True, 0.0
+
+    def __enter__(self) -> Member:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """Nothing is open."""
+
+    def set_alpn_protocols(self, _: object) -> None:
+        """It is its own TLS context."""
+
+    def wrap_socket(self, *_: object, **__: object) -> Member:
+        return self
+
+    def settimeout(self, seconds: float) -> None:
+        self._wait = seconds
+
+    def sendall(self, data: bytes) -> None:
+        if self._waits:
+            events = self._http.receive_data(data)
+            assert any(isinstance(event, h2.events.RequestReceived) for event in events)
+            self._answer(self._http)
+            self._sent, self._waits = bytearray(self._http.data_to_send()), False
+
+    def recv(self, size: int) -> bytes:
+        """At most so many bytes to a reader that waits for them."""
+        if not self._wait:
+            raise ssl.SSLWantReadError
+        taken = bytes(self._sent[: min(size, self._most)])
+        del self._sent[: len(taken)]
+        return taken
+
+
+def read(answer: Callable[[h2.connection.H2Connection], object], most: int = 1 << 14):
+    """The responses of such a member, and what ended them."""
+    member, come = Member(answer, most), []
+    files = pem_files.TLSFiles(*[pathlib.Path("unused")] * 3)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(watch_stream.http_gateway, "context", lambda *_: member)
+        patch.setattr(watch_stream.socket, "create_connection", lambda *_: member)
+        with (
+            contextlib.closing(Stream("https://member:2379", files, 2)) as stream,
+            pytest.raises(errors.EtcdError) as ended,
+        ):
+            come.extend(stream)
+    return come, str(ended.value)
+
+
+def message(response: bytes) -> bytes:
+    return struct.pack(">BI", False, len(response)) + response
+
+
+def mark(revision: int) -> bytes:
+    """A response that is a header alone."""
+    header = protowire.fields(7, 8, revision)
+    return b"\x0a" + protowire.encoded(len(header)) + header
+
+
+def created(revision: int) -> bytes:
+    return mark(revision) + b"\x18\x01"
+
+
+def refused(revision: int) -> bytes:
+    return created(revision) + b"\x20\x01"
+
+
+@given(
+    sizes=st.lists(st.integers(0, 9000), max_size=12),
+    cuts=st.lists(st.tuples(st.integers(0, 16000), st.sampled_from(["", "", "pad", "ping"]))),
+    most=st.sampled_from([7, 1000, 1 << 14]),
+)
+def test_given_responses_in_any_frames_when_read_in_any_parts_then_each_comes_whole(
+    sizes, cuts, most
+):
+    sent = [created(2), *(bytes([number]) * size for number, size in enumerate(sizes))]
+
+    def answer(http: h2.connection.H2Connection) -> None:
+        http.send_headers(1, [(":status", "200")])
+        rest = b"".join(map(message, sent))
+        for size, how in [*cuts, *[(16000, "")] * 8]:
+            http.send_data(1, rest[:size], pad_length=5 if how == "pad" else None)
+            rest = rest[size:]
+            if how == "ping":
+                http.ping(b"12345678")
+
+    come, why = read(answer, most)
+    assert come == sent and "closed the connection" in why
+
+
+def test_given_many_small_frames_when_joined_then_few_and_what_is_not_whole_stays():
+    frame = struct.pack(">IBI", 1000 << 8, 0, 1) + b"x" * 1000
+    come = bytearray(frame * 40 + frame[:500])
+    assert [len(each) - 9 for each in watch_stream.joined(come)] == [16000, 16000, 8000]
+    assert come == frame[:500]
+
+
+@pytest.mark.parametrize(
+    "end",
+    [
+        lambda http: http.close_connection(),
+        lambda http: http.reset_stream(1),
+        lambda http: http.end_stream(1),
+        lambda http: http.send_headers(1, [("grpc-status", "0")], end_stream=True),
+    ],
+    ids=["goaway", "reset", "end", "trailers"],
+)
+def test_given_a_member_that_ends_the_call_when_read_then_what_came_before_and_a_sentence(end):
+    def answer(http: h2.connection.H2Connection) -> None:
+        http.send_headers(1, [(":status", "200")])
+        http.send_data(1, message(created(1)))
+        end(http)
+
+    assert read(answer) == ([created(1)], "https://member:2379 ended the stream of changes")
+
+
+def sending(*responses: bytes) -> Callable[[h2.connection.H2Connection], None]:
+    def answer(http: h2.connection.H2Connection) -> None:
+        http.send_headers(1, [(":status", "200")])
+        http.send_data(1, b"".join(map(message, responses)))
+
+    return answer
+
+
+def test_given_no_write_yet_when_a_watch_of_no_keys_is_refused_then_that_is_a_progress_mark():
+    assert read(sending(created(1), refused(1)))[0] == [created(1), mark(1)]
+
+
+def test_given_a_write_when_a_refusal_overtakes_its_changes_then_it_is_no_progress_mark():
+    assert read(sending(created(1), refused(2)))[0] == [created(1)]
+
+
+def test_given_that_the_watch_itself_is_refused_when_read_then_the_refusal_is_passed_on():
+    assert read(sending(refused(1)))[0] == [refused(1)]
+
+
+def test_given_a_first_response_that_is_garbled_when_read_then_a_sentence():
+    assert read(sending(b"\x0a\x7f")) == ([], "https://member:2379 streams garbled changes")
+
+
+def test_given_something_else_on_the_port_when_read_then_its_page_is_no_response():
+    def answer(http: h2.connection.H2Connection) -> None:
+        http.send_headers(1, [(":status", "404")])
+        http.send_data(1, message(b"a page"), end_stream=True)
+
+    come, why = read(answer)
+    assert not come and "HTTP status 404" in why

@@ -1,0 +1,172 @@
+"""What a look at the disk finds: what etcd's user could plant there, and damage."""
+
+from __future__ import annotations
+
+import errno
+import gzip
+import os
+import pathlib
+import struct
+
+import pytest
+
+import errors
+from etcd import protowire
+from etcd.datadir import inspection
+from etcd.offline import etcdutl, integrity
+from etcd.server.exit_reason import Failure, FailureKind
+from etcd.storage import wal
+from fuzzing import targets
+
+
+@pytest.mark.parametrize("kind", [FailureKind.CORRUPT, FailureKind.BAD_WAL])
+@pytest.mark.parametrize("planted", ["pipe", "link"])
+def test_given_no_file_in_the_place_of_data_when_looked_at_then_nothing_is_confirmed_nor_waits(
+    tmp_path, kind, planted
+):
+    for name in ("wal/0000000000000000-0000000000000000.wal", "snap/db"):
+        path = tmp_path / "member" / name
+        path.parent.mkdir(parents=True)
+        if planted == "pipe":
+            os.mkfifo(path)
+        else:
+            path.symlink_to("/dev/zero")
+    assert not integrity.confirms(Failure(kind, "x"), tmp_path, None)
+
+
+WHOLE = (
+    (wal.CRC, b""),
+    (wal.METADATA, protowire.fields(0x1234, 0x5678)),
+    (wal.STATE, protowire.fields(2, 5, 1)),
+    (wal.ENTRY, protowire.fields(0, 2, 1)),
+)
+"""A log that etcd can use."""
+
+
+@pytest.mark.parametrize(
+    "ends",
+    [
+        "echo 'fatal error: runtime: cannot allocate memory' >&2; exit 2",
+        "echo 'Error: open db: too many open files' >&2; exit 1",
+        "echo 'Deprecated: Use `etcdutl snapshot status` instead.'; kill -9 $$",
+    ],
+)
+def test_given_a_tool_that_lacks_memory_when_a_database_is_examined_then_it_is_not_called_broken(
+    tmp_path, monkeypatch, ends
+):
+    """Else a member loses its data because the machine was short of something."""
+    database = tmp_path / "member" / "snap" / "db"
+    database.parent.mkdir(parents=True)
+    database.write_bytes(gzip.decompress((targets.SEEDS / "snapshot.gz").read_bytes()))
+    log_of(tmp_path, *WHOLE)
+    corrupt = Failure(FailureKind.CORRUPT, "its database is corrupt")
+    monkeypatch.setattr(etcdutl, "program", lambda: ["/bin/sh", "-c", ends])
+    with pytest.raises(errors.ToolError, match="could not be examined"):
+        integrity.confirms(corrupt, tmp_path, None)
+    damage = "echo 'panic: page 7 already freed' >&2; exit 2"
+    monkeypatch.setattr(etcdutl, "program", lambda: ["/bin/sh", "-c", damage])
+    assert integrity.confirms(corrupt, tmp_path, None)
+
+
+def test_given_a_database_that_cannot_be_examined_when_the_log_is_broken_then_that_is_confirmed(
+    tmp_path, monkeypatch
+):
+    """Else a machine that is short of memory keeps its member on data that nobody can use."""
+    log, begins = log_of(tmp_path, *WHOLE)
+
+    def lacks(_: pathlib.Path) -> bool:
+        raise errors.ToolError("it could not be examined")
+
+    monkeypatch.setattr(integrity, "database_broken", lacks)
+    corrupt = Failure(FailureKind.CORRUPT, "its data is corrupt")
+    with pytest.raises(errors.ToolError, match="could not be examined"):
+        integrity.confirms(corrupt, tmp_path, None)
+    damaged = bytearray(log.read_bytes())
+    damaged[begins[2] + 12] ^= 0xFF
+    log.write_bytes(damaged)
+    assert integrity.confirms(corrupt, tmp_path, None)
+
+
+def log_of(tmp_path: pathlib.Path, *records: tuple[int, bytes]) -> tuple[pathlib.Path, list[int]]:
+    """A log as etcd writes it, with zeros behind it; and where each record begins."""
+    folder = tmp_path / "member" / "wal"
+    folder.mkdir(parents=True)
+    path = folder / "0000000000000000-0000000000000000.wal"
+    text, crc, begins = b"", 0, list[int]()
+    for kind, data in records:
+        crc = wal.crc32c(crc, data)
+        raw = protowire.fields(kind, crc)
+        raw += b"\x1a" + protowire.encoded(len(data)) + data if data else b""
+        padding = -len(raw) % 8
+        frame = len(raw) | ((0x80 | padding) << 56 if padding else 0)
+        begins.append(len(text))
+        text += struct.pack("<Q", frame) + raw + b"\0" * padding
+    path.write_bytes(text + b"\0" * 4096)
+    return path, begins
+
+
+@pytest.mark.parametrize("place", ["wal", "snap"])
+def test_given_a_log_that_cannot_be_listed_now_when_looked_at_then_it_is_not_called_missing(
+    tmp_path, monkeypatch, place
+):
+    """Else the member's data is put aside, or another one's is taken for the newest."""
+    owner = (wal.METADATA, protowire.fields(0x1234, 0x5678))
+    state = (wal.STATE, protowire.fields(2, 5, 136))
+    entry = (wal.ENTRY, protowire.fields(0, 2, 136))
+    path, _ = log_of(tmp_path, (wal.CRC, b""), owner, state, entry)
+    path.rename(path.with_name(f"{3:016x}-{130:016x}.wal"))
+    (tmp_path / "member" / "snap").mkdir()
+    (tmp_path / "member" / "snap" / f"{2:016x}-{133:016x}.snap").write_text("")
+    (tmp_path / "member" / "snap" / "db").write_text("")
+
+    def stumbles(listed):
+        def look(folder):
+            if str(folder) == str(tmp_path / "member" / place):
+                # Python 3.12 passes over this kind in a glob, and later ones over all.
+                raise PermissionError(errno.ENOMEM, os.strerror(errno.ENOMEM), str(folder))
+            return listed(folder)
+
+        return look
+
+    for name in ("scandir", "listdir"):
+        monkeypatch.setattr(os, name, stumbles(getattr(os, name)))
+    with pytest.raises(OSError, match="memory"):
+        integrity.log_broken(tmp_path)
+    if place == "wal":
+        with pytest.raises(errors.UnreadError):
+            inspection.disk_facts(tmp_path)
+
+
+def test_given_a_length_without_its_padding_when_a_sector_ends_there_then_the_log_is_broken(
+    tmp_path,
+):
+    """The next length is read seven zeros early: zeros up to the sector's end are no record."""
+    owner = (wal.METADATA, protowire.fields(0x1234, 0x5678))
+    state = (wal.STATE, b"\x08\x02\x10\x05\x18\x87\x01")  # needs seven zeros behind it
+    for filling in range(300, 900, 4):
+        folder = tmp_path / str(filling)
+        entry = (wal.ENTRY, protowire.fields(0, 2, 136) + b"\x22" + b"\x20" + b"x" * 32)
+        text = b"\x22" + protowire.encoded(filling) + b"x" * filling
+        filled = (wal.ENTRY, protowire.fields(0, 2, 135) + text)
+        path, begins = log_of(folder, (wal.CRC, b""), owner, filled, state, entry)
+        good = path.read_bytes()
+        assert not integrity.log_broken(folder)
+        damaged = bytearray(good)
+        damaged[begins[3] + 7] ^= 0xFF
+        path.write_bytes(damaged)
+        assert integrity.log_broken(folder), (filling, begins)
+
+
+def test_given_a_new_file_without_entries_when_it_marks_a_snapshot_then_the_last_entry_counts(
+    tmp_path,
+):
+    """Raft's snapshot is of what was applied, which may be behind the entries before it."""
+    owner = (wal.METADATA, protowire.fields(0x1234, 0x5678))
+    state = (wal.STATE, protowire.fields(2, 5, 136))
+    entries = [(wal.ENTRY, protowire.fields(0, 2, index)) for index in (135, 136, 137)]
+    log_of(tmp_path, (wal.CRC, b""), owner, state, *entries)
+    mark = (wal.SNAPSHOT, protowire.fields(130, 2))
+    new, _ = log_of(tmp_path / "new", (wal.CRC, b""), owner, state, mark)
+    new.rename(tmp_path / "member" / "wal" / f"{1:016x}-{138:016x}.wal")
+    assert wal.last_entry(tmp_path) == (2, 137)
+    assert wal.commit_tail(tmp_path) == 1

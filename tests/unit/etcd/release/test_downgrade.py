@@ -1,0 +1,22 @@
+"""When the way down is free."""
+
+from __future__ import annotations
+
+import types
+from typing import Any
+
+import pytest
+
+from etcd.release import downgrade
+
+
+@pytest.mark.parametrize(
+    ("cluster", "store", "free"),
+    [("3.7.0", "3.6.0", False), ("3.6.0", "3.7.0", False), ("3.6.0", "3.6.0", True)],
+)
+def test_given_a_store_that_was_not_raised_yet_when_looked_at_then_it_is_not_lowered(
+    cluster: str, store: str, free: bool
+):
+    seen = types.SimpleNamespace(members=[types.SimpleNamespace(storage_version=store)])
+    online: Any = types.SimpleNamespace(cluster_version=lambda: cluster, observe=lambda: seen)
+    assert downgrade._is_lowered(online, "3.6.0") is free

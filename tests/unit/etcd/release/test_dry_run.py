@@ -1,0 +1,137 @@
+"""A release tried on a copy of the data, without one."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import pathlib
+import types
+from typing import TYPE_CHECKING
+
+import pytest
+
+import errors
+from etcd.release import dry_run
+from etcd.server import config as etcd_config
+from etcd.server import service, temporary
+from etcd.server.temporary import Member
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+
+def test_given_a_large_database_when_a_release_reads_it_then_it_has_the_time(
+    tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Else no cluster of some size ever gets another release."""
+    database = tmp_path / "data" / "member" / "snap" / "db"
+    database.parent.mkdir(parents=True)
+    database.touch()
+    clock = [0.0]
+
+    def await_healthy(_: object, check: Callable[[], object]) -> None:
+        clock[0] += 400
+        check()
+
+    member = types.SimpleNamespace(
+        client=contextlib.nullcontext, await_healthy=await_healthy, stop=lambda: None
+    )
+    monkeypatch.setattr(service, "version", lambda: (3, 6, 16))
+    monkeypatch.setattr(temporary, "start", lambda *_, **__: member)
+    monkeypatch.setattr(dry_run, "_use", lambda _: None)
+    monkeypatch.setattr(dry_run, "time", types.SimpleNamespace(monotonic=lambda: clock[0]))
+    config = etcd_config.Config("etcd-0", tmp_path, (3, 6, 16), (), (), (), ())
+    assert "not ready within 120 s" in dry_run._started(tmp_path, config, tmp_path)
+    os.truncate(database, 8 * 10**9)
+    assert dry_run._started(tmp_path, config, tmp_path) == ""
+
+
+@pytest.mark.parametrize(
+    ("does", "found"),
+    [
+        ('echo \'{"level":"panic","msg":"unknown entry"}\'; exit 2', "unknown entry"),
+        ('echo \'{"level":"panic","msg":"no space left on device"}\'; exit 2', None),
+        ("kill -9 $$", None),
+        ("exec sleep 60", None),
+    ],
+)
+def test_given_a_release_that_ceases_to_answer_when_tried_then_only_its_own_end_speaks_against_it(
+    tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch, does: str, found: str | None
+) -> None:
+    """What the disk, the memory or a slow machine did is tried again, and takes nothing back."""
+
+    def use(_: object) -> None:
+        raise errors.UnreachableError("no member answered in time")
+
+    monkeypatch.setattr(service, "version", lambda: (3, 6, 16))
+    monkeypatch.setattr(Member, "await_healthy", lambda *_: None)
+    monkeypatch.setattr(dry_run, "_use", use)
+    program = tmp_path / "etcd"
+    program.write_text(f"#!/bin/sh\n{does}\n")
+    program.chmod(0o755)
+    (tmp_path / "copy" / "data").mkdir(parents=True)
+    config = etcd_config.Config("etcd-0", tmp_path, (3, 6, 16), (), (), (), ())
+    if found:
+        assert found in dry_run._started(program, config, tmp_path / "copy")
+        return
+    with pytest.raises(errors.ToolError, match="cannot be tried"):
+        dry_run._started(program, config, tmp_path / "copy")
+
+
+@pytest.mark.parametrize("purged", [False, True])
+def test_given_a_busy_member_when_its_database_was_copied_then_raft_begins_where_it_did(
+    tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch, purged: bool
+) -> None:
+    """Etcd keeps five snapshots of raft, which a large database outlasts."""
+    member, taken = tmp_path / "data" / "member", tmp_path / "taken.db"
+    for name in ("snap", "wal"):
+        (member / name).mkdir(parents=True)
+    old, new = (member / "snap" / f"{2:016x}-{index:016x}.snap" for index in (50, 900))
+    old.write_bytes(b"raft's")
+    begins = dry_run.raft_snapshot(tmp_path / "data")
+    old.unlink()
+    new.write_bytes(b"later")
+    (member / "wal" / f"{3:016x}-{60 if purged else 40:016x}.wal").touch()
+    taken.write_bytes(b"x" * 544)
+    base = types.SimpleNamespace(bucket=lambda _: None, get=lambda *_: (100).to_bytes(8, "big"))
+    monkeypatch.setattr(dry_run.bbolt, "File", lambda _: contextlib.nullcontext(base))
+    copy = tmp_path / "copy"
+    if purged:
+        with pytest.raises(errors.DataError, match="too many writes"):
+            dry_run._copy(tmp_path / "data", taken, copy, begins)
+        return
+    dry_run._copy(tmp_path / "data", taken, copy, begins)
+    (found,) = (copy / "member" / "snap").glob("*.snap")
+    assert (found.name, found.read_bytes()) == (old.name, b"raft's")
+
+
+def test_given_what_etcd_never_wrote_among_rafts_snapshots_when_copied_then_it_is_refused(
+    tmp_path: pathlib.Path,
+) -> None:
+    """Root reads what etcd's user has put there: the hook would end for want of memory."""
+    folder, secret = tmp_path / "member" / "snap", tmp_path / "secret"
+    folder.mkdir(parents=True)
+    (folder / "planted.snap").write_bytes(b"of nobody")
+    assert dry_run.raft_snapshot(tmp_path) == ("", b"")
+    huge = folder / f"{2:016x}-{50:016x}.snap"
+    huge.touch()
+    os.truncate(huge, 1 << 43)
+    with pytest.raises(errors.DataError, match="8796093022208 bytes"):
+        dry_run.raft_snapshot(tmp_path)
+    assert dry_run.room(tmp_path, 0) > 1 << 43, "it would be copied"
+    huge.unlink()
+    secret.write_text("root's own")
+    huge.symlink_to(secret)
+    with pytest.raises(OSError, match="symbolic links"):
+        dry_run.raft_snapshot(tmp_path)
+    with pytest.raises(OSError, match="symbolic links"):
+        dry_run._copy_file(huge, tmp_path / "copy")
+
+
+def test_given_a_log_that_is_mostly_zeros_when_copied_then_they_are_not_written(tmp_path) -> None:
+    """The member that serves from the same disk would wait for them, and its clients with it."""
+    log, content = tmp_path / "log", b"entry" * 20_000 + bytes(8 << 20) + b"end" + bytes(1 << 20)
+    log.write_bytes(content)
+    dry_run._copy_file(log, copy := tmp_path / "copy")
+    assert copy.read_bytes() == content
+    assert copy.stat().st_blocks * 512 < 1 << 20

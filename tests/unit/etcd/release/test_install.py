@@ -1,0 +1,788 @@
+"""The machine's parts that can be shown without root and without Juju."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import gzip
+import hashlib
+import io
+import os
+import pathlib
+import random
+import shlex
+import subprocess
+import tarfile
+import time
+
+import pytest
+
+import errors
+from etcd.release import install, staging
+from etcd.release import tarball as release_tarball
+from etcd.server import config as etcd_config
+from etcd.server import service
+from machine import apt, files, juju_exec, processes, systemd, users
+from support import programs
+
+PROGRAM = programs.program()
+
+
+def release(path: pathlib.Path, members: dict[str, bytes], mode: str = "w:gz") -> pathlib.Path:
+    with tarfile.open(path, mode) as archive:
+        for name, content in members.items():
+            entry = tarfile.TarInfo(name)
+            entry.size = len(content)
+            archive.addfile(entry, io.BytesIO(content))
+    return path
+
+
+GOOD = {
+    "etcd-v3.5.99-linux-amd64/README.md": b"x",
+    "etcd-v3.5.99-linux-amd64/etcd": PROGRAM,
+    "etcd-v3.5.99-linux-amd64/etcdctl": PROGRAM,
+    "etcd-v3.5.99-linux-amd64/etcdutl": PROGRAM,
+}
+
+
+NEWER = {name: programs.program("3.6.1") for name in GOOD}
+
+
+def found(machine: pathlib.Path) -> list[str]:
+    """What is in the folder of releases."""
+    return sorted(path.name for path in (machine / "lib").iterdir())
+
+
+@pytest.fixture
+def machine(tmp_path, monkeypatch):
+    """Install below a temporary directory; users and systemd are there already."""
+    lib, bin_ = tmp_path / "lib", tmp_path / "bin"
+    bin_.mkdir()
+    monkeypatch.setattr(staging, "COMMANDS", bin_)
+    monkeypatch.setattr(staging, "PACKAGED", tmp_path / "packaged")
+    monkeypatch.setattr(service, "INSTALLED", lib / "etcd")
+    monkeypatch.setattr(service, "DATA_ROOT", tmp_path / "data")
+    monkeypatch.setattr(service, "UNIT_FILE", tmp_path / "etcd.service")
+    monkeypatch.setattr(users, "ensure_user", lambda *_: False)
+    monkeypatch.setattr(service, "ensure_unit", lambda *_: False)
+    return tmp_path
+
+
+def test_given_a_unit_without_data_when_a_release_is_installed_then_it_is_what_runs(machine):
+    for _ in range(2):
+        install.install_etcd(release(machine / "etcd.tar.gz", GOOD))
+        assert service.version() == (3, 5, 99)
+        folder = staging.folder(staging.active())
+        assert folder.name.startswith("etcd-3.5.99-")
+        assert (machine / "bin" / "etcdctl").resolve() == folder / "etcdctl"
+        assert found(machine) == ["etcd", folder.name, "etcd.offered"]
+    install.install_etcd(release(machine / "newer.tar.gz", NEWER))
+    assert service.version() == (3, 6, 1)
+
+
+def test_given_data_when_a_release_is_attached_then_the_next_start_runs_what_ran(machine):
+    install.install_etcd(release(machine / "etcd.tar.gz", GOOD))
+    (machine / "data" / "current").mkdir(parents=True)
+    install.install_etcd(release(machine / "newer.tar.gz", NEWER))
+    assert service.version() == (3, 5, 99)
+    old, new = staging.active(), staging.offered()
+    assert new.startswith("3.6.1-")
+    staging.switch(new)
+    assert service.version() == (3, 6, 1)
+    assert staging.before() == old
+    staging.tidy(forget=False)
+    staging.switch(old)
+    assert service.version() == (3, 5, 99)
+    install.install_etcd(machine / "etcd.tar.gz")
+    staging.tidy(forget=True)
+    assert found(machine) == ["etcd", f"etcd-{old}", "etcd.offered"]
+
+
+def test_given_an_installation_that_was_killed_when_tidied_then_its_half_release_goes(
+    machine, monkeypatch
+):
+    def killed(path, **_):
+        raise SystemExit(path.name)
+
+    with monkeypatch.context() as patched, contextlib.suppress(SystemExit):
+        patched.setattr(staging.shutil, "rmtree", killed)
+        install.install_etcd(release(machine / "bad.tar.gz", {"etcd-v3.5.99/etcd": b"no program"}))
+    install.install_etcd(release(machine / "etcd.tar.gz", GOOD))
+    assert len(found(machine)) == 4
+    staging.tidy(forget=True)
+    assert found(machine) == ["etcd", f"etcd-{staging.active()}", "etcd.offered"]
+
+
+def test_given_a_link_that_cannot_be_read_now_when_tidied_then_what_runs_stays(
+    machine, monkeypatch
+):
+    install.install_etcd(release(machine / "etcd.tar.gz", GOOD))
+    read = os.readlink
+
+    def stumbles(path, **how):
+        if str(path).startswith(str(machine / "lib" / "etcd")):
+            raise OSError(errno.ENOMEM, os.strerror(errno.ENOMEM), str(path))
+        return read(path, **how)
+
+    monkeypatch.setattr(os, "readlink", stumbles)
+    with contextlib.suppress(errors.EtcdError):
+        staging.tidy(forget=False)
+    monkeypatch.undo()
+    assert len(list((machine / "lib").glob("etcd-3.5.99-*/etcd"))) == 1
+
+
+def test_given_data_that_cannot_be_seen_now_when_a_release_is_attached_then_it_does_not_take_over(
+    machine, monkeypatch
+):
+    """Nobody has tried it on the data, and there is no way back for all of it."""
+    install.install_etcd(release(machine / "etcd.tar.gz", GOOD))
+    (machine / "data" / "current").mkdir(parents=True)
+    seen, runs = os.stat, staging.active()
+
+    def stumbles(path, **how):
+        if str(path) == str(machine / "data" / "current"):
+            # Python 3.12 passes over this kind in a glob, and later ones over all.
+            raise PermissionError(errno.ENOMEM, os.strerror(errno.ENOMEM), str(path))
+        return seen(path, **how)
+
+    monkeypatch.setattr(os, "stat", stumbles)
+    with contextlib.suppress(errors.InstallError):
+        install.install_etcd(release(machine / "newer.tar.gz", NEWER))
+    assert staging.active() == runs
+
+
+def test_given_a_disk_that_is_mounted_late_when_a_package_is_new_then_it_does_not_take_over(
+    machine, monkeypatch
+):
+    """Machines upgrade packages and reboot by themselves, and a hook may come before the disk."""
+    package(machine, "3.5.16")
+    install.install_etcd()
+    monkeypatch.setattr(etcd_config, "CONFIG", machine / "etcd.conf.yaml")
+    etcd_config.CONFIG.touch()
+    package(machine, "3.6.1")
+    install.install_etcd()
+    assert service.version() == (3, 5, 16)
+    assert staging.offered().startswith("3.6.1-")
+
+
+def test_given_folders_that_others_made_when_releases_are_tidied_then_they_stay(machine):
+    """An operator's own release, or tools: the folder of releases is the machine's."""
+    install.install_etcd(release(machine / "etcd.tar.gz", GOOD))
+    others = ["etcd-backup", "etcd-v3.5.9-linux-amd64"]
+    for name in (*others, "etcd-3.5.16-0123456789ab"):
+        (machine / "lib" / name).mkdir()
+        (machine / "lib" / name / "etcdctl").touch()
+    staging.tidy(forget=True)
+    assert found(machine) == sorted(["etcd", f"etcd-{staging.active()}", "etcd.offered", *others])
+
+
+def package(
+    machine: pathlib.Path, version: str, names: tuple[str, ...] = ("etcd", "etcdctl")
+) -> None:
+    """Have dpkg put the distribution's etcd there: each file by a rename."""
+    (machine / "packaged").mkdir(exist_ok=True)
+    for name in names:
+        (machine / "new").write_bytes(programs.program(version))
+        (machine / "new").chmod(0o755)
+        (machine / "new").rename(machine / "packaged" / name)
+
+
+def test_given_dpkg_at_work_when_the_distributions_etcd_has_changed_then_it_waits_for_its_tools(
+    machine, monkeypatch
+):
+    """They are packages of their own: a release of both would stay as it was staged."""
+    updates = machine / "updates"
+    updates.mkdir()
+    monkeypatch.setattr(apt, "_UNFINISHED", updates)
+    package(machine, "3.5.16")
+    install.install_etcd()
+    package(machine, "3.5.30")
+    (updates / "0000").touch()
+    assert not staging.packaged_moved()
+    (updates / "0000").unlink()
+    assert staging.packaged_moved()
+
+
+def test_given_the_distributions_etcd_when_its_package_changes_then_what_runs_does_not(machine):
+    package(machine, "3.5.16")
+    install.install_etcd()
+    assert service.version() == (3, 5, 16)
+    assert not staging.packaged_moved()
+    assert list((machine / "bin").iterdir()) == [], "people have the package's"
+    (machine / "data" / "current").mkdir(parents=True)
+    package(machine, "3.5.30")
+    assert staging.packaged_moved()
+    assert service.version() == (3, 5, 16)
+    install.install_etcd()
+    assert service.version() == (3, 5, 16)
+    assert staging.offered().startswith("3.5.30-")
+    assert not staging.packaged_moved()
+    staging.switch(staging.offered())
+    assert service.version() == (3, 5, 30)
+
+
+def test_given_the_same_etcd_in_a_new_package_when_installed_then_it_is_not_done_for_ever(machine):
+    """Distributions build packages anew: the program has another date, and nothing else."""
+    package(machine, "3.5.16")
+    install.install_etcd()
+    (machine / "data" / "current").mkdir(parents=True)
+    package(machine, "3.5.16")
+    os.utime(machine / "packaged" / "etcd", (1, 1))
+    runs = service.binary("etcd").stat()
+    install.install_etcd()
+    assert not staging.packaged_moved()
+    assert service.binary("etcd").stat().st_mtime == runs.st_mtime, "etcd would be restarted"
+
+
+@pytest.mark.parametrize("order", [("etcd", "etcdctl"), ("etcdctl", "etcd")])
+def test_given_packages_that_are_upgraded_one_by_one_when_staged_then_tools_go_with_their_etcd(
+    machine, order
+):
+    """Unattended upgrades do so, and a hook may come between the two."""
+    package(machine, "3.4.30")
+    install.install_etcd()
+    (machine / "data" / "current").mkdir(parents=True)
+    for name in order:
+        package(machine, "3.4.35", (name,))
+        assert staging.packaged_moved()
+        install.install_etcd()
+        assert not staging.packaged_moved()
+    for release, version in ((staging.active(), "3.4.30"), (staging.offered(), "3.4.35")):
+        assert release.startswith(version)
+        for name in order:
+            assert (staging.folder(release) / name).read_bytes() == programs.program(version)
+
+
+def test_given_a_server_without_its_tools_when_installed_then_they_are_fetched(
+    machine, monkeypatch
+):
+    """Apt may have been cut off between its two packages; nothing can be restored without."""
+    package(machine, "3.5.16")
+    (machine / "packaged" / "etcdctl").unlink()
+    monkeypatch.setattr(apt, "known", lambda _: True)
+    monkeypatch.setattr(apt, "install", lambda *_, **__: package(machine, "3.5.16"))
+    install.install_etcd()
+    assert service.binary("etcdctl").parent == service.INSTALLED
+
+
+@pytest.mark.parametrize("by", ["package", "resource"])
+def test_given_an_earlier_charms_etcd_when_refreshed_then_it_need_not_restart(machine, by):
+    """Size and date of the program tell etcd's unit whether it has to."""
+    package(machine, "3.5.16")
+    if by == "resource":
+        old = machine / "lib" / "etcd-3.5.16"
+        old.parent.mkdir()
+        (machine / "packaged").rename(old)
+        (old / "release.sha256").write_text("0" * 64)
+        service.INSTALLED.symlink_to(old)
+    ran = service.binary("etcd") if by == "resource" else machine / "packaged" / "etcd"
+    details = ran.stat()
+    (machine / "data" / "current").mkdir(parents=True)
+    install.install_etcd(release(machine / "etcd.tar.gz", GOOD))
+    now = service.binary("etcd").stat()
+    assert (now.st_size, now.st_mtime_ns) == (details.st_size, details.st_mtime_ns)
+    assert service.version() == (3, 5, 16)
+    assert staging.offered().startswith("3.5.99-")
+
+
+def test_given_programs_of_an_operator_that_run_when_refreshed_then_their_folder_stays(machine):
+    """It may be /usr/local/bin, with all that is in there."""
+    package(machine, "3.5.16")
+    (machine / "packaged" / "other").touch()
+    service.INSTALLED.parent.mkdir()
+    service.INSTALLED.symlink_to(machine / "packaged")
+    staging.keep_active()
+    assert staging.active().startswith("3.5.16-") and service.version() == (3, 5, 16)
+    assert (machine / "packaged" / "other").exists()
+
+
+@pytest.mark.parametrize(
+    ("members", "sentence"),
+    [
+        ({"notes.txt": b"hello"}, "no etcd and no etcdctl"),
+        ({"x/etcd": PROGRAM}, "no etcdctl"),
+        ({"x/etcd": b"\x7fELF nonsense", "x/etcdctl": PROGRAM}, "etcd is for no known machine"),
+        ({"x/etcd": b"#!/bin/sh\necho 3\n", "x/etcdctl": PROGRAM}, "etcd is for no known machine"),
+        (
+            {"x/etcd": PROGRAM[:150], "x/etcdctl": PROGRAM},
+            "etcd of the etcd resource does not run",
+        ),
+        (
+            {"x/etcd": programs.program(machine=183), "x/etcdctl": PROGRAM},
+            "etcd is for arm64, etcdc",
+        ),
+        ({"x/etcd": PROGRAM, "x/etcdctl": programs.program("3.5.98")}, r"etcdctl 3\.5\.98\)"),
+        (
+            {"x/etcd": programs.program("3.6.1"), "x/etcdctl": programs.program("3.6.1")},
+            "no etcdutl",
+        ),
+        ({"x/etcd": b"", "x/etcdctl": PROGRAM}, "of 0 bytes"),
+    ],
+)
+def test_given_another_tarball_when_installed_then_nothing_changes(machine, members, sentence):
+    good = release(machine / "etcd.tar.gz", GOOD)
+    install.install_etcd(good)
+    before = found(machine)
+    bad = release(machine / "bad.tar.gz", members)
+    with pytest.raises(errors.InstallError, match=sentence) as caught:
+        install.install_etcd(bad)
+    assert "nothing was changed" in str(caught.value)
+    assert service.version() == (3, 5, 99)
+    assert found(machine) == before
+
+
+def test_given_no_tarball_when_installed_then_it_says_so(machine):
+    path = machine / "x"
+    path.write_bytes(b"this is no archive at all")
+    with pytest.raises(errors.InstallError, match="not a tar archive"):
+        install.install_etcd(path)
+    tarball = release(machine / "etcd.tar.gz", GOOD)
+    path.write_bytes(tarball.read_bytes()[:-40])
+    with pytest.raises(errors.InstallError, match="nothing was changed"):
+        install.install_etcd(path)
+
+
+def test_given_a_hostile_archive_when_unpacked_then_nothing_is_written_outside(tmp_path):
+    tarball = release(
+        tmp_path / "x.tar.gz",
+        {"../../etcd": PROGRAM, "/tmp/etcdctl": PROGRAM, "../evil": b"x"},
+    )
+    folder = tmp_path / "deep" / "folder"
+    folder.mkdir(parents=True)
+    release_tarball.unpack(tarball, folder)
+    assert sorted(p.name for p in folder.iterdir()) == ["etcd", "etcdctl"]
+    assert sorted(p.name for p in tmp_path.iterdir()) == ["deep", "x.tar.gz"]
+
+
+@pytest.mark.parametrize("kind", [tarfile.XHDTYPE, tarfile.GNUTYPE_LONGNAME, tarfile.REGTYPE])
+def test_given_an_archive_that_unpacks_to_gigabytes_when_unpacked_then_refused(tmp_path, kind):
+    """One MiB of zeros in a header or a file that says to be of 8 GiB, and goes on."""
+    entry = tarfile.TarInfo("x")
+    entry.type, entry.size = kind, 8 << 30
+    packed = gzip.compress(b"\0" * (64 << 20), 1)
+    (tmp_path / "x.tar.gz").write_bytes(gzip.compress(entry.tobuf()) + packed)
+    with pytest.raises(errors.InstallError, match="nothing was changed"):
+        release_tarball.unpack(tmp_path / "x.tar.gz", tmp_path)
+
+
+def test_given_an_archive_packed_otherwise_when_unpacked_then_it_says_so(tmp_path):
+    for mode in ("w:xz", "w:bz2"):
+        with pytest.raises(errors.InstallError, match="packed by gzip"):
+            release_tarball.unpack(release(tmp_path / "x.tar", GOOD, mode), tmp_path)
+
+
+def sums(members: dict[str, bytes], mark: str = " ") -> bytes:
+    """What `sha256sum` prints of them."""
+    lines = (f"{hashlib.sha256(data).hexdigest()} {mark}{name}" for name, data in members.items())
+    return "\n".join(lines).encode() + b"\n"
+
+
+def test_given_no_checksum_at_all_when_unpacked_then_refused_and_with_sha256sums_it_goes_in(
+    tmp_path,
+):
+    """A tar archive has none of what its files hold."""
+    with pytest.raises(
+        errors.InstallError, match="neither packed by gzip nor holds a file SHA256"
+    ):
+        release_tarball.unpack(release(tmp_path / "x.tar", GOOD, "w:"), tmp_path)
+    summed = {**GOOD, "SHA256SUMS": sums(GOOD, "*")}
+    release_tarball.unpack(release(tmp_path / "x.tar", summed, "w:"), tmp_path)
+
+
+@pytest.mark.parametrize("mode", ["w:", "w:gz"])
+@pytest.mark.parametrize(
+    "listed",
+    [
+        {**GOOD, "etcd-v3.5.99-linux-amd64/etcdctl": b"other"},
+        {name: data for name, data in GOOD.items() if not name.endswith("/etcdctl")},
+        {"etcd-v3.5.99-linux-amd64.tar.gz": b"the sums of the published archives"},
+    ],
+    ids=["another checksum", "left out", "of archives"],
+)
+def test_given_sha256sums_that_do_not_fit_when_unpacked_then_refused(tmp_path, listed, mode):
+    members = {"x/SHA256SUMS": sums(listed), **GOOD}
+    with pytest.raises(
+        errors.InstallError, match=r"etcdctl .*of the etcd resource cannot be beli"
+    ):
+        release_tarball.unpack(release(tmp_path / "x.tar", members, mode), tmp_path)
+
+
+def test_given_any_bit_that_was_flipped_when_unpacked_then_refused(tmp_path):
+    """But for bits that say nothing of the content: gzip's head, and what fills its last byte."""
+    drawn = random.Random(7)
+    filler = drawn.randbytes(40_000)
+    members = {name: programs.program(filler=filler[:20_000]) + filler for name in GOOD}
+    tarball = release(tmp_path / "x.tar.gz", members)
+    good = tarball.read_bytes()
+    head = good.index(b"\0", 10) + 1  # ten bytes, and the name that Python writes
+    places = {*range(head + 8), *range(len(good) - 64, len(good))}
+    places |= set(drawn.sample(range(head, len(good)), 120))
+    accepted = []
+    for place in sorted(places):
+        flipped = bytearray(good)
+        flipped[place] ^= 1 << drawn.randrange(8)
+        tarball.write_bytes(flipped)
+        try:
+            release_tarball.unpack(tarball, tmp_path)
+        except errors.InstallError:
+            continue
+        accepted.append(place)
+        for name in ("etcd", "etcdctl", "etcdutl"):
+            assert (tmp_path / name).read_bytes() == members[f"etcd-v3.5.99-linux-amd64/{name}"]
+    assert {place for place in accepted if place >= head} <= {len(good) - 9}
+
+
+def test_given_something_behind_the_archive_when_unpacked_then_refused(tmp_path):
+    tarball = release(tmp_path / "x.tar.gz", GOOD)
+    tarball.write_bytes(tarball.read_bytes() + b"more")
+    with pytest.raises(errors.InstallError, match="is damaged"):
+        release_tarball.unpack(tarball, tmp_path)
+
+
+@pytest.fixture
+def commands(tmp_path, monkeypatch):
+    """Programs that write down how they were called."""
+    for name in ("systemctl", "systemd-run"):
+        (tmp_path / name).write_text(
+            f'#!/bin/sh\nfor a in "$@"; do echo "$a"; done >> {tmp_path}/{name}.calls\n'
+        )
+        (tmp_path / name).chmod(0o755)
+    monkeypatch.setattr(processes, "PATH", f"{tmp_path}:/usr/bin:/bin")
+    return tmp_path
+
+
+def test_given_a_wake_when_scheduled_then_it_replaces_the_one_before(commands):
+    juju_exec.wake(2.5, "etcd/0", pathlib.Path("/var/lib/juju/agents/unit-etcd-0/charm"))
+    stopped = (commands / "systemctl.calls").read_text().splitlines()
+    assert stopped == ["stop", "etcd-wake-etcd-0-*.timer"]
+    ran = (commands / "systemd-run.calls").read_text().splitlines()
+    assert "--on-active=2.500s" in ran and "--collect" in ran
+    assert any(a.startswith("--unit=etcd-wake-etcd-0-") for a in ran)
+    assert ran[-2] == "etcd/0"
+    assert ran[-1].startswith(
+        "cd /var/lib/juju/agents/unit-etcd-0/charm && "
+        "JUJU_DISPATCH_PATH=hooks/update-status JUJU_HOOK_NAME=update-status ./dispatch || "
+    )
+    assert ran[-3].endswith("juju-exec")
+
+
+def test_given_a_service_without_privileges_when_it_wakes_then_systemd_watches_for_its_file(
+    commands, monkeypatch
+):
+    """No call of systemd's, which may refuse it, is on the way of the keeper's wake."""
+    units, charm = commands / "units", pathlib.Path("/var/lib/juju/agents/unit-etcd-0/charm")
+    units.mkdir()
+    monkeypatch.setattr(systemd, "SYSTEM_UNITS", units)
+    monkeypatch.setattr(juju_exec, "WAKE", commands / "wake")
+    assert juju_exec.ensure_wakes("etcd/0", charm)
+    called = (commands / "systemctl.calls").read_text().splitlines()
+    assert called[-2:] == ["restart", "etcd-wake.path"]
+    assert called[called.index("enable") + 1] == "etcd-wake.path"
+    (commands / "systemctl.calls").unlink()
+    assert not juju_exec.ensure_wakes("etcd/0", charm)
+    juju_exec.wake_now()
+    assert juju_exec.WAKE.exists()
+    assert not (commands / "systemctl.calls").exists()
+    assert not (commands / "systemd-run.calls").exists()
+    assert f"PathExists={juju_exec.WAKE}" in (units / "etcd-wake.path").read_text().splitlines()
+    service = (units / "etcd-wake.service").read_text().splitlines()
+    removes = service.index(f"ExecStartPre=/bin/rm -f {juju_exec.WAKE}")
+    runs = next(n for n, line in enumerate(service) if line.startswith("ExecStart="))
+    assert removes < runs, "a file that comes while it runs is met afterwards"
+    assert "StartLimitIntervalSec=0" in service, "systemd would give the path up"
+    assert not any(line.startswith("Condition") for line in service), "the file would stay"
+
+
+@pytest.mark.parametrize(
+    ("result", "failed", "begun", "starts"),
+    [
+        ("success", True, 7, False),
+        ("exit-code", False, 7, False),
+        ("exit-code", True, 7, True),
+        ("exit-code", False, 0, True),  # its disk came too late at the boot
+        ("success", False, 0, False),
+    ],
+)
+def test_given_an_etcd_that_gave_up_when_juju_is_away_then_systemd_starts_it_again(
+    commands, monkeypatch, result, failed, begun, starts
+):
+    """What ended it may be over long before a charm can be run: else a quorum waits for Juju."""
+    (commands / "units").mkdir()
+    monkeypatch.setattr(systemd, "SYSTEM_UNITS", commands / "units")
+    juju_exec.ensure_wakes("etcd/0", pathlib.Path("/charm"))
+    lines = (commands / "units" / juju_exec.FAILED_UNIT).read_text().splitlines()
+    (line,) = (x.partition("+")[2] for x in lines if x.startswith("ExecStopPost="))
+    (bound,) = (x.partition("=")[2] for x in lines if x.startswith("TimeoutStopSec="))
+    assert int(bound) > int(line.partition("sleep ")[2].split()[0]), "systemd's own may be shorter"
+    shown = f'[ "$1" != show ] || echo InactiveExitTimestampMonotonic={begun}\n'
+    fails = f'[ "$*" != "--quiet is-failed etcd.service" ] || exit {int(not failed)}'
+    for name, code in (
+        ("systemctl", shown + fails),
+        ("sleep", ""),
+    ):
+        (commands / name).write_text(f'#!/bin/sh\necho "$*" >> {commands}/{name}.told\n{code}\n')
+        (commands / name).chmod(0o755)
+    variables = {"SERVICE_RESULT": result, "PATH": f"{commands}:/usr/bin:/bin"}
+    subprocess.run(shlex.split(line.replace("$$", "$")), env=variables, check=False, timeout=20)
+    told = commands / "systemctl.told"
+    called = told.read_text().splitlines() if told.exists() else []
+    assert ("--no-block start etcd.service" in called) is starts
+
+
+def test_given_no_room_for_the_file_when_woken_then_it_is_one_of_our_errors(tmp_path, monkeypatch):
+    monkeypatch.setattr(juju_exec, "WAKE", tmp_path / "missing" / "wake")
+    with pytest.raises(errors.ToolError, match="cannot be written"):
+        juju_exec.wake_now()
+
+
+def test_given_jujus_directory_on_another_disk_when_asked_then_storage_below_it_is_a_mount(
+    tmp_path, monkeypatch
+):
+    (tmp_path / "juju").symlink_to(tmp_path / "disk")  # as somebody has /var/lib/juju
+    monkeypatch.setattr(files, "_MOUNTS", tmp_path / "mountinfo")
+    files._MOUNTS.write_text(f"57 28 8:1 / {tmp_path}/disk/data rw,relatime - ext4 /dev/sdb rw\n")
+    assert files.is_mount(tmp_path / "juju" / "data")
+
+
+def test_given_a_mount_with_a_name_that_is_no_text_when_asked_then_others_are_seen(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr(files, "_MOUNTS", tmp_path / "mountinfo")
+    line = "57 28 8:1 / {} rw,relatime - ext4 /dev/sdb rw\n"
+    files._MOUNTS.write_bytes(line.format("/media/B\xfccher").encode("latin-1"))
+    assert not files.is_mount(tmp_path)
+
+
+def test_given_a_source_whose_name_has_another_line_end_when_asked_then_mounts_are_seen(
+    tmp_path, monkeypatch
+):
+    """The kernel writes blanks, tabs and line feeds of a name in another way, and nothing else."""
+    monkeypatch.setattr(files, "_MOUNTS", tmp_path / "mountinfo")
+    line = "57 28 0:9 /{0} {1} rw - fuse.sshfs host:/a{0} rw\n"
+    files._MOUNTS.write_text(
+        line.format("\x0c", "/mnt") + line.format("\N{NO-BREAK SPACE}", tmp_path)
+    )
+    assert files.is_mount(tmp_path)
+
+
+def test_given_paths_when_asked_then_mounts_and_room_are_known(tmp_path, monkeypatch):
+    assert files.is_mount(pathlib.Path("/proc")) and not files.is_mount(tmp_path)
+    monkeypatch.setattr(files, "_MOUNTS", tmp_path / "mountinfo")  # of a part of the same disk
+    files._MOUNTS.write_text(f"57 28 8:1 /srv {tmp_path} rw,relatime - ext4 /dev/sda1 rw\n")
+    assert files.is_mount(tmp_path)
+    assert files.free_bytes(tmp_path / "not" / "there") > 0
+    assert files.ensure_dir(tmp_path / "a" / "b", 0o750)
+    assert not files.ensure_dir(tmp_path / "a" / "b", 0o750)
+
+
+def test_given_another_platform_when_imported_then_the_module_does_not_mind():
+    assert "charmhelpers.fetch" not in vars(apt)
+
+
+def test_given_a_file_when_kept_in_memory_then_what_is_written_goes_there(tmp_path, monkeypatch):
+    monkeypatch.setattr(files, "MEMORY", tmp_path / "run")
+    path, file = tmp_path / "state.db", tmp_path / "run" / "etcd-0.db"
+    path.write_text("old")
+    for text in ("first", "second"):
+        files.keep_in_memory(path, file.name)
+        path.write_text(text)
+        assert file.read_text() == text
+    assert file.stat().st_mode & 0o777 == 0o600
+    (file.parent / "other").touch()
+    files.forget_in_memory(file.name)
+    assert [each.name for each in file.parent.iterdir()] == ["other"], "another unit's"
+    (file.parent / "other").unlink()
+    files.forget_in_memory(file.name)
+    assert not file.parent.exists()
+
+
+def test_given_an_installation_that_fails_when_tried_again_then_its_problem_is_gone(
+    tmp_path, monkeypatch
+):
+    refuse = _packages(tmp_path, monkeypatch)
+    assert not install.install(None)
+    assert install.install_problem() == "no room for etcd"
+    assert install.failed_lately()
+    os.utime(install._PROBLEM, (time.time() - 300,) * 2)
+    assert not install.failed_lately(), "it is Juju's next tick"
+    refuse.sentence = ""
+    assert install.install(None)
+    assert install.install_problem() == ""
+
+
+def test_given_a_tool_that_does_not_answer_when_installed_then_the_installation_is_still_owed(
+    tmp_path, monkeypatch
+):
+    """No later hook would install etcd where other units are on the machine."""
+    _packages(tmp_path, monkeypatch)
+
+    def busy(*_):
+        raise errors.ToolError("apt-cache could not be run: it took 30 s")
+
+    monkeypatch.setattr(install, "install_etcd", busy)
+    assert not install.install(None)
+    assert install.install_problem() == "apt-cache could not be run: it took 30 s"
+
+
+def test_given_an_installation_that_fails_when_noted_then_keys_can_be_made_and_a_boot_knows(
+    tmp_path, monkeypatch
+):
+    _packages(tmp_path, monkeypatch)
+    made: list[str] = []
+    monkeypatch.setattr(users, "ensure_user", lambda name, _: made.append(name))
+    assert not install.install(None)
+    assert service.USER in made
+    install._PROBLEM.unlink()  # as a reboot does
+    assert "tried again" in install.install_problem()
+
+
+def test_given_an_installation_that_was_cut_off_when_looked_at_then_it_is_to_be_tried_again(
+    tmp_path, monkeypatch
+):
+    refuse = _packages(tmp_path, monkeypatch)
+    monkeypatch.setattr(processes, "checked", lambda command: "")  # began, and never ended
+    install.begin_install(None, tmp_path)
+    monkeypatch.setattr(systemd, "service_active", lambda name: False)
+    install.await_install()
+    assert not install.await_packages()
+    assert "tried again" in install.install_problem()
+    refuse.sentence = ""
+    assert install.install(None)
+    assert install.install_problem() == ""
+
+
+def test_given_an_installation_that_goes_on_when_awaited_then_not_for_ever(tmp_path, monkeypatch):
+    _packages(tmp_path, monkeypatch)
+    monkeypatch.setattr(processes, "checked", lambda command: "")
+    monkeypatch.setattr(install, "_INSTALL_WAIT", 0.1)
+    install.begin_install(None, tmp_path)
+    monkeypatch.setattr(systemd, "service_active", lambda name: True)
+    install.await_install()
+    assert install.installing()
+    assert not install.await_packages()
+
+
+def test_given_an_archive_without_rclone_when_installed_then_etcd_goes_in_and_the_tools_are_owed(
+    machine, monkeypatch
+):
+    """Apt installs nothing of what it is asked for together where it does not know one."""
+    monkeypatch.setattr(install, "_PROBLEM", machine / "run" / "problem")
+    monkeypatch.setattr(install, "_BEGUN", machine / "var" / "installing")
+    monkeypatch.setattr(apt, "known", lambda name: name != "rclone")
+    monkeypatch.setattr(systemd, "service_active", lambda _: False)
+    asked = []
+
+    def put_in(*names, **_):
+        asked.append(names)
+        if "rclone" in names:
+            raise errors.InstallError("apt cannot install rclone")
+        package(machine, "3.5.16")
+        return True
+
+    monkeypatch.setattr(apt, "install", put_in)
+    assert not install.install(None)
+    assert asked == [("etcd-server", "etcd-client", "zstd"), ("rclone", "zstd")]
+    assert service.version() == (3, 5, 16)
+    assert install.install_problem() == "apt cannot install rclone"
+    assert install.await_packages()
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_given_packages_that_are_here_when_awaited_then_they_need_not_be_unpacked(
+    tmp_path, monkeypatch, fails
+):
+    archive = _Archive(fails=fails)
+    put_in = apt.install
+    _packages(tmp_path, monkeypatch)
+    monkeypatch.setattr(apt, "_installed", archive.installed.__contains__)
+    monkeypatch.setattr(apt, "install", put_in)
+    monkeypatch.setattr(apt, "_fetch", lambda: archive)
+    monkeypatch.setattr(processes, "checked", lambda command: "")
+    monkeypatch.setattr(systemd, "service_active", lambda name: True)
+    monkeypatch.setattr(install, "_INSTALL_WAIT", 0.1)
+    install.begin_install(None, tmp_path)
+    with contextlib.suppress(errors.InstallError):
+        install._packages("etcd-server")
+    assert install.await_packages() is not fails
+    monkeypatch.setattr(systemd, "service_active", lambda name: False)
+    assert not install.await_packages()  # it ended, and there is no etcd
+
+
+def test_given_a_reboot_in_the_middle_when_installed_again_then_dpkg_finishes_first(
+    tmp_path, monkeypatch
+):
+    """Apt refuses to install anything before: `dpkg was interrupted`."""
+    updates, bin_ = tmp_path / "updates", tmp_path / "bin"
+    for folder in (updates, bin_):
+        folder.mkdir()
+    (updates / "0001").write_text("Package: etcd-server\n")
+    (bin_ / "dpkg").write_text(f'#!/bin/sh\necho "$@" >>{tmp_path}/said\nrm {updates}/*\n')
+    (bin_ / "dpkg").chmod(0o755)
+    monkeypatch.setattr(processes, "PATH", f"{bin_}:/usr/bin:/bin")
+    monkeypatch.setattr(apt, "_UNFINISHED", updates, raising=False)
+    monkeypatch.setattr(apt, "known", lambda _: True)
+
+    class Interrupted(_Archive):
+        def apt_install(self, names, options, quiet):
+            self.fails = any(updates.iterdir())
+            super().apt_install(names, options, quiet)
+
+    archive = Interrupted(fails=False)
+    monkeypatch.setattr(apt, "_fetch", lambda: archive)
+    monkeypatch.setattr(apt, "_installed", archive.installed.__contains__)
+    assert apt.install("etcd-server")
+    assert apt.install("etcd-client")
+    assert (tmp_path / "said").read_text() == "--force-confold --configure -a\n"
+
+
+def test_given_no_systemd_to_ask_when_begun_then_it_is_installed_at_once(tmp_path, monkeypatch):
+    _packages(tmp_path, monkeypatch).sentence = ""
+    monkeypatch.setattr(processes, "checked", _no_systemd)
+    install.begin_install(None, tmp_path)
+    assert not install.installing()
+    assert install.install_problem() == ""
+
+
+def _no_systemd(_: object) -> str:
+    raise errors.ToolError("systemd-run could not be run")
+
+
+def _packages(tmp_path, monkeypatch) -> _Refusing:
+    """Packages that cannot be installed until its sentence is emptied."""
+    monkeypatch.setattr(install, "_PROBLEM", tmp_path / "run" / "problem")
+    monkeypatch.setattr(install, "_BEGUN", tmp_path / "lib" / "installing")
+    monkeypatch.setattr(apt, "install", lambda *names, **_: True)
+    monkeypatch.setattr(users, "ensure_user", lambda *names: True)
+    monkeypatch.setattr(install, "install_etcd", refuse := _Refusing())
+    monkeypatch.setattr(apt, "_installed", lambda name: False)
+    monkeypatch.setattr(apt, "known", lambda name: True)
+    monkeypatch.setattr(service, "INSTALLED", tmp_path / "installed")
+    monkeypatch.setattr(service, "binary", lambda name, must_exist=True: tmp_path / "no-etcd")
+    return refuse
+
+
+class _Archive:
+    """The archive and apt, which tells when all is fetched, unless the archive does not answer."""
+
+    def __init__(self, fails):
+        self.fails = fails
+        self.installed = set()
+
+    def apt_update(self):
+        pass
+
+    def apt_install(self, names, options, quiet):
+        if self.fails:
+            return
+        key = "--option=DPkg::Pre-Invoke::="
+        [command] = [each.removeprefix(key) for each in options if each.startswith(key)]
+        subprocess.run(["sh", "-c", command], check=True)
+        self.installed |= {*names}
+
+
+class _Refusing:
+    sentence = "no room for etcd"
+
+    def __call__(self, *_):
+        if self.sentence:
+            raise errors.InstallError(self.sentence)

@@ -1,0 +1,62 @@
+"""Copying live pages alone: the same rows, and a refusal of what is no database of etcd."""
+
+from __future__ import annotations
+
+import gzip
+import hashlib
+import struct
+
+import pytest
+
+from etcd.client import snapshot_stream
+from etcd.storage import bbolt, bbolt_compact
+from etcd.storage.bbolt import FormatError
+from fuzzing import targets
+
+BUCKETS = (b"alarm", b"auth", b"cluster", b"key", b"lease", b"members", b"meta")
+
+
+@pytest.fixture
+def snapshot(tmp_path):
+    path = tmp_path / "snapshot.db"
+    path.write_bytes(gzip.decompress((targets.SEEDS / "snapshot.gz").read_bytes()))
+    return path
+
+
+def rows(path) -> list[list[tuple[bytes, bytes]]]:
+    with bbolt.File(path) as file:
+        return [list(file.items(file.bucket(name))) for name in BUCKETS]
+
+
+def test_given_a_snapshot_when_copied_then_every_row_is_there_and_its_hash_is_at_the_end(
+    snapshot, tmp_path
+):
+    size, sha256 = bbolt_compact.copy(snapshot, tmp_path / "live.db")
+    content = (tmp_path / "live.db").read_bytes()
+    assert (size, sha256) == (len(content), hashlib.sha256(content).hexdigest())
+    assert size % snapshot_stream.SNAPSHOT_BLOCK == snapshot_stream.SNAPSHOT_HASH
+    assert content[-32:] == hashlib.sha256(content[:-32]).digest()
+    assert size < snapshot.stat().st_size
+    assert rows(tmp_path / "live.db") == rows(snapshot) and any(rows(snapshot))
+    again, _ = bbolt_compact.copy(tmp_path / "live.db", tmp_path / "again.db")
+    assert again == size
+
+
+def test_given_a_bucket_that_is_none_of_etcds_when_copied_then_refused(snapshot, tmp_path):
+    changed = snapshot.read_bytes().replace(b"members_removed", b"members_renamed")
+    snapshot.write_bytes(changed)
+    with pytest.raises(FormatError, match="members_renamed"):
+        bbolt_compact.copy(snapshot, tmp_path / "live.db")
+
+
+@pytest.mark.parametrize(("at", "value"), [(0, 7), (8, 4), (12, 1 << 30)])
+def test_given_a_root_page_that_is_not_right_when_copied_then_refused(
+    snapshot, tmp_path, at, value
+):
+    with bbolt.File(snapshot) as file:
+        offset = file.meta.root * file.meta.page_size
+    with snapshot.open("r+b") as raw:
+        raw.seek(offset + at)
+        raw.write(struct.pack("<I", value))
+    with pytest.raises(FormatError):
+        bbolt_compact.copy(snapshot, tmp_path / "live.db")

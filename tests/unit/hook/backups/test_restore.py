@@ -1,0 +1,346 @@
+"""What a restore begins with, by what this unit can learn."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import hashlib
+import os
+import pathlib
+import signal
+import time
+import types
+from typing import TYPE_CHECKING
+
+import pytest
+
+import errors
+from backup import create
+from backup.admin import operations
+from backup.remote.error_map import RemoteError
+from backup.restore import fetch
+from cluster.analysis import revision_bump
+from cluster.model import generation
+from cluster.model.generation import Detail, Founder, Generation
+from cluster.model.view import Disk, DiskFacts, Failure, Unit
+from etcd.datadir.root import Root
+from etcd.datadir.stamp import Stamp
+from etcd.offline import snapshot
+from etcd.offline.snapshot import SnapshotInfo
+from etcd.server import service
+from hook.backups import restore
+from machine import files
+from support import fake_unit
+
+if TYPE_CHECKING:
+    pass
+
+URL = "https://198.18.0.1:2380"
+OLD = Generation(
+    3,
+    "three",
+    generation.Source.BACKUP,
+    (),
+    Detail(bump=500, revision=100),
+    confirmed=True,
+)
+
+
+def unit(
+    folder: pathlib.Path, live: int | None, disk: int, told: int, record: Generation
+) -> fake_unit.Unit:
+    """A unit whose cluster is at `live`, None where it does not answer."""
+    facts = DiskFacts(1, 1, told)
+    peers = fake_unit.Peers(
+        record=record,
+        told=Unit("etcd/0", peer_url=URL),
+        others=(Unit("etcd/1", peer_url=URL, facts=facts),),
+    )
+    online = None if live is None else types.SimpleNamespace(revision=lambda: live)
+    root = types.SimpleNamespace(
+        disk=lambda *, facts: Disk(facts=DiskFacts(1, 1, disk) if facts else None)
+    )
+    return fake_unit.made(folder, peers, online=online, root=root)
+
+
+def high_of(made: Generation) -> int:
+    return made.detail.high
+
+
+@pytest.mark.parametrize("newest", ["live", "told", "record", "backups", "snapshot"])
+def test_given_a_cluster_that_answers_when_restored_then_it_begins_above_all_that_is_known(
+    tmp_path, newest
+):
+    known = {"live": 1, "told": 2, "record": 3, "backups": 4, "snapshot": 5, newest: 7000}
+    record = dataclasses.replace(OLD, detail=Detail(high=known["record"]))
+    node = unit(tmp_path, known["live"], 10**6, known["told"], record)
+    detail = Detail(revision=known["snapshot"], high=known["backups"])
+    made = restore.propose(node, detail)
+    assert high_of(made) == 7000 + revision_bump.MARGIN
+    assert made.founders == (
+        Founder("etcd/0", URL),
+        Founder("etcd/1", URL),
+    )
+
+
+def test_given_a_silent_cluster_when_restored_then_this_disk_and_the_backups_are_asked(tmp_path):
+    detail = Detail(revision=5)
+    made = restore.propose(unit(tmp_path, None, 8000, 2, OLD), detail, known=lambda: 7000)
+    assert high_of(made) == 8000 + revision_bump.MARGIN
+    made = restore.propose(unit(tmp_path, None, 10, 2, OLD), detail, known=lambda: 7000)
+    assert high_of(made) == 7000 + revision_bump.MARGIN
+    made = restore.propose(unit(tmp_path, None, 10, 2, OLD), detail)
+    assert high_of(made) == 600 + revision_bump.MARGIN, "a record of an earlier charm"
+
+
+def test_given_a_cluster_that_answers_when_restored_from_a_file_then_the_remote_is_let_be(
+    tmp_path,
+):
+    def asked() -> int:
+        raise AssertionError("a restore from a file waits for no remote")
+
+    detail = Detail(revision=5)
+    assert high_of(restore.propose(unit(tmp_path, 9, 0, 0, OLD), detail, known=asked)) > 9
+
+
+GOOD, EVIL = b"good" * 1000, b"evil" * 1000
+
+
+def sha256(content: bytes) -> str:
+    return hashlib.sha256(content).hexdigest()
+
+
+def given(tmp_path: pathlib.Path) -> pathlib.Path:
+    """A snapshot in a person's directory."""
+    path = tmp_path / "home" / "snap.db"
+    path.parent.mkdir()
+    path.write_bytes(GOOD)
+    return path
+
+
+def swap(path: pathlib.Path) -> None:
+    """Put another file in its place, as whoever owns the directory can."""
+    path.with_name("evil").write_bytes(EVIL)
+    path.with_name("evil").rename(path)
+
+
+def info(path: pathlib.Path) -> SnapshotInfo:
+    """What is said of a snapshot whose content is what is at `path` now."""
+    content = path.read_bytes()
+    return SnapshotInfo(path, len(content), sha256(content), 5, "0", "3.5", "", True, False, False)
+
+
+def test_given_a_file_that_is_swapped_while_it_is_verified_when_proposed_then_what_was_verified_is(
+    tmp_path, monkeypatch
+):
+    path = given(tmp_path)
+
+    def verify(looked_at: pathlib.Path, **_) -> SnapshotInfo:
+        swap(path)
+        path.write_bytes(EVIL)  # or in the same file
+        return info(looked_at)
+
+    monkeypatch.setattr(snapshot, "verify", verify)
+    monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
+    node = fake_unit.made(tmp_path)
+    monkeypatch.setattr(snapshot, "database_size", lambda _: len(GOOD))
+    with restore.verified_file(node, str(path)) as file:
+        detail = restore.file_detail(node, str(path), file.info)
+    assert (detail.sha256, detail.size) == (sha256(GOOD), len(GOOD))
+    assert detail.path == str(path)
+    assert not node.fetched.exists()
+
+
+def test_given_a_file_that_is_no_snapshot_when_proposed_then_it_is_called_as_the_operator_did(
+    tmp_path, monkeypatch
+):
+    path = given(tmp_path)
+    monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
+    node = fake_unit.made(tmp_path)
+    with pytest.raises(errors.SnapshotError) as caught:
+        restore.verified_file(node, str(path)).__enter__()
+    assert str(path) in str(caught.value) and "fetched" not in str(caught.value)
+    with pytest.raises(errors.SnapshotError, match=r"there is no file .*; nothing was changed"):
+        restore.verified_file(node, str(path.parent / "not")).__enter__()
+    assert not node.fetched.exists()
+
+
+def test_given_a_file_that_is_swapped_after_the_check_when_restored_then_what_was_checked_is(
+    tmp_path,
+):
+    path = given(tmp_path)
+    fetched = fetch.fetch(fetch.File(str(path), sha256(GOOD), len(GOOD)), tmp_path / "fetched")
+    swap(path)
+    assert fetched.path.read_bytes() == GOOD
+    assert fetched.path.stat().st_mode & 0o077 == 0
+    with pytest.raises(RemoteError, match="is damaged"):
+        fetch.fetch(fetch.File(str(path), sha256(GOOD), len(GOOD)), tmp_path / "fetched")
+
+
+def test_given_a_restore_that_was_killed_when_it_is_made_again_then_it_has_the_same_room(
+    tmp_path, monkeypatch
+):
+    """The disk need not have room for two: what is left of the first is used, or goes."""
+    path, disk = given(tmp_path), 2 * len(GOOD) + restore.MARGIN
+    node = fake_unit.made(tmp_path)
+    founder = Founder("etcd/0", URL)
+    detail = Detail(
+        source="file", unit=node.unit, path=str(path), sha256=sha256(GOOD), size=len(GOOD)
+    )
+    proposal = Generation(2, "two", generation.Source.BACKUP, (founder,), detail)
+    half = node.root.preparing(Stamp("two", 2, None, "etcd-0"))
+    (half / "db").write_bytes(GOOD)
+    node.fetched.mkdir()
+    (node.fetched / "snapshot.db").write_bytes(GOOD)
+    monkeypatch.setattr(
+        type(node.root), "free_bytes", lambda root: disk - files.used_bytes(root.path)
+    )
+    monkeypatch.setattr(snapshot, "refuse_newer", lambda *_, **__: None)
+    monkeypatch.setattr(snapshot, "restore", lambda source, *_, **__: source.read_bytes())
+    restore.prepare(node, proposal, founder)
+    assert not node.fetched.exists()
+    disk = 0
+    node.fetched.mkdir()
+    with pytest.raises(errors.TargetError, match="make room"):
+        restore.prepare(node, proposal, founder)
+    assert not node.fetched.exists(), "etcd needs the room, too"
+
+
+@pytest.mark.parametrize("kind", ["pipe", "device", "directory", "endless"])
+def test_given_something_else_in_the_place_of_the_file_when_restored_then_refused_at_once(
+    tmp_path, kind
+):
+    path = given(tmp_path)
+    path.unlink()
+    if kind == "pipe":
+        os.mkfifo(path)
+    elif kind == "device":
+        path.symlink_to("/dev/zero")
+    elif kind == "directory":
+        path.mkdir()
+    else:
+        path.write_bytes(GOOD * 2)  # it has grown since it was verified
+    with pytest.raises(RemoteError, match="cannot be read"):
+        fetch.fetch(fetch.File(str(path), sha256(GOOD), len(GOOD)), tmp_path / "fetched")
+
+
+def test_given_a_snapshot_of_the_same_second_when_another_is_named_then_neither_is_lost(tmp_path):
+    (tmp_path / "etcd-20261126-080824.db").touch()
+    (tmp_path / "etcd-20261126-080824-1.db").touch()
+    with files.folder(str(tmp_path)) as there:
+        assert restore._free_name("etcd-20261126-080824", there) == "etcd-20261126-080824-2.db"
+        assert restore._free_name("etcd-20261126-080825", there) == "etcd-20261126-080825.db"
+
+
+def test_given_a_defragmentation_when_a_snapshot_is_asked_for_then_it_is_not_begun(
+    tmp_path, monkeypatch
+):
+    """Etcd would freeze until the end of both."""
+    alone, lock = create.member_alone, tmp_path / "lock"
+    monkeypatch.setattr(create, "member_alone", lambda *_, **__: alone(lock, shared=True))
+    online = types.SimpleNamespace(status=lambda: types.SimpleNamespace(db_size=9))
+    node = fake_unit.made(tmp_path, online=online)
+    with alone(lock) as had, pytest.raises(errors.UnreachableError, match="being defragmented"):
+        assert had
+        restore.take(node, str(tmp_path / "shared"))
+    assert list((tmp_path / "shared").iterdir()) == []
+
+
+def test_given_units_that_share_a_directory_when_both_take_a_snapshot_then_neither_is_lost(
+    tmp_path, monkeypatch
+):
+    """`juju run etcd/0 etcd/1 snapshot target=/mnt/shared` has both begin in one second."""
+    now = datetime.datetime(2026, 11, 26, 8, 8, 24, tzinfo=datetime.timezone.utc)
+    clock = types.SimpleNamespace(now=lambda _: now)
+    told = types.SimpleNamespace(datetime=clock, timezone=datetime.timezone)
+    monkeypatch.setattr(restore, "datetime", told)
+    monkeypatch.setattr(snapshot, "verify", lambda path, **_: info(path))
+    status = types.SimpleNamespace(db_size=len(GOOD))
+    taken: list[SnapshotInfo] = []
+
+    def take(content: bytes, meanwhile: bytes = b"") -> None:
+        def snapshot(path: pathlib.Path) -> types.SimpleNamespace:
+            path.write_bytes(content)
+            if meanwhile:
+                take(meanwhile)
+            return types.SimpleNamespace(sha256=sha256(content))
+
+        online = types.SimpleNamespace(status=lambda: status, snapshot=snapshot)
+        node = fake_unit.made(tmp_path, online=online)
+        taken.append(restore.take(node, str(tmp_path / "shared")))
+
+    take(GOOD, meanwhile=EVIL)
+    assert [each.path.read_bytes() for each in taken] == [EVIL, GOOD]
+    assert len(list((tmp_path / "shared").iterdir())) == 2
+
+
+@pytest.mark.parametrize("inside", ["current", "current/etcd/member/snap", "prepared/x", "link/x"])
+def test_given_a_target_inside_etcds_data_when_asked_for_then_refused_and_nothing_made(
+    tmp_path, inside
+):
+    root = Root(tmp_path / "root")
+    (tmp_path / "root" / "current").mkdir(parents=True)
+    (tmp_path / "root" / "link").symlink_to(tmp_path / "root" / "current")
+    node = fake_unit.made(tmp_path, root=root)
+    before = sorted(tmp_path.rglob("*"))
+    for ask in (restore.take, restore.check_keep):
+        with pytest.raises(errors.TargetError, match="inside etcd's own data"):
+            ask(node, str(root.path / inside))
+    assert sorted(tmp_path.rglob("*")) == before
+
+
+@pytest.mark.parametrize("inside", ["backup", "fetched/x", "trial", "rehearsal", "kept/x"])
+def test_given_a_target_that_the_charm_clears_when_asked_for_then_refused(tmp_path, inside):
+    """What is there goes with the next restore, or when a package gives the root to etcd."""
+    node = fake_unit.made(tmp_path, root=Root(tmp_path / "root", owner=None))
+    node.root.ensure()
+    before = sorted(tmp_path.rglob("*"))
+    for ask in (restore.take, restore.check_keep):
+        with pytest.raises(errors.TargetError, match="inside etcd's own data"):
+            ask(node, str(node.root.path / inside))
+    with pytest.raises(errors.TargetError, match="inside etcd's own data"):
+        restore.take(node, str(node.root.kept_dir))
+    restore.check_keep(node, str(node.root.kept_dir))  # replaced data is there anyway
+    assert sorted(tmp_path.rglob("*")) == before
+
+
+def test_given_a_unit_without_the_remote_when_it_prepares_a_restore_then_it_says_so(tmp_path):
+    """Any other error fails its hook, and nobody learns what the restore waits for."""
+
+    def remote(_: Detail):
+        raise operations.BackupError("there is no remote")
+
+    node = fake_unit.made(tmp_path, remote=remote)
+    node.root.ensure()
+    founder = Founder("etcd/0", URL)
+    detail = Detail("remote", folder="prod/etcd", id="any", revision=5)
+    proposal = Generation(4, "four", generation.Source.BACKUP, (founder,), detail)
+    with pytest.raises(errors.EtcdError, match="there is no remote"):
+        restore.prepare(node, proposal, founder)
+
+
+def test_given_attached_data_that_cannot_found_when_a_backup_is_restored_then_it_takes_its_place(
+    tmp_path,
+):
+    told = Unit("etcd/0", peer_url=URL, token="old")
+    peers = fake_unit.Peers(told=told)
+    node, detail = fake_unit.made(tmp_path, peers), Detail(revision=5)
+    with pytest.raises(errors.DataError, match="wait until it is founded"):
+        restore.propose(node, detail)
+    peers.told = dataclasses.replace(told, failure=Failure("x", "the log is damaged"))
+    assert restore.propose(node, detail).number == 1
+
+
+def test_given_a_snapshot_that_is_cancelled_when_it_ends_then_nothing_of_it_stays(tmp_path):
+    """Juju ends the process of an action that it cancels by SIGTERM."""
+    child = os.fork()
+    if not child:
+        try:
+            with files.folder(tmp_path) as there, restore._unreachable(there) as own:
+                pathlib.Path(files.through(own), "etcd.db").write_bytes(b"pages")
+                os.kill(os.getpid(), signal.SIGTERM)
+                time.sleep(5)
+        finally:
+            os._exit(0)
+    os.waitpid(child, 0)
+    assert list(tmp_path.iterdir()) == []

@@ -1,0 +1,273 @@
+"""Parsing of the charm's options, and their descriptions in config.yaml."""
+
+from __future__ import annotations
+
+import dataclasses
+import pathlib
+import re
+
+import pytest
+import yaml
+from hypothesis import given
+from hypothesis import strategies as st
+
+from backup import keeper_files, schedule
+from hook.context import settings as charm_settings
+from hook.context.settings import Settings, SettingsError
+from support import keeper_config
+
+OPTIONS = yaml.safe_load((pathlib.Path(__file__).parents[4] / "config.yaml").read_text())[
+    "options"
+]
+DEFAULTS = {key: o["default"] for key, o in OPTIONS.items() if "default" in o}
+
+
+def test_given_the_defaults_of_config_yaml_when_parsed_then_they_are_those_of_the_class():
+    assert Settings.parse(DEFAULTS) == Settings()
+
+
+@pytest.mark.parametrize(("election", "waits"), [(1000, 60), (50_000, 150)])
+def test_given_a_long_election_timeout_when_no_quorum_answers_then_it_is_waited_for(
+    election, waits
+):
+    """A member that starts stands for election within two of them."""
+    settings = Settings.parse({**DEFAULTS, "election-timeout": election})
+    assert settings.policy.answer_wait == waits
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"port": 0},
+        {"peer-port": 70000},
+        {"metrics-port": -1},
+        {"max-request-bytes": 20 << 20},
+        {"max-txn-ops": 0},
+        {"snapshot-count": True},
+        {"watch-progress-notify-interval": "0s"},
+        {"watch-progress-notify-interval": "5"},
+        {"watch-progress-notify-interval": "1.5s"},
+        {"log-level": "error"},
+        {"tls-min-version": "1.1"},
+        {"auto-compaction-retention": "9999999999h"},
+        {"auto-compaction-retention": "2562048"},
+        {"auto-compaction-retention": "soon"},
+        {"auto-compaction-retention": "1M"},
+        {"auto-compaction-mode": "revision", "auto-compaction-retention": str(2**63)},
+        {"auto-compaction-mode": "revision", "auto-compaction-retention": "1h"},
+        {"authority-overlap": "soon"},
+        {"authority-overlap": "29s"},
+        {"archive-retention": "1M"},
+        {"archive-retention": "off"},
+        {"archive-retention": "366d"},
+        {"backup-interval": "61 * * * *"},
+        {"backup-retention": "last=x"},
+        {"cluster-name": "a b"},
+        {"port": 2380},
+        {"election-timeout": 499},
+        {"heartbeat-interval": 201},
+        {"quota-backend-bytes": -1},
+        {"auto-compaction-mode": "daily"},
+        {"s3-kms-key-id": "key"},
+    ],
+    ids=str,
+)
+def test_invalid_value_names_its_option(change):
+    with pytest.raises(SettingsError, match=list(change)[-1]) as caught:
+        Settings.parse({**DEFAULTS, **change})
+    assert str(caught.value).isprintable()
+
+
+@pytest.mark.parametrize(
+    ("key", "typed", "clean"),
+    [
+        ("log-level", " INFO ", "info"),
+        ("log-level", "warning", "warn"),
+        ("tls-min-version", "TLSv1.3", "TLS1.3"),
+        ("tls-min-version", "1.3", "TLS1.3"),
+        ("tls-min-version", "tls 1.2", "TLS1.2"),
+        ("upgrade-policy", "None", "none"),
+        ("s3-encryption", "aes256", "AES256"),
+        ("certificate-key-type", "EC", "ec"),
+        ("auto-compaction-mode", "Revision", "revision"),
+        ("auto-compaction-retention", "7d", "168h"),
+        ("auto-compaction-retention", "1w", "168h"),
+        ("auto-compaction-retention", "1.5 hours", "1h30m"),
+        ("auto-compaction-retention", " 12\n", "12"),
+        ("auto-compaction-retention", "off", "0"),
+        ("watch-progress-notify-interval", "10 min", "10m"),
+        ("backup-interval", "@hourly", "1h"),
+        ("backup-interval", "off", "0"),
+        ("archive-interval", "off", "0"),
+        ("archive-retention", "7D", "7d"),
+        ("authority-overlap", "1 week", "7d"),
+        ("certificate-extra-sans", "[DNS:Etcd.lan., IP:10.0.0.1]", "etcd.lan 10.0.0.1"),
+        ("cluster-name", " Prod\n", "Prod"),
+    ],
+)
+def test_variation_equals_clean_form(key, typed, clean):
+    one, other = (Settings.parse({**DEFAULTS, key: text}) for text in (typed, clean))
+    assert one == other
+    assert one.fingerprint == other.fingerprint, "etcd would restart"
+
+
+def test_cron_schedule_sets_the_longest_gap_as_interval():
+    parsed = Settings.parse({**DEFAULTS, "backup-interval": "0 6,12 * * *"})
+    assert (parsed.backup_cron, parsed.backup_interval) == ("0 6,12 * * *", 18 * 3600)
+
+
+def test_age_that_overrides_a_rule_gives_a_notice():
+    raw = {**DEFAULTS, "backup-retention": "daily=7 monthly=12 age=90d"}
+    settings = charm_settings.resolve(raw, {}, {}, "etcd")
+    assert "monthly=12" in settings.notice
+    assert "daily" not in settings.notice
+    assert settings.problem == ""
+    assert charm_settings.resolve(DEFAULTS, {}, {}, "etcd").notice == ""
+
+
+NEED_UNIT = pytest.mark.parametrize(
+    ("key", "number"), [("archive-retention", "7"), ("authority-overlap", "90")]
+)
+
+
+def seconds_of(settings: Settings, key: str) -> float:
+    return getattr(settings, key.replace("-", "_"))
+
+
+@NEED_UNIT
+def test_number_without_unit_keeps_previous_value(key, number):
+    raw = {**DEFAULTS, key: number, "backup-interval": "2h"}
+    settings = charm_settings.resolve(raw, {**DEFAULTS, key: "30d"}, {}, "db")
+    assert seconds_of(settings, key) == 30 * 86400
+    assert f"`juju config db {key}={number}d`" in settings.problem
+    assert settings.backup_interval == 7200, "other options still apply"
+
+
+@NEED_UNIT
+def test_number_without_unit_at_deployment_uses_default(key, number):
+    settings = charm_settings.resolve({**DEFAULTS, key: number}, {}, {}, "etcd")
+    assert settings == Settings()
+    assert key in settings.problem
+
+
+@NEED_UNIT
+def test_number_without_unit_already_in_use_does_not_block(key, number):
+    raw = {**DEFAULTS, key: number}
+    settings = charm_settings.resolve(raw, raw, {}, "etcd")
+    assert (seconds_of(settings, key), settings.problem) == (int(number), "")
+    assert key in settings.notice
+
+
+@pytest.mark.parametrize("key", ["archive-retention", "authority-overlap"])
+@pytest.mark.parametrize(("text", "seconds"), [("0", 0), ("90s", 90), ("604800", 604800)])
+def test_unambiguous_duration_needs_no_confirmation(key, text, seconds):
+    settings = charm_settings.resolve({**DEFAULTS, key: text}, DEFAULTS, {}, "etcd")
+    assert (seconds_of(settings, key), settings.problem, settings.notice) == (seconds, "", "")
+
+
+@given(st.integers(1, 100_000), st.integers(1, 100_000))
+def test_given_any_timings_when_parsed_then_etcd_could_start_with_what_is_taken(
+    heartbeat, election
+):
+    raw = {**DEFAULTS, "heartbeat-interval": heartbeat, "election-timeout": election}
+    try:
+        taken = Settings.parse(raw)
+    except SettingsError:
+        return
+    assert 5 * taken.heartbeat_ms <= taken.election_ms <= 50_000
+
+
+@pytest.mark.parametrize("retention", ["0", "1", "1h", "30m", "10s", "1h30m"])
+def test_given_a_duration_when_parsed_then_it_is_taken_as_etcd_takes_it(retention):
+    parsed = Settings.parse({**DEFAULTS, "auto-compaction-retention": retention})
+    assert parsed.compaction_retention == retention
+
+
+@pytest.mark.parametrize(
+    ("text", "names"),
+    [
+        ("", ()),
+        (" , ", ()),
+        ("etcd.example.com", ("etcd.example.com",)),
+        (
+            "{unit}.lb, {hostname}.lan 10.1.2.3\nfd00::1",
+            ("etcd-1.lb", "m2.lan", "10.1.2.3", "fd00::1"),
+        ),
+        ("*.etcd.lan *.etcd.lan", ("*.etcd.lan",)),
+    ],
+)
+def test_given_extra_names_when_parsed_then_they_are_those_of_each_unit(text, names):
+    parsed = Settings.parse({**DEFAULTS, "certificate-extra-sans": text})
+    assert parsed.sans("etcd/1", "m2") == names
+    assert parsed.fingerprint == Settings.parse(DEFAULTS).fingerprint, "etcd restarts for none"
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        *("a_b..c", "https://etcd", "etcd:2379", "10.1.2", "300.1.2.3", "{machine}", "-etcd"),
+        *("fe80::1%eth0", "et cd!", "a" * 64, ".".join(["a" * 60] * 5), "et*cd", "\u00e9tcd"),
+        " ".join(f"n{number}" for number in range(33)),
+    ],
+)
+def test_given_extra_names_that_are_none_when_parsed_then_one_sentence_says_so(text):
+    with pytest.raises(SettingsError) as caught:
+        Settings.parse({**DEFAULTS, "certificate-extra-sans": text})
+    assert "certificate-extra-sans" in str(caught.value)
+    assert str(caught.value).isprintable()
+
+
+LIMITS = {
+    **charm_settings.RANGES,
+    "watch-progress-notify-interval": charm_settings.PROGRESS,
+    "backup-interval": (schedule.LEAST,),
+}
+
+
+@pytest.mark.parametrize("name", LIMITS)
+def test_given_a_range_when_described_then_the_description_says_the_same(name):
+    words = {"watch-progress-notify-interval": ("1s", "1h")}
+    described = re.sub(r"\s+", " ", OPTIONS[name]["description"])
+    for bound in words.get(name, map(str, map(int, LIMITS[name]))):
+        assert re.search(rf"(?<![0-9]){bound}(?![0-9])", described), (bound, described)
+
+
+@pytest.mark.parametrize("name", sorted(OPTIONS))
+def test_given_an_option_that_counts_when_described_then_its_unit_or_its_choices_are_said(name):
+    option = OPTIONS[name]
+    chosen = ("log-level", "tls-min-version")
+    if option["type"] != "int" and name not in (*LIMITS, *chosen):
+        return
+    units = r"milliseconds|seconds|bytes|KiB per second|number|TCP port|duration|one of"
+    described = re.sub(r"\s+", " ", option["description"])
+    assert re.search(units, described), described
+
+
+@pytest.mark.parametrize("name", [n for n in charm_settings.RANGES if n not in charm_settings.OFF])
+def test_given_a_number_when_at_its_bounds_then_taken_and_beyond_them_refused(name):
+    low, high = charm_settings.RANGES[name]
+    for value in (low - 1, high + 1):
+        with pytest.raises(SettingsError, match=f"{name}={value}"):
+            Settings.parse({**DEFAULTS, name: value})
+    for value in (low, high):
+        other = {"election-timeout": 50_000} if name == "heartbeat-interval" else {}
+        other = {"heartbeat-interval": 10} if name == "election-timeout" else other
+        Settings.parse({**DEFAULTS, **other, name: value})
+
+
+@pytest.mark.parametrize(
+    "word", re.findall(r"\b([a-z]+)=", OPTIONS["backup-retention"]["description"])
+)
+def test_given_a_word_of_retention_when_told_then_it_is_taken_and_no_other_is(word):
+    fields = {field.name for field in dataclasses.fields(schedule.Retention)}
+    told = re.findall(r"\b([a-z]+)=", OPTIONS["backup-retention"]["description"])
+    assert set(told) == fields and word in fields
+    for unit in ("h", "d", "w") if word == "age" else ("",):
+        schedule.Retention.parse(f"{word}=3{unit}")
+
+
+def test_given_a_retention_of_several_lines_when_parsed_then_the_keeper_can_be_told():
+    """As a bundle has it that writes `backup-retention: |`."""
+    found = Settings.parse({**DEFAULTS, "backup-retention": "last=24\nage=90d\n"})
+    told = keeper_config.told(retention=found.backup_retention)
+    assert keeper_files.Config.from_json(told.to_json()).retention == "last=24 age=90d"

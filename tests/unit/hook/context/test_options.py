@@ -1,0 +1,505 @@
+"""Options on their way to etcd: nothing is put in place that it is not known to start with."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import json
+import os
+import pathlib
+
+import pytest
+import yaml
+
+import errors
+from cluster.model import view
+from cluster.model.view import Service, Unit
+from etcd.datadir.stamp import Stamp
+from etcd.release import install
+from etcd.server import config as etcd_config
+from etcd.server import config_check, exit_reason, service
+from etcd.server.exit_reason import FailureKind
+from hook.context import config_rollout, local_state
+from hook.context import unit as unit_context
+from hook.context.settings import Settings, SettingsError
+from hook.context.unit import Node
+from machine import files, juju_exec
+from support import fake_unit
+
+CONFIG = yaml.safe_load((pathlib.Path(__file__).parents[4] / "config.yaml").read_text())
+DEFAULTS = {key: o["default"] for key, o in CONFIG["options"].items() if "default" in o}
+TAKEN = "another program listens on port 2390 of 198.18.0.1"
+
+
+class Application:
+    """Units that share a configuration and a databag, each with a machine of its own."""
+
+    def __init__(self, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.folder = tmp_path
+        self.monkeypatch = monkeypatch
+        self.raw = dict(DEFAULTS)
+        self.state: dict[str, str] = {}
+        self.told: dict[str, Unit] = {}
+        self.problems: dict[str, str | errors.EtcdError] = {}
+        self.tried: list[str] = []
+        self.woken: list[str] = []
+        monkeypatch.setattr(config_check, "why_not", self.why_not)
+        monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
+        monkeypatch.setattr(install, "await_install", lambda: None)
+        monkeypatch.setattr(juju_exec, "wake", lambda _, unit, *__: self.woken.append(unit))
+
+    def why_not(self, config: etcd_config.Config, _: pathlib.Path) -> str:
+        self.tried.append(config.name)
+        found = self.problems.get(config.name.replace("-", "/"), "")
+        if isinstance(found, errors.EtcdError):
+            raise found
+        return found
+
+    def add(self, unit: str) -> None:
+        """A unit that runs etcd with the configuration of now."""
+        self.told[unit] = Unit(unit)
+        with self.hook(unit) as made:
+            made.root.new_current(Stamp("one", 1, None, made.member))
+        with self.hook(unit) as made:
+            config_rollout.put_in_place(made, told=False)
+            self.run(made)
+
+    def run(self, made: Node) -> None:
+        """What a restart in its turn comes to."""
+        made.me = dataclasses.replace(made.me, options=made.configured)
+
+    @contextlib.contextmanager
+    def hook(self, unit: str):
+        """A hook of a unit, on its own machine; what it says is told when it ends."""
+        at = self.folder / unit.replace("/", "-")
+        for name in ("CONFIG", "CLOSED_CONFIG", "LISTENING"):
+            self.monkeypatch.setattr(etcd_config, name, at / "etc" / name.lower())
+        self.monkeypatch.setattr(files, "MEMORY", at / "run")
+        self.monkeypatch.setattr(local_state, "SINCE", at / "run" / "since")
+        self.monkeypatch.setattr(config_rollout, "FAILED", at / "run" / "failed")
+        self.monkeypatch.setattr("hook.tried.TRIED", at / "run" / "tried")
+        self.monkeypatch.setattr(unit_context, "CONFIGURED", at / "run" / "configured")
+        told = self.told.get(unit)
+        others = tuple(each for name, each in self.told.items() if name != unit)
+        juju = fake_unit.Peers(unit, told=told, others=others, free=self.state)
+
+        def read(own: view.Failure | None = None) -> Settings:
+            return config_rollout.read(self.raw, juju, "etcd", own)  # type: ignore[arg-type]
+
+        made = fake_unit.made(at, juju, settings=read(), ready=True, reread=read)
+        made.leads = unit == "etcd/0"
+        yield made
+        self.told[unit] = made.me
+
+    def text(self, unit: str) -> str:
+        """What the next start of etcd reads on a unit."""
+        return (self.folder / unit.replace("/", "-") / "etc" / "config").read_text()
+
+    def all_agree(self) -> None:
+        """A hook of the leader while all is well."""
+        with self.hook("etcd/0") as made:
+            config_rollout.agree(made, healthy=True)
+
+
+@pytest.fixture
+def application(tmp_path, monkeypatch) -> Application:
+    """Three units that run with the usual options, and agree on them."""
+    made = Application(tmp_path, monkeypatch)
+    for number in range(3):
+        made.add(f"etcd/{number}")
+    made.all_agree()
+    assert json.loads(made.state[config_rollout.AGREED])["port"] == 2379
+    assert made.tried == [], "what nobody has chosen is known to start"
+    return made
+
+
+def test_given_options_that_etcd_refuses_when_told_then_its_next_start_reads_those_of_before(
+    application,
+):
+    before = application.text("etcd/1")
+    application.raw["peer-port"] = 2390
+    application.problems["etcd/1"] = TAKEN
+    with application.hook("etcd/1") as made:
+        config_rollout.put_in_place(made, told=False)
+        assert made.settings.peer_port == 2380
+        assert TAKEN in made.settings.problem
+        assert "`juju config etcd peer-port=2380`" in made.settings.problem
+    assert application.text("etcd/1") == before
+    assert application.told["etcd/1"].refused is not None
+
+
+def test_given_a_refusal_when_others_hear_of_it_then_they_go_back_and_try_nothing(application):
+    before = {unit: application.text(unit) for unit in application.told}
+    application.raw["peer-port"] = 2390
+    with application.hook("etcd/0") as made:  # it was the first, and etcd could start there
+        config_rollout.put_in_place(made, told=False)
+    assert application.text("etcd/0") != before["etcd/0"]
+    application.problems["etcd/1"] = TAKEN
+    with application.hook("etcd/1") as made:
+        config_rollout.put_in_place(made, told=False)
+    application.tried.clear()
+    for unit in ("etcd/0", "etcd/2"):
+        with application.hook(unit) as made:
+            config_rollout.put_in_place(made, told=True)
+            assert "etcd/1" in made.settings.problem
+    assert {unit: application.text(unit) for unit in application.told} == before
+    assert application.tried == []
+
+
+def test_given_a_refusal_when_its_unit_goes_then_it_stays_known_until_the_option_changes(
+    application,
+):
+    application.raw["peer-port"] = 2390
+    application.problems["etcd/1"] = TAKEN
+    with application.hook("etcd/1") as made:
+        config_rollout.put_in_place(made, told=False)
+    application.all_agree()
+    del application.told["etcd/1"]
+    with application.hook("etcd/2") as made:
+        assert made.settings.peer_port == 2380
+    assert json.loads(application.state[config_rollout.AGREED])["peer-port"] == 2380
+    application.raw["peer-port"] = 2391
+    with application.hook("etcd/2") as made:
+        config_rollout.put_in_place(made, told=False)
+        assert (made.settings.peer_port, made.settings.problem) == (2391, "")
+    application.all_agree()
+    assert config_rollout.REFUSED not in application.state
+
+
+def test_rejection_is_withdrawn_whatever_its_wording(application):
+    application.raw["max-txn-ops"] = 500
+    wanted = Settings.parse(application.raw).fingerprint
+    unit = application.told["etcd/1"]
+    rejection = view.Failure(wanted, "too much (etcd/9)")
+    application.told["etcd/1"] = dataclasses.replace(unit, refused=rejection)
+    application.all_agree()
+    assert application.state[config_rollout.REFUSED_BY] == f"{wanted} etcd/1"
+    application.told["etcd/1"] = unit
+    application.all_agree()
+    assert application.state.keys() == {config_rollout.AGREED}
+
+
+@pytest.mark.parametrize("leftover", [{}, {config_rollout.REFUSED_BY: "0123456789abcdef etcd/2"}])
+@pytest.mark.parametrize(("unit", "stays"), [("etcd/1", False), ("etcd/9", True)])
+def test_rejection_recorded_by_earlier_revision_is_read(application, leftover, unit, stays):
+    application.raw["max-txn-ops"] = 500
+    wanted = Settings.parse(application.raw).fingerprint
+    application.state |= {
+        config_rollout.REFUSED: f"{wanted} too much (really) ({unit})",
+        **leftover,
+    }
+    application.all_agree()
+    assert (config_rollout.REFUSED in application.state) is stays
+
+
+def test_number_without_unit_never_becomes_the_agreed_value(application):
+    application.raw["archive-retention"] = "7"
+    for _ in range(2):
+        application.all_agree()
+        with application.hook("etcd/1") as made:
+            assert made.settings.archive_retention == 7 * 86400
+            assert "archive-retention" in made.settings.problem
+
+
+def test_given_a_refusal_when_a_unit_is_added_then_it_starts_with_what_the_others_have(
+    application,
+):
+    application.raw["max-txn-ops"] = 500
+    application.problems["etcd/1"] = "it is too much"
+    with application.hook("etcd/1") as made:
+        config_rollout.put_in_place(made, told=False)
+    application.add("etcd/3")
+    assert "max-txn-ops: 128" in application.text("etcd/3")
+    assert application.tried == ["etcd-1"]
+
+
+def test_given_an_etcd_that_would_pass_over_an_option_when_told_then_it_is_refused(
+    application, monkeypatch
+):
+    monkeypatch.setattr(service, "version", lambda: (3, 4, 23))
+    application.raw["tls-min-version"] = "TLS1.3"
+    with application.hook("etcd/1") as made:
+        config_rollout.put_in_place(made, told=False)
+        assert made.settings.tls_min_version == "TLS1.2"
+        assert "3.4.25" in made.settings.problem
+        assert "`juju config etcd tls-min-version=TLS1.2`" in made.settings.problem
+    assert "tls-min-version" not in application.text("etcd/1")
+
+
+@pytest.mark.parametrize(("size", "refused"), [(100 << 20, True), (99 << 20, False)])
+def test_given_a_database_when_its_quota_is_lowered_below_it_then_writers_are_not_shut_out(
+    application, size, refused
+):
+    before = application.text("etcd/1")
+    application.raw["quota-backend-bytes"] = 100 << 20
+    with application.hook("etcd/1") as made:
+        database = made.root.etcd_dir / "member" / "snap" / "db"
+        database.parent.mkdir(parents=True)
+        database.touch()
+        os.truncate(database, size)
+        config_rollout.put_in_place(made, told=False)
+        assert made.settings.quota_bytes == (8 << 30 if refused else 100 << 20)
+        assert ("nobody could write" in made.settings.problem) is refused
+    assert (application.text("etcd/1") == before) is refused
+
+
+def test_given_a_quota_that_was_refused_when_the_database_is_smaller_then_all_take_it(application):
+    """Nobody set it again after a defragmentation."""
+    application.raw["quota-backend-bytes"] = 100 << 20
+    with application.hook("etcd/1") as made:
+        database = made.root.etcd_dir / "member" / "snap" / "db"
+        database.parent.mkdir(parents=True)
+        database.touch()
+        os.truncate(database, 300 << 20)
+        config_rollout.put_in_place(made, told=False)
+    application.all_agree()
+    for size, quota in ((200 << 20, 8 << 30), (50 << 20, 100 << 20)):
+        os.truncate(database, size)
+        with application.hook("etcd/1") as made:
+            config_rollout.try_again(made)
+        application.all_agree()
+        for unit in application.told:
+            with application.hook(unit) as made:
+                config_rollout.put_in_place(made, told=True)
+                assert made.settings.quota_bytes == quota
+                assert bool(made.settings.problem) is (quota == 8 << 30)
+            assert f"quota-backend-bytes: {quota}" in application.text(unit)
+
+
+def test_given_a_full_database_when_other_options_or_a_larger_quota_come_then_they_are_taken(
+    application,
+):
+    application.raw["quota-backend-bytes"] = 100 << 20
+    with application.hook("etcd/1") as made:
+        config_rollout.put_in_place(made, told=False)
+        database = made.root.etcd_dir / "member" / "snap" / "db"
+        database.parent.mkdir(parents=True)
+        database.touch()
+        os.truncate(database, 300 << 20)
+    for changed in ({"max-txn-ops": 500}, {"quota-backend-bytes": 200 << 20}):
+        application.raw |= changed
+        with application.hook("etcd/1") as made:
+            config_rollout.put_in_place(made, told=False)
+            assert made.settings.problem == ""
+
+
+def test_given_no_options_of_before_when_etcd_refuses_then_nothing_is_written(
+    tmp_path, monkeypatch
+):
+    first = Application(tmp_path, monkeypatch)
+    first.raw["max-txn-ops"] = 500
+    first.problems["etcd/0"] = "it is too much"
+    with (
+        pytest.raises(SettingsError, match="it is too much"),
+        first.hook("etcd/0") as made,
+    ):
+        config_rollout.put_in_place(made, told=False)
+    assert not etcd_config.CONFIG.exists()
+
+
+def test_given_a_value_out_of_range_when_read_then_what_was_configured_before_stays_in_use(
+    application,
+):
+    application.raw |= {"port": 70000, "backup-interval": "2h"}
+    with application.hook("etcd/2") as made:
+        config_rollout.put_in_place(made, told=False)
+        assert (made.settings.port, made.settings.backup_interval) == (2379, 3600.0)
+        assert "port=70000" in made.settings.problem
+    application.all_agree()
+    assert json.loads(application.state[config_rollout.AGREED])["port"] == 2379
+
+
+def test_given_a_unit_that_can_try_nothing_now_when_told_then_it_says_so_and_tries_again(
+    application,
+):
+    before = application.text("etcd/1")
+    application.raw["max-txn-ops"] = 500
+    application.problems["etcd/1"] = errors.DataError("the disk is full")
+    for told in (False, True):
+        with application.hook("etcd/1") as made:
+            config_rollout.put_in_place(made, told=told)
+            assert made.settings.problem == "the disk is full"
+        assert application.text("etcd/1") == before
+        assert application.told["etcd/1"].refused is None
+    assert application.tried == ["etcd-1"] * 2
+    assert application.woken == ["etcd/1"] * 2
+    del application.problems["etcd/1"]
+    with application.hook("etcd/1") as made:
+        config_rollout.put_in_place(made, told=True)
+    assert "max-txn-ops: 500" in application.text("etcd/1")
+
+
+def test_given_a_port_that_cannot_be_tried_now_when_told_then_peers_hear_of_the_one_in_use(
+    application,
+):
+    """Its record in etcd moved there in its turn, and its etcd stayed where it was."""
+    application.raw["peer-port"] = 2390
+    application.problems["etcd/1"] = errors.DataError("the disk is full")
+    with application.hook("etcd/1") as made:
+        config_rollout.put_in_place(made, told=False)
+        assert made.peer_url == "https://198.18.0.1:2380"
+        assert made.settings.problem == "the disk is full"
+    assert application.told["etcd/1"].refused is None
+    del application.problems["etcd/1"]
+    with application.hook("etcd/1") as made:
+        config_rollout.put_in_place(made, told=True)
+        assert made.peer_url == "https://198.18.0.1:2390"
+
+
+@pytest.mark.parametrize(
+    ("before", "now", "mode", "same"),
+    [
+        ("1", "1h", "periodic", True),
+        ("1h30m", "90m", "periodic", True),
+        ("0", "0h", "periodic", True),
+        ("168", "1 week", "periodic", True),
+        ("1", "2h", "periodic", False),
+        ("3600", "1h", "revision", False),
+        ("1", "1h", "revision", False),
+    ],
+)
+def test_given_a_duration_that_is_written_anew_when_told_then_no_member_has_to_restart(
+    application, before, now, mode, same
+):
+    application.raw |= {"auto-compaction-mode": mode, "auto-compaction-retention": before}
+    for unit in ("etcd/0", "etcd/1", "etcd/2"):
+        with application.hook(unit) as made:
+            config_rollout.put_in_place(made, told=False)
+            application.run(made)
+    application.all_agree()
+    text = application.text("etcd/1")
+    assert f'auto-compaction-retention: "{before}"' in text
+    application.raw["auto-compaction-retention"] = now
+    with application.hook("etcd/1") as made:
+        config_rollout.put_in_place(made, told=False)
+        assert bool(made.settings.problem) is (mode == "revision")
+    assert (application.text("etcd/1") == text) is (same or mode == "revision")
+
+
+def test_given_a_tried_configuration_when_a_hook_comes_then_it_is_not_tried_again(application):
+    application.raw["max-txn-ops"] = 500
+    for _ in range(2):
+        with application.hook("etcd/1") as made:
+            config_rollout.put_in_place(made, told=False)
+            made.configure(compare=False)
+    assert application.tried == ["etcd-1"]
+
+
+@pytest.mark.parametrize(
+    ("kind", "back"),
+    [
+        (FailureKind.ADDRESS, True),
+        (FailureKind.OTHER, True),
+        (FailureKind.DISK_FULL, False),
+        (FailureKind.CORRUPT, False),
+    ],
+)
+def test_given_an_etcd_that_fails_in_its_turn_when_judged_then_it_has_the_options_of_before(
+    application, monkeypatch, kind, back
+):
+    before = application.text("etcd/1")
+    restarted = []
+    failure = exit_reason.Failure(kind, "something is wrong")
+    monkeypatch.setattr(exit_reason, "why_failed", lambda: failure)
+    monkeypatch.setattr(service, "state", lambda: Service.FAILED)
+    monkeypatch.setattr(service, "restart", restarted.append)
+    application.raw["max-txn-ops"] = 500
+    with application.hook("etcd/1") as made:
+        config_rollout.put_in_place(made, told=False)
+        config_rollout.judge(made, 5.0)
+    assert (application.text("etcd/1") == before) is back
+    assert restarted == ([5.0] if back else [])
+    assert (application.told["etcd/1"].refused is not None) is back
+    with application.hook("etcd/1") as made:
+        config_rollout.try_again(made)  # its trial goes well, and each restart would fail
+    assert (application.told["etcd/1"].refused is not None) is back
+
+
+def test_given_an_etcd_that_fails_with_what_all_agreed_on_when_judged_then_others_are_not_blocked(
+    application, monkeypatch
+):
+    """Each unit's hooks ended with `nothing was changed`, and nothing took that back."""
+    for value in (500, 128):  # it was the only one that had taken another value
+        application.raw["max-txn-ops"] = value
+        with application.hook("etcd/1") as made:
+            config_rollout.put_in_place(made, told=False)
+            if value == 500:
+                application.run(made)
+    monkeypatch.setattr(service, "state", lambda: Service.FAILED)
+    failure = exit_reason.Failure(FailureKind.ADDRESS, TAKEN)
+    monkeypatch.setattr(exit_reason, "why_failed", lambda: failure)
+    with application.hook("etcd/1") as made:
+        config_rollout.judge(made, 5.0)
+    for unit in application.told:
+        with application.hook(unit) as made:
+            assert made.settings.problem == ""
+
+
+def test_given_an_etcd_that_fails_with_the_options_it_had_when_judged_then_they_are_not_blamed(
+    application, monkeypatch
+):
+    monkeypatch.setattr(service, "state", lambda: Service.FAILED)
+    monkeypatch.setattr(
+        exit_reason, "why_failed", lambda: exit_reason.Failure(FailureKind.OTHER, "x")
+    )
+    with application.hook("etcd/1") as made:
+        config_rollout.judge(made, 5.0)
+    assert application.told["etcd/1"].refused is None
+
+
+@pytest.mark.parametrize("amiss", ["unhealthy", "behind", "stale"])
+def test_given_a_unit_that_has_other_options_when_all_is_looked_at_then_they_are_not_agreed_on(
+    application, amiss
+):
+    application.raw["max-txn-ops"] = 500
+    for unit in ("etcd/0", "etcd/1", "etcd/2"):
+        if amiss == "behind" and unit == "etcd/2":
+            continue
+        with application.hook(unit) as made:
+            config_rollout.put_in_place(made, told=False)
+            application.run(made)
+            made.me = dataclasses.replace(made.me, stale=amiss == "stale" and unit == "etcd/1")
+    with application.hook("etcd/0") as made:
+        config_rollout.agree(made, healthy=amiss != "unhealthy")
+    assert json.loads(application.state[config_rollout.AGREED])["max-txn-ops"] == 128
+
+
+def test_given_another_port_when_configured_then_etcd_is_asked_where_it_listens_until_it_restarts(
+    application,
+):
+    service_started = 'listen-client-urls: "https://198.18.0.1:2379,https://127.0.0.1:2379"\n'
+    application.raw["port"] = 2399
+    with application.hook("etcd/1") as made:
+        etcd_config.LISTENING.write_text(service_started)
+        config_rollout.put_in_place(made, told=False)
+        assert "https://198.18.0.1:2399" in application.text("etcd/1")
+        assert made.local_url == "https://127.0.0.1:2379"
+        assert made.client_url == "https://198.18.0.1:2379"
+        etcd_config.LISTENING.write_text(service_started.replace("2379", "2399"))
+        assert made.local_url == "https://127.0.0.1:2399"
+        assert made.client_url == "https://198.18.0.1:2399"
+        # A hook in which Juju is not asked for addresses.
+        made.quiet = True
+        made.me = dataclasses.replace(
+            made.me, client_url="https://[fd00::1]:2379", peer_url="https://[fd00::1]:2380"
+        )
+        assert made.client_url == "https://[fd00::1]:2399"
+        assert made.peer_url == "https://[fd00::1]:2380"
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "",
+        'listen-client-urls: "https://127.0.0.1:99999999"\n',
+        'listen-client-urls: "http://evil/:1"\n',
+        "x" * (2 << 20),
+    ],
+)
+def test_given_what_etcds_user_may_write_when_asked_where_it_listens_then_only_a_place_counts(
+    application, text
+):
+    with application.hook("etcd/1"):
+        etcd_config.LISTENING.write_text(text)
+        assert etcd_config.client_port() == 2379, "the file of root's says so"
+        assert etcd_config.listening() == frozenset()

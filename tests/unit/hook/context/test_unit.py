@@ -1,0 +1,162 @@
+"""How a unit reaches the members: with what they believe now."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import errno
+import os
+import pathlib
+
+import pytest
+
+import errors
+from cluster.model import generation, steps
+from cluster.model.generation import Founder, Generation
+from etcd.datadir.root import Root
+from etcd.datadir.stamp import Stamp
+from etcd.server import service
+from hook.context import local_state
+from hook.context.local_state import Notes
+from hook.context.unit import Node
+from hook.lifecycle import admin_command
+from hook.reconcile import execute
+from support import fake_unit
+
+RESTORED = Generation(2, "two", generation.Source.BACKUP, (Founder("etcd/0", "https://a:2380"),))
+
+
+def unit(at: pathlib.Path, record: Generation | None) -> Node:
+    return fake_unit.made(at, fake_unit.Peers(record=record))
+
+
+def put(made: Node, token: str, *, closed: bool) -> None:
+    made.root.new_current(Stamp(token, 2, None, "etcd-0"), closed=closed)
+
+
+@pytest.mark.parametrize(
+    ("token", "closed", "confirmed", "believed"),
+    [
+        ("two", True, False, "founder"),
+        ("two", True, True, "client"),  # the others may be open already; this one opens next
+        ("two", False, True, "client"),
+        ("two", False, False, "client"),  # opened by hand
+        ("one", False, False, "founder"),  # this unit has yet to take part
+        ("", False, False, "founder"),
+    ],
+)
+def test_given_a_restore_when_members_are_reached_then_with_what_they_believe(
+    tmp_path, token, closed, confirmed, believed
+):
+    made = unit(tmp_path, dataclasses.replace(RESTORED, confirmed=confirmed))
+    if token:
+        put(made, token, closed=closed)
+    assert made.tls_now().cert.parent.name == believed
+    assert made.tls().cert.parent.name == "client", "what clients, the keeper and others show"
+
+
+def test_given_a_note_that_cannot_be_read_now_when_storage_is_away_then_no_other_disk_is_used(
+    tmp_path, monkeypatch
+):
+    """Else a unit whose disk is mounted late after a reboot looks as if it had no data."""
+    monkeypatch.setattr(local_state, "LOCAL", tmp_path / "notes")
+    monkeypatch.setattr(local_state.files, "is_mount", lambda _: True)
+    place = tmp_path / "storage"
+    assert Notes("etcd/0").storage(place) == place
+    monkeypatch.setattr(local_state.files, "is_mount", lambda _: False)
+
+    def stumbles(*_: object) -> None:
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    monkeypatch.setattr(local_state.files, "opened", stumbles)
+    with pytest.raises(errors.UnreadError):
+        Notes("etcd/0").storage(place)
+
+
+def test_given_storage_that_is_lost_when_hooks_follow_then_only_the_first_waits_for_it(
+    tmp_path, monkeypatch
+):
+    """Each holds up all other charms of the machine, and the removal of this unit."""
+    monkeypatch.setattr(local_state, "LOCAL", tmp_path / "notes")
+    monkeypatch.setattr(local_state, "MISSED", tmp_path / "missed")
+    slept: list[float] = []
+    monkeypatch.setattr(local_state.time, "sleep", slept.append)
+    monkeypatch.setattr(local_state.time, "monotonic", lambda: 1000.0 + sum(slept))
+    waited: list[float] = []
+    for mounted in (True, False, False, True, False):
+        slept.clear()
+        monkeypatch.setattr(local_state.files, "is_mount", lambda _, now=mounted: now)
+        with contextlib.suppress(errors.DataError):
+            Notes("etcd/0").storage(tmp_path / "storage")
+        waited.append(sum(slept))
+    assert waited == [0, local_state.MOUNT_WAIT, 0, 0, local_state.MOUNT_WAIT]
+
+
+def test_given_a_plain_directory_whose_data_was_just_set_aside_when_looked_then_it_is_used_on(
+    tmp_path, monkeypatch
+):
+    """What a killed hook was about to put in its place lies there, and so does the way back."""
+    monkeypatch.setattr(local_state, "LOCAL", tmp_path / "notes")
+    monkeypatch.setattr(local_state.files, "is_mount", lambda _: False)
+    root = Root(tmp_path / "storage", owner=None)
+    root.ensure()
+    assert Notes("etcd/0").storage(root.path) is None
+    root.new_current(Stamp("one", 1, None, "etcd-0"))
+    root.set_aside("replaced")
+    assert Notes("etcd/0").storage(root.path) == root.path
+
+
+def test_given_notes_that_cannot_be_read_now_when_one_is_added_then_the_others_stay(
+    tmp_path, monkeypatch
+):
+    """A unit that forgets what it began founds again on an empty disk, without its votes."""
+    monkeypatch.setattr(local_state, "LOCAL", tmp_path / "notes")
+    noted = Notes("etcd/0")
+    assert noted.numbers() == {}
+    noted.note(begun=2)
+
+    def stumbles(*_: object, **__: object) -> None:
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    with monkeypatch.context() as patched:
+        patched.setattr(pathlib.Path, "read_text", stumbles)
+        with pytest.raises(errors.UnreadError, match="cannot be read now"):
+            noted.note(turn_done=1)
+    assert noted.numbers() == {"begun": 2}
+
+
+def test_given_no_record_when_members_are_reached_then_as_a_client(tmp_path):
+    assert unit(tmp_path, None).tls_now() == unit(tmp_path, None).tls()
+
+
+@pytest.mark.parametrize("closed", [True, False])
+def test_given_a_person_on_the_unit_when_etcd_is_reached_then_by_what_lies_in_its_data(
+    tmp_path, monkeypatch, closed
+):
+    monkeypatch.setattr(service, "UNIT_FILE", tmp_path / "etcd.service")
+    made = unit(tmp_path, None)
+    put(made, "two", closed=closed)
+    (tmp_path / "etcd.service").write_text(f"[Service]\nReadWritePaths={made.root.path}\n")
+    found = admin_command.admin_tls()
+    assert found.cert.parent.name == ("founder" if closed else "client")
+
+
+@pytest.mark.parametrize("adopted", [False, True])
+def test_given_a_hook_that_dies_beside_restored_data_when_the_next_comes_then_it_may_still_start(
+    tmp_path, monkeypatch, adopted
+):
+    monkeypatch.setattr(local_state, "LOCAL", tmp_path / "notes")
+    made = unit(tmp_path, RESTORED)
+    made.root.preparing(Stamp("two", 2, None, "etcd-0"))
+    made.root.prepare_done("two")
+
+    def dies(**_: object) -> None:
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(service, "ensure_unit", lambda _: False)
+    monkeypatch.setattr(made, "configure", (lambda **_: False) if adopted else dies)
+    with contextlib.nullcontext() if adopted else pytest.raises(KeyboardInterrupt):
+        execute.Actor(made).do(steps.Adopt("two"))
+    after = unit(tmp_path, RESTORED)
+    after.recall()
+    assert after.me.last_started == (2 if adopted else 1)

@@ -1,0 +1,303 @@
+"""When a unit installs its packages, and what it says meanwhile."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import pathlib
+import types
+
+import charm_context
+import ops
+import pytest
+from ops import testing
+
+import charm
+import errors
+from backup import keeper_files
+from etcd.release import install, staging
+from etcd.server import service
+from hook import run
+from hook.lifecycle import install as lifecycle_install
+from hook.lifecycle import removal
+from hook.reconcile import fast_path
+from hook.unit_status import Shown
+from keeper import systemd_unit
+from machine import apt, files, juju_exec, procfs, systemd
+from relations.peer.relation import Peers
+
+
+class Machine:
+    """What `etcd.install` does: packages that go in, are there, or could not be installed."""
+
+    def __init__(self) -> None:
+        self.busy = False
+        self.problem = ""
+        self.lately = False
+        self.installed = 0
+
+    def begin_install(self, *_: object) -> None:
+        self.busy = True
+
+    def put_off(self, why: str) -> None:
+        self.problem = why
+
+    def install(self, *_: object) -> bool:
+        self.installed += 1
+        self.problem = ""
+        return True
+
+
+@pytest.fixture
+def machine(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
+    made = Machine()
+    monkeypatch.setattr(install, "begin_install", made.begin_install)
+    monkeypatch.setattr(install, "put_off", made.put_off)
+    monkeypatch.setattr(install, "await_install", lambda: None)
+    monkeypatch.setattr(install, "installing", lambda: made.busy)
+    monkeypatch.setattr(systemd_unit, "install", lambda _: None)
+    monkeypatch.setattr(removal, "ensure_services", lambda *_: None)
+    monkeypatch.setattr(fast_path, "FILE", tmp_path / "idle.json")
+    monkeypatch.setattr(install, "install_problem", lambda: made.problem)
+    monkeypatch.setattr(install, "install", made.install)
+    monkeypatch.setattr(install, "failed_lately", lambda: made.lately)
+    monkeypatch.setattr(juju_exec, "ensure_wakes", lambda *_: True)
+    monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
+    return made
+
+
+@pytest.fixture
+def before(tmp_path: pathlib.Path) -> testing.State:
+    """No release attached."""
+    (tmp_path / "none").touch()
+    return testing.State(resources={testing.Resource(name="etcd", path=tmp_path / "none")})
+
+
+@pytest.fixture
+def context() -> testing.Context:
+    return charm_context.context()
+
+
+def test_given_a_new_machine_when_installed_then_the_hook_does_not_wait_for_packages(
+    context: testing.Context, machine: Machine, before: testing.State
+):
+    after = context.run(context.on.install(), before)
+    assert machine.busy
+    assert not machine.installed
+    assert after.unit_status == testing.MaintenanceStatus("Installing etcd")
+
+
+def test_given_authorities_that_juju_does_not_find_when_installed_then_the_packages_go_in(
+    context: testing.Context, machine: Machine, before: testing.State, monkeypatch
+):
+    """No later hook would install them."""
+    monkeypatch.setattr(charm.EtcdCharm, "_reconcile", lambda *_: None)
+    told = {"state": json.dumps({"authorities-mark": "some"})}
+    cluster = testing.PeerRelation("cluster", local_app_data=told)
+    context.run(
+        context.on.install(), dataclasses.replace(before, leader=True, relations={cluster})
+    )
+    assert machine.busy
+
+
+def test_given_packages_that_are_there_when_started_then_the_version_is_told(
+    context: testing.Context, machine: Machine, before: testing.State
+):
+    after = context.run(context.on.start(), before)
+    assert not machine.installed
+    assert after.workload_version == "3.5.16"
+
+
+def test_given_a_systemd_that_did_not_answer_when_installed_then_the_start_puts_services_in(
+    context: testing.Context, machine: Machine, before: testing.State, monkeypatch
+):
+    """It starts itself anew where its package is upgraded, as on a machine that is new."""
+    answers = False
+    there: list[object] = []
+
+    def ensure(*of: object) -> bool:
+        if not answers:
+            raise errors.ToolError("systemctl daemon-reload failed")
+        there.append(of)
+        return True
+
+    monkeypatch.setattr(juju_exec, "ensure_wakes", ensure)
+    monkeypatch.setattr(removal, "ensure_services", ensure)
+    context.run(context.on.install(), before)
+    assert not there
+    answers = True
+    context.run(context.on.start(), before)
+    assert len(there) == 2
+
+
+def test_given_an_installation_cut_off_by_a_reboot_when_started_then_it_is_done_again(
+    context: testing.Context, machine: Machine, before: testing.State
+):
+    machine.problem = "the installation of etcd was interrupted: it is tried again"
+    after = context.run(context.on.start(), before)
+    assert machine.installed == 1
+    assert after.workload_version == "3.5.16"
+
+
+def test_given_an_apt_that_waits_for_another_when_started_then_no_second_one_is_begun(
+    context: testing.Context, machine: Machine, before: testing.State, monkeypatch
+):
+    """A new machine upgrades itself for longer than a hook waits."""
+
+    def missing() -> tuple[int, int, int]:
+        raise errors.ToolError("etcd is not installed")
+
+    monkeypatch.setattr(service, "version", missing)
+    machine.busy = True
+    machine.problem = "the installation of etcd was interrupted: it is tried again"
+    after = context.run(context.on.start(), before)
+    assert not machine.installed
+    assert not isinstance(after.unit_status, testing.BlockedStatus)
+
+
+def test_given_packages_that_could_not_be_installed_when_another_hook_runs_then_it_says_so(
+    context: testing.Context, machine: Machine, before: testing.State
+):
+    machine.problem = "apt cannot install etcd-server"
+    after = context.run(context.on.config_changed(), before)
+    assert not machine.installed
+    assert after.unit_status == testing.BlockedStatus("apt cannot install etcd-server")
+
+
+def test_given_packages_that_just_failed_when_the_charm_is_woken_then_apt_waits_for_the_next_tick(
+    context: testing.Context, machine: Machine, before: testing.State
+):
+    """Each try takes minutes where no archive answers, and a wake comes each minute."""
+    machine.problem = "apt cannot install rclone"
+    machine.lately = True
+    for event in (context.on.update_status(), context.on.start()):
+        after = context.run(event, before)
+        assert not machine.installed
+        assert after.unit_status == testing.BlockedStatus(machine.problem)
+    machine.lately = False
+    context.run(context.on.update_status(), before)
+    assert machine.installed == 1
+
+
+@pytest.mark.parametrize("there", [True, False])
+def test_given_no_rclone_when_the_cluster_has_worse_to_tell_then_the_status_tells_that(
+    context: testing.Context, machine: Machine, before: testing.State, monkeypatch, there: bool
+):
+    machine.problem = "apt cannot install rclone"
+    lost = Shown("quorum-lost", "blocked", "no quorum of members answers")
+    monkeypatch.setattr(service, "installed", lambda: there)
+    monkeypatch.setattr(Peers, "related", True)
+    monkeypatch.setattr(
+        charm.EtcdCharm, "_reconcile", lambda self, _: setattr(self, "_shown", lost)
+    )
+    after = context.run(context.on.config_changed(), before)
+    assert after.unit_status == testing.BlockedStatus(lost.sentence if there else machine.problem)
+
+
+def test_given_etcd_as_it_was_when_a_release_is_refused_then_a_tick_goes_on_saying_so(
+    context: testing.Context, machine: Machine, before: testing.State, monkeypatch
+):
+    refused = "the etcd resource is not a release"
+    monkeypatch.setattr(install, "install", lambda _: setattr(machine, "problem", refused))
+    monkeypatch.setattr(Peers, "related", True)
+    monkeypatch.setattr(charm.EtcdCharm, "_reconcile", lambda *_: fast_path.FILE.write_text("{}"))
+    after = context.run(context.on.upgrade_charm(), before)
+    assert after.unit_status == testing.BlockedStatus(refused)
+    assert not fast_path.FILE.exists()
+
+
+def test_given_a_release_that_is_refused_when_refreshed_then_the_charms_services_are_renewed(
+    context: testing.Context, machine: Machine, before: testing.State, monkeypatch
+):
+    renewed: list[object] = []
+    monkeypatch.setattr(install, "install", lambda _: setattr(machine, "problem", "no release"))
+    monkeypatch.setattr(removal, "ensure_services", lambda *of: renewed.append(of))
+    context.run(context.on.upgrade_charm(), before)
+    assert len(renewed) == 1
+
+
+def test_given_a_new_release_when_refreshed_then_it_is_installed(
+    context: testing.Context, machine: Machine, before: testing.State
+):
+    context.run(context.on.upgrade_charm(), before)
+    assert machine.installed == 1
+
+
+@pytest.mark.parametrize("event", ["install", "upgrade_charm"])
+def test_given_a_release_that_juju_cannot_fetch_now_when_installed_then_no_other_takes_its_place(
+    context: testing.Context, machine: Machine, monkeypatch: pytest.MonkeyPatch, event: str
+):
+    def fetch(*_: object) -> pathlib.Path:
+        raise ops.ModelError("ERROR could not download resource: failed after retrying: timeout\n")
+
+    monkeypatch.setattr(ops.Resources, "fetch", fetch)
+    after = context.run(getattr(context.on, event)(), testing.State())
+    assert not machine.busy and not machine.installed
+    why = "the etcd resource cannot be had from Juju (failed after retrying: timeout)"
+    assert after.unit_status == testing.BlockedStatus(f"{why}: it is tried again")
+
+
+def test_given_no_release_that_was_ever_attached_when_installed_then_the_distributions(
+    context: testing.Context, machine: Machine, monkeypatch: pytest.MonkeyPatch
+):
+    def fetch(*_: object) -> pathlib.Path:
+        raise ops.ModelError('ERROR could not download resource: resource "etcd" not found\n')
+
+    monkeypatch.setattr(ops.Resources, "fetch", fetch)
+    context.run(context.on.upgrade_charm(), testing.State())
+    assert machine.installed == 1
+
+
+def test_given_other_units_on_the_machine_when_installed_then_within_the_hook(
+    context: testing.Context, machine: Machine, before: testing.State, monkeypatch
+):
+    monkeypatch.setattr(lifecycle_install, "_alone", lambda _: False)
+    context.run(context.on.install(), before)
+    assert machine.installed == 1 and not machine.busy
+
+
+@pytest.mark.parametrize(("others", "alone"), [((), True), (("unit-nrpe-0",), False)])
+def test_given_agents_on_a_machine_when_counted_then_ours_alone_is_alone(
+    tmp_path: pathlib.Path, others: tuple[str, ...], alone: bool
+):
+    for name in ("unit-etcd-0", *others, "machine-0"):
+        (tmp_path / name / "charm").mkdir(parents=True)
+    unit = types.SimpleNamespace(charm_dir=tmp_path / "unit-etcd-0" / "charm")
+    assert lifecycle_install._alone(unit) is alone
+
+
+def test_workload_version_follows_upgrade_and_rollback(context, machine, tmp_path, monkeypatch):
+    """The release is switched in the middle of a reconcile, not in an installation hook."""
+    monkeypatch.setattr(files, "MEMORY", tmp_path)
+    monkeypatch.setattr(charm.EtcdCharm, "_reconcile", lambda self, _: self.reconcile(None))
+    monkeypatch.setattr(run, "run", lambda *_, **__: None)
+    state = testing.State(relations={testing.PeerRelation("cluster")})
+    for version in ((3, 5, 16), (3, 6, 4), (3, 5, 16)):
+        dotted = ".".join(map(str, version))
+        monkeypatch.setattr(service, "version", lambda version=version: version)
+        monkeypatch.setattr(staging, "active", lambda dotted=dotted: f"{dotted}-0123456789ab")
+        state = context.run(context.on.config_changed(), state)
+        assert state.workload_version == dotted
+
+
+@pytest.mark.parametrize(
+    ("replaced", "dpkg_runs", "restarts"),
+    [
+        ("/usr/lib/x86_64-linux-gnu/libssl.so.3", False, True),
+        ("/usr/bin/python3.12", False, True),
+        ("/usr/bin/python3.12", True, False),
+        ("/var/lib/juju/agents/unit-etcd-0/charm/venv/lib/_rust.so", False, False),
+    ],
+)
+def test_keeper_restarts_after_library_update(
+    context, machine, tmp_path, monkeypatch, replaced, dpkg_runs, restarts
+):
+    restarted: list[str] = []
+    monkeypatch.setattr(keeper_files, "CONFIG", tmp_path)
+    monkeypatch.setattr(fast_path, "still", lambda: "Healthy")
+    monkeypatch.setattr(systemd, "service_pids", lambda _: [1234])
+    monkeypatch.setattr(systemd, "restart_service", restarted.append)
+    monkeypatch.setattr(procfs, "replaced_code", lambda _: {pathlib.Path(replaced)})
+    monkeypatch.setattr(apt, "unpacks", lambda: dpkg_runs)
+    context.run(context.on.update_status(), testing.State())
+    assert restarted == [systemd_unit.UNIT] * restarts

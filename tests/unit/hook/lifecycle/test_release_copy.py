@@ -1,0 +1,104 @@
+"""A release goes from one machine to another: what arrives runs only where it is what was told."""
+
+from __future__ import annotations
+
+import dataclasses
+import pathlib
+import shutil
+
+import pytest
+
+import errors
+from backup.remote import error_map
+from backup.remote.error_map import RemoteError
+from backup.restore import peer_transfer
+from cluster.model.view import Loan
+from etcd.release import staging
+from etcd.server import service
+from hook.lifecycle import release_transfer
+from relations.peer import schema
+from support import fake_unit, programs
+
+
+class Network:
+    """What is served, by its URL."""
+
+    def __init__(self) -> None:
+        self.served: dict[str, pathlib.Path] = {}
+
+    def fetch(self, url: str, local: pathlib.Path, *_: object) -> None:
+        if url not in self.served:
+            raise RemoteError(error_map.Kind.UNREACHABLE, "it does not answer")
+        shutil.copyfile(self.served[url], local)
+
+
+@pytest.fixture
+def network(monkeypatch: pytest.MonkeyPatch) -> Network:
+    made = Network()
+    monkeypatch.setattr(peer_transfer, "fetch", made.fetch)
+    monkeypatch.setattr(
+        peer_transfer.Share, "start", lambda s: made.served.update({s.url: s.file})
+    )
+    monkeypatch.setattr(peer_transfer.Share, "stop", lambda _: made.served.clear())
+    monkeypatch.setattr(service, "stop", lambda: None)
+    return made
+
+
+def machine(folder: pathlib.Path, monkeypatch: pytest.MonkeyPatch, version: str) -> fake_unit.Unit:
+    """From now on this is the machine, on which a version of etcd is installed."""
+    for name in ("packaged", "bin"):
+        (folder / name).mkdir(parents=True)
+    for name in ("etcd", "etcdctl", "etcdutl"):
+        (folder / "packaged" / name).write_bytes(programs.program(version))
+        (folder / "packaged" / name).chmod(0o755)
+    monkeypatch.setattr(service, "INSTALLED", folder / "lib" / "etcd")
+    monkeypatch.setattr(staging, "COMMANDS", folder / "bin")
+    monkeypatch.setattr(staging, "PACKAGED", folder / "packaged")
+    staging.switch(staging.stage_packaged())
+    return fake_unit.made(folder, fake_unit.Peers(address="127.0.0.1", bind="127.0.0.1"))
+
+
+@pytest.fixture
+def loan(network: Network, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Loan:
+    """What a member with etcd 3.5 tells in its databag."""
+    lender = machine(tmp_path / "member", monkeypatch, "3.5.35")
+    release_transfer.lend(lender, staging.active())
+    told = schema.read_unit("etcd/0", {"unit": schema.unit_text(lender.me)}).lends
+    assert told is not None and told.url in network.served
+    return told
+
+
+def test_given_a_lender_that_is_away_when_another_serves_then_its_release_is_what_runs(
+    loan: Loan, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
+):
+    node = machine(tmp_path / "new", monkeypatch, "3.6.16")
+    attached = staging.offered()
+    release_transfer.borrow(
+        node, (dataclasses.replace(loan, url="https://away:1/snapshot.db"), loan)
+    )
+    assert (staging.active(), staging.offered()) == (loan.release, attached)
+    assert service.version() == (3, 5, 35)
+    assert not list(node.fetched.iterdir())
+
+
+@pytest.mark.parametrize(
+    ("wrong", "why"),
+    [
+        ({"sha256": "0" * 64}, "its sha256 is not the one recorded"),
+        ({"release": "3.5.35-000000000000"}, "and not 3.5.35-000000000000"),
+        ({"url": "https://away:1/snapshot.db"}, "it does not answer"),
+    ],
+)
+def test_given_what_was_not_told_when_it_is_fetched_then_nothing_changes_and_a_way_is_named(
+    loan: Loan, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch, wrong, why: str
+):
+    node = machine(tmp_path / "new", monkeypatch, "3.6.16")
+    with pytest.raises(errors.InstallError, match=f"{why}.*or attach a release of 3.5.35"):
+        release_transfer.borrow(node, (dataclasses.replace(loan, **wrong),))
+    assert service.version() == (3, 6, 16)
+
+
+@pytest.mark.usefixtures("loan")
+def test_given_a_loan_when_it_ends_then_nothing_of_it_is_left(network: Network):
+    release_transfer.end()
+    assert not network.served and not staging.lent().exists()

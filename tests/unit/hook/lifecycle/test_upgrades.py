@@ -1,0 +1,314 @@
+"""This unit's part in an upgrade: what it tells of its releases, and how long it keeps them."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import pathlib
+import time
+import types
+
+import pytest
+
+import errors
+from backup import create
+from cluster.model import steps, upgrade_record
+from cluster.model.upgrade_record import Upgrade
+from cluster.model.view import Member
+from etcd.offline import snapshot
+from etcd.release import dry_run, staging
+from etcd.server import config as etcd_config
+from etcd.server import service
+from hook.context import unit as unit_context
+from hook.lifecycle import upgrade
+from hook.reconcile import execute
+from support import fake_unit
+
+OLD, NEW = "3.5.35-a", "3.6.16-b"
+
+
+@pytest.fixture
+def stopped(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """A machine that was switched from `OLD` to `NEW`; answers with the stops of etcd."""
+    monkeypatch.setattr(service, "INSTALLED", tmp_path / "lib" / "etcd")
+    monkeypatch.setattr(staging, "COMMANDS", tmp_path / "bin")
+    found: list[str] = []
+    monkeypatch.setattr(service, "stop", lambda: found.append("stop"))
+    (tmp_path / "bin").mkdir()
+    for release in (OLD, NEW):
+        staging.folder(release).mkdir(parents=True)
+        (staging.folder(release) / "etcd").write_bytes(b"")
+        staging.switch(release)
+    return found
+
+
+def upgraded(phase: upgrade_record.Phase) -> fake_unit.Peers:
+    return fake_unit.Peers(upgraded=Upgrade(1, OLD, NEW, phase))
+
+
+@pytest.mark.parametrize(
+    ("phase", "agreed", "told"),
+    [
+        (upgrade_record.Phase.ROLLING, "3.6.0", "3.6.0"),
+        (upgrade_record.Phase.ROLLING, "", ""),
+        (upgrade_record.Phase.FINISHED, "3.6.0", ""),
+    ],
+)
+def test_given_a_member_that_ended_early_when_it_tells_then_what_the_others_agreed_upon_counts(
+    tmp_path: pathlib.Path, stopped: list[str], phase: upgrade_record.Phase, agreed: str, told: str
+) -> None:
+    online = types.SimpleNamespace(cluster_version=lambda: agreed)
+    node = fake_unit.made(tmp_path, upgraded(phase), online=online)
+    database = node.root.etcd_dir / "member" / "snap" / "db"
+    database.parent.mkdir(parents=True)
+    database.write_bytes(b"no database")
+    found = upgrade.releases(node)
+    assert (found.active, found.before, found.data) == (NEW, OLD, told)
+    assert found.size == (11 if phase is upgrade_record.Phase.ROLLING else 0)
+    assert not stopped
+
+
+def test_given_a_release_that_is_gone_when_switched_to_then_etcd_goes_on(
+    stopped: list[str],
+) -> None:
+    with pytest.raises(errors.DataError, match=r"3\.4\.45 is not on this machine any more"):
+        upgrade.switch("3.4.45-c")
+    assert stopped == []
+    upgrade.switch(OLD)
+    assert (stopped, staging.active()) == (["stop"], OLD)
+
+
+@pytest.mark.parametrize(("agreed", "runs"), [("3.5.0", OLD), ("3.6.0", NEW)])
+def test_given_a_member_that_comes_up_late_when_it_goes_back_then_only_with_data_that_it_reads(
+    tmp_path: pathlib.Path,
+    stopped: list[str],
+    monkeypatch: pytest.MonkeyPatch,
+    agreed: str,
+    runs: str,
+) -> None:
+    """Else it never starts again: no upgrade begins while a member is down."""
+    seen = {0: "3.5.0", 1: agreed}  # before it was stopped, and since
+    online = types.SimpleNamespace(cluster_version=lambda: seen[min(len(stopped), 1)])
+    node = fake_unit.made(tmp_path, upgraded(upgrade_record.Phase.ROLLING), online=online)
+    monkeypatch.setattr(service, "start", lambda *_, **__: stopped.append("start"))
+    monkeypatch.setattr(type(node), "configure", lambda *_, **__: False)
+    step = steps.SwitchBack(1, OLD, "etcd was not ready within 60 s")
+    with pytest.raises(errors.DataError) if runs == NEW else contextlib.nullcontext():
+        execute.Actor(node).do(step)
+    assert (staging.active(), stopped[-1]) == (runs, "start")
+    assert bool(node.me.unfit) is (runs == OLD)
+
+
+def test_given_a_finished_upgrade_when_a_day_has_passed_then_what_ran_before_goes(
+    tmp_path: pathlib.Path, stopped: list[str]
+) -> None:
+    node = fake_unit.made(tmp_path, upgraded(upgrade_record.Phase.ROLLING))
+    node.root.path.mkdir()
+    taken = node.root.path / upgrade.SAFE
+    taken.write_bytes(b"a snapshot")
+    link = service.INSTALLED.with_name("etcd.before")
+    long_ago = time.time() - 2 * upgrade.KEPT
+    for phase, age, kept in (
+        (upgrade_record.Phase.ROLLING, long_ago, True),
+        (upgrade_record.Phase.FINISHED, time.time(), True),
+        (upgrade_record.Phase.FINISHED, long_ago, False),
+    ):
+        os.utime(link, (age, age), follow_symlinks=False)
+        upgrade.tidy(fake_unit.made(tmp_path, upgraded(phase)))
+        assert (staging.folder(OLD).exists(), taken.exists()) == (kept, kept)
+    assert staging.active() == NEW and not stopped
+
+
+def test_given_a_hook_that_is_killed_when_etcd_snapshots_its_log_then_the_next_one_ends_that(
+    tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Etcd would make a snapshot at each write from then on, with options that look as usual."""
+    node = fake_unit.made(tmp_path)
+    monkeypatch.setattr(unit_context, "CONFIGURED", tmp_path / "configured")
+    unit_context.CONFIGURED.write_text(node.settings.fingerprint)
+    monkeypatch.setattr(service, "version", lambda: (3, 6, 16))
+    monkeypatch.setattr(upgrade.etcd_config, "ensure_config", lambda _: True)
+
+    def killed(**_: float) -> None:
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(service, "restart", killed)
+    with pytest.raises(KeyboardInterrupt):
+        upgrade.rewrite_log(node, "3.7.3-c")
+    assert node.configured != node.settings.fingerprint
+
+
+def test_given_a_rehearsal_that_was_killed_when_another_is_made_then_it_has_the_room(
+    tmp_path: pathlib.Path, stopped: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Two copies of a large database may fill the disk of the data."""
+    node = fake_unit.made(tmp_path, upgraded(upgrade_record.Phase.CHECKING))
+    left = [node.root.path / "rehearsal", node.root.path / "before-upgrade.db.part"]
+
+    def killed() -> None:
+        (left[0] / "data").mkdir(parents=True)
+        left[1].write_bytes(b"half a snapshot")
+
+    def free(_: object) -> int:
+        assert not any(path.exists() for path in left)
+        return 0
+
+    killed()
+    online = types.SimpleNamespace(status=lambda _: types.SimpleNamespace(db_size=8 * 10**9))
+    monkeypatch.setattr(upgrade, "Client", lambda *_: contextlib.nullcontext(online))
+    monkeypatch.setattr(type(node.root), "free_bytes", free)
+    record = node.peers.upgrade()
+    assert record is not None
+    upgrade.rehearse(node, record)
+    assert node.me.unfit and "0 MiB are free" in node.me.unfit.reason
+    killed()
+    upgrade.tidy(fake_unit.made(tmp_path, upgraded(upgrade_record.Phase.FAILED)))
+    assert not any(path.exists() for path in left)
+
+
+@pytest.mark.parametrize(("free", "tried"), [(1 << 30, True), (1 << 20, False)])
+def test_given_a_snapshot_of_an_earlier_try_when_a_release_is_tried_again_then_it_has_its_room(
+    tmp_path: pathlib.Path,
+    stopped: list[str],
+    monkeypatch: pytest.MonkeyPatch,
+    free: int,
+    tried: bool,
+) -> None:
+    """Else what the machine hindered the first time ends the upgrade the second time."""
+    node = fake_unit.made(tmp_path, upgraded(upgrade_record.Phase.CHECKING))
+    node.root.path.mkdir()
+    taken = node.root.path / upgrade.SAFE
+    taken.touch()
+    os.truncate(taken, 1 << 30)
+
+    class TakenError(Exception):
+        """A snapshot is taken."""
+
+    def take(*_: object) -> None:
+        raise TakenError
+
+    online = types.SimpleNamespace(
+        status=lambda _: types.SimpleNamespace(db_size=800 << 20),
+        members=lambda: types.SimpleNamespace(members=()),
+        snapshot=take,
+    )
+    monkeypatch.setattr(upgrade, "Client", lambda *_: contextlib.nullcontext(online))
+    monkeypatch.setattr(
+        type(node.root), "free_bytes", lambda _: free + (0 if taken.exists() else 1 << 30)
+    )
+    record = node.peers.upgrade()
+    assert record is not None
+    with pytest.raises(TakenError) if tried else contextlib.nullcontext():
+        upgrade.rehearse(node, record)
+    assert taken.exists() is not tried, "it goes for another one alone"
+
+
+def test_given_a_unit_that_leaves_while_a_release_is_tried_when_told_then_the_data_is_not_blamed(
+    tmp_path: pathlib.Path, stopped: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A large database takes minutes to be copied, and is older than the member list then."""
+    node = fake_unit.made(tmp_path, upgraded(upgrade_record.Phase.CHECKING))
+    listed = [Member(number, f"etcd-{number}", ()) for number in range(3)]
+
+    def take(*_: object) -> object:
+        listed.pop()
+        return types.SimpleNamespace(sha256="")
+
+    def misread(_: object, members: tuple[Member, ...]) -> list[str]:
+        return [] if len(members) == 3 else ["etcd-2, which was removed"]
+
+    online = types.SimpleNamespace(
+        status=lambda _: types.SimpleNamespace(db_size=1),
+        members=lambda: types.SimpleNamespace(members=tuple(listed)),
+        snapshot=take,
+    )
+    monkeypatch.setattr(upgrade, "Client", lambda *_: contextlib.nullcontext(online))
+    monkeypatch.setattr(type(node.root), "free_bytes", lambda _: 1 << 40)
+    monkeypatch.setattr(create, "not_defragmented", contextlib.nullcontext)
+    verified = types.SimpleNamespace(auth_enabled=False)
+    monkeypatch.setattr(snapshot, "verify", lambda *_, **__: verified)
+    monkeypatch.setattr(service, "version", lambda program=None: (3, 6 if program else 5, 35))
+    monkeypatch.setattr(dry_run, "misread", misread)
+    record = node.peers.upgrade()
+    assert record is not None
+    with pytest.raises(errors.DataError, match="members came or went"):
+        upgrade.rehearse(node, record)
+    assert node.me.unfit is None
+
+
+def test_given_a_restore_that_was_killed_and_given_up_when_all_is_well_then_it_takes_no_room(
+    tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """No step names what is incomplete: it would stay until the next restore."""
+    monkeypatch.setattr(service, "INSTALLED", tmp_path / "lib" / "etcd")
+    node = fake_unit.made(tmp_path)
+    upgrade.tidy(node)
+    assert not node.root.path.exists(), "there is nothing to be made"
+    left = [node.fetched, node.root.path / "trial", node.root.prepared_dir / "two.part"]
+    for folder in (*left, node.root.current, node.root.prepared_dir / "three"):
+        folder.mkdir(parents=True)
+        (folder / "snapshot.db").touch()
+    upgrade.tidy(node)
+    assert not any(folder.exists() for folder in left)
+    assert (node.root.current / "snapshot.db").exists()
+    assert (node.root.prepared_dir / "three" / "snapshot.db").exists()
+
+
+def test_given_an_upgrade_that_no_unit_switched_in_when_a_day_has_passed_then_its_snapshot_goes(
+    tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A unit refused the release when it tried it: no machine has a release of before."""
+    monkeypatch.setattr(service, "INSTALLED", tmp_path / "lib" / "etcd")
+    node = fake_unit.made(tmp_path, upgraded(upgrade_record.Phase.FAILED))
+    node.root.path.mkdir()
+    taken = node.root.path / upgrade.SAFE
+    taken.write_bytes(b"a snapshot")
+    upgrade.tidy(node)
+    assert taken.exists()
+    long_ago = time.time() - 2 * upgrade.KEPT
+    os.utime(taken, (long_ago, long_ago))
+    upgrade.tidy(node)
+    assert not taken.exists()
+
+
+def test_given_a_release_to_be_tried_when_told_then_the_size_of_the_database_is(
+    tmp_path: pathlib.Path, stopped: list[str]
+) -> None:
+    record = Upgrade(1, NEW, "3.7.3-c")
+    node = fake_unit.made(tmp_path, fake_unit.Peers(upgraded=record))
+    database = node.root.etcd_dir / "member" / "snap" / "db"
+    database.parent.mkdir(parents=True)
+    database.write_bytes(b"a database")
+    assert upgrade.releases(node).size == 10
+    assert not stopped
+
+
+def test_given_a_large_database_when_its_log_is_written_anew_then_etcd_has_the_time_to_start(
+    tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Else each turn restarts the member in vain, and none ever gets from 3.6 to 3.7."""
+    clock = [0.0]
+    folder = tmp_path / "root" / "current" / "etcd" / "member" / "snap"
+    folder.mkdir(parents=True)
+    (folder / "db").touch()
+    os.truncate(folder / "db", 8 * 10**9)
+
+    def restart(wait: float) -> None:
+        clock[0] += min(wait, 400)
+        if wait >= 400:
+            (folder / f"{2:016x}-{50:016x}.snap").touch()
+
+    def sleep(_: float) -> None:
+        clock[0] += 1
+
+    online = types.SimpleNamespace(grant=lambda _: 1, revoke=lambda _: None)
+    node = fake_unit.made(tmp_path, online=online)
+    config = etcd_config.Config("etcd-0", tmp_path, (3, 6, 16), (), (), (), ())
+    monkeypatch.setattr(type(node), "config_for", lambda *_: config)
+    monkeypatch.setattr(type(node), "configure", lambda _: False)
+    monkeypatch.setattr(etcd_config, "ensure_config", lambda _: True)
+    monkeypatch.setattr(service, "version", lambda: (3, 6, 16))
+    monkeypatch.setattr(service, "restart", restart)
+    timer = types.SimpleNamespace(monotonic=lambda: clock[0], sleep=sleep)
+    monkeypatch.setattr(upgrade, "time", timer)
+    upgrade.rewrite_log(node, "3.7.3-c")

@@ -1,0 +1,206 @@
+"""Effects of steps, where they keep count of something."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import pathlib
+
+import pytest
+
+import errors
+from cluster.model import generation, steps
+from cluster.model.generation import Detail, Founder, Generation
+from cluster.model.view import Member, Service, Unit
+from etcd.client import responses
+from etcd.datadir.root import Root
+from etcd.datadir.stamp import Stamp
+from etcd.server import service
+from hook.backups import restore
+from hook.context import local_state
+from hook.context.unit import Node
+from hook.reconcile import execute
+from machine import files
+from support import fake_unit
+
+URL = "https://198.18.0.1:2380"
+
+
+class FakeEtcd:
+    """A cluster that answers `member add` with this error, or not at all."""
+
+    def __init__(self, error: errors.EtcdError | None = None, refusals: int = 0) -> None:
+        self.error = error
+        self.refusals = refusals
+        self.promoted: list[int] = []
+        self.vacated: list[bool] = []
+
+    def members(self) -> responses.Membership:
+        learner = Member(7, "", (URL,), learner=True)
+        return responses.Membership((learner,), 1)
+
+    def promote(self, member_id: int) -> None:
+        self.refusals -= 1
+        if self.refusals >= 0:
+            raise errors.NotInSyncError("the learner is not yet in sync with the leader")
+        self.promoted.append(member_id)
+
+    def add_learner(self, _: list[str]) -> None:
+        if self.error is not None:
+            raise self.error
+
+    def update(self, _: int, __: list[str], *, vacated: bool) -> None:
+        self.vacated.append(vacated)
+
+
+@pytest.fixture(autouse=True)
+def _counted_here(monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path) -> None:
+    monkeypatch.setattr(local_state, "JOINS", tmp_path / "joins.json")
+
+
+def unit(etcd: FakeEtcd) -> fake_unit.Unit:
+    return fake_unit.made(pathlib.Path("/nowhere"), online=etcd)
+
+
+def add(error: errors.EtcdError | None = None) -> int:
+    """Try to become a learner; answers how many attempts are counted."""
+    joining = unit(FakeEtcd(error))
+    with contextlib.suppress(errors.EtcdError):
+        execute.Actor(joining).do(steps.AddLearner(URL))
+    return joining.notes.joins()
+
+
+def test_given_a_learner_of_another_when_etcd_refuses_this_one_then_it_counts_as_no_attempt():
+    assert add() == 1
+    assert add(errors.RefusedError("the cluster has a learner already")) == 1
+
+
+def test_given_no_answer_when_a_unit_was_perhaps_added_then_it_counts_as_an_attempt():
+    assert add(errors.UnreachableError("nobody answers", sent=True)) == 1
+
+
+def test_given_a_learner_behind_when_it_catches_up_then_it_is_promoted_once_etcd_agrees(
+    monkeypatch: pytest.MonkeyPatch,
+):
+    monkeypatch.setattr(service, "state", lambda: Service.RUNNING)
+    monkeypatch.setattr(service, "await_active", lambda _: None)
+    etcd = FakeEtcd(refusals=3)
+    execute.Actor(unit(etcd)).do(steps.CatchUp(URL))
+    assert etcd.promoted == [7]
+
+
+@pytest.mark.parametrize("moved", [True, False])
+def test_given_a_member_on_record_here_when_a_unit_has_moved_then_it_gives_way_if_its_own_has_too(
+    moved: bool,
+):
+    """Where both units say that they are here, nobody knows which one Juju is wrong about."""
+    other = Unit("etcd/1", peer_url="https://198.18.0.2:2380" if moved else URL)
+    etcd = FakeEtcd()
+    here = fake_unit.made(pathlib.Path("/nowhere"), fake_unit.Peers(others=(other,)), online=etcd)
+    execute.Actor(here).do(steps.UpdateMember(7, URL))
+    assert etcd.vacated == [moved]
+
+
+def test_given_an_etcd_that_gave_up_when_it_should_catch_up_then_nobody_waits_for_it(
+    monkeypatch: pytest.MonkeyPatch,
+):
+    monkeypatch.setattr(service, "state", lambda: Service.FAILED)
+    monkeypatch.setattr(service, "await_active", lambda _: None)
+    etcd = FakeEtcd()
+    execute.Actor(unit(etcd)).do(steps.CatchUp(URL))
+    assert etcd.promoted == []
+
+
+def test_given_storage_of_another_machine_when_started_then_its_data_is_given_to_etcd_here(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path
+):
+    """Users have other numbers there: etcd could not enter its own directory."""
+    attached = fake_unit.made(tmp_path)
+    attached.root.new_current(Stamp("one", 1, 77, "etcd-0"))
+    (attached.root.etcd_dir / "file").write_text("x")
+    given: list[tuple[pathlib.Path, int]] = []
+    here = os.getuid() + 1
+    monkeypatch.setattr(files, "ids", lambda *_: (here, -1))
+    monkeypatch.setattr(
+        files.os, "fchown", lambda fd, uid, _: given.append((files.path_of(fd), uid))
+    )
+    monkeypatch.setattr(service, "ensure_unit", lambda _: False)
+    monkeypatch.setattr(service, "start", lambda wait: bool(given))
+    monkeypatch.setattr(Node, "configure", lambda *_, **__: False)
+    monkeypatch.setattr(local_state, "LOCAL", tmp_path / "notes")
+    execute.Actor(attached).do(steps.Start())
+    assert given[-2:] == [
+        (attached.root.etcd_dir / "file", here),
+        (attached.root.etcd_dir, here),  # last: who dies in between begins again
+    ]
+    monkeypatch.setattr(files, "ids", lambda *_: (os.getuid(), -1))
+    assert not attached.root.give()
+
+
+def test_given_storage_without_room_when_the_data_should_move_then_etcd_serves_where_it_is(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path
+):
+    node = fake_unit.made(tmp_path, storage=tmp_path / "storage")
+    (node.root.new_current(Stamp("one", 1, 77, "etcd-0")) / "db").write_text("x" * 9000)
+    calls: list[str] = []
+    monkeypatch.setattr(service, "stop", lambda: calls.append("stop"))
+    monkeypatch.setattr(service, "start", lambda: calls.append("start"))
+    monkeypatch.setattr(local_state, "LOCAL", tmp_path / "notes")
+    monkeypatch.setattr(Root, "free_bytes", lambda _: 4096)
+    monkeypatch.setattr(files, "ids", lambda *_: (-1, -1))
+    with pytest.raises(errors.TargetError, match="attach a larger storage"):
+        execute.Actor(node).do(steps.Restart())
+    assert calls == ["stop", "start"]
+    node.refuse_small_storage()
+    assert node.storage is None, "nothing restarts for it"
+    assert "it stays in" in node.settings.problem
+
+
+@pytest.mark.parametrize("skip_backup", [True, False])
+def test_given_data_of_earlier_restores_when_one_is_finished_then_only_what_it_replaced_goes(
+    tmp_path: pathlib.Path, skip_backup: bool
+) -> None:
+    node = fake_unit.made(tmp_path)
+    for number, token in enumerate(("first", "second", "third"), 1):
+        node.root.set_aside("replaced")
+        etcd_dir = node.root.new_current(Stamp(token, number, None, "etcd-0"))
+        (etcd_dir / "written").write_text(token)
+    third = Generation(
+        number=3,
+        token="third",
+        source=generation.Source.BACKUP,
+        founders=(Founder("etcd/0", URL),),
+        detail=Detail(previous_token="second", previous_number=2),
+        keep="" if skip_backup else str(tmp_path / "target"),
+        skip_backup=skip_backup,
+    )
+    execute.Actor(node).do(steps.Finish(third))
+    assert [kept.stamp.token for kept in node.root.kept() if kept.stamp] == ["first"]
+    assert len(list(tmp_path.glob("target/*"))) == (0 if skip_backup else 1)
+
+
+def test_given_the_next_restore_that_is_ready_when_one_is_finished_then_its_data_stays(
+    tmp_path: pathlib.Path,
+) -> None:
+    """This unit has told that it is ready, and the leader may stop all others for it."""
+    node = fake_unit.made(tmp_path)
+    node.root.new_current(Stamp("second", 2, None, "etcd-0"))
+    (node.root.preparing(Stamp("third", 3, None, "etcd-0")) / "etcd").mkdir()
+    node.root.prepare_done("third")
+    founders = (Founder(fake_unit.NAME, URL),)
+    second = Generation(2, "second", generation.Source.BACKUP, founders)
+    execute.Actor(node).do(steps.Finish(second))
+    assert node.root.prepared() == ("third",)
+
+
+def test_given_no_room_for_what_is_replaced_when_a_restore_is_prepared_then_refused_here(
+    tmp_path, monkeypatch
+):
+    """The leader saw its own disk alone, and nothing has stopped yet."""
+    monkeypatch.setattr(restore, "prepare", lambda *_: None)
+    monkeypatch.setattr(files, "free_bytes", lambda _: 0)
+    founders = (Founder(fake_unit.NAME, URL),)
+    source, keep = generation.Source.BACKUP, str(tmp_path / "keep")
+    proposal = Generation(2, "new", source, founders, keep=keep)
+    with pytest.raises(errors.TargetError, match="has 0 MiB free"):
+        execute.Actor(fake_unit.made(tmp_path)).do(steps.Prepare(proposal))

@@ -1,0 +1,102 @@
+"""What is too old for the archive, by two clocks, and which backup it wants."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+from backup import archiver_status
+from backup.catalog import listing
+from backup.pitr import archive
+from keeper.backups.archiver_supervisor import Archiving
+from support import keeper_config, memory_store
+
+if TYPE_CHECKING:
+    import pathlib
+
+DAY = memory_store.DAY
+
+
+def thin(store: memory_store.Store, folder: pathlib.Path) -> list[int]:
+    """Keep a week of changes; the revisions that are left."""
+    config = keeper_config.told(folder=folder, archive_retention=7 * DAY)
+    listing = memory_store.folder(store).read()
+    Archiving(folder / "archive.json").thin(config, listing, store)  # type: ignore[arg-type]
+    return [segment.first for segment in archive.Archive(store, "here").read()]  # type: ignore[arg-type]
+
+
+def test_given_a_clock_that_is_ahead_when_the_archive_is_thinned_then_the_stores_clock_decides(
+    tmp_path, monkeypatch
+):
+    store, now = memory_store.Store(), time.time()
+    memory_store.add(store, 3, 10)
+    began = [now - 3 * DAY, now - 2 * DAY, now - DAY]
+    days = [archive.Segment(7, n, n, at, at + DAY, "0" * 32) for n, at in enumerate(began, 11)]
+    for each in days:
+        store.child("here/archive").put_bytes(each.name, b"changes")
+    store.times = dict.fromkeys(store.objects, now)
+    monkeypatch.setattr(time, "time", lambda: now + 30 * DAY)
+    assert thin(store, tmp_path) == [11, 12, 13]
+    memory_store.add(store, 0, 20)  # the archive was turned off, and backups went on
+    assert thin(store, tmp_path) == []
+
+
+def test_given_a_manifest_that_cannot_be_read_now_when_thinned_then_its_changes_stay(
+    tmp_path, monkeypatch
+):
+    """They lead from that backup to the first moment that is to be kept."""
+    store, now = memory_store.Store(), time.time()
+    base = memory_store.add(store, 9, 10)
+    memory_store.add(store, 1, 40)
+    for n, days in enumerate((9, 8, 7, 6), 11):
+        at = now - days * DAY
+        each = archive.Segment(7, n, n, at, at + DAY / 2, "0" * 32)
+        store.child("here/archive").put_bytes(each.name, b"changes")
+    assert thin(store, tmp_path) == [11, 12, 13, 14]
+    texts = listing.text_of
+    monkeypatch.setattr(listing, "text_of", lambda p: None if base.id in p.name else texts(p))
+    assert thin(store, tmp_path) == [11, 12, 13, 14]  # no error: old backups go meanwhile
+    monkeypatch.undo()
+    assert thin(store, tmp_path) == [11, 12, 13, 14]
+
+
+def test_given_a_backup_that_is_wanted_when_the_archiver_begins_anew_then_it_still_is(tmp_path):
+    """Any change of the configuration ends it, and the gap is closed by that backup alone."""
+    now, file = time.time(), tmp_path / "archive.json"
+    keeper = Archiving(file)
+    keeper._process = object()  # type: ignore[assignment]
+    for wanted in (now - 10, 0.0):
+        file.write_text(archiver_status.Status(at=now, wanted=wanted).to_json())
+        assert keeper.wants(now - 100) and not keeper.wants(now)
+
+
+def test_given_uploads_that_broke_off_when_the_archive_is_thinned_then_those_of_days_ago_go(
+    tmp_path, monkeypatch
+):
+    """Where rclone stores under another name first, no listing of segments shows them."""
+    store, now = memory_store.Store(), time.time()
+    memory_store.add(store, 1, 10)
+    place, names = store.child("here/archive"), list[str]()
+    for first, ago in ((11, 2.0), (12, 1.0), (13, 0.0)):
+        segment = archive.Segment(7, first, first, now - DAY, now, "0" * 32)
+        names.append(f"{segment.name}.1a2b3c4d.partial")
+        place.put_bytes(names[-1], b"chan")
+        store.times[f"here/archive/{names[-1]}"] = now - ago * DAY
+    monkeypatch.setattr(time, "time", lambda: now + 30 * DAY)  # by a clock that is ahead
+    thin(store, tmp_path)
+    assert [entry.name for entry in place.list()] == names[1:]
+
+
+def test_given_a_leftover_that_names_our_segments_when_the_archive_is_thinned_then_they_stay(
+    tmp_path,
+):
+    """Somebody who may store, and not delete, would have the keeper do that."""
+    store, now = memory_store.Store(), time.time()
+    memory_store.add(store, 1, 10)
+    segment, place = archive.Segment(7, 11, 11, now, now, "0" * 32), store.child("here/archive")
+    place.put_bytes(segment.name, b"changes")
+    forged = f"7/x\n{segment.name}\n.partial"
+    place.put_bytes(forged, b"")
+    store.times[f"here/archive/{forged}"] = now - 2 * DAY
+    thin(store, tmp_path)
+    assert segment.name in {entry.name for entry in place.list()}

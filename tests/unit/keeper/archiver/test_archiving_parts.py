@@ -1,0 +1,288 @@
+"""What the archiver keeps while others are slow or away: its spool, leases, moments, its word."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import re
+import time
+from typing import TYPE_CHECKING
+
+import pytest
+
+import errors
+from backup import archiver_status
+from backup.pitr import archive
+from backup.remote import error_map
+from backup.remote.error_map import RemoteError
+from etcd.changelog import segment as changelog_segment
+from etcd.changelog.segment import Writer
+from etcd.client import responses
+from keeper.archiver import poller, spool
+from keeper.archiver.poller import Lookout
+from keeper.backups.archiver_supervisor import Archiving
+from machine import processes
+from support import dead_process, keeper_config, memory_store
+
+if TYPE_CHECKING:
+    import pathlib
+
+
+CONTENT = b"x" * 100
+
+
+class Store:
+    """Holds what it is given, unless it is away."""
+
+    def __init__(self) -> None:
+        self.held: list[archive.Segment] = []
+        self.away = False
+
+    def put(self, path: pathlib.Path, name: str) -> None:
+        if self.away:
+            raise RemoteError(error_map.Kind.UNREACHABLE, "the store is away")
+        segment = archive.Segment.read(name)
+        assert segment and path.read_bytes()
+        self.held.append(segment)
+
+
+class Etcd:
+    """Leases, and a revision that moves with each look."""
+
+    def __init__(self) -> None:
+        self.leases = {7: 60}
+        self.reads = 0
+
+    def revision(self) -> int:
+        """A look reads it twice: before and after the auth state."""
+        self.reads += 1
+        return (self.reads + 1) // 2
+
+    def auth_revision(self) -> int:
+        return 1
+
+    def auth_enabled(self) -> bool:
+        return False
+
+    def statuses(self) -> list[responses.Probe]:
+        """Of the leader, of a learner, and of a follower."""
+        told = [("leader", 1, False), ("learner", 2, True), ("follower", 3, False)]
+        return [
+            responses.Probe(
+                name,
+                responses.EndpointStatus(
+                    name, number, 7, "3.5.16", 1, 1, 1, learner, 1, 1, 1, (), 0.0
+                ),
+            )
+            for name, number, learner in told
+        ]
+
+    def hash_kv(self, endpoint: str, revision: int) -> responses.HashKV:
+        assert endpoint == "follower"  # writes to that member wait meanwhile
+        return responses.HashKV(99, -1, revision)
+
+    def granted(self, lease: int) -> int:
+        return self.leases.get(lease, 0)
+
+
+def segment(first: int, last: int) -> archive.Segment:
+    digest = hashlib.sha256(CONTENT).hexdigest()[:32]
+    return archive.Segment(7, first, last, float(first), float(last), digest)
+
+
+def add(spooled: spool.Spool, *added: archive.Segment) -> None:
+    for each in added:
+        path = spooled.folder / "next"
+        path.write_bytes(CONTENT)
+        spooled.add(each, path)
+
+
+@pytest.fixture
+def store() -> Store:
+    return Store()
+
+
+def test_given_a_store_that_is_away_when_segments_come_then_they_wait_and_go_up_in_order(
+    tmp_path, store
+):
+    spooled = spool.Spool(tmp_path, store)
+    store.away = True
+    add(spooled, segment(11, 20), segment(1, 10))
+    with pytest.raises(RemoteError):
+        spooled.send()
+    assert [each.first for each in spooled.waiting()] == [1, 11] and spooled.stored == 0
+    store.away = False
+    again = spool.Spool(tmp_path, store)  # whoever starts anew finds them
+    again.send()
+    assert [each.first for each in store.held] == [1, 11] and again.stored == 20
+    assert again.waiting() == ()
+
+
+def test_given_a_segment_that_a_power_failure_cut_short_when_started_anew_then_it_ends_there(
+    tmp_path, store
+):
+    """A hole in the archive is no moment that anybody could restore; etcd has the changes yet."""
+    spooled = spool.Spool(tmp_path, store)
+    add(spooled, segment(1, 10), segment(11, 20), segment(21, 30))
+    (tmp_path / segment(11, 20).name).write_bytes(CONTENT[:50])
+    again = spool.Spool(tmp_path, store)
+    assert [each.last for each in again.waiting()] == [10]
+    assert len(list(tmp_path.glob("7/*"))) == 1
+
+
+def test_given_segments_that_wait_when_they_are_too_many_or_the_disk_is_full_then_no_more_come(
+    tmp_path, store, monkeypatch
+):
+    spooled = spool.Spool(tmp_path, store)
+    monkeypatch.setattr(spool, "_FREE", 0)
+    monkeypatch.setattr(spool, "_MOST", 150)
+    add(spooled, segment(1, 10))
+    assert not spooled.full()
+    add(spooled, segment(11, 20))
+    assert spooled.full()
+    spooled.send()
+    assert not spooled.full()
+    monkeypatch.setattr(spool, "_FREE", 1 << 60)
+    assert spooled.full()
+
+
+def test_given_a_segment_that_goes_up_while_they_are_counted_then_it_is_left_out(tmp_path, store):
+    spooled = spool.Spool(tmp_path, store)
+    add(spooled, segment(1, 10))
+    (tmp_path / "7" / "gone").symlink_to("nowhere")  # as one that was listed, and is not there
+    assert spooled.full() is False
+
+
+def test_given_leases_of_keys_when_a_segment_ends_then_it_tells_those_that_live():
+    looks = Lookout(etcd := Etcd())  # type: ignore[arg-type]
+    for lease in (0, 7, 8, 7):
+        looks.ask(lease)
+    looks.find_leases(etcd)  # type: ignore[arg-type]
+    assert looks.told(0).leases == {"7": 60}
+    looks.ask(7)
+    looks.find_leases(etcd)  # type: ignore[arg-type]
+    assert looks.told(0).leases == {"7": 60}, "each segment with such a key tells it"
+    assert looks.told(0).leases == {}
+
+
+def test_given_more_leases_than_a_header_takes_when_segments_end_then_the_next_one_tells_the_rest(
+    tmp_path,
+):
+    looks, found = Lookout(Etcd()), dict[str, int]()  # type: ignore[arg-type]
+    looks._leases = {f"{lease:x}": 60 for lease in range(120_000)}
+    for name in ("first", "second"):
+        writer = Writer(tmp_path / name, 7, 1)
+        writer.finish(
+            changelog_segment.Header(7, 1, "3.5.16", 1, "t", leases=looks.told(1).leases)
+        )
+        with (tmp_path / name).open("rb") as file:
+            found |= changelog_segment.read_header(file).leases
+    assert len(found) == 120_000
+
+
+def test_given_an_etcd_that_tells_of_users_in_metrics_alone_when_looked_then_read_now_and_then(
+    monkeypatch,
+):
+    etcd, pages = Etcd(), iter([4, 5])
+    monkeypatch.setattr(etcd, "auth_revision", lambda: 0)
+    monkeypatch.setattr(etcd, "auth_revision_of_metrics", lambda: next(pages), raising=False)
+    looks, seen = Lookout(etcd), []  # type: ignore[arg-type]
+    for pause in (3600.0, 3600.0, 0.0):
+        monkeypatch.setattr(poller, "_METRICS", pause)
+        looks.look()
+        seen.append(looks.auth.revision)
+    assert seen == [4, 4, 5]
+
+
+def test_given_a_remote_that_is_away_for_hours_when_a_segment_ends_then_its_header_is_small():
+    looks = Lookout(Etcd())  # type: ignore[arg-type]
+    for _ in range(10_000):
+        looks.look()
+    moments, _, (hashed,) = looks.told(9_000)
+    assert hashed.revision == 1
+    assert 300 < len(moments) <= 1000
+    assert moments[0].revision < 100 and 8900 < moments[-1].revision <= 9000
+    assert all(moment.revision > 9000 for moment in looks.told(10_000).moments)
+
+
+@pytest.mark.parametrize(
+    ("kind", "asked"), [(errors.UnreachableError, 1), (errors.RefusedError, 3)]
+)
+def test_given_a_member_that_hashes_too_slowly_when_looked_again_then_left_alone(kind, asked):
+    """Its writes wait as long as it works on that, whether or not anybody still wants to know."""
+    etcd, times = Etcd(), []
+
+    def hash_kv(*_: object) -> responses.HashKV:
+        times.append(1)
+        raise kind("no answer")
+
+    etcd.hash_kv = hash_kv  # type: ignore[method-assign]
+    looks = Lookout(etcd)  # type: ignore[arg-type]
+    for _ in range(3):
+        with contextlib.suppress(errors.EtcdError):
+            looks.look()
+    assert len(times) == asked
+
+
+@pytest.mark.parametrize(
+    ("status", "words"),
+    [
+        ({"head": 9, "stored": 9}, "the archive has every change"),
+        ({"head": 9, "stored": 4, "waiting_since": 95.0}, "is 5.0 s and 5 revisions behind"),
+        ({"head": 9, "stored": 4, "error": "the store is away"}, r"behind \(the store is away\)"),
+        ({"gap": "revisions 3 to 5 were not archived", "gap_at": 40.0}, "not archived, 60 s ago"),
+    ],
+)
+def test_given_what_the_archiver_told_when_health_is_asked_then_one_sentence(status, words):
+    told = archiver_status.Status(at=100.0, interval=1.0, **status)
+    assert re.search(words, told.words(100.0))
+    assert told.words(time.time()) == "" and told.trouble(100.0) == ""
+
+
+def test_given_changes_that_do_not_go_up_when_late_then_juju_status_says_why():
+    told = archiver_status.Status(at=1000.0, waiting_since=100.0, error="the store is away")
+    assert told.trouble(1000.0) == "The archive of changes is 15 min behind: the store is away"
+
+
+def test_given_an_archiver_that_dies_again_and_again_when_followed_then_the_status_says_so(
+    tmp_path, monkeypatch
+):
+    """It tells nothing any more, as where another unit archives."""
+    monkeypatch.setattr(processes, "start", dead_process.Dead)
+    now, status = time.time(), tmp_path / "archive.json"
+    base = memory_store.add(memory_store.Store(), 0, 10)
+    followed = Archiving(status)
+    for later in range(0, 600, 5):
+        monkeypatch.setattr(time, "time", lambda later=later: now + later)
+        followed.follow(keeper_config.told(archive_interval=1.0), base)
+    told = archiver_status.Status.read(status)
+    assert "behind: the archiver ended" in told.trouble(time.time())
+
+
+def test_keeper_uploads_spool_of_stopped_archiver(tmp_path, monkeypatch):
+    remote, config = memory_store.Store(), keeper_config.told()
+    monkeypatch.setattr(type(config), "root", lambda _: remote)
+    add(spool.Spool(tmp_path / "archive", Store()), segment(1, 10), segment(11, 20))
+    keeper = Archiving(tmp_path / "archive.json")
+
+    keeper.upload_leftovers(config)
+
+    keeper._outbox._thread.join()
+    assert [each.last for each in archive.Archive(remote, "here").read()] == [10, 20]
+    assert not list(tmp_path.rglob("*.seg"))
+
+
+def test_auth_readings_bracket_each_segment():
+    etcd = Etcd()
+    looks = Lookout(etcd)  # type: ignore[arg-type]
+    for count in (1, 1, 1, 2, 2, 2):
+        etcd.auth_revision = lambda count=count: count  # type: ignore[method-assign]
+        looks.look()
+    first, second = looks.take_auth(3), looks.take_auth(6)
+    assert [(r.revision_before, r.auth_revision) for r in first] == [
+        (1, 1),
+        (3, 1),
+        (4, 2),
+        (6, 2),
+    ]
+    assert second == first[1:]

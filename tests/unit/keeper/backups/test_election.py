@@ -1,0 +1,103 @@
+"""Which unit takes the backups, as its keeper decides it."""
+
+from __future__ import annotations
+
+import itertools
+import types
+
+import pytest
+
+import errors
+from etcd.client import election
+from keeper.backups import election as backups_election
+from keeper.backups.election import Holder
+
+
+class Keys:
+    """As much of etcd as an election uses: one key, and its lease."""
+
+    def __init__(self) -> None:
+        self.found: types.SimpleNamespace | None = None
+        self.revisions = 0
+
+    def get(self, _: str) -> types.SimpleNamespace | None:
+        return self.found
+
+    def grant(self, _: int) -> int:
+        return next(_LEASES)
+
+    def keep_alive(self, _: int) -> bool:
+        return True
+
+    def replace(self, _: str, name: str, __: int, lease: int) -> bool:
+        self.revisions += 1
+        self.found = types.SimpleNamespace(
+            value=name.encode(), lease=lease, mod_revision=self.revisions
+        )
+        return True
+
+    def revoke(self, lease: int) -> None:
+        if self.found and self.found.lease == lease:
+            self.revisions += 1
+            self.found = None
+
+
+_LEASES = itertools.count(1)
+VOTERS = [types.SimpleNamespace(id=number, name=f"etcd-{number}") for number in (1, 2)]
+
+
+@pytest.fixture
+def keys() -> Keys:
+    return Keys()
+
+
+def keeper_of(number: int, keys: Keys) -> Holder:
+    """What `Holder.connect` makes."""
+    name = f"etcd-{number}"
+    made = Holder()
+    made._election, made._member = election.Election(keys, backups_election.KEY, name), name  # type: ignore[arg-type]
+    return made
+
+
+def elected(holder: Holder, number: int, leader: int, now: float) -> bool:
+    here = types.SimpleNamespace(member_id=number, leader=leader, learner=False)
+    return holder.elected(VOTERS, here, now)[0]  # type: ignore[arg-type]
+
+
+def test_given_followers_whose_keepers_are_down_when_the_leader_takes_the_key_then_it_keeps_it(
+    keys,
+):
+    holder = keeper_of(1, keys)
+    held = [elected(holder, 1, 1, 1000.0 + 5 * look) for look in range(100)]
+    assert not any(held[:12]), "followers come first"
+    assert all(held[13:]) and keys.revisions == 1
+
+
+def test_given_a_leader_that_stood_in_when_a_follower_is_back_then_it_takes_over(keys):
+    leader, follower = keeper_of(1, keys), keeper_of(2, keys)
+    for look in range(20):
+        elected(leader, 1, 1, 1000.0 + 5 * look)
+    took = [
+        (elected(leader, 1, 1, now), elected(follower, 2, 1, now))
+        for now in (1100.0 + 5 * look for look in range(1000))
+    ]
+    assert took[0] == (True, False) and took[-1] == (False, True)
+
+
+def test_given_a_holder_that_becomes_the_leader_when_it_looks_then_it_lets_go(keys):
+    holder = keeper_of(1, keys)
+    assert elected(holder, 1, 2, 1000.0)
+    assert not elected(holder, 1, 1, 1005.0) and keys.found is None
+
+
+@pytest.mark.parametrize("refused", [errors.NoSpaceError, errors.CorruptError])
+def test_given_an_alarm_when_a_keeper_begins_anew_then_it_takes_backups_without_the_key(
+    keys, monkeypatch, refused
+):
+    """etcd gives no lease then, and a backup matters most."""
+
+    def grant(*_: object) -> int:
+        raise refused("an alarm is armed")
+
+    monkeypatch.setattr(Keys, "grant", grant)
+    assert elected(keeper_of(1, keys), 1, 2, 1000.0)

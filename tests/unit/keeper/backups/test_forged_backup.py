@@ -1,0 +1,104 @@
+"""A backup that somebody else laid on the remote: no proof makes it this application's."""
+
+from __future__ import annotations
+
+import pathlib
+import time
+from typing import TYPE_CHECKING
+
+import pytest
+
+from backup import verify, worker
+from backup.admin import operations
+from backup.catalog.listing import Listing
+from backup.catalog.signing import Keys
+from backup.remote.error_map import RemoteError
+from backup.verify import Proof
+from keeper.backups.scheduler import Keeper
+from support import keeper_config, memory_store
+
+if TYPE_CHECKING:
+    from backup.catalog.manifest import Manifest
+
+KEYS = Keys().renewed(time.time())
+# What any snapshot comes to whose revision the cluster has not reached, or has compacted.
+PROOF = Proof(200, 1, 99, -1, matched=None, seconds=1.0, memory=0)
+
+
+@pytest.fixture
+def store(store: memory_store.Store, monkeypatch: pytest.MonkeyPatch) -> memory_store.Store:
+    monkeypatch.setattr(worker, "prove", lambda *_: PROOF)
+    monkeypatch.setattr(verify, "prove", lambda *_: PROOF)
+    return store
+
+
+@pytest.fixture
+def keeper(keeper: Keeper, tmp_path: pathlib.Path) -> Keeper:
+    """Of a unit that has just taken a backup."""
+    (tmp_path / "keys").write_text(KEYS.to_json())
+    keeper._config = keeper_config.told(
+        folder=tmp_path, interval=3600.0, keys=str(tmp_path / "keys")
+    )
+    keeper._sealed, keeper._cluster, keeper._version = True, 7, "3.5.16"
+    return keeper
+
+
+def look(keeper: Keeper, store: memory_store.Store) -> Listing:
+    """Have what is there proven; what is there then."""
+    assert keeper._config
+    keeper._adopt(memory_store.folder(store, KEYS).read(), time.time())
+    keeper._prove_if_due(keeper._config)
+    if thread := keeper._proving._thread:
+        thread.join()
+    return memory_store.folder(store, KEYS).read()
+
+
+def forge(store: memory_store.Store) -> Manifest:
+    return memory_store.add(store, 0, 200, proven_at=None)
+
+
+def test_given_a_forged_backup_when_the_newest_is_proven_then_recovery_goes_on_with_ours(
+    keeper, store
+):
+    ours = memory_store.add(store, 0.1, 100, KEYS, proven_at=None)
+    forged = forge(store)
+    found = look(keeper, store)
+    assert found.newest == forged and found.proven is not None
+    assert found.proven.id == ours.id and found.authentic == {ours.id}
+
+
+def test_given_a_forged_backup_when_nothing_was_written_then_ours_is_taken_all_the_same(
+    keeper, store
+):
+    forge(store)
+    assert look(keeper, store).proven is None
+    keeper._say(time.time(), revision=200)
+    assert not keeper._same(time.time())
+
+
+def test_given_a_forged_backup_when_verified_by_hand_then_proven_by_its_own_word_alone(
+    store, tmp_path
+):
+    ours, forged = memory_store.add(store, 0.1, 100, KEYS), forge(store)
+    asked = operations.Operations(
+        store,  # type: ignore[arg-type]
+        "here",
+        None,
+        tmp_path,
+        worker.Cluster((), "", None),  # type: ignore[arg-type]
+        keys=KEYS,
+    )
+    assert asked.verify("latest")[0].id == forged.id
+    found = memory_store.folder(store, KEYS).read()
+    assert found.manifests[0].proven_at and found.authentic == {ours.id}
+    asked.verify(ours.id)
+    assert memory_store.folder(store, KEYS).read().authentic == {ours.id}
+
+
+def test_given_keys_that_cannot_be_read_now_when_a_backup_is_due_then_none_is_written_unsealed(
+    keeper, store, tmp_path
+):
+    """It would be nobody's: `recover-total-loss` would take an older one."""
+    (tmp_path / "keys").unlink()
+    with pytest.raises(RemoteError, match="keys cannot be read"):
+        keeper._catalog(keeper._config)

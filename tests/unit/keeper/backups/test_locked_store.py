@@ -1,0 +1,91 @@
+"""Stores that take objects and do not let them go: backups, copies and retention go on."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+import pytest
+
+from backup import keeper_files, schedule
+from backup.catalog import pins
+from backup.pitr import archive
+from keeper.backups.replicator import Copying, Order
+from support import keeper_config, memory_store
+
+if TYPE_CHECKING:
+    import pathlib
+
+DAY = memory_store.DAY
+
+
+def record(store: memory_store.Store, count: int) -> list[archive.Segment]:
+    """Changes of eight days ago, from revision 11 on."""
+    at = time.time() - 8 * DAY
+    made = [archive.Segment(7, n, n, at + n, at + n + 1, "0" * 32) for n in range(11, 11 + count)]
+    for each in made:
+        store.child("here/archive").put_bytes(each.name, b"changes")
+    return made
+
+
+@pytest.fixture
+def second(monkeypatch: pytest.MonkeyPatch) -> memory_store.Store:
+    made = memory_store.Store()
+    monkeypatch.setattr(keeper_files.Config, "copy_root", lambda _: made)
+    return made
+
+
+@pytest.fixture
+def config(tmp_path: pathlib.Path) -> keeper_files.Config:
+    return keeper_config.told(
+        folder=tmp_path, interval=3600.0, retention="last=1", archive_interval=10.0,
+        archive_retention=7 * DAY, copy="far",
+    )  # fmt: skip
+
+
+def test_given_an_archive_that_is_locked_when_thinned_then_backups_that_are_not_go(
+    store, keeper, config
+):
+    _, new = memory_store.add(store, 9, 10), memory_store.add(store, 0, 100)
+    segments = record(store, 50)
+    store.locked.append("archive/")
+    keeper._config, keeper._listing = config, memory_store.folder(store).read()
+    keeper._thin(config)
+    assert memory_store.ids(store) == [new.id]
+    assert store.refused == [segments[0].name], "those behind it are locked as well"
+
+
+def copied(
+    store: memory_store.Store, config: keeper_files.Config, tmp_path: pathlib.Path
+) -> dict[str, object]:
+    """What a round of the copy tells."""
+    listing = memory_store.folder(store).read()
+    retention = schedule.Retention.parse(config.retention)
+    order = Order(config, listing, retention, 7, holds=True)
+    return Copying(tmp_path / "copies")._work(order)
+
+
+def test_given_a_second_remote_that_is_locked_when_a_pin_is_taken_away_then_copies_go_on(
+    store, second, config, tmp_path
+):
+    pinned = memory_store.add(store, 1, 10)
+    second.objects.update(store.objects)
+    memory_store.folder(second).pin(pinned.id, pins.Pin("before the upgrade", "etcd/0", 1.0))
+    second.locked.append("here/")
+    new = memory_store.add(store, 0, 100)
+    assert copied(store, config, tmp_path)["uncopied"] == 0
+    assert memory_store.ids(second) == [new.id, pinned.id]
+
+
+def test_given_a_second_remote_that_is_locked_when_changes_are_too_old_then_it_is_no_fault(
+    store, second, config, tmp_path
+):
+    memory_store.add(store, 0, 100)
+    second.objects.update(store.objects)
+    record(second, 50)
+    second.locked.append("here/")
+    broken = "snapshots/20200101T000000Z-g1-r5-abcdef.db"
+    second.objects[f"here/{broken}"] = b"an upload that did not end"
+    second.times[f"here/{broken}"] = time.time() - 2 * DAY
+    assert copied(store, config, tmp_path)["copy_error"] == ""
+    assert broken in second.refused

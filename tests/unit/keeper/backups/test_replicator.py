@@ -1,0 +1,137 @@
+"""Rounds of the copy on a second remote, where one of the remotes is not as it should be."""
+
+from __future__ import annotations
+
+import dataclasses
+import hashlib
+import time
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+from backup import keeper_files, schedule
+from backup.pitr import archive
+from backup.remote import error_map
+from backup.remote.error_map import RemoteError
+from keeper.backups.replicator import Copying, Order
+from support import keeper_config, memory_store
+
+if TYPE_CHECKING:
+    import pathlib
+
+DAY = memory_store.DAY
+
+
+class Copied:
+    """Two remotes, and what copies from one to the other."""
+
+    def __init__(self, folder: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.first, self.second = memory_store.Store(), memory_store.Store()
+        monkeypatch.setattr(keeper_files.Config, "root", lambda _: self.first)
+        monkeypatch.setattr(keeper_files.Config, "copy_root", lambda _: self.second)
+        self.folder = folder
+        self.copying = Copying(folder / "copies")
+
+    def round(self, needed: frozenset[str] = frozenset(), **changes: Any) -> dict[str, Any]:
+        """One round; what is told then."""
+        given = {"interval": 3600.0, "copy": "far", "archive_retention": 7 * DAY, **changes}
+        config = keeper_config.told(folder=self.folder, **given)
+        listing = memory_store.folder(self.first).read()
+        listing = dataclasses.replace(listing, needed=needed)
+        retention = schedule.Retention.parse(config.retention)
+        self.copying._round(Order(config, listing, retention, 7, holds=True))
+        return self.copying._told
+
+    @property
+    def revisions(self) -> list[int]:
+        """Of the copies, newest first."""
+        return [m.revision for m in memory_store.folder(self.second).read().manifests]
+
+
+def record(
+    store: memory_store.Store, revision: int, days: float, cluster: int = 7
+) -> archive.Segment:
+    """Archive one change that is so many days old."""
+    at, digest = time.time() - days * DAY, hashlib.sha256(b"changes").hexdigest()[:32]
+    made = archive.Segment(cluster, revision, revision, at, at + 1, digest)
+    store.child("here/archive").put_bytes(made.name, b"changes")
+    return made
+
+
+@pytest.fixture
+def copied(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Copied:
+    return Copied(tmp_path, monkeypatch)
+
+
+def test_given_a_damaged_backup_when_copied_then_the_others_and_the_archive_do_not_wait_for_it(
+    copied,
+):
+    _, damaged, _ = (memory_store.add(copied.first, 3 - n, 10 * n) for n in (1, 2, 3))
+    copied.first.child("here/snapshots").put_bytes(damaged.file, b"SNAPSHOT")
+    change = record(copied.first, 31, 0)
+    told = [copied.round(archive_interval=10.0) for _ in range(4)][-1]
+    assert copied.revisions == [30, 10] and f"here/archive/{change.name}" in copied.second.objects
+    assert told["uncopied"] == 1 and f"{damaged.id} is damaged" in told["copy_error"]
+
+
+@pytest.mark.parametrize("encrypted", [False, True])
+def test_given_a_part_that_a_lost_cluster_left_when_copied_then_the_changes_since_do_not_wait(
+    copied, monkeypatch, encrypted
+):
+    """All its machines died while the last segment was on its way."""
+    get = memory_store.Store.get
+
+    def read(store: memory_store.Store, name: str, local: pathlib.Path, **_: object) -> None:
+        if encrypted and "archive/6/" in store._place + name:
+            raise RemoteError(error_map.Kind.LOST, "unexpected EOF")
+        get(store, name, local)
+
+    monkeypatch.setattr(memory_store.Store, "get", read)
+    memory_store.add(copied.first, 0, 20)
+    part = record(copied.first, 11, 1, cluster=6)
+    copied.first.child("here/archive").put_bytes(part.name, b"chan")
+    change = record(copied.first, 21, 0)
+    copied.round(archive_interval=10.0)
+    assert [s.name for s in archive.Archive(copied.second, "here").read()] == [change.name]
+
+
+@pytest.mark.parametrize("interval", [10.0, 0.0])
+def test_given_a_backup_that_the_archive_needs_when_copied_then_the_newest_stays_beside_it(
+    copied, interval
+):
+    base = memory_store.add(copied.first, 3, 10)
+    memory_store.add(copied.first, 0, 20)
+    record(copied.first, 11, 2)
+    told = {"retention": "last=1", "archive_interval": interval}
+    copied.round(frozenset({base.id}), **told)
+    for _ in range(3):
+        copied.round(frozenset({base.id}), **told)
+        assert copied.revisions == [20, 10]
+
+
+def test_given_an_archive_that_was_turned_off_when_its_time_is_over_then_its_copy_goes(copied):
+    memory_store.add(copied.first, 0, 20)
+    old = f"here/archive/{record(copied.second, 11, 8).name}"
+    (fetched := copied.folder / "fetched").mkdir()  # by a restore, perhaps of just that
+    copied.round()
+    assert old in copied.second.objects
+    fetched.rmdir()
+    copied.round()
+    assert old not in copied.second.objects
+
+
+def test_given_a_copy_whose_manifest_is_never_read_again_when_a_day_is_over_then_old_changes_go(
+    copied, monkeypatch
+):
+    """They wait for it, as on the first remote, but would pile up for ever."""
+    memory_store.add(copied.first, 0, 20)
+    garbled = memory_store.add(copied.second, 9, 10)
+    copied.second.child("here/snapshots").put_bytes(f"{garbled.id}.json", b"{")
+    old = f"here/archive/{record(copied.second, 11, 8).name}"
+    for _ in range(2):
+        copied.round()
+        assert old in copied.second.objects
+    later = time.monotonic() + DAY
+    monkeypatch.setattr(time, "monotonic", lambda: later)
+    copied.round()
+    assert old not in copied.second.objects

@@ -1,0 +1,452 @@
+"""The keeper's round over hours, with a clock, an etcd and a remote of the test's own."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import errno
+import pathlib
+import shutil
+import tempfile
+import threading
+import time
+import types
+from typing import TYPE_CHECKING
+
+import pytest
+
+import errors
+from backup import archiver_status, create, keeper_files, worker
+from backup.remote import error_map
+from backup.remote.error_map import RemoteError
+from backup.verify import HinderedError, Proof, ProofError
+from keeper.backups import paced
+from keeper.backups.scheduler import Keeper
+from machine import processes
+from support import dead_process, keeper_config, memory_store
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Generator, Iterator
+
+    from backup.catalog.manifest import Manifest
+
+HOUR = 3600.0
+
+
+class Etcd:
+    """A cluster, and the key among its keepers."""
+
+    place = 0
+
+    def __init__(self) -> None:
+        self.written = 100
+        self.version = "3.5.16"
+        self.silent = False
+        self.held = True
+        self.holds = False  # also while something takes long
+
+    def status(self, _: str) -> types.SimpleNamespace:
+        if self.silent:
+            raise errors.UnreachableError("nobody leads")
+        return types.SimpleNamespace(cluster_id=7, version=self.version)
+
+    def members(self, **_: bool) -> types.SimpleNamespace:
+        return types.SimpleNamespace(members=())
+
+    def auth_enabled(self) -> bool:
+        return False
+
+    def revision(self) -> int:
+        return self.written
+
+    def connect(self, *_: object) -> Etcd:
+        return self
+
+    def elected(self, *_: object) -> tuple[bool, bool]:
+        return self.held, False
+
+    def usurper(self) -> str:
+        return ""
+
+    def name(self) -> str:
+        return "etcd-1"
+
+    def disconnect(self) -> None:
+        pass
+
+    @contextlib.contextmanager
+    def holding(self) -> Generator[None]:
+        self.holds = True
+        yield
+        self.holds = False
+
+
+class Child:
+    """The process of a proof that does not end by itself."""
+
+    def __init__(self) -> None:
+        self.killed = threading.Event()
+
+    def kill(self) -> None:
+        self.killed.set()
+
+
+class Unit:
+    """A keeper, and the time that passes for it."""
+
+    def __init__(self, folder: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.now = time.time()
+        self.etcd, self.store = Etcd(), memory_store.Store()
+        self.proofs: list[int] = []
+        self.refusal: errors.EtcdError | None = None
+        self.endless = False
+        self.under_way = threading.Event()  # a proof that is
+        self.children: list[Child] = []
+        monkeypatch.setattr(time, "time", lambda: self.now)
+        monkeypatch.setattr(keeper_files.Config, "root", lambda _: self.store)
+        monkeypatch.setattr(paced, "back_up", lambda *_: self.take())
+        monkeypatch.setattr(worker, "prove", self.prove)
+        config = keeper_config.told(folder=folder, interval=6 * HOUR)
+        (folder / "config").write_text(config.to_json())
+        self.folder = folder
+        self.start()
+
+    def start(self) -> None:
+        """Have a keeper that knows nothing yet."""
+        places = (self.folder / name for name in ("config", "status", "cache", "lock"))
+        self.keeper = Keeper(*places, wake=lambda: None, closed=lambda: False)
+        self.keeper._holder = self.etcd  # type: ignore[assignment]
+
+    def take(self) -> Manifest:
+        """A backup, by the keeper or by hand."""
+        told = {"proven_at": None, "etcd_version": self.etcd.version}
+        return memory_store.add(self.store, 0, self.etcd.written, **told)
+
+    def prove(self, _: object, manifest: Manifest, *given: Callable[[Child], None]) -> Proof:
+        self.proofs.append(manifest.revision)
+        if self.endless:
+            self.children.append(Child())
+            given[-1](self.children[-1])
+            self.under_way.set()
+            self.children[-1].killed.wait()
+            self.under_way.clear()
+            raise HinderedError("it was killed")
+        if self.refusal:
+            raise self.refusal
+        return Proof(manifest.revision, 1, 9, 1, matched=True, seconds=1.0, memory=0)
+
+    def go_on(self, seconds: float, every: float = 60.0) -> keeper_files.Status:
+        """Let the keeper look once a minute, or more seldom."""
+        until = self.now + seconds
+        while self.now < until:
+            self.keeper.step()
+            thread = self.keeper._proving._thread
+            while thread and thread.is_alive() and not self.under_way.wait(0.01):
+                pass
+            self.now += every
+        return self.keeper.status
+
+    @property
+    def backups(self) -> tuple[Manifest, ...]:
+        return memory_store.folder(self.store).read().manifests
+
+
+@pytest.fixture
+def unit(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Unit]:
+    """One that has taken its first backup, and proven it."""
+    made = Unit(tmp_path, monkeypatch)
+    assert made.go_on(180).proven and len(made.backups) == 1
+    yield made
+    made.keeper._proving.close()
+
+
+def test_given_an_etcd_that_was_silent_for_a_moment_when_it_answers_then_no_backup_before_its_time(
+    unit,
+):
+    for _ in range(5):
+        unit.etcd.written += 1
+        unit.etcd.silent = True
+        assert unit.go_on(1).failures == 1
+        unit.etcd.silent = False
+        assert unit.go_on(600).failures == 0
+    assert len(unit.backups) == 1
+    unit.go_on(6 * HOUR)
+    assert len(unit.backups) == 2
+
+
+@pytest.mark.parametrize("other", ["3.4.45", "3.6.16"])
+def test_given_a_backup_of_another_minor_version_when_it_is_the_newest_then_ours_is_proven(
+    unit, other: str
+):
+    """In an upgrade the key goes from one version to the other, and 3.5 refuses what 3.6 wrote."""
+    unit.etcd.written, unit.etcd.version = 101, other
+    theirs = unit.take()
+    unit.etcd.version = "3.5.35"
+    assert not unit.go_on(HOUR).proof_error
+    assert unit.proofs == [100]
+    assert unit.go_on(6 * HOUR).proven not in ("", theirs.id)
+    assert unit.proofs == [100, 101], "taken although nothing was written"
+
+
+def test_given_a_backup_that_fails_when_it_is_due_then_it_is_tried_again_and_slower(
+    unit, monkeypatch
+):
+    tries: list[float] = []
+
+    def fail(*_: object) -> None:
+        tries.append(unit.now)
+        raise errors.UnreachableError("no snapshot")
+
+    monkeypatch.setattr(paced, "back_up", fail)
+    unit.etcd.written += 1
+    assert unit.go_on(7 * HOUR).failures == len(tries)
+    assert 5 < len(tries) < 20 and tries[1] - tries[0] < 120 < tries[-1] - tries[-2]
+
+
+def test_given_a_backup_by_hand_when_nothing_is_written_after_it_then_it_is_proven_all_the_same(
+    unit,
+):
+    unit.etcd.written += 1
+    made = unit.take()
+    assert unit.go_on(HOUR).proven == made.id
+    assert unit.proofs == [100, 101]
+
+
+def test_given_a_proof_that_failed_when_another_unit_takes_the_backups_then_this_one_is_silent(
+    unit,
+):
+    unit.etcd.written += 1
+    unit.take()
+    unit.refusal = ProofError("it is no true copy")
+    assert "is not proven: it is no true copy" in unit.go_on(HOUR).trouble(unit.now)
+    unit.etcd.held = False
+    assert unit.go_on(60).trouble(unit.now) == ""
+
+
+def test_given_a_newest_backup_that_is_damaged_when_nothing_is_written_then_another_is_taken(unit):
+    unit.etcd.written += 1
+    damaged = unit.take()
+    unit.refusal = ProofError("it is no true copy")
+    assert unit.go_on(HOUR).proof_error
+    unit.refusal = None
+    status = unit.go_on(6 * HOUR)
+    assert status.proven == status.newest != damaged.id and status.trouble(unit.now) == ""
+
+
+def test_given_a_backup_too_large_to_be_proven_when_tried_again_then_it_is_seldom_fetched(unit):
+    unit.etcd.written += 1
+    unit.take()
+    unit.refusal = HinderedError("it took more than 1024 MiB of memory")
+    assert unit.go_on(5 * HOUR).hindered
+    assert 5 < len(unit.proofs) < 12
+    unit.refusal = None
+    assert unit.go_on(6 * HOUR).hindered == ""
+
+
+def write(unit: Unit, times: int) -> keeper_files.Status:
+    """Write, and let a backup become due, so many times; what is told at the end."""
+    for _ in range(times):
+        unit.etcd.written += 1
+        unit.go_on(6.5 * HOUR, every=600)
+    return unit.keeper.status
+
+
+def test_given_a_proof_that_takes_a_day_when_backups_are_due_then_they_are_taken_in_time(unit):
+    config = dataclasses.replace(unit.keeper._config, retention="last=1")
+    unit.keeper._config_file.write_text(config.to_json())
+    unit.endless = True
+    assert write(unit, 4).trouble(unit.now) == ""
+    assert [m.revision for m in unit.backups] == [104, 101, 100], "what is proven must stay"
+    assert unit.proofs == [100, 101], "one at a time"
+
+
+def test_given_a_proof_under_way_when_another_unit_takes_the_backups_then_it_is_given_up(
+    unit, caplog
+):
+    unit.endless = True
+    write(unit, 2)
+    unit.etcd.held = False
+    unit.go_on(60)
+    assert [child.killed.is_set() for child in unit.children] == [True]
+    assert "could not be proven" not in caplog.text, "nothing failed"
+    unit.endless, unit.etcd.held = False, True
+    assert unit.go_on(180).proven == unit.backups[0].id, "no failure that is waited for"
+
+
+def test_given_no_room_for_both_when_a_backup_is_due_then_the_proof_gives_way_and_is_put_off(
+    unit, monkeypatch
+):
+    """The disk is the one that etcd writes to."""
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: types.SimpleNamespace(free=1 << 20))
+    unit.endless = True
+    write(unit, 1)
+    unit.go_on(1200)
+    assert not unit.children[0].killed.is_set()
+    assert "no room for a proof beside a backup" in write(unit, 1).hindered
+    assert unit.children[0].killed.is_set() and len(unit.backups) == 3
+
+
+@pytest.mark.parametrize("archived", [0.0, 1.0])
+def test_given_a_full_disk_where_the_status_is_told_when_a_backup_is_due_then_it_is_taken(
+    unit, monkeypatch, archived
+):
+    """The archiver ends there again and again, and no manifest can be read to it."""
+
+    def refuse(*_: object) -> None:
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    def refuse_copies(*_: object) -> None:
+        raise RemoteError(error_map.Kind.FULL, "no room on this unit")
+
+    config = dataclasses.replace(unit.keeper._config, archive_interval=archived)
+    unit.keeper._config_file.write_text(config.to_json())
+    monkeypatch.setattr(processes, "start", dead_process.Dead)
+    with monkeypatch.context() as full:
+        unit.go_on(60)
+        full.setattr(keeper_files, "write", refuse)
+        full.setattr(memory_store.Store, "mirror", refuse_copies)
+        unit.etcd.written += 1
+        unit.go_on(7 * HOUR)
+        assert sum(name.endswith(".db") for name in unit.store.objects) == 2
+    unit.go_on(60)
+    assert keeper_files.Status.read(unit.keeper._status_file).newest == unit.backups[0].id
+
+
+def test_given_a_full_disk_beside_that_of_the_data_when_a_keeper_starts_then_backups_go_on(
+    unit, monkeypatch
+):
+    mirror = memory_store.Store.mirror
+
+    def refuse(store: memory_store.Store, pattern: str, local: pathlib.Path, most: int) -> None:
+        if unit.keeper._config.own_workdir not in local.parents:
+            raise RemoteError(error_map.Kind.FULL, "no room on this unit")
+        mirror(store, pattern, local, most)
+
+    def none() -> str:
+        raise FileNotFoundError(errno.ENOENT, "No usable temporary directory found")
+
+    with monkeypatch.context() as full:
+        full.setattr(memory_store.Store, "mirror", refuse)
+        full.setattr(tempfile, "gettempdir", none)
+        unit.start()
+        unit.etcd.written += 1
+        assert unit.go_on(7 * HOUR).error == ""
+    assert len(unit.backups) == 2
+
+
+def test_given_a_copy_under_way_when_the_charm_tells_something_new_then_it_is_left_alone(unit):
+    config = unit.keeper._config
+    half = config.own_workdir / "copy" / "backup.db.part"
+    half.parent.mkdir(parents=True)
+    half.touch()
+    unit.keeper._config_file.write_text(dataclasses.replace(config, leads=True).to_json())
+    unit.go_on(60)
+    assert unit.keeper._config.leads and half.exists()
+
+
+def test_given_an_action_that_was_killed_when_an_hour_is_over_then_its_files_are_gone(unit):
+    """They are as large as the database, on etcd's disk, and the next action may never come."""
+    work = pathlib.Path(unit.keeper._config.workdir)
+    with create.scratch(work) as living:
+        (living / "snapshot.db").touch()
+        killed = work / "etcd-backup-killed"
+        (killed / "proof" / "etcd" / "data").mkdir(parents=True)
+        (killed / "snapshot.db").touch()
+        unit.go_on(HOUR)
+        assert (living / "snapshot.db").exists()
+    assert not killed.exists()
+
+
+def test_given_the_backups_of_years_when_retention_is_set_then_the_next_one_does_not_wait(
+    store, keeper, tmp_path, monkeypatch
+):
+    for days in range(200):
+        memory_store.add(store, days, 1000 - days)
+    clock, delete = [0.0], memory_store.Store.delete
+
+    def slowly(there: memory_store.Store, name: str) -> bool:
+        clock[0] += 5
+        return delete(there, name)
+
+    monkeypatch.setattr(memory_store.Store, "delete", slowly)
+    monkeypatch.setattr(time, "monotonic", lambda: clock[0])
+    config = keeper_config.told(folder=tmp_path, interval=HOUR, retention="last=1")
+    left: list[int] = []
+    for _ in range(3):
+        began, keeper._config = clock[0], config
+        keeper._listing = memory_store.folder(store).read()
+        keeper._thin(config)
+        assert clock[0] - began < HOUR / 3
+        left.append(len(memory_store.ids(store)))
+    assert left == [97, 1, 1], "the rest goes after the next backup"
+
+
+def test_given_a_remote_with_the_backups_of_years_when_first_read_then_the_keeper_is_not_silent(
+    tmp_path, monkeypatch
+):
+    """That takes minutes where it is far away, and the charm asks what the keeper says."""
+    unit, told = Unit(tmp_path, monkeypatch), list[str]()
+    mirror = memory_store.Store.mirror
+
+    def read(*given: object) -> None:
+        told.append(keeper_files.Status.read(tmp_path / "status").role)
+        mirror(*given)  # type: ignore[arg-type]
+
+    unit.take()
+    monkeypatch.setattr(memory_store.Store, "mirror", read)
+    unit.go_on(60)
+    assert told
+    assert "off" not in told
+
+
+def test_given_a_remote_that_is_slow_when_it_is_read_or_thinned_out_then_the_key_is_held(
+    unit, monkeypatch
+):
+    """Else another unit takes over, which begins with the same, and so on."""
+    held: list[bool] = []
+    read = memory_store.Store.list
+
+    def listed(*given: str) -> object:
+        held.append(unit.etcd.holds)
+        return read(*given)  # type: ignore[arg-type]
+
+    monkeypatch.setattr(memory_store.Store, "list", listed)
+    monkeypatch.setattr(processes, "start", dead_process.Dead)
+    config = dataclasses.replace(unit.keeper._config, archive_interval=1.0)
+    unit.keeper._config_file.write_text(config.to_json())
+    unit.go_on(2 * HOUR)
+    assert held and all(held)
+
+
+def test_given_backups_to_remove_when_nothing_is_written_then_they_go_all_the_same(
+    unit, monkeypatch
+):
+    """Retention may have been set just now, or have left off where there were many."""
+    for days in range(1, 6):
+        memory_store.add(unit.store, days, 100 - days)
+    config = dataclasses.replace(unit.keeper._config, retention="last=1")
+    unit.keeper._config_file.write_text(config.to_json())
+    unit.go_on(7 * HOUR)
+    assert len(unit.backups) == 1
+
+
+def test_given_an_archive_that_falls_behind_when_looked_at_then_the_charm_wakes_once_for_each_end(
+    tmp_path, monkeypatch
+):
+    """Else `juju status` tells of it at the next tick, and of its end as late."""
+    unit, woken = Unit(tmp_path, monkeypatch), []
+    unit.keeper._wake = lambda: woken.append(unit.now)
+    assert unit.keeper._read_config()
+    for behind in (False, True, True, False, False):
+        since = unit.now - 900 if behind else 0.0
+        told = archiver_status.Status(at=unit.now, interval=10.0, waiting_since=since)
+        (tmp_path / archiver_status.FILE.name).write_text(told.to_json())
+        unit.keeper._say(unit.now)
+    assert len(woken) == 2
+
+
+def test_given_a_backup_when_it_is_stored_then_the_status_tells_of_it_at_once(unit):
+    unit.etcd.written += 1
+    while len(unit.backups) < 2:
+        unit.go_on(1, every=600)
+    assert keeper_files.Status.read(unit.keeper._status_file).newest == unit.backups[0].id

@@ -1,0 +1,65 @@
+"""The archive thinned out beside an operator who deletes backups."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+import pytest
+
+from backup import archiver_status
+from backup.pitr import archive
+from backup.pitr.recovery_points import Moments
+from keeper import metrics
+from support import keeper_config, memory_store
+
+if TYPE_CHECKING:
+    import pathlib
+
+    from keeper.backups.scheduler import Keeper
+
+DAY = memory_store.DAY
+
+
+def record(store: memory_store.Store, first: int, last: int, days: float) -> None:
+    """Archive changes that are so many days old."""
+    at = time.time() - days * DAY
+    made = archive.Segment(7, first, last, at, at + 1, "0" * 32)
+    store.child("here/archive").put_bytes(made.name, b"changes")
+
+
+def test_given_a_backup_that_was_deleted_since_when_thinned_then_the_way_around_it_stays(
+    store: memory_store.Store, keeper: Keeper, tmp_path: pathlib.Path
+):
+    """It could be deleted because the archive leads on from the one before."""
+    _, deleted, _ = (memory_store.add(store, *each) for each in ((5, 10), (3, 20), (0, 40)))
+    record(store, 11, 20, 4)
+    record(store, 21, 40, 0.5)
+    config = keeper_config.told(workdir=str(tmp_path / "backup"), archive_retention=DAY)
+    keeper._config, keeper._listing = config, memory_store.folder(store).read()
+    memory_store.folder(store).delete(deleted)
+    keeper._thin(config)
+    recorded = archive.Archive(store, "here").read()  # type: ignore[arg-type]
+    found = Moments(memory_store.folder(store).read(), recorded)
+    assert len(found.way(30).segments) == 2
+
+
+@pytest.mark.parametrize(("second", "days"), [(21, 4), (26, 2)], ids=["whole", "gap"])
+def test_given_an_archive_when_looked_through_then_its_window_is_told(
+    store: memory_store.Store, keeper: Keeper, tmp_path: pathlib.Path, second, days
+):
+    for each in ((4, 10), (2, 25)):
+        memory_store.add(store, *each)
+    record(store, 11, 20, 4)
+    record(store, second, 40, 2)
+    config = keeper_config.told(
+        workdir=str(tmp_path / "backup"), remote="remote", interval=60.0, archive_interval=1.0
+    )
+    keeper._config, keeper._listing = config, memory_store.folder(store).read()
+    keeper._thin(config)
+    now = time.time()
+    assert round((now - keeper.status.window_since) / DAY) == days
+    archived = archiver_status.Status(at=now)
+    assert "back without a gap" in archived.words(now, keeper.status.window_since)
+    told = metrics.render(config, keeper.status, None, now, archived=archived)
+    assert "\netcd_archive_window_seconds " in told

@@ -1,0 +1,49 @@
+"""Retention beside a restore: what its units still fetch must not go."""
+
+from __future__ import annotations
+
+import os
+import pathlib
+import time
+
+import pytest
+
+from etcd.datadir.root import Root
+from etcd.datadir.stamp import Stamp
+from keeper.backups.scheduler import Keeper
+from support import keeper_config, memory_store
+
+
+@pytest.fixture
+def root(tmp_path: pathlib.Path) -> Root:
+    made = Root(tmp_path / "etcd", owner=None)
+    made.ensure()
+    return made
+
+
+def thin(root: Root, store: memory_store.Store, keeper: Keeper) -> list[int]:
+    """Keep the newest backup as the keeper of a unit does; the revisions that are left."""
+    config = keeper_config.told(workdir=str(root.path / "backup"), retention="last=1")
+    keeper._config, keeper._listing = config, memory_store.folder(store).read()
+    keeper._thin(config)
+    return [manifest.revision for manifest in memory_store.folder(store).read().manifests]
+
+
+@pytest.mark.parametrize("ready", [False, True])
+def test_given_units_that_fetch_a_backup_when_thinned_then_it_stays_until_they_have_it(
+    root, store, keeper, ready
+):
+    memory_store.add(store, 1, 10)
+    memory_store.add(store, 0, 20)
+    if ready:  # here, and other units are slower
+        token = "a" * 32
+        (root.preparing(Stamp(token, 2, None, "etcd-0")) / "etcd").mkdir()
+        root.prepare_done(token)
+        held = root.prepared_dir / token
+    else:
+        held = root.path / "fetched"
+        held.mkdir()
+    assert thin(root, store, keeper) == [20, 10]
+    long_ago = time.time() - 7 * 3600
+    os.utime(held, (long_ago, long_ago))  # left by a hook that was killed
+    assert thin(root, store, keeper) == [20]

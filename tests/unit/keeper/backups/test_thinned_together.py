@@ -1,0 +1,97 @@
+"""Backups that retention removes together: none that is pinned or locked, and none by half."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+import pytest
+
+from backup.catalog import pins
+from backup.catalog.signing import Keys
+from backup.remote import error_map
+from backup.remote.error_map import RemoteError
+from keeper.backups import retention
+from support import memory_store
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+KEYS = Keys().renewed(time.time())
+PIN = pins.Pin("before the upgrade", "etcd/0", 1.0)
+
+
+def stored(store: memory_store.Store, count: int, keys: Keys | None = KEYS) -> list[str]:
+    """The ids of so many backups, the oldest first."""
+    return [memory_store.add(store, count - n, 10 + n, keys).id for n in range(count)]
+
+
+def remove(store: memory_store.Store, doomed: list[str]) -> set[str]:
+    catalog = memory_store.folder(store, KEYS)
+    removed, stays = retention.remove(catalog, catalog.read(), doomed)
+    assert not stays
+    return removed
+
+
+def whole(store: memory_store.Store) -> list[str]:
+    """The ids of the backups there, the oldest first, where nothing else is."""
+    listing = memory_store.folder(store).read()
+    assert listing.problems == ()
+    return [manifest.id for manifest in listing.manifests[::-1]]
+
+
+@pytest.mark.parametrize("count", [0, 1, 2, 3, 4, 52, 53, 54, 120])
+def test_given_so_many_when_removed_then_those_are_gone_and_no_other(store, count):
+    there = stored(store, count + 2)
+    assert remove(store, there[1:-1]) == set(there[1:-1])
+    assert whole(store) == [there[0], there[-1]]
+
+
+def test_given_one_that_is_pinned_when_the_others_go_then_it_is_not_touched(store):
+    there = stored(store, 10)
+    memory_store.folder(store).pin(there[5], PIN)
+    store.locked.append(there[5])  # a try shows
+    assert remove(store, there) == set(there) - {there[5]}
+    assert whole(store) == [there[5]]
+    assert store.refused == []
+
+
+@pytest.mark.parametrize("keys", [KEYS, None], ids=["ours", "anybody's"])
+@pytest.mark.parametrize("breaks", [False, True], ids=["to its end", "broken off"])
+def test_given_a_pin_while_manifests_go_when_files_follow_then_that_backup_is_as_it_was(
+    store, monkeypatch, keys, breaks
+):
+    there = stored(store, 10, keys)
+    delete_all = memory_store.Store.delete_all
+
+    def pinned_first(folder: memory_store.Store, names: Sequence[str]) -> None:
+        memory_store.folder(store).pin(there[5], PIN)
+        delete_all(folder, names)
+        if breaks and f"{there[5]}.json" in names:
+            raise RemoteError(error_map.Kind.LOST, "store broke off")
+
+    monkeypatch.setattr(memory_store.Store, "delete_all", pinned_first)
+    if breaks:
+        with pytest.raises(RemoteError, match="broke off"):
+            remove(store, there)
+    else:
+        assert remove(store, there) == set(there) - {there[5]}
+    assert whole(store) == [there[5]]
+    assert bool(memory_store.folder(store, KEYS).read().authentic) is (keys is KEYS)
+
+
+def test_given_a_manifest_that_is_locked_when_the_others_go_then_it_keeps_its_file(store):
+    there = stored(store, 10)
+    store.locked.append(f"{there[5]}.json")
+    assert remove(store, there) == set(there) - {there[5]}
+    assert whole(store) == [there[5]]
+
+
+def test_given_a_lock_that_frees_one_in_a_round_when_thinned_then_few_others_are_tried(
+    store, monkeypatch
+):
+    there = stored(store, 60)
+    store.locked.extend(there[1:])
+    monkeypatch.delattr(memory_store.Store, "delete_all")
+    assert remove(store, there) == {there[0]}
+    assert len(store.refused) == 3

@@ -1,0 +1,110 @@
+"""What a proof says where there is little to prove, and what time it has where there is much."""
+
+from __future__ import annotations
+
+import dataclasses
+import hashlib
+import time
+
+import pytest
+
+from backup import schedule, worker
+from backup.pitr import archive
+from backup.remote.error_map import RemoteError
+from backup.verify import HinderedError, Proof, ProofError
+from etcd.offline import snapshot
+from keeper.backups import verifier
+from support import keeper_config, memory_store
+
+
+def test_given_a_cluster_that_is_idle_for_longer_than_the_archive_reaches_when_proven_then_it_is(
+    store, tmp_path
+):
+    """Else EtcdArchiveNotProven fires for as long as nobody writes."""
+    memory_store.add(store, 12, 10)
+    before = memory_store.add(store, 1, 30, archive_proven_at=1.0, hash=5)
+    newest = memory_store.add(store, 0, 30, hash=5)
+    folder = memory_store.folder(store)
+    config = keeper_config.told(folder=tmp_path, archive_interval=10.0)
+    found = verifier.prove_archive(config, store, folder, folder.read(), newest)
+    assert found.archive_proven_at and before.archive_proven_at
+    assert folder.read().archive_proven == found
+
+
+def test_given_changes_that_nobody_archived_when_proven_then_the_archive_is_not(store, tmp_path):
+    memory_store.add(store, 12, 10, archive_proven_at=1.0, hash=5)
+    newest = memory_store.add(store, 0, 30, hash=6)
+    folder = memory_store.folder(store)
+    config = keeper_config.told(folder=tmp_path, archive_interval=10.0)
+    found = verifier.prove_archive(config, store, folder, folder.read(), newest)
+    assert found.archive_proven_at is None
+
+
+def test_given_a_large_backup_when_proven_by_a_slow_disk_then_it_has_the_time(
+    store, tmp_path, monkeypatch: pytest.MonkeyPatch
+):
+    """Else none of some size is ever proven, and `recover-total-loss` has nothing to restore."""
+    manifest = memory_store.add(store, 0, 30, proven_at=None, size=8 * 10**9)
+    given = []
+    found = dataclasses.asdict(Proof(30, 1, 5, 1, matched=True, seconds=1.0, memory=0))
+    monkeypatch.setattr(worker, "_child", lambda *args, **_: given.append(args) or found)
+    config = keeper_config.told(folder=tmp_path)
+    verifier.prove(config, memory_store.folder(store), manifest)
+    ((request, _, seconds),) = given
+    least = 6 * manifest.size / snapshot.SLOW_DISK
+    assert request["limits"]["seconds"] > least
+    assert seconds > least + manifest.size / 100_000, "a slow way takes a day, and nobody waits"
+
+
+def test_given_an_archive_behind_a_large_backup_when_proven_then_there_is_time_to_fetch_that(
+    store, tmp_path, monkeypatch: pytest.MonkeyPatch
+):
+    now, size = time.time(), 8 * 10**9
+    memory_store.add(store, 1, 10, hash=5, size=size)
+    newest = memory_store.add(store, 0, 30, hash=6, size=size)
+    segment = archive.Segment(7, 11, 30, now - 86400, now, "0" * 32)
+    store.child("here/archive").put_bytes(segment.name, b"changes")
+    given = []
+    monkeypatch.setattr(worker, "_child", lambda *args, **_: given.append(args[2]) or {})
+    config = keeper_config.told(folder=tmp_path, archive_interval=10.0, interval=86400.0)
+    folder = memory_store.folder(store)
+    assert verifier.prove_archive(config, store, folder, folder.read(), newest).archive_proven_at
+    assert given[0] > 2 * size / schedule.pace(size, config.interval).moved
+
+
+def test_given_a_backup_that_is_deleted_when_the_archive_was_proven_up_to_it_then_none_is_left(
+    store, tmp_path, monkeypatch
+):
+    """Its manifest would stay without a file for ever: told as a problem, and never removed."""
+    memory_store.add(store, 1, 10, hash=5)
+    newest = memory_store.add(store, 0, 30, hash=6)
+    folder = memory_store.folder(store)
+    digest = hashlib.sha256(b"changes").hexdigest()[:32]
+    segment = archive.Segment(7, 11, 30, 1.0, 2.0, digest)
+    store.child("here/archive").put_bytes(segment.name, b"changes")
+    listing = folder.read()
+    monkeypatch.setattr(worker, "prove_archive", lambda *_: folder.delete(newest))
+    config = keeper_config.told(folder=tmp_path, archive_interval=10.0)
+    with pytest.raises(RemoteError, match="was removed while it was proven"):
+        verifier.prove_archive(config, store, folder, listing, newest)
+    assert folder.read().problems == ()
+
+
+def test_given_changes_that_are_too_old_before_their_proof_ends_when_proven_then_none_is_blamed(
+    store, tmp_path, monkeypatch
+):
+    """A large backup is fetched for hours, and `archive-retention` goes on meanwhile."""
+    memory_store.add(store, 1, 10, hash=5)
+    newest = memory_store.add(store, 0, 30, hash=6)
+    segment = archive.Segment(7, 11, 30, 1.0, 2.0, "0" * 32)
+    store.child("here/archive").put_bytes(segment.name, b"changes")
+
+    def prove(*_: object) -> None:
+        archive.Archive(store, "here").delete([segment])  # type: ignore[arg-type]
+        raise ProofError("the archive is not what it was")
+
+    monkeypatch.setattr(worker, "prove_archive", prove)
+    config = keeper_config.told(folder=tmp_path, archive_interval=10.0)
+    folder = memory_store.folder(store)
+    with pytest.raises(HinderedError, match="removed by archive-retention"):
+        verifier.prove_archive(config, store, folder, folder.read(), newest)
