@@ -12,7 +12,7 @@ import re
 import sys
 from typing import TYPE_CHECKING
 
-import floors
+import layers
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -53,7 +53,7 @@ def unused(sources: pathlib.Path) -> dict[str, str]:
     """Where it is defined, `file:line`, to the name of what nothing names."""
     defined: list[tuple[str, str, str]] = []
     named: dict[str, set[str]] = {}  # by the module that may be meant
-    graph = floors.read(sources)
+    graph = layers.read_imports(sources)
     for module in graph:
         path = sources.joinpath(*module.split("."))
         path = path / "__init__.py" if path.is_dir() else path.with_suffix(".py")

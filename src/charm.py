@@ -4,16 +4,19 @@
 from __future__ import annotations
 
 import contextlib
+import gc
 import os
 import pathlib
 import sys
 
-import startup
-
 if __name__ == "__main__":
-    if startup.unused(os.environ):
+    # The charm ignores these hooks: `cluster-relation-changed` follows with the same information.
+    if os.environ.get("JUJU_DISPATCH_PATH") in (
+        "hooks/cluster-relation-joined",
+        "hooks/leader-settings-changed",
+    ):
         sys.exit()
-    startup.begin()
+    os.nice(5)  # A hook can wait for the CPU; etcd's heartbeats cannot.
 
 import ops
 
@@ -250,7 +253,7 @@ class EtcdCharm(ops.CharmBase):
 
 
 if __name__ == "__main__":
-    startup.ready()
+    gc.freeze()  # The imported modules stay alive, so the collector need not scan them.
     # Nothing is kept between hooks: with a full disk, a database there would fail every one.
     name = f"{os.environ['JUJU_UNIT_NAME'].replace('/', '-')}.db"
     files.keep_in_memory(pathlib.Path(".unit-state.db"), name)

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import dataclasses
 import pathlib
 
-import frozen
 from backup.catalog import listing
 from machine import codec
 
@@ -13,7 +13,7 @@ _SILENT = 60.0  # seconds after which what was told says nothing of now
 _LATE = 300.0  # seconds of changes that are not stored, after which that is a fault
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Status:
     """How far the archive is; times in seconds since the epoch, 0 for never.
 

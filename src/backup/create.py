@@ -13,7 +13,6 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
-import frozen
 from backup import source, verify, worker
 from backup.catalog import compression
 from backup.catalog import manifest as backup_manifest
@@ -39,7 +38,7 @@ _EVERY = 5.0  # seconds between two words on progress
 _PREFIX = "etcd-backup-"
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class About:
     """Who takes a backup, and of what.
 
@@ -245,7 +244,7 @@ def _held(folder: pathlib.Path, *, wait: bool = False) -> Generator[bool]:
         os.close(descriptor)
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class _Facts:
     revision: int
     storage_version: str

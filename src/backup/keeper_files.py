@@ -7,7 +7,6 @@ import dataclasses
 import pathlib
 from typing import TYPE_CHECKING
 
-import frozen
 from backup import schedule
 from backup.catalog import listing
 from backup.catalog.repository import Catalog
@@ -60,7 +59,7 @@ def told_reason() -> dict[str, str]:
     return {"reason": told} if told else {}
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Config:
     """What the charm tells the keeper; no secrets.
 
@@ -246,7 +245,7 @@ class Config:
         return not self.remote or self.interval <= 0
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Status:
     """What the keeper tells the charm; times in seconds since the epoch, 0 for never.
 

@@ -5,12 +5,12 @@ All times are Unix times, and all durations are in seconds.
 
 from __future__ import annotations
 
+import dataclasses
 import datetime
 import hashlib
 import re
 from typing import TYPE_CHECKING
 
-import frozen
 from values import cron as values_cron
 from values import durations
 from values.invalid import InvalidValueError, quote
@@ -43,7 +43,7 @@ class ScheduleError(InvalidValueError):
     """`backup-retention` cannot be parsed."""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Schedule:
     """When backups are taken.
 
@@ -75,7 +75,7 @@ class Schedule:
         return cls(seconds)
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Pace:
     """The rate limits of a scheduled backup, in bytes per second.
 
@@ -168,7 +168,7 @@ def prove_now(every_nth: int, since: int, any_proven: bool) -> bool:
     return every_nth > 0 and (not any_proven or since >= every_nth)
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Point:
     """The facts about a backup that retention needs.
 
@@ -183,7 +183,7 @@ class Point:
     proven: bool = False
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Retention:
     """Which backups are kept. If every field is zero, all backups are kept.
 

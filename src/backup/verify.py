@@ -13,7 +13,6 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
-import frozen
 from backup.catalog.manifest import Manifest
 from etcd.client import responses
 from etcd.client.api import Client
@@ -35,7 +34,7 @@ _HASH = 60.0  # seconds for the hash of a store, and what its size takes besides
 _PASSES = 8  # how often a snapshot is read or written until it is restored, opened and hashed
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Limits:
     """What a proof may take of the machine.
 
@@ -54,7 +53,7 @@ class Limits:
         return cls(memory, cls.seconds + _PASSES * size / snapshot.SLOW_DISK)
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Proof:
     """What the restored backup was found to hold.
 

@@ -20,7 +20,6 @@ import time
 from typing import TYPE_CHECKING, Any
 
 import errors
-import frozen
 from backup import keeper_files, schedule, verify
 from backup.catalog.manifest import Manifest
 from backup.remote import error_map
@@ -49,7 +48,7 @@ _NICE = 9  # of a proof, beyond the keeper's own: nobody waits for it
 _STRIDE = 64 * 1024  # bytes of a snapshot between two rests
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Cluster:
     """How a child reaches etcd.
 

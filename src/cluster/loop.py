@@ -9,7 +9,6 @@ from __future__ import annotations
 import dataclasses
 from typing import TYPE_CHECKING, Any
 
-import frozen
 from cluster import plan as planner
 from cluster.model import generation, steps
 from cluster.model.view import View
@@ -31,12 +30,12 @@ RECORD = 60.0
 """Seconds for which a hook acts on the record that it has read: it never gets a newer one."""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Look:
     """Everything is to be looked at; sent a `views.View`."""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Planned:
     """What is planned now; sent nothing.
 
@@ -49,26 +48,26 @@ class Planned:
     now: float
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Time:
     """How late it is; sent seconds of a clock that nobody sets."""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Say:
     """The sentence is to be shown at once: this hook takes long; sent nothing."""
 
     message: str
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Do:
     """A step is to be done; sent "", or one sentence that says why it could not be."""
 
     step: steps.Step
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Again:
     """Another hook is to come; sent nothing.
 
@@ -87,7 +86,7 @@ _LOOK, _TIME = Look(), Time()
 Request = Look | Planned | Time | Say | Do | Again
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Ended:
     """What a hook came to.
 

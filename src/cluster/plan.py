@@ -6,9 +6,9 @@ first one that speaks, and whose steps pass the guard on quorum, is the plan.
 
 from __future__ import annotations
 
+import dataclasses
 from typing import TYPE_CHECKING
 
-import frozen
 from cluster.analysis import queries
 from cluster.ca import rotation
 from cluster.model import generation, steps
@@ -56,7 +56,7 @@ _SLOW = (
 )
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Plan:
     """What to do now, in order, and what to say meanwhile.
 

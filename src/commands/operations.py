@@ -15,7 +15,6 @@ import shlex
 import time
 from typing import TYPE_CHECKING, Any
 
-import frozen
 from backup import archiver_status, create, keeper_files
 from backup.admin import diff, operations, restore_target
 from backup.admin.diff import Told
@@ -43,7 +42,7 @@ if TYPE_CHECKING:
 _LONG_JSON = 100_000  # characters; Juju accepts about 128 KiB in one result
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Answer:
     """What a verb answers.
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import datetime
 import logging
 from typing import TYPE_CHECKING, Any
 
 import errors
-import frozen
 from cluster.model.generation import Detail, Generation
 from commands import action_base
 from commands.action_base import Port, RefusedError
@@ -49,7 +49,7 @@ _NO_HASH = (
 _NO_KEYS = "the snapshot holds no keys. Keys written with the etcd 2 API are never in a snapshot"
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Source:
     """What will be restored.
 

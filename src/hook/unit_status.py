@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 
 import errors
-import frozen
 from backup import keeper_files
 from cluster.plan import Plan
 from hook.backups.manager import Problem
@@ -24,7 +24,7 @@ FAULTS: dict[type[Exception], str] = {
 """What ends a hook with its own sentence, and the reason for it; the kinds of an error first."""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Shown:
     """A status.
 

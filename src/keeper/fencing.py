@@ -10,6 +10,7 @@ systemd from starting it again.
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import datetime
 import json
 import logging
@@ -18,7 +19,6 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
-import frozen
 from backup import keeper_files
 from etcd.client import connected
 from etcd.datadir.root import Root
@@ -43,7 +43,7 @@ GONE = 3.0  # seconds after which a unit that is still gone is gone
 _ANSWER = 2.0  # seconds that this unit's etcd has for an answer
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Known:
     """What the charm tells about the members of this cluster and of those before it.
 

@@ -20,7 +20,6 @@ import urllib.parse
 from typing import TYPE_CHECKING, Any, cast
 
 import errors
-import frozen
 from backup import archiver_status, keeper_files, schedule
 from cluster.model import versions
 from cluster.model.view import Fault
@@ -49,7 +48,7 @@ _SENTENCE = 200  # characters of an error that become a label
 _VERSION = re.compile(r'^etcd_server_version\{server_version="([^"]+)"\} 1$', re.MULTILINE)
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Seen:
     """What this unit's etcd says when it is asked.
 
@@ -125,7 +124,7 @@ def render(
     return "".join(map(_family, families)) + (seen.text if seen else "")
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class _Gauge:
     name: str
     help: str

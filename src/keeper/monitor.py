@@ -7,12 +7,12 @@ own list of peers keeps it.
 
 from __future__ import annotations
 
+import dataclasses
 import logging
 import time
 from typing import TYPE_CHECKING
 
 import errors
-import frozen
 from backup import keeper_files
 from cluster.model.view import Member
 from etcd.client.api import Client
@@ -35,7 +35,7 @@ _AGAIN = 40.0  # seconds after which Juju's leader looks again while a member is
 _PATIENCE = 3600.0  # seconds for which it does so
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Sight:
     """Which members answer this unit.
 

@@ -18,7 +18,6 @@ import types
 import typing
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
-import frozen
 from machine import untrusted
 from machine.untrusted import OutsideError
 
@@ -36,7 +35,7 @@ _HEXADECIMAL = re.compile(r"[0-9a-f]{1,16}")
 _DECIMAL = re.compile(r"[0-9]{1,20}")
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Form:
     """What is asked of a value beyond its type.
 
@@ -72,7 +71,7 @@ class Form:
 _ANY = Form()
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class _Field:
     """One field of a record: its name, its key in JSON, its default, and both ways."""
 

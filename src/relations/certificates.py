@@ -18,7 +18,6 @@ import json
 import math
 from typing import TYPE_CHECKING, Any, cast
 
-import frozen
 from machine import untrusted
 from machine.untrusted import OutsideError
 from tls import certificate, csr
@@ -46,7 +45,7 @@ class State(enum.Enum):
     WRONG = "wrong"
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Answer:
     """What the authority has answered.
 

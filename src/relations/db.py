@@ -15,7 +15,6 @@ import dataclasses
 import re
 from typing import TYPE_CHECKING
 
-import frozen
 from relations.peer import network
 
 if TYPE_CHECKING:
@@ -27,7 +26,7 @@ if TYPE_CHECKING:
 _OTHER_MODEL = re.compile(r"remote-[0-9a-f]{32}")  # so Juju names who consumes an offer
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Credentials:
     """What a consumer needs: PEM texts, where to connect, and etcd's version.
 

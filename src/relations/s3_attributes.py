@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import dataclasses
 import re
 
-import frozen
 from backup.remote import settings as remote_settings
 from machine import untrusted
 from machine.untrusted import OutsideError
@@ -27,7 +27,7 @@ _UPLOAD_HEADER = re.compile(
 )
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Attributes:
     """The headers, sorted by how they are applied. "" means that a header is not given.
 

@@ -22,7 +22,6 @@ import re
 import secrets
 from typing import TYPE_CHECKING, Any, cast
 
-import frozen
 from cluster.model import rotation_record
 from cluster.model.rotation_record import Rotation, Stage
 from machine import codec, untrusted
@@ -65,7 +64,7 @@ class Usage(enum.Enum):
     BOTH = "both"  # etcd's peers are both; its gateway dials its own server as a client
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Pair:
     """A PEM certificate and its unencrypted PEM private key."""
 
@@ -73,7 +72,7 @@ class Pair:
     key: bytes = dataclasses.field(repr=False)
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Authority:
     """A certificate authority that can sign.
 
@@ -282,7 +281,7 @@ class Authority:
         return Pair(_pem(builder.sign(signer, hashes.SHA256())), key_pem(key))
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Authorities:
     """The application's two trust domains."""
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import base64
 import binascii
 import contextlib
+import dataclasses
 import hashlib
 import ipaddress
 import re
@@ -15,7 +16,6 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
-import frozen
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable
@@ -36,7 +36,7 @@ class CertificateError(errors.Error):
     """A certificate, key or authority cannot be used; the text is one sentence."""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Facts:
     """What a certificate and the authorities published with it say.
 

@@ -7,10 +7,10 @@ whoever believes the root verifies it then, also when the intermediate is a new 
 
 from __future__ import annotations
 
+import dataclasses
 import functools
 from typing import TYPE_CHECKING
 
-import frozen
 from tls import certificate
 
 if TYPE_CHECKING:
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 _LONGEST = 8  # authorities above one certificate
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Chain:
     """One certificate with the authorities above it.
 

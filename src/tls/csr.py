@@ -7,7 +7,6 @@ import json
 import os
 from typing import TYPE_CHECKING, Any
 
-import frozen
 from tls import ca, certificate, store
 from tls.ca import KeyType
 
@@ -23,7 +22,7 @@ etcd signs with this key in every client handshake, and larger keys are several 
 """
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Request:
     """A PEM signing request and its PEM private key."""
 
@@ -31,7 +30,7 @@ class Request:
     key: bytes = dataclasses.field(repr=False)
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class _Stored:
     """The contents of the request file.
 

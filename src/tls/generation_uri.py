@@ -12,14 +12,13 @@ verified proves nothing, and is ignored.
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import re
 import socket
 import ssl
 import urllib.parse
 from concurrent import futures
 from typing import TYPE_CHECKING, Any, cast
-
-import frozen
 
 if TYPE_CHECKING:
     import pathlib
@@ -32,7 +31,7 @@ _MOST = 32  # peers asked at the same time
 _REQUEST = b"GET /version HTTP/1.1\r\nHost: peer\r\nConnection: close\r\n\r\n"
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Served:
     """A generation, as a certificate names it.
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import dataclasses
 import time
 from typing import TYPE_CHECKING, Any
 
-import frozen
 from tls import certificate, renewal, store
 
 if TYPE_CHECKING:
@@ -25,7 +25,7 @@ _NEEDED_BY = {
 }
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Details:
     """What one certificate or authority says of itself.
 
@@ -95,7 +95,7 @@ def _usages(cert: x509.Certificate) -> tuple[str, ...]:
     return tuple(usages)
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Entry:
     """One certificate, or one authority that certificates are verified by.
 

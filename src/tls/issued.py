@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+import dataclasses
 import json
 import re
 from typing import TYPE_CHECKING, Any
 
-import frozen
 from machine import untrusted
 from machine.untrusted import OutsideError
 
@@ -22,7 +22,7 @@ _MOST = 500  # that the application remembers
 _LARGEST = 512 * _MOST  # characters of a text: JSON has six for a letter that is not ASCII
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Handed:
     """One certificate.
 

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
+import dataclasses
 from typing import TYPE_CHECKING
-
-import frozen
 
 if TYPE_CHECKING:
     import pathlib
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class TLSFiles:
     """Paths of PEM files: the CA bundle to trust, and a certificate with its key."""
 

@@ -13,7 +13,6 @@ import time
 from typing import TYPE_CHECKING, Any
 
 import errors
-import frozen
 from backup import create, schedule, secondary, verify, worker
 from backup.catalog import listing as backup_listing
 from backup.catalog import manifest, pins, repository
@@ -44,7 +43,7 @@ class BackupError(errors.Error):
     """Nothing was done; the text is one sentence."""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Operations:
     """One cluster's backups, as one unit works on them.
 

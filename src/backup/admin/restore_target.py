@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import time
 from typing import TYPE_CHECKING
 
 import errors
-import frozen
 from backup import create
 from backup.admin import operations
 from backup.catalog import manifest
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Generator
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Chosen:
     """A moment that can be restored.
 

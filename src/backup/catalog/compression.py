@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import errno
 import hashlib
 import os
@@ -9,7 +10,6 @@ import subprocess
 import zlib
 from typing import TYPE_CHECKING
 
-import frozen
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from machine import files, processes
@@ -29,7 +29,7 @@ _PACK = {"zstd": ("-q", "-1", "-T1", "-c"), "gzip": ("-1", "-n", "-c")}
 _UNPACK = {"zstd": ("-q", "-d", "-c"), "gzip": ("-d", "-c")}
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Digest:
     """A file's size in bytes and its sha256."""
 

@@ -8,7 +8,6 @@ import os
 import re
 from typing import TYPE_CHECKING
 
-import frozen
 from backup import schedule
 from backup.catalog import manifest as backup_manifest
 from backup.catalog import owner as catalog_owner
@@ -32,7 +31,7 @@ _CLAIM = re.compile(
 )  # as it is written
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Listing:
     """What a folder holds.
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+import dataclasses
 import datetime
 import json
 import re
 import secrets
 
-import frozen
 from backup import schedule
 from backup.catalog.signing import Keys
 from cluster.analysis import revision_bump
@@ -25,7 +25,7 @@ LONGEST = 100 * 86400.0  # seconds that taking a backup may last
 FILE = re.compile(rf"({ID.pattern})(\.db|\.db\.zst|\.db\.gz|\.json|\.[0-9a-z.]{{1,60}}\.partial)")
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Manifest:
     """What is known of a backup; the JSON beside it.
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import dataclasses
 import json
 
-import frozen
 from machine import codec, untrusted
 
 FILE = "owner.json"
@@ -12,7 +12,7 @@ FORMAT = 1
 _LARGEST = 64 * 1024  # bytes
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Owner:
     """Who writes in a folder; the JSON beside its backups.
 

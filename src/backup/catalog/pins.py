@@ -6,10 +6,10 @@ takes it all the same, and the manifest keeps its code.
 
 from __future__ import annotations
 
+import dataclasses
 import json
 from typing import TYPE_CHECKING
 
-import frozen
 from backup.catalog import manifest
 from backup.remote import lsjson
 from machine import codec, untrusted
@@ -23,7 +23,7 @@ FORMAT = 1
 LONGEST = 200  # characters of a label
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Pin:
     """Who pinned a backup, and why; the JSON beside it.
 

@@ -14,7 +14,6 @@ import re
 import secrets
 from typing import TYPE_CHECKING, Any
 
-import frozen
 from machine import codec, untrusted
 
 if TYPE_CHECKING:
@@ -29,7 +28,7 @@ _SHORT = 32  # hexadecimal digits: 128 bits of the code
 _CODE, _KEY = "hmac_sha256", "hmac_key"
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Key:
     """One key.
 
@@ -44,7 +43,7 @@ class Key:
     made_at: float
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Keys:
     """The application's keys, newest first; none before the leader has made one."""
 

@@ -5,12 +5,13 @@ Two applications that are told one `cluster-name` would delete each other's back
 
 from __future__ import annotations
 
-import frozen
+import dataclasses
+
 from backup.catalog import owner as catalog_owner
 from backup.catalog.listing import Listing
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Claimant:
     """Who wants to write in a folder.
 

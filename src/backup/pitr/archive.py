@@ -14,7 +14,6 @@ import logging
 import re
 from typing import TYPE_CHECKING
 
-import frozen
 from backup.catalog import compression, listing
 from backup.catalog.signing import Keys
 from backup.remote import error_map, lsjson, rclone
@@ -43,7 +42,7 @@ _NAME = re.compile(
 _PART = re.compile(r"[0-9a-f]{1,16}/[0-9a-z.-]{1,255}\.partial")  # rclone shortens long names
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Segment:
     """A stretch of recorded changes, as its name tells.
 

@@ -11,9 +11,9 @@ reading before it and the first reading after it. If these two differ, the state
 
 from __future__ import annotations
 
+import dataclasses
 from typing import TYPE_CHECKING
 
-import frozen
 from backup.catalog.manifest import Manifest
 from backup.pitr import archive
 from etcd.changelog import auth, segment
@@ -27,7 +27,7 @@ AUTHENTICATION = "authentication"
 """The word in the `carries` field of a manifest or a generation record."""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Target:
     """The auth state that a restore should produce.
 

@@ -7,7 +7,6 @@ import dataclasses
 import itertools
 from typing import TYPE_CHECKING
 
-import frozen
 from backup.catalog import manifest
 from backup.pitr import archive
 from backup.pitr.recovery_points import MomentError, Moments
@@ -23,7 +22,7 @@ if TYPE_CHECKING:
 _AT_ONCE = 50  # segments downloaded at a time
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Found:
     """A recovery point: the newest revision at a given time, or a revision given by number.
 
@@ -38,7 +37,7 @@ class Found:
     error: float = 0.0
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Change:
     """A change to one key.
 

@@ -16,7 +16,6 @@ import math
 import time
 from typing import TYPE_CHECKING
 
-import frozen
 from backup.catalog import manifest
 from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
@@ -36,7 +35,7 @@ class MomentError(LookupError):
     """There is no way to that moment; the text is one sentence."""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Way:
     """How a revision is reached.
 
@@ -64,7 +63,7 @@ class Way:
         return self.base.size + _SLOWNESS * sum(segment.size for segment in self.segments)
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Window:
     """Revisions of one timeline that can all be restored.
 
@@ -83,7 +82,7 @@ class Window:
     ended: float
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Moments:
     """What can be restored from one folder.
 

@@ -18,7 +18,6 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
-import frozen
 from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
 from backup.pitr import archive, recovery_points
@@ -48,7 +47,7 @@ _TOMBSTONE = b"t"
 _MAX_DEPTH = 40  # levels of a bbolt tree
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class _End:
     """Where the restorable history of a cluster ends.
 

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+import dataclasses
 import datetime
 import re
 from typing import Any, cast
 
-import frozen
 from machine import untrusted
 
 _ENTRIES = 500_000
@@ -14,7 +14,7 @@ _ENTRIES = 500_000
 _ARCHIVE_CLASSES = ("GLACIER", "DEEP_ARCHIVE", "Archive")
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Entry:
     """One object on the remote.
 

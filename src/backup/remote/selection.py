@@ -5,7 +5,6 @@ from __future__ import annotations
 import dataclasses
 import enum
 
-import frozen
 from backup.remote import settings as remote_settings
 from backup.remote.error_map import RemoteError
 from backup.remote.settings import Settings
@@ -21,7 +20,7 @@ class State(enum.Enum):
     WRONG = "wrong"
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Choice:
     """Where backups go.
 

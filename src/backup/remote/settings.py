@@ -7,7 +7,6 @@ import hashlib
 import re
 from typing import TYPE_CHECKING
 
-import frozen
 from backup.remote import error_map, paths
 from backup.remote.error_map import RemoteError
 from machine import codec, untrusted
@@ -25,7 +24,7 @@ _OF_FILES = re.compile(r"file|path|socket|cert|ccache|command|credentials$|^ssh$
 PASSED = ("AWS_", "AZURE_", "GOOGLE_", "OS_")  # of variables that rclone's backends read
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Settings:
     """What reaching a remote takes. Holds credentials: write it to 0600 files only.
 
@@ -140,7 +139,7 @@ class Settings:
 _SETTINGS = codec.Codec(Settings, otherwise=codec.Form(free=True, longest=untrusted.LARGEST))
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class S3:
     """What the `s3` interface tells, typed.
 

@@ -7,7 +7,6 @@ import pathlib
 import shutil
 from typing import TYPE_CHECKING
 
-import frozen
 from backup.catalog import compression
 from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
@@ -28,7 +27,7 @@ UNMADE = "that moment cannot be made"
 """Begins why a backup and what was archived since are of no use together."""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class File:
     """A file on this unit, such as an action's `path` or the resource; others may change it.
 
@@ -43,7 +42,7 @@ class File:
     size: int = 0
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Shared:
     """A file that another unit serves (`peer_transfer.Share`).
 
@@ -58,7 +57,7 @@ class Shared:
     size: int
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Stored:
     """A backup on the remote.
 
@@ -80,7 +79,7 @@ class Stored:
         return Stored(folder, manifest.id, manifest.sha256, manifest.size)
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Moment(Stored):
     """A snapshot of one revision, made here of a backup and the archive (`backup.moments`).
 
@@ -101,7 +100,7 @@ TLS = tuple[pathlib.Path, pathlib.Path, pathlib.Path]
 """Files of certificate, key and authority."""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Fetched:
     """A snapshot on this disk, with the content that was meant.
 

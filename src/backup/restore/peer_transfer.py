@@ -7,6 +7,7 @@ else. The server is `peer_server`.
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import errno
 import re
 import secrets
@@ -14,7 +15,6 @@ import socket
 import subprocess
 from typing import TYPE_CHECKING
 
-import frozen
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
 from backup.remote.settings import Settings
@@ -31,7 +31,7 @@ _SYSTEMD = 30.0  # seconds that systemd may take
 PORTS = range(20000, 30000)  # below those that Linux gives to connections that it makes
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Share:
     """One file for the other units.
 

@@ -15,7 +15,6 @@ import subprocess
 from typing import TYPE_CHECKING, Any
 
 import errors
-import frozen
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch, unpacker
 from backup.restore.unpacker import Reason, UnpackError
@@ -32,7 +31,7 @@ _MAX_FOLDER_DEPTH = 32
 _BASE_TIMEOUT = 120.0  # seconds
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Copy:
     """A database that only root can change. It is not verified yet.
 

@@ -34,7 +34,6 @@ import zlib
 from typing import IO, TYPE_CHECKING, Any, cast
 
 import errors
-import frozen
 from etcd.storage import bbolt
 from etcd.storage.bbolt import FormatError
 from machine import processes, untrusted
@@ -111,7 +110,7 @@ class UnpackError(errors.SnapshotError):
         self.size = size
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Limits:
     """Bounds for one extraction, in bytes.
 
@@ -124,7 +123,7 @@ class Limits:
     database: int
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Found:
     """The database that was extracted.
 

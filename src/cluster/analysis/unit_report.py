@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import dataclasses
 from typing import TYPE_CHECKING, Any
 
-import frozen
 from cluster.analysis import queries
 from cluster.model import generation
 from cluster.model.generation import Generation
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 _NO_RELEASES = Releases()
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Known:
     """What a unit knows of itself beside its etcd and its disk.
 

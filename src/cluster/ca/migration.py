@@ -21,7 +21,6 @@ import dataclasses
 import time
 from typing import TYPE_CHECKING, Protocol
 
-import frozen
 from cluster.model.overlap import Overlap
 
 if TYPE_CHECKING:
@@ -52,7 +51,7 @@ class Dated(Protocol):
         ...
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Authority:
     """One that is not the cluster's own; times are the leader's, in Unix seconds.
 
@@ -71,7 +70,7 @@ class Authority:
     idle: int = 0
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Unit:
     """One unit that clients can read a bundle from, or soon will.
 
@@ -86,7 +85,7 @@ class Unit:
     shows: frozenset[str] = frozenset()
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Scene:
     """What a move depends on.
 

@@ -7,10 +7,9 @@ stamp carries the committed record's token.
 
 from __future__ import annotations
 
+import dataclasses
 import enum
 import functools
-
-import frozen
 
 
 class Source(enum.Enum):
@@ -22,7 +21,7 @@ class Source(enum.Enum):
     PREVIOUS = "previous"  # data kept aside by a replaced generation, put back
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Founder:
     """A unit named by the record as one that starts this generation's data.
 
@@ -40,7 +39,7 @@ class Founder:
         return member_name(self.unit)
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Detail:
     """What a generation's data is made from; "" and 0 where there is nothing to say.
 
@@ -90,7 +89,7 @@ class Detail:
     ordered: str = ""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Generation:
     """One committed or proposed founding of the cluster.
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import frozen
+import dataclasses
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Overlap:
     """The operator's word on it.
 

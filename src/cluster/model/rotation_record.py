@@ -9,8 +9,6 @@ from __future__ import annotations
 import dataclasses
 import enum
 
-import frozen
-
 PEER, CLIENT = "peer", "client"
 DOMAINS = (PEER, CLIENT)
 _MARK = 16  # characters
@@ -32,7 +30,7 @@ ORDER = {
 """The stages of each domain: nobody outside of the cluster knows the peers' authority."""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Rotation:
     """One authority takes over from another.
 

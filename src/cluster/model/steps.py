@@ -6,17 +6,17 @@ again from what it then sees.
 
 from __future__ import annotations
 
+import dataclasses
 import math
 from typing import ClassVar
 
-import frozen
 from cluster.model.generation import Generation
 from cluster.model.rotation_record import Stage
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import Alarm, Loan
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Step:
     """Base of all steps.
 
@@ -36,7 +36,7 @@ class Step:
     by_record: ClassVar[bool] = False
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Propose(Step):
     """Leader: write `proposal`, to be prepared by every founder; None withdraws it."""
 
@@ -46,7 +46,7 @@ class Propose(Step):
     reason: str = ""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Commit(Step):
     """Leader: write `generation` (and drop `proposal` when it is the one committed)."""
 
@@ -55,7 +55,7 @@ class Commit(Step):
     generation: Generation
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Prepare(Step):
     """Build `prepared/<token>/` from the proposal's source. The running cluster is not touched.
 
@@ -65,14 +65,14 @@ class Prepare(Step):
     proposal: Generation
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Discard(Step):
     """Remove `prepared/<token>/` of a proposal that was withdrawn."""
 
     token: str
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Stop(Step):
     """Stop the local etcd and keep it stopped.
 
@@ -84,14 +84,14 @@ class Stop(Step):
     last: bool = False
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class SetAside(Step):
     """Rename `current/` to `kept/...`: etcd is stopped first. Nothing is deleted."""
 
     reason: str
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Adopt(Step):
     """Rename `prepared/<token>/` to `current/`; there is no `current/`."""
 
@@ -99,7 +99,7 @@ class Adopt(Step):
     token: str
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class PutBack(Step):
     """Rename the kept data of `token` to `current/`; there is no `current/`."""
 
@@ -107,7 +107,7 @@ class PutBack(Step):
     token: str
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Bootstrap(Step):
     """Stamp an empty `current/` and start etcd `new` with the generation's initial cluster."""
 
@@ -115,7 +115,7 @@ class Bootstrap(Step):
     generation: Generation
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Join(Step):
     """Stamp an empty `current/` and start etcd `existing` with exactly this initial cluster."""
 
@@ -124,14 +124,14 @@ class Join(Step):
     initial_cluster: str
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class CatchUp(Step):
     """Promote this unit's learner as soon as etcd agrees, and wait until it serves, in bounds."""
 
     peer_url: str
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Start(Step):
     """Start etcd on the `current/` data it has (its WAL says who it is).
 
@@ -144,7 +144,7 @@ class Start(Step):
     compare: bool = True
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Restart(Step):
     """Restart etcd for what it reads only at its start, leadership moved away first.
 
@@ -160,26 +160,26 @@ class Restart(Step):
     hung: bool = False
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class EndTurn(Step):
     """This unit has nothing to restart for any more: the next one may have the turn."""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class AddLearner(Step):
     """`member add --learner` for this unit's peer URL."""
 
     peer_url: str
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Promote(Step):
     """`member promote`, refused by etcd until the learner is in sync."""
 
     member_id: int
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class RemoveMember(Step):
     """`member remove`."""
 
@@ -187,7 +187,7 @@ class RemoveMember(Step):
     member_id: int
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class UpdateMember(Step):
     """`member update`: this member's peer URL changed; the restart comes after."""
 
@@ -195,52 +195,52 @@ class UpdateMember(Step):
     peer_url: str
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class MoveLeader(Step):
     """Hand raft leadership from this member to another voter."""
 
     to: int
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class YieldLeadership(Step):
     """Try briefly to move raft leadership from this stalled member. A failure is ignored."""
 
     to: int
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Open(Step):
     """Let clients reach this unit's restored data: etcd starts anew and believes them."""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Compare(Step):
     """Members hold different keys: arm the CORRUPT alarm of those that no majority agrees with."""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Arm(Step):
     """Raise an alarm: with CORRUPT nobody can write."""
 
     alarm: Alarm
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Disarm(Step):
     """`alarm disarm` of one alarm."""
 
     alarm: Alarm
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Finish(Step):
     """After confirmation: drop or move the replaced data as asked."""
 
     generation: Generation
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Wake(Step):
     """Run the charm again without waiting for Juju's tick.
 
@@ -254,7 +254,7 @@ class Wake(Step):
     within: float = math.inf
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Grant(Step):
     """Leader: write `turn`: this unit, and no other, may restart etcd now."""
 
@@ -264,7 +264,7 @@ class Grant(Step):
     number: int
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Rotate(Step):
     """Leader: write that an authority's rotation begins, or goes on.
 
@@ -281,7 +281,7 @@ class Rotate(Step):
     again: bool = False
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Fail(Step):
     """Publish this unit's `failure` of the proposal or founding with this token."""
 
@@ -291,7 +291,7 @@ class Fail(Step):
     reason: str
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class RecordUpgrade(Step):
     """Leader: write how far an upgrade is."""
 
@@ -300,7 +300,7 @@ class RecordUpgrade(Step):
     record: Upgrade
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Lower(Step):
     """Leader: have etcd write its stores as an earlier minor version reads them, `3.5.0`."""
 
@@ -308,12 +308,12 @@ class Lower(Step):
     version: str
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class CancelLower(Step):
     """Leader: have etcd write its stores as its own version does again."""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Rehearse(Step):
     """Run the new release on a copy of this unit's data, and tell whether that works."""
 
@@ -321,7 +321,7 @@ class Rehearse(Step):
     record: Upgrade
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class SwitchBack(Step):
     """Start this unit's data with the release of before, and tell why.
 
@@ -336,34 +336,34 @@ class SwitchBack(Step):
     reason: str
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Switch(Step):
     """Have etcd's next start run another release: it does not run, and has no data here."""
 
     release: str
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class AskFor(Step):
     """Publish that this unit needs a release from the members that run it."""
 
     release: str
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Borrow(Step):
     """Fetch one release from any of these, and have etcd's next start run it; no data is here."""
 
     loans: tuple[Loan, ...]
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Lend(Step):
     """Serve the release that runs here to the other units, and publish where."""
 
     release: str
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class EndLoan(Step):
     """Serve no release any more."""

@@ -5,9 +5,9 @@ A release is called by its version and the digest of its `etcd`: `3.5.16-0123456
 
 from __future__ import annotations
 
+import dataclasses
 import enum
 
-import frozen
 from cluster.model import versions
 
 
@@ -27,7 +27,7 @@ class Phase(enum.Enum):
         return self not in (Phase.FINISHED, Phase.FAILED)
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Upgrade:
     """One upgrade, or one way down.
 

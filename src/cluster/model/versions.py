@@ -5,11 +5,10 @@ Sources are etcd's changelogs (`CHANGELOG/` of etcd-io/etcd) and upgrade guides,
 
 from __future__ import annotations
 
+import dataclasses
 import functools
 import re
 from typing import TYPE_CHECKING
-
-import frozen
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -18,7 +17,7 @@ Version = tuple[int, int, int]
 MinorVersion = tuple[int, int]
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Minor:
     """One minor version of etcd.
 

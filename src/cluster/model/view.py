@@ -8,7 +8,6 @@ from __future__ import annotations
 import dataclasses
 import enum
 
-import frozen
 from cluster.model.generation import Detail, Generation
 from cluster.model.overlap import Overlap
 from cluster.model.rotation_record import Rotation
@@ -32,7 +31,7 @@ class DiskFacts:
     size: int = dataclasses.field(default=0, compare=False)
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class KnownVoters:
     """Who votes in a cluster, by one unit's word.
 
@@ -45,7 +44,7 @@ class KnownVoters:
     token: str = ""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Failure:
     """What did not work on a unit.
 
@@ -58,7 +57,7 @@ class Failure:
     reason: str
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Turn:
     """Who may restart etcd now.
 
@@ -71,7 +70,7 @@ class Turn:
     number: int = 0
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Fenced:
     """What some data was stopped for.
 
@@ -84,7 +83,7 @@ class Fenced:
     where: str = ""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Loan:
     """A release of etcd that a unit serves to those that join, as a tarball.
 
@@ -112,7 +111,7 @@ class Fault(enum.Enum):
     DISPUTED = "disputed"  # members hold different data, and no majority agrees
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Unit:
     """One unit of the application, as Juju and its databag tell.
 
@@ -197,7 +196,7 @@ class Unit:
     hung_restarts: int = 0
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Alarm:
     """An armed alarm; `kind` is NOSPACE or CORRUPT."""
 
@@ -212,7 +211,7 @@ Before 3.6 that is so for every follower: the answers that the leader compares n
 """
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Member:
     """One member, as etcd's member list and a status probe of its endpoint tell.
 
@@ -258,7 +257,7 @@ class Service(enum.Enum):
     FAILED = "failed"  # gave up, or keeps restarting
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Disk:
     """This unit's data root.
 
@@ -290,7 +289,7 @@ class Disk:
     closed: bool = False
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Etcd:
     """The cluster as this unit sees it through its client.
 
@@ -324,7 +323,7 @@ class Etcd:
     disputed: bool = False
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Policy:
     """The operator's choices and the bounds, times in seconds.
 
@@ -358,7 +357,7 @@ class Policy:
     upgrades: str = "patch"
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Releases:
     """Etcd's releases on a machine, each as `3.5.16-0123456789ab`, "" for none.
 
@@ -379,7 +378,7 @@ class Releases:
     lent: bool = False
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class View:
     """Everything `plan` may know.
 

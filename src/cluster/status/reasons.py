@@ -6,12 +6,11 @@ in the result of `health`.
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Mapping
 
-import frozen
 
-
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Reason:
     """One reason.
 

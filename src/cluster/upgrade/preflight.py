@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-import frozen
+import dataclasses
+
 from cluster.analysis import queries
 from cluster.ca import rotation
 from cluster.model import upgrade_record, versions
@@ -12,7 +13,7 @@ FIRST_DOWN = (3, 6)
 """The first minor version that can write its store as the one before it reads it."""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Gate:
     """One condition of an upgrade.
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import math
 import re
 import time
@@ -10,7 +11,6 @@ import types
 from typing import TYPE_CHECKING
 
 import errors
-import frozen
 from cluster.analysis import queries
 from cluster.model.view import Member
 from etcd.admin import membership
@@ -35,7 +35,7 @@ _QUOTA = re.compile(
 )
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Defragmented:
     """One member's database file before and after, bytes, and the seconds it took."""
 

@@ -9,7 +9,6 @@ import re
 from typing import TYPE_CHECKING, Any
 
 import errors
-import frozen
 from cluster.model.view import Alarm, Member
 from etcd.admin.compact_defrag import Defragmented
 from etcd.client import responses
@@ -43,7 +42,7 @@ _STATUS_COLUMNS = (
 _MEMBER_COLUMNS = ("ID", "STATUS", "NAME", "PEER ADDRS", "CLIENT ADDRS", "IS LEARNER")
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Endpoints:
     """`endpoint status` of all members: who answered what, and the version that all can do."""
 

@@ -7,7 +7,6 @@ import dataclasses
 from typing import TYPE_CHECKING
 
 import errors
-import frozen
 from cluster.analysis import wording
 from cluster.model import versions, view
 from cluster.model.view import Alarm, Fault, Member
@@ -35,7 +34,7 @@ _STALLS = {
 }
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class EndpointHealth:
     """One endpoint: healthy, seconds its linearizable read took, and why it is not."""
 
@@ -45,7 +44,7 @@ class EndpointHealth:
     reason: str = ""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Health:
     """The whole cluster at one moment.
 

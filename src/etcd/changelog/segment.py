@@ -25,7 +25,6 @@ import zlib
 from typing import TYPE_CHECKING, NamedTuple
 
 import errors
-import frozen
 from etcd.changelog.events import Chain, Change
 from etcd.client import responses
 from machine import codec, untrusted
@@ -47,7 +46,7 @@ _LEVEL = 1  # half the size at 100 MB/s; level 6 takes three times as long for a
 _BUFFER = 64 << 10  # bytes that are compressed at once
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Moment:
     """A linearizable read: what tells revisions from times.
 
@@ -64,7 +63,7 @@ class Moment:
     answered: int
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class AuthReading:
     """One reading of the auth state (`etcd.auth`), and where it lies among the writes.
 
@@ -85,7 +84,7 @@ class AuthReading:
     answered: int
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Header:
     """What a segment is. Whoever watches gives the first part; `Writer` knows the second.
 

@@ -6,9 +6,9 @@ Facts are dictionaries by the names of etcd's JSON; gRPC's messages are brought 
 from __future__ import annotations
 
 import base64
+import dataclasses
 from typing import TYPE_CHECKING, Any
 
-import frozen
 from cluster.model.view import Alarm, Member
 from etcd import protowire
 from etcd.faults.comparison import Comparison
@@ -21,7 +21,7 @@ _KEY_NUMBERS = ("create_revision", "mod_revision", "version", "lease")
 _ALARMS = {1: "NOSPACE", 2: "CORRUPT"}
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class EndpointStatus:
     """What one endpoint says of itself.
 
@@ -60,7 +60,7 @@ class EndpointStatus:
     downgrading: bool = False
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Probe:
     """The outcome of asking one endpoint for its status: an answer or the reason of none."""
 
@@ -74,7 +74,7 @@ class Probe:
         return self.status is not None and bool(self.status.leader) and not self.status.errors
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Membership:
     """The member list as one endpoint gave it.
 
@@ -106,7 +106,7 @@ class Membership:
         return next((m for m in self.members if peer_url in m.peer_urls), None)
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class KeyValue:
     """One key at one revision."""
 
@@ -118,7 +118,7 @@ class KeyValue:
     lease: int
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class HashKV:
     """Hash of one member's store up to `revision`, comparable at equal `compact_revision`."""
 
@@ -127,7 +127,7 @@ class HashKV:
     revision: int
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Download:
     """A snapshot on disk: bytes, sha256 of the whole file, seconds it took, cluster it is of."""
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import datetime
 import errno
 import json
@@ -10,7 +11,6 @@ import os
 from typing import TYPE_CHECKING, Any
 
 import errors
-import frozen
 from etcd.datadir import inspection, ownership
 from etcd.datadir import stamp as data_stamp
 from etcd.datadir.stamp import Stamp
@@ -24,7 +24,7 @@ NOTE = "kept.json"
 _SPARE = 64 << 20  # bytes that a copy leaves to others, an etcd among them
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Kept:
     """Data that was set aside: where, what, when (UTC, ISO 8601) and why."""
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import dataclasses
 from typing import TYPE_CHECKING
 
 import errors
-import frozen
 from machine import codec, files
 
 if TYPE_CHECKING:
@@ -16,7 +16,7 @@ FENCED = "fenced"
 """What keeps systemd from starting the data beside it; see `keeper.fence`."""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Stamp:
     """Which generation some data belongs to.
 
@@ -42,7 +42,7 @@ class Stamp:
         return _STAMP.read_json(text)
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Fence:
     """Why some data must not run any more.
 

@@ -6,7 +6,6 @@ import dataclasses
 import itertools
 from typing import TYPE_CHECKING, Protocol
 
-import frozen
 from cluster.analysis import queries, wording
 from cluster.model.view import Member
 
@@ -37,7 +36,7 @@ class Hash(Protocol):
         ...
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Comparison:
     """The result of comparing the voters.
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import time
 from typing import TYPE_CHECKING
 
 import errors
-import frozen
 from cluster.model.view import Fault
 from etcd.faults import stall
 from etcd.server import service
@@ -23,7 +23,7 @@ DATA = files.MEMORY / "divergence.json"
 _FRESH = 30.0  # seconds for which a report of a stall is valid
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Report:
     """A fault of this unit's member.
 

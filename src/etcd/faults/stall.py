@@ -7,12 +7,12 @@ receives a snapshot or is being defragmented. Samples of its progress and metric
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import pathlib
 import re
 import time
 
 import errors
-import frozen
 from cluster.analysis import queries
 from cluster.model.view import Fault
 from etcd.client import maintenance, responses
@@ -25,7 +25,7 @@ _TASKS = ("etcd_disk_defrag_inflight", "etcd_server_snapshot_apply_in_progress_t
 _HASH_LABEL = 'grpc_method="Hash'
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Sample:
     """A stalled member at one instant.
 

@@ -6,13 +6,13 @@ A snapshot is etcd's bbolt database followed by the sha256 of it (32 bytes).
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import hashlib
 import os
 import shutil
 from typing import TYPE_CHECKING, Any
 
 import errors
-import frozen
 from cluster.analysis import queries
 from cluster.model import versions
 from etcd.client import snapshot_stream
@@ -36,7 +36,7 @@ _TORN = (
 )
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class SnapshotInfo:
     """A file that was proven to be a snapshot.
 
@@ -287,7 +287,7 @@ def restore_outside(
         etcdutl.run(command, failure, size, descriptors=(folder, file.fileno()), outside=True)
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class _Facts:
     revision: int
     version: str

@@ -12,7 +12,6 @@ import re
 from typing import Any
 
 import errors
-import frozen
 from machine import files
 from tls import pem_files
 
@@ -65,7 +64,7 @@ def served_tls(root: pathlib.Path | None = None) -> pem_files.TLSFiles:
     return dataclasses.replace(shown, ca=tls_files(GATEWAY, root).ca)
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Config:
     """The values in etcd's configuration file.
 

@@ -9,7 +9,6 @@ import re
 from typing import TYPE_CHECKING, Any, cast
 
 import errors
-import frozen
 from etcd.server import service
 from machine import processes
 
@@ -33,7 +32,7 @@ class FailureKind(enum.Enum):
     OTHER = "other"
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Failure:
     """A reason with the sentence for the operator.
 

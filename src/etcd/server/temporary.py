@@ -17,7 +17,6 @@ import time
 from typing import TYPE_CHECKING, Any
 
 import errors
-import frozen
 from etcd.client.api import Client
 from etcd.server import config as etcd_config
 from etcd.server import exit_reason, service
@@ -53,7 +52,7 @@ class ScratchError(errors.EtcdError):
         self.machine = machine
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Member:
     """A started member.
 

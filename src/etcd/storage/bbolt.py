@@ -19,11 +19,11 @@ from __future__ import annotations
 
 import bisect
 import contextlib
+import dataclasses
 import mmap
 import struct
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-import frozen
 from machine import files
 
 if TYPE_CHECKING:
@@ -69,7 +69,7 @@ def _unpack(form: struct.Struct, data: mmap.mmap | bytes, at: int) -> tuple[Any,
     return form.unpack_from(data, at)
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Meta:
     """The newest valid meta page: bytes per page, root page, number of pages, transaction."""
 

@@ -8,13 +8,13 @@ data so far, so a record continues from the one before (etcd, wal/encoder.go).
 
 from __future__ import annotations
 
+import dataclasses
 import os
 import struct
 from typing import TYPE_CHECKING, cast
 
 import google_crc32c
 
-import frozen
 from etcd import protowire
 from machine import files
 
@@ -31,7 +31,7 @@ crc32c = cast(
 """CRC-32C (Castagnoli) of data, continuing from that of what came before; 0 to begin."""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Record:
     """One record: its type, the running checksum behind it, its data, and where it ends."""
 
@@ -41,7 +41,7 @@ class Record:
     end: int
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class State:
     """raft's hard state: current term, vote of that term, last index known to be committed."""
 

@@ -9,7 +9,6 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
-import frozen
 from backup import archiver_status, create, keeper_files, secondary, worker
 from backup.admin import operations, restore_target
 from backup.catalog import repository
@@ -48,7 +47,7 @@ AUTH_KEY = "authentication"
 """Key in the application's state. Its value is `on` while authentication is enabled."""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Problem:
     """What keeps backups, or options, from being as they should be.
 

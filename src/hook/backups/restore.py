@@ -19,7 +19,6 @@ import urllib.parse
 from typing import TYPE_CHECKING
 
 import errors
-import frozen
 from backup import create, keeper_files
 from backup.admin import operations
 from backup.remote.error_map import RemoteError
@@ -53,7 +52,7 @@ class QuotaError(errors.TargetError):
     """The restored database would be too large for `quota-backend-bytes`."""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class VerifiedFile:
     """A private, verified copy of the database in an operator's file or folder.
 
@@ -66,7 +65,7 @@ class VerifiedFile:
     info: SnapshotInfo
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Source:
     """A verified snapshot on this unit, ready to be restored.
 

@@ -6,7 +6,6 @@ import dataclasses
 import time
 from typing import TYPE_CHECKING
 
-import frozen
 from cluster.ca import migration
 from cluster.ca.migration import Authority, Scene, Unit
 from hook.certificates import operator_clients
@@ -26,7 +25,7 @@ _MARK = 16  # characters of a fingerprint that tell it from others
 _SOON = 600.0  # seconds: what is further away is seen by update-status
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class _Noted:
     """The leader's record."""
 

@@ -13,7 +13,6 @@ import time
 import urllib.parse
 from typing import TYPE_CHECKING
 
-import frozen
 from cluster.analysis import queries
 from cluster.model import upgrade_record, versions
 from cluster.model.view import Member, Unit
@@ -44,7 +43,7 @@ _HAD = "consumers-had"
 numbers of relations in the other record."""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class _Given:
     """One certificate: its serial number, its end, and when it was signed or replaced."""
 
@@ -53,7 +52,7 @@ class _Given:
     at: int
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class _Record:
     """Number of a relation to the certificate that it was given.
 

@@ -14,7 +14,6 @@ import json
 import time
 from typing import TYPE_CHECKING
 
-import frozen
 from cluster.ca import migration
 from cluster.model import generation
 from etcd.server import config as etcd_config
@@ -39,7 +38,7 @@ FRESH = 6 * 3600  # seconds that certificates found in order are not looked at w
 _LEAVING = 30.0  # seconds between two looks whether a unit that leaves has left
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Trust:
     """What came of it.
 

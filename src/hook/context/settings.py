@@ -12,7 +12,6 @@ import shlex
 from typing import TYPE_CHECKING, TypeAlias, TypeVar
 
 import errors
-import frozen
 from backup import schedule
 from backup.catalog import repository
 from backup.remote import settings as remote_settings
@@ -91,7 +90,7 @@ class SettingsError(errors.Error):
     """The options cannot be used. The message is shown in `juju status`."""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Settings:
     """The parsed options. Durations are in seconds unless the name says otherwise.
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import pathlib
 import shlex
 import urllib.parse
 
 import errors
-import frozen
 from cluster.model import generation
 from cluster.model.view import Unit
 from etcd.client.api import Client
@@ -50,7 +50,7 @@ export no_proxy="$NO_PROXY"
 """
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Progress:
     """The generation records as this unit last saw them. `etcd-admin restore --wait` polls this.
 
@@ -81,7 +81,7 @@ class Progress:
         return cls(committed.number, committed.confirmed, rolled_back, proposed, reason)
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Place:
     """The cluster as this unit reaches it.
 

@@ -8,6 +8,7 @@ another one's record, or an etcd that no record tells of, touches nothing.
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import logging
 import os
 import pathlib
@@ -16,7 +17,6 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
-import frozen
 from backup import keeper_files
 from etcd.server import config as etcd_config
 from etcd.server import service
@@ -45,7 +45,7 @@ class ForeignError(errors.EtcdError):
     """The machine's etcd is not this unit's; the text says whose, and what to do."""
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Owner:
     """A unit of one application of one model.
 

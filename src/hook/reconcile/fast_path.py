@@ -12,7 +12,6 @@ import pathlib
 import time
 
 import errors
-import frozen
 from backup import archiver_status, keeper_files
 from cluster.model.view import Disk, Etcd
 from etcd.client.api import Client
@@ -27,7 +26,7 @@ FILE = files.MEMORY / "idle.json"
 VALID = 3600.0  # seconds until everything is looked at again
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class _Place:
     """How etcd is reached without asking Juju; an `observe.Reach`."""
 
@@ -45,7 +44,7 @@ class _Place:
         return Client(self.urls, pem_files.TLSFiles(*map(pathlib.Path, self.tls)))
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class _Noted:
     """What a hook saw that left nothing to do.
 

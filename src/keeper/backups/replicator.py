@@ -16,7 +16,6 @@ import threading
 import time
 from typing import TYPE_CHECKING, Any
 
-import frozen
 from backup import keeper_files, schedule, secondary
 from backup.catalog import compression
 from backup.catalog.listing import Listing
@@ -43,7 +42,7 @@ _DAMAGED = 21600.0  # seconds until a backup that was damaged is tried again
 _END = 5.0  # seconds that a round may take to end with the keeper
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Order:
     """What a round works on.
 

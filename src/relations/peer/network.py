@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import ipaddress
 import socket
 import urllib.parse
@@ -10,7 +11,6 @@ from typing import TYPE_CHECKING
 
 import ops
 
-import frozen
 from cluster.model.view import Unit
 from relations.peer.schema import PeerError
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 
-@frozen.dataclass
+@dataclasses.dataclass(frozen=True)
 class Addresses:
     """Where this unit is reached, by the network spaces of the endpoints `cluster` and `db`.
 

@@ -1,0 +1,142 @@
+"""Check that imports in src/ and minijuju follow their layers and form no cycle.
+
+Imports for type annotations count too, because a reader has to follow them as well.
+"""
+
+from __future__ import annotations
+
+import ast
+import pathlib
+import sys
+from collections.abc import Iterator, Mapping
+
+ROOT = pathlib.Path(__file__).resolve().parents[1]
+
+# For each package ("" is src/ itself), its layers from top to bottom. A module may import from
+# its own layer and from those to its right.
+LAYERS = {
+    "": "charm, launch > commands > hook > keeper > relations > backup > etcd > tls > cluster"
+    " > machine > values > errors",
+    "hook": "run > reconcile, unit_status > backups > certificates, lifecycle > context",
+    "keeper": "service > metrics > archiver, backups, auth_watch, fencing, hash_check, monitor,"
+    " systemd_unit, watchdog",
+    "backup": "admin > create > source > worker > restore, secondary"
+    " > pitr, verify, keeper_files, archiver_status > catalog > remote, schedule",
+    "etcd": "admin, release > faults, offline > server > changelog, datadir > client, storage"
+    " > protowire",
+    "cluster": "loop > plan > status > rules > upgrade > ca > analysis > model, leadership",
+}
+# What each package must never import: policy does no I/O, and the workload does not know Juju.
+FORBIDDEN = {
+    "cluster": ("ops", "subprocess", "socket", "pathlib", "os", "machine", "errors"),
+    "keeper": ("ops",),
+    "backup": ("ops",),
+    "etcd": ("ops",),
+    "tls": ("ops",),
+    "machine": ("ops",),
+    "values": ("ops", "subprocess", "socket", "os"),
+}
+MINIJUJU_LAYERS = {"": "testing > cli > controller > machines > agent > model"}
+MINIJUJU_FORBIDDEN = {"model": ("socket", "signal", "jubilant", "pytest")}
+
+
+def _imports(tree: ast.Module) -> Iterator[str]:
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Import):
+            yield from (alias.name for alias in node.names)
+        elif isinstance(node, ast.ImportFrom) and node.module:
+            yield from (f"{node.module}.{alias.name}" for alias in node.names)
+
+
+def read_imports(sources: pathlib.Path, prefix: str = "") -> dict[str, set[str]]:
+    """Map each module in `sources` to the modules that it imports, by dotted name.
+
+    Args:
+        sources: the folder that holds the top-level packages.
+        prefix: what precedes their names in an import, including the dot.
+    """
+    paths = {
+        ".".join(path.relative_to(sources).with_suffix("").parts).removesuffix(".__init__"): path
+        for path in sources.rglob("*.py")
+        if path.parent != sources or path.stem != "__init__"
+    }
+    graph: dict[str, set[str]] = {}
+    for name, path in paths.items():
+        imported = {x.removeprefix(prefix) for x in _imports(ast.parse(path.read_text()))}
+        graph[name] = {x if x in paths else x.rpartition(".")[0] or x for x in imported} - {name}
+    return graph
+
+
+def violations(
+    graph: Mapping[str, set[str]],
+    layers: Mapping[str, str] = LAYERS,
+    forbidden: Mapping[str, tuple[str, ...]] = FORBIDDEN,
+) -> list[str]:
+    """Return a message for each import that goes up a layer, is forbidden or forms a cycle."""
+    found = [
+        message
+        for package, order in layers.items()
+        for message in _upward_imports(graph, package, order)
+    ]
+    found += [
+        f"{name} must not import {other}"
+        for name, imported in sorted(graph.items())
+        for other in sorted(imported)
+        if other.partition(".")[0] in forbidden.get(name.partition(".")[0], ())
+    ]
+    if cycle := _find_cycle(graph):
+        found.append(f"import cycle: {' -> '.join(cycle)}")
+    return found
+
+
+def _upward_imports(graph: Mapping[str, set[str]], package: str, order: str) -> Iterator[str]:
+    """Yield a message for each import within `package` that goes against `order`."""
+    prefix = f"{package}." if package else ""
+    levels = {
+        part.strip(): level
+        for level, layer in enumerate(order.split(">"))
+        for part in layer.split(",")
+    }
+    level_of = {
+        name: levels.get(name.removeprefix(prefix).partition(".")[0])
+        for name in sorted(graph)
+        if name.startswith(prefix)
+    }
+    for name, level in level_of.items():
+        if level is None:
+            yield f"{name} is in no layer: add it to scripts/layers.py"
+            continue
+        for other in sorted(graph[name]):
+            if (other_level := level_of.get(other)) is not None and other_level < level:
+                yield f"{name} imports {other}, which is in a higher layer"
+
+
+def _find_cycle(graph: Mapping[str, set[str]]) -> list[str]:
+    """Return the modules of one import cycle, with the first repeated at the end, or []."""
+    done: set[str] = set()
+
+    def visit(name: str, path: list[str]) -> list[str]:
+        if name in path:
+            return [*path[path.index(name) :], name]
+        if name in done:
+            return []
+        for other in sorted(graph[name] & graph.keys()):
+            if cycle := visit(other, [*path, name]):
+                return cycle
+        done.add(name)
+        return []
+
+    return next(filter(None, (visit(name, []) for name in sorted(graph))), [])
+
+
+def main() -> int:
+    """Print the violations, and return 1 if there are any."""
+    found = violations(read_imports(ROOT / "src"))
+    minijuju = read_imports(ROOT / "minijuju" / "src" / "minijuju", "minijuju.")
+    found += violations(minijuju, MINIJUJU_LAYERS, MINIJUJU_FORBIDDEN)
+    print("\n".join(found))
+    return 1 if found else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
