@@ -39,7 +39,7 @@ class Chosen:
     later: int
     at: float | None = None
     error: float = 0.0
-    auth: auth_history.Target = auth_history.Target()
+    auth: auth_history.Target = dataclasses.field(default_factory=auth_history.Target)
 
     @property
     def words(self) -> str:

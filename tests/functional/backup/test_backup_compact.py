@@ -103,6 +103,6 @@ def test_given_pages_that_say_something_else_when_backed_up_compact_then_stored_
     etcd, s3, tmp_path, monkeypatch
 ):
     checksums = iter((1, 2))
-    monkeypatch.setattr(create.snapshot, "examine", lambda _: next(checksums))
+    monkeypatch.setattr(create.etcd_snapshot, "examine", lambda _: next(checksums))
     manifest = take(etcd, s3, tmp_path, compact=True)
     assert manifest.size == manifest.database_size
