@@ -17,7 +17,7 @@ from cluster.model.generation import Detail, Generation
 from cluster.model.rotation_record import Rotation, Stage
 from cluster.model.view import DiskFacts, Service, Unit, View
 from cluster.plan import Plan
-from cluster.rules import bootstrap, join, leave, local_member, restore, rolling_restart
+from cluster.rules import bootstrap, join, leave, local_member, restore
 from cluster.upgrade import direct_switch, preflight, release_transfer, rollout
 from model import check, simulator
 
@@ -413,7 +413,7 @@ BUGS: dict[str, tuple[Callable[[], Any], Any]] = {
     ),
     "never lets clients in": (lambda: _without(restore.open_), planner.plan),
     "restarts without its turn": (
-        lambda: _unseen(_patch(rolling_restart, "_has_turn", _always)),
+        lambda: _unseen(_patch(queries, "has_turn", _always)),
         planner.plan,
     ),
     "leaves while another restarts": (

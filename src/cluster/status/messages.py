@@ -403,8 +403,8 @@ def _different(view: View) -> Status | None:
     if view_model.UNNAMED not in view.etcd.alarms:
         return None
     return State.DIFFERENT, (
-        "Members hold different data, so etcd rejects writes. The charm will replace the member "
-        f"that differs from the majority. For details run {wording.run(view, 'health')}"
+        "Members hold different data, so writes are blocked. If this persists, remove the wrong "
+        f"unit or run {wording.run(view, 'restore backup-id=latest')}"
     )
 
 

@@ -201,7 +201,7 @@ REASONS: Mapping[str, Reason] = {
     "different": Reason(
         "blocked",
         (
-            "Members hold different data, so etcd rejects writes. …",
+            "Members hold different data, so writes are blocked. …",
             "… hold different data, and no majority agrees. …",
         ),
         "Members hold different data, and it is not known yet which of them is wrong. If etcd "

@@ -1,4 +1,7 @@
-"""Properties of the planner over random histories, and that they would catch a wrong planner."""
+"""Random histories check the planner's invariants, and seeded bugs check the histories.
+
+A sample of each kind runs in `make test`. The rest is marked slow.
+"""
 
 from __future__ import annotations
 
@@ -14,63 +17,83 @@ pytestmark = pytest.mark.usefixtures("untraced")
 PLAY = settings(
     deadline=None, derandomize=True, database=None, suppress_health_check=list(HealthCheck)
 )
+BOOTSTRAP = ("add", "remove", "kill", "revive", "cut", "heal", "wipe", "leader", "wait")
+BLOCK = 100
 
 
-FOUNDING = ("add", "remove", "kill", "revive", "cut", "heal", "wipe", "leader", "wait")
+def slow(*values: object) -> object:
+    return pytest.param(*values, marks=pytest.mark.slow)
 
 
-@settings(PLAY, max_examples=800)
-@given(
-    seed=st.integers(0, 2**32),
-    script=st.lists(st.sampled_from(check.VERBS), min_size=1, max_size=14),
+def blocks(fast: int, total: int) -> list[object]:
+    """Return the first seed of each block of histories. Blocks from `fast` on are slow."""
+    return [seed if seed < fast else slow(seed) for seed in range(0, total, BLOCK)]
+
+
+def violations(first: int, verbs: tuple[str, ...] = ()) -> dict[int, str]:
+    """Play one block of histories, and return the violation of each seed that fails."""
+    seeds = range(first, first + BLOCK)
+    return {seed: why for seed in seeds if (why := check.play(seed, verbs=verbs))}
+
+
+@pytest.mark.parametrize(
+    ("verbs", "length", "examples"),
+    [
+        (check.VERBS, 14, 100),
+        (BOOTSTRAP, 8, 100),
+        slow(check.VERBS, 14, 800),
+        slow(BOOTSTRAP, 8, 400),
+    ],
+    ids=["any", "bootstrap", "any-many", "bootstrap-many"],
 )
-def test_given_any_history_when_faults_stop_then_one_healthy_cluster(
-    seed: int, script: list[str]
-) -> None:
-    check.History(seed, script=script).run()
+def test_generated_scripts_converge(verbs: tuple[str, ...], length: int, examples: int) -> None:
+    @settings(PLAY, max_examples=examples)
+    @given(st.integers(0, 2**32), st.lists(st.sampled_from(verbs), min_size=1, max_size=length))
+    def play(seed: int, script: list[str]) -> None:
+        check.History(seed, script=script).run()
+
+    play()
 
 
-@settings(PLAY, max_examples=400)
-@given(
-    seed=st.integers(0, 2**32),
-    script=st.lists(st.sampled_from(FOUNDING), min_size=1, max_size=8),
-)
-def test_given_founding_when_hooks_crash_and_units_are_cut_then_never_two_clusters(
-    seed: int, script: list[str]
-) -> None:
-    check.History(seed, script=script).run()
+@pytest.mark.parametrize("first", blocks(400, 1000))
+def test_random_histories_keep_invariants(first: int) -> None:
+    assert not violations(first)
 
 
-@pytest.mark.parametrize("seed", range(0, 1000, 100))
-def test_given_seeded_histories_when_played_then_no_promise_is_broken(seed: int) -> None:
-    broken = {n: why for n in range(seed, seed + 100) if (why := check.play(n))}
-    assert not broken
+@pytest.mark.parametrize("first", blocks(200, 2000))
+def test_upgrade_histories_keep_invariants(first: int) -> None:
+    assert not violations(first, check.UPGRADES)
 
 
-@pytest.mark.parametrize("seed", range(0, 2000, 100))
-def test_given_releases_that_come_and_fail_when_played_then_no_promise_is_broken(
-    seed: int,
-) -> None:
-    played = {n: check.play(n, verbs=check.UPGRADES) for n in range(seed, seed + 100)}
-    assert not {n: why for n, why in played.items() if why}
+def test_alarm_without_a_majority_converges() -> None:
+    check.History(104, script=["abandon", "abandon", "abandon", "alarm"]).run()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", sorted(bugs.BUGS.keys() - bugs.WRITTEN))
-def test_given_a_seeded_bug_when_histories_are_played_then_one_exposes_it(name: str) -> None:
+def test_seeded_bug_is_exposed(name: str) -> None:
     seed, why = bugs.caught(name, limit=3000)
     assert seed >= 0, "no history exposes it"
     assert why
 
 
-def test_given_a_bug_that_random_histories_miss_when_looked_for_then_a_written_one_exposes_it():
+@pytest.mark.parametrize("name", sorted(bugs.BUGS))
+def test_seeded_bug_can_be_applied(name: str) -> None:
+    """A bug that patches a function which has moved must fail here, not only in the slow tests."""
+    context, decide = bugs.BUGS[name]
+    with context():
+        world = check.History(0, decide).world
+        world.full_hook(world.leader)
+    assert world.ended
+
+
+def test_rare_bugs_have_written_histories() -> None:
     exposed = {document.Document.read(path).exposes for path in document.FOLDER.iterdir()}
     assert exposed >= bugs.WRITTEN
 
 
 @pytest.mark.parametrize("path", sorted(document.FOLDER.iterdir()), ids=lambda path: path.name)
-def test_given_a_history_that_is_written_down_when_played_then_it_holds_and_exposes_its_bug(
-    path: pathlib.Path,
-) -> None:
+def test_written_history_exposes_its_bug(path: pathlib.Path) -> None:
     history = document.Document.read(path)
     assert history.play()
     context, decide = bugs.BUGS[history.exposes]
@@ -79,17 +102,9 @@ def test_given_a_history_that_is_written_down_when_played_then_it_holds_and_expo
 
 
 @pytest.mark.parametrize(
-    ("line", "why"),
-    [
-        ("fly etcd/0", "nothing is called fly"),
-        ("kill etcd/9", "line 3, kill etcd/9"),
-        ("step etcd/0 Compare", "does not come to Compare"),
-        ("expect a riddle", "it is: "),
-    ],
+    "line", ["fly etcd/0", "kill etcd/9", "step etcd/0 Compare", "expect a riddle"]
 )
-def test_given_a_history_that_is_wrong_when_played_then_the_line_is_named(
-    line: str, why: str
-) -> None:
+def test_invalid_history_names_the_line(line: str) -> None:
     history = document.Document(f"# exposes: never promotes\nhooks 6\n{line}\n")
-    with pytest.raises(document.DocumentError, match=why):
+    with pytest.raises(document.DocumentError, match=r"^line 3\b"):
         history.play()

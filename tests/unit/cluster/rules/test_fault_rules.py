@@ -10,7 +10,7 @@ from cluster import plan
 from cluster.analysis import queries
 from cluster.model import steps
 from cluster.model import view as view_model
-from cluster.model.view import Turn, Unit, View
+from cluster.model.view import Alarm, Turn, Unit, View
 from cluster.rules import alarms, stalls
 from model import check
 from unit.cluster.test_plan import changed, do, etcd, member, silent, view
@@ -93,6 +93,14 @@ def test_disputed_data_blocks_and_changes_nothing():
     disputed = view(etcd=etcd(0, 0, 1, member(2, healthy=False), disputed=True))
     assert do(disputed) == []
     assert plan.plan(disputed).state is plan.State.DIFFERENT
+
+
+@pytest.mark.parametrize("voters", [(0,), (0, 1), (0, 1, 2)])
+def test_unattributed_alarm_names_a_remedy(voters):
+    """Without a majority the charm cannot repair it, so the status must say what can."""
+    found = plan.plan(view(etcd=etcd(0, *voters, alarms=(Alarm(0, "CORRUPT"),))))
+    assert found.state is plan.State.DIFFERENT
+    assert "`juju run etcd/leader restore backup-id=latest`" in found.message
 
 
 @pytest.mark.usefixtures("untraced")
