@@ -62,6 +62,11 @@ class Failure:
             FailureKind.BAD_WAL,
         )
 
+    @property
+    def wal_damaged(self) -> bool:
+        """Whether etcd blames its write-ahead log, so that the database file may be intact."""
+        return self.data_broken and self.kind is FailureKind.BAD_WAL
+
 
 _REASONS: tuple[tuple[str, FailureKind, str], ...] = (
     # First: their errors repeat URLs that others chose.

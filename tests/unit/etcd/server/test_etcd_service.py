@@ -646,3 +646,29 @@ def test_given_a_refresh_when_no_option_changed_then_etcds_file_is_what_it_was(v
     )
     found = hashlib.sha256(etcd_config.render(config).encode()).hexdigest()[:16]
     assert found == digest
+
+
+def test_lost_entries_count_during_a_retry(machine):
+    """Otherwise hooks that always find a start in progress would never replace the member."""
+    panic = zap("panic", "tocommit(9) is out of range [lastIndex(3)]. Was the raft log lost?")
+    found = told_by(machine, STARTING, panic, *ENDED, *AGAIN)
+    assert found is not None and found.retrying and found.last_index == 3
+    assert found.wal_damaged
+
+
+def test_retry_is_awaited_when_data_is_blamed(machine):
+    fatal = zap("fatal", "failed to open WAL")
+    script = machine / "bin" / "systemctl"
+    attempt_fails = f"printf '\\n%s\\n' '{fatal}' >> {machine}/journalctl.says"
+    script.write_text(script.read_text().replace("exit 0", f"{attempt_fails}\nexit 0"))
+    (machine / "systemctl.says").write_text("SubState=auto-restart\n")
+    found = told_by(machine, STARTING, fatal, *ENDED, *AGAIN)
+    assert found is not None and not found.retrying and found.wal_damaged
+
+
+@pytest.mark.parametrize(
+    ("substate", "exited"), [("start", False), ("running", False), ("auto-restart", True)]
+)
+def test_await_exit_follows_systemd(machine, substate, exited):
+    (machine / "systemctl.says").write_text(f"SubState={substate}\n")
+    assert service.await_exit(0.1) is exited
