@@ -232,6 +232,8 @@ class Actions(action_base.Actions):
             for name, f in disks.items()
         }
         words = recover_preview.loss(unit, disks, silent)
+        if damage := recover_preview.damage_warning(node, unit, disks[unit]):
+            words = f"{damage}. {words}"
         if not params["confirm"]:
             command = f"juju run {node.unit} recover unit={unit} confirm=true"
             members, left = recover_preview.left_behind_by(node)

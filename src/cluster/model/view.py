@@ -275,6 +275,7 @@ class Disk:
         member: the member name in the stamp: another unit's when its storage was attached here.
         fenced: what `current/` was stopped for.
         closed: no client reaches `current/`, only the cluster's own units do, until `Open`.
+        wal_damaged: `broken` is due to the write-ahead log, so the database file may be intact.
     """
 
     token: str | None = None
@@ -287,6 +288,7 @@ class Disk:
     member: str = ""
     fenced: Fenced = Fenced()
     closed: bool = False
+    wal_damaged: bool = False
 
 
 @dataclasses.dataclass(frozen=True)

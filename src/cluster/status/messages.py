@@ -157,7 +157,10 @@ def _broken(view: View) -> Status | None:
     if not reason or not queries.committed(view, queries.me(view)):
         return None
     if view.etcd.members is None:
-        order = "recover" if _usable_elsewhere(view) else "restore backup-id=latest"
+        facts = view.disk.facts
+        own_database = view.disk.wal_damaged and facts is not None and facts.revision > 0
+        recoverable = own_database or _usable_elsewhere(view)
+        order = "recover" if recoverable else "restore backup-id=latest"
         way = f"run {wording.run(view, order)}" if quorum_loss.hopeless(view) else _look(view)
         return State.CORRUPT, f"data unusable ({reason}) and no quorum answers: {way}"
     if join.exhausted(view) and member is not None and queries.may_remove(view, member):

@@ -516,7 +516,8 @@ def _opened(node: Node, proposal: Generation) -> Generator[Source]:
     if proposal.source is generation.Source.SURVIVOR:
         shutil.rmtree(directory, ignore_errors=True)
         try:
-            info = salvage.salvage(node.root.etcd_dir, directory)
+            ordered = bool(proposal.detail.ordered)
+            info = salvage.salvage(node.root.etcd_dir, directory, allow_damaged_log=ordered)
             high = max(revision_bump.high(proposal), revision_bump.begin(snapshot=info.revision))
             yield Source(info.path, high - info.revision)
         finally:

@@ -232,4 +232,7 @@ def _disk(node: Node, etcd: Etcd, failure: Failure | None) -> Disk:
     broken = failure.sentence if failure is not None and failure.data_broken else ""
     disk = node.root.disk(broken, facts=etcd.members is None)
     differs = failure.differs if failure is not None else 0
-    return dataclasses.replace(disk, differs=differs, finished=node.finished())
+    wal_damaged = failure is not None and failure.wal_damaged
+    return dataclasses.replace(
+        disk, differs=differs, finished=node.finished(), wal_damaged=wal_damaged
+    )

@@ -1209,6 +1209,18 @@ class TestQuorumLost:
         assert planner.plan(v).state is planner.State.CORRUPT
         assert planner.plan(v).message.endswith(f"run `juju run etcd/leader {order}`")
 
+    @pytest.mark.parametrize(("revision", "action"), [(8, "recover"), (0, "restore")])
+    def test_damaged_wal_points_to_recover(self, revision: int, action: str) -> None:
+        """Revision 0 means that the database file is unreadable too."""
+        facts = view_model.DiskFacts(2, 9, revision)
+        disk = Disk(token="one", facts=facts, broken="bad WAL", wal_damaged=True)
+        failed = silent(view_model.Service.FAILED)
+        v = view(disk=disk, etcd=failed, units=(unit(0),), planned=1, since=(("silent:1", 1.0),))
+        assert f"juju run etcd/leader {action}" in planner.plan(v).message
+        (step,) = planner.plan(dataclasses.replace(v, recover="etcd/0")).steps[:1]
+        assert isinstance(step, steps.Propose) and step.proposal is not None
+        assert step.proposal.detail.ordered
+
     def test_given_the_only_disk_failed_when_there_is_no_lesser_one_then_a_backup_is_named(
         self,
     ) -> None:
