@@ -14,6 +14,8 @@ import pytest
 from minijuju.controller import client
 from minijuju.model import errors
 
+pytestmark = pytest.mark.slow
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 

@@ -6,10 +6,13 @@ import os
 import pathlib
 import time
 
+import pytest
 from machines_support import Make, Trio
 
 from minijuju.machines import disk as disks
 from minijuju.machines import machine
+
+pytestmark = pytest.mark.slow
 
 
 def synced(one: machine.Machine) -> float:

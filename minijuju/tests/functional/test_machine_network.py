@@ -6,9 +6,12 @@ import pathlib
 import subprocess
 import textwrap
 
+import pytest
 from machines_support import Trio, eventually, reaches
 
 from minijuju.machines import network, system
+
+pytestmark = pytest.mark.slow
 
 
 def test_given_one_network_when_machines_talk_then_they_reach_each_other_and_the_host(

@@ -17,6 +17,8 @@ from machines_support import Make, Trio, eventually, reaches
 
 from minijuju.machines import commands, control_group, image_recipe, machine, network, system
 
+pytestmark = pytest.mark.slow
+
 
 def running_command(one: machine.Machine) -> subprocess.Popen[str]:
     """A command inside that goes on until it is killed."""

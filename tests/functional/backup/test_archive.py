@@ -35,6 +35,8 @@ from keeper.backups import archiver_supervisor, verifier
 from keeper.backups.archiver_supervisor import Archiving
 from support import keeper_config, waiting
 
+pytestmark = pytest.mark.slow
+
 if TYPE_CHECKING:
     import pathlib
     from collections.abc import Callable, Iterator

@@ -18,6 +18,8 @@ from etcd.storage import bbolt_compact
 from etcd.storage.bbolt import FormatError
 from support import waiting
 
+pytestmark = pytest.mark.slow
+
 KEYS = 300
 
 

@@ -21,6 +21,8 @@ from backup.restore import fetch
 from hook.backups.manager import Backups
 from keeper.backups import paced, replicator, scheduler
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["odd"]
 
 

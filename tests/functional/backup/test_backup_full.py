@@ -15,6 +15,8 @@ import errors
 from keeper.backups import scheduler
 from support import waiting
 
+pytestmark = pytest.mark.slow
+
 if TYPE_CHECKING:
     import pathlib
     from collections.abc import Iterator

@@ -24,6 +24,8 @@ from keeper.backups.scheduler import Keeper
 from keeper.backups.verifier import Proving
 from support import keeper_config, waiting
 
+pytestmark = pytest.mark.slow
+
 if TYPE_CHECKING:
     import pathlib
 

@@ -23,6 +23,8 @@ from keeper.backups import scheduler
 from keeper.backups.scheduler import Keeper
 from support import keeper_config, waiting
 
+pytestmark = pytest.mark.slow
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 

@@ -73,6 +73,7 @@ def test_given_a_proven_backup_when_recovery_is_allowed_then_it_is_the_origin(re
     assert held == ""
 
 
+@pytest.mark.slow
 def test_given_changes_archived_since_when_recovery_is_allowed_then_they_are_part_of_the_origin(
     ready, tmp_path
 ):
@@ -94,6 +95,7 @@ def test_given_changes_archived_since_when_recovery_is_allowed_then_they_are_par
 
 
 @pytest.mark.parametrize("keys", [Keys(), Keys().renewed(time.time())])
+@pytest.mark.slow
 def test_given_a_proof_that_others_wrote_when_recovery_is_allowed_then_it_asks(
     ready, tmp_path, monkeypatch, keys
 ):

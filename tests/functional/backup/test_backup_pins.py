@@ -11,6 +11,8 @@ from backup.catalog.repository import Catalog
 from backup.remote.error_map import RemoteError
 from keeper.backups import scheduler
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def unit(etcd, s3, tmp_path, monkeypatch):

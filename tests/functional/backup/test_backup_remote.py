@@ -34,6 +34,7 @@ def blob(path: pathlib.Path, size: int) -> bytes:
     return data
 
 
+@pytest.mark.slow
 def test_given_any_remote_when_checked_then_it_passes_and_nothing_stays(any_remote):
     any_remote.check()
     assert any_remote.list() == ()
@@ -52,6 +53,7 @@ def test_given_any_remote_when_a_file_goes_up_and_down_then_it_is_the_same(any_r
     assert not (tmp_path / "down.part").exists()
 
 
+@pytest.mark.slow
 def test_given_an_object_when_put_again_then_the_new_content_stands(any_remote):
     any_remote.put_bytes("m.json", b"one")
     any_remote.put_bytes("m.json", b"two")
@@ -81,6 +83,7 @@ def test_given_links_in_a_folder_that_others_write_to_when_stored_then_root_foll
     assert {path.name: path.read_text() for path in place.iterdir()} == dict.fromkeys(names, "new")
 
 
+@pytest.mark.slow
 def test_given_nothing_when_asked_for_then_not_found_and_no_harm(any_remote, tmp_path):
     with pytest.raises(RemoteError) as caught:
         any_remote.get_bytes("none")
@@ -92,6 +95,7 @@ def test_given_nothing_when_asked_for_then_not_found_and_no_harm(any_remote, tmp
     assert any_remote.list("nowhere") == ()
 
 
+@pytest.mark.slow
 def test_given_objects_when_deleted_then_they_are_gone(any_remote):
     any_remote.put_bytes("x/one", b"1")
     any_remote.put_bytes("y/two", b"2")
@@ -256,6 +260,7 @@ sys.exit(code)
 """
 
 
+@pytest.mark.slow
 def test_given_sizes_far_apart_when_moved_then_rclones_memory_is_the_same(
     s3, tmp_path, monkeypatch
 ):

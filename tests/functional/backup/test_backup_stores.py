@@ -21,7 +21,7 @@ from support import memory_store
 if TYPE_CHECKING:
     import pathlib
 
-pytestmark = pytest.mark.usefixtures("also_debian_rclone")
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("also_debian_rclone")]
 
 
 def reach(odd: store_proxy.StoreProxy, bucket: str, **changes: str) -> rclone.Remote:

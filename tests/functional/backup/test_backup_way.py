@@ -86,6 +86,7 @@ def fill(etcd, text: str, count: int = 300) -> int:
         return revision
 
 
+@pytest.mark.slow
 def test_given_a_cluster_when_backed_up_then_listed_fetched_and_proven(etcd, any_remote, tmp_path):
     revision = fill(etcd, "abc")
     said: list[str] = []
@@ -123,6 +124,7 @@ def test_given_a_cluster_when_backed_up_then_listed_fetched_and_proven(etcd, any
     assert backups.read().proven.keys == keys
 
 
+@pytest.mark.slow
 def test_given_no_zstd_when_backed_up_then_gzip_and_back(etcd, local, tmp_path, monkeypatch):
     which = processes.which
     monkeypatch.setattr(processes, "which", lambda name: None if name == "zstd" else which(name))
@@ -138,6 +140,7 @@ def test_given_random_content_when_chosen_then_not_packed(tmp_path):
     assert compression.choose(tmp_path / "random") == ""
 
 
+@pytest.mark.slow
 def test_given_a_remote_that_breaks_when_backed_up_then_nothing_is_listed(
     etcd, s3_server, proxy, bucket, tmp_path
 ):
@@ -167,6 +170,7 @@ def test_given_another_backup_under_way_when_backed_up_then_its_files_stay(etcd,
         assert living.exists() and not dead.exists()
 
 
+@pytest.mark.slow
 def test_given_two_clusters_when_listed_then_neither_sees_the_other(etcd, local, tmp_path):
     mine = take(etcd, local, tmp_path)
     other = Catalog(local, "another")
@@ -189,6 +193,7 @@ def problem(local) -> str:
     return listing.problems[0]
 
 
+@pytest.mark.slow
 def test_given_a_manifest_without_file_when_listed_then_said(backed, local):
     manifest, folder = backed
     (folder / manifest.file).unlink()
@@ -230,6 +235,7 @@ def test_given_an_altered_file_when_fetched_then_refused_and_nothing_kept(backed
     assert list((tmp_path / "got").iterdir()) == []
 
 
+@pytest.mark.slow
 def test_given_another_backups_part_when_fetched_then_it_starts_anew(backed, local, tmp_path):
     manifest, _ = backed
     (tmp_path / "got").mkdir()
@@ -242,6 +248,7 @@ def test_given_another_backups_part_when_fetched_then_it_starts_anew(backed, loc
     "text",
     ["", "{", "[]", "{}", '{"format": 99}', json.dumps({"format": 1, "id": "x"}), "\x00\xff"],
 )
+@pytest.mark.slow
 def test_given_a_garbled_manifest_when_listed_then_said(backed, local, text):
     manifest, folder = backed
     (folder / f"{manifest.id}.json").write_text(text)
@@ -260,6 +267,7 @@ def test_given_foreign_objects_when_listed_then_left_alone(backed, local):
     assert listing.leftovers == ()
 
 
+@pytest.mark.slow
 def test_given_a_stale_listing_when_read_then_what_is_gone_is_said_and_hides_nothing(
     etcd, swift, swift_server, tmp_path
 ):
@@ -274,6 +282,7 @@ def test_given_a_stale_listing_when_read_then_what_is_gone_is_said_and_hides_not
     assert fetch.fetch(stored(stays), tmp_path / "got", swift).sha256 == stays.sha256
 
 
+@pytest.mark.slow
 def test_given_a_remote_that_fills_up_when_backed_up_then_one_sentence_and_nothing_listed(
     etcd, full_disk, tmp_path
 ):
@@ -330,6 +339,7 @@ def test_given_a_backup_of_other_content_when_proven_then_refused(etcd, backed, 
         verify.prove(fetched.path, tmp_path / "proof", manifest, cluster=lambda _: false)
 
 
+@pytest.mark.slow
 def test_given_a_lease_that_ends_while_a_backup_is_proven_then_the_backup_is_not_blamed(
     etcd, local, tmp_path, leased
 ):
@@ -550,6 +560,7 @@ def by_hand(etcd, remote, tmp_path, *endpoints: str) -> operations.Operations:
     return operations.Operations(remote, FOLDER, ABOUT, tmp_path / "work", reach(etcd, *endpoints))
 
 
+@pytest.mark.slow
 def test_given_an_operator_when_backups_are_asked_for_then_made_proven_listed_and_deleted(
     etcd, local, tmp_path
 ):

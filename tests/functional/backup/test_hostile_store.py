@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
     from backup.catalog.manifest import Manifest
 
-pytestmark = pytest.mark.usefixtures("also_debian_rclone")
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("also_debian_rclone")]
 
 ID = "20261121T020849Z-g1-r7-abcdef"
 MANIFEST = memory_store.manifest(1_795_000_000.0, 7, bytes(1000), id=ID, file=f"{ID}.db")

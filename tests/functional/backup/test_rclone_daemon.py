@@ -65,6 +65,7 @@ def proxied(
     made.uploader.close()
 
 
+@pytest.mark.slow
 def test_given_any_remote_when_files_go_up_then_one_process_sends_all_but_the_first(spooled):
     stays = spooled.send("1")
     assert bool(stays) == (not spooled.remote.settings.folders)

@@ -116,6 +116,7 @@ def post(served: Served, tls: pem_files.TLSFiles, path: str, body: dict, **heade
 
 
 @pytest.mark.parametrize("name", ["root", "reader", "etcd-0"])
+@pytest.mark.slow
 def test_given_an_outside_authority_when_it_signs_a_client_then_the_port_refuses_it(served, name):
     online = served.start()
     online.put("key", "value")

@@ -146,6 +146,7 @@ def is_refused(restored: Restored, *arguments: str) -> bool:
     return answered.returncode != 0 and not answered.stdout.strip()
 
 
+@pytest.mark.slow
 def test_given_closed_members_when_clients_come_then_only_units_are_let_in_until_opened(restored):
     for node in restored.nodes:
         restored.start(node, closed=True)

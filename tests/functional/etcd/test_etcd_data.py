@@ -366,6 +366,7 @@ def test_given_broken_data_when_it_ends_then_each_reason_is_known(one):
     assert integrity.confirms(Failure(BAD_WAL, "", last_index=last), node.data_dir, None)
 
 
+@pytest.mark.slow
 def test_given_a_bad_byte_anywhere_in_a_record_when_it_ends_then_the_log_is_to_blame(one):
     """Which words etcd dies with depends on the byte: the length, a tag, a type, a checksum."""
     node = one.nodes[0]

@@ -14,6 +14,8 @@ from etcd.changelog import kv_hash, replay
 from etcd.client import grpc_channel
 from etcd.offline import snapshot
 
+pytestmark = pytest.mark.slow
+
 MOMENTS = int(os.environ.get("MOMENTS", "3"))
 """How many moments are restored, each by both ways: more in a long run."""
 

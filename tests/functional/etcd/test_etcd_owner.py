@@ -26,7 +26,10 @@ from etcd.server import config as etcd_config
 from etcd.server import service
 from machine import files, processes
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away"),
+]
 
 ONE = Stamp("a" * 32, 1, 77, "etcd-0")
 TWO = Stamp("b" * 32, 2, None, "etcd-0")

@@ -17,6 +17,8 @@ from etcd.server import config as etcd_config
 from etcd.server import service
 from support import waiting
 
+pytestmark = pytest.mark.slow
+
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 RELEASES = {
     service.version(folder / "etcd")[:2]: folder

@@ -34,6 +34,8 @@ from support import waiting
 from tls import pem_files, store
 from tls.ca import Authorities, Usage
 
+pytestmark = pytest.mark.slow
+
 if TYPE_CHECKING:
     import pathlib
 

@@ -22,6 +22,8 @@ sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "unit" / "proo
 
 import altered
 
+pytestmark = pytest.mark.slow
+
 if TYPE_CHECKING:
     from collections.abc import Iterator
 

@@ -12,6 +12,8 @@ from proof import records
 from proof.traffic import clients, run, wire
 from support import waiting
 
+pytestmark = pytest.mark.slow
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 

@@ -10,6 +10,8 @@ import pytest
 from integration.charm import load
 from support import waiting
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def writing(cluster):

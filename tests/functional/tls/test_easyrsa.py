@@ -184,6 +184,7 @@ def test_given_a_unit_that_does_not_lead_when_asked_then_it_does_not_answer(easy
         ("wrong-ca", "the certificate is not signed by the certificate authority that came with"),
     ],
 )
+@pytest.mark.slow
 def test_given_a_fault_when_answered_then_our_store_refuses_and_keeps_what_it_had(
     easyrsa, tmp_path, fault, sentence
 ):
