@@ -74,6 +74,7 @@ nav:
       - reference/actions.md
       - reference/options.md
       - reference/values.md
+      - reference/stores.md
       - reference/statuses.md
       - reference/relations.md
       - reference/etcd-admin.md
