@@ -115,7 +115,7 @@ def render(
         *up,
         *_reason(reason),
         *_disk(free),
-        *_faults(faults),
+        _faults(faults),
         *_cluster(config, seen, now),
         *_others(sight),
         *_backups(config, status, now),
@@ -141,14 +141,14 @@ def _reason(reason: str) -> Iterable[_Gauge]:
         yield _Gauge("etcd_charm_status", words, (({"reason": reason}, 1),))
 
 
-def _faults(faults: Iterable[Fault]) -> Iterable[_Gauge]:
-    if present := [fault for fault in faults if fault is not Fault.NONE]:
-        yield _Gauge(
-            "etcd_charm_member_fault",
-            "Present while this unit's member serves no reads (hung, slow-disk, busy) or holds "
-            "different data (diverged, disputed).",
-            tuple(({"fault": fault.value}, 1) for fault in present),
-        )
+def _faults(faults: Iterable[Fault]) -> _Gauge:
+    present = set(faults)
+    return _Gauge(
+        "etcd_charm_member_fault",
+        "Whether this unit's member has a fault: it serves no reads (hung, slow-disk, busy), or "
+        "its data differs from other members' (diverged, disputed).",
+        tuple(({"fault": f.value}, f in present) for f in Fault if f is not Fault.NONE),
+    )
 
 
 def _disk(free: int | None) -> Iterable[_Gauge]:

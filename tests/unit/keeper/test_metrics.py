@@ -15,6 +15,7 @@ import pytest
 import yaml
 
 from backup import keeper_files
+from cluster.model.view import Fault
 from keeper import metrics
 from keeper.monitor import Sight
 from support import keeper_config, memory_store
@@ -105,7 +106,8 @@ def test_given_errors_when_rendered_then_they_are_labels_that_a_scraper_can_read
 
 
 def test_given_a_keeper_that_was_told_nothing_when_rendered_then_it_says_that_etcd_is_down():
-    assert page(None, keeper_files.Status(), None) == {
+    found = page(None, keeper_files.Status(), None)
+    assert {name: value for name, value in found.items() if "fault" not in name} == {
         "etcd_charm_member_up": 0,
         "etcd_charm_member_closed": 0,
         "etcd_backup_interval_seconds": 0,
@@ -149,6 +151,14 @@ def test_given_an_archive_when_no_backup_can_prove_it_yet_then_its_age_counts_fr
         keeper._adopt(memory_store.folder(store).read(), NOW + 3600 * hours)
         found = metrics.render(config, keeper.status, None, NOW + 3600 * hours)
         assert f"etcd_archive_proven_age_seconds {age}\n" in found
+
+
+@pytest.mark.parametrize("present", Fault)
+def test_every_fault_is_exported_as_0_or_1(present):
+    text = metrics.render(CONFIG, STATUS, SEEN, NOW, faults=[present])
+    found = dict(re.findall(r'^etcd_charm_member_fault{fault="(.+)"} (.+)$', text, re.MULTILINE))
+    names = ("hung", "slow-disk", "busy", "diverged", "disputed")
+    assert found == {name: "1" if name == present.value else "0" for name in names}
 
 
 class Silent:
