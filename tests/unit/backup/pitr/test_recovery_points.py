@@ -293,7 +293,7 @@ def test_given_a_time_with_a_zone_or_an_age_when_read_then_that_moment(text, at)
     ],
 )
 def test_given_a_time_that_tells_no_moment_when_read_then_refused_with_an_example(text):
-    with pytest.raises(MomentError, match=r"zone|still to come"):
+    with pytest.raises(MomentError, match=r"Use a time such as|Add UTC|in the future"):
         history.time_of(text, 1797622000.0)
 
 
