@@ -64,7 +64,7 @@ def wait(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
 def node(**more: Any) -> Any:
     """As much of a unit as a hook's course looks at here."""
     root = types.SimpleNamespace(stamp=lambda: "stamp")
-    settings = types.SimpleNamespace(problem="")
+    settings = types.SimpleNamespace(problem="", notice="")
     return types.SimpleNamespace(ready=True, root=root, settings=settings, charm_dir=None, **more)
 
 
