@@ -41,7 +41,8 @@ restore:
       type: string
       description: A backup on the remote, as list-backups names it, latest or proven.
     time:
-      type: string
+      type: [string, number]
+      minimum: 1
       description: |
         The moment to go back to, with its zone, such as 2026-12-18T19:00:00Z, or how long ago, such as
         10m. It needs archive=true; list-backups shows how far back that goes.
@@ -207,7 +208,7 @@ member-remove:
   description: Remove a member that belongs to no unit. Refused where it would cost the quorum.
   params:
     member:
-      type: string
+      type: [string, integer]
       description: The member's ID in hexadecimal, or its name.
   required: [member]
   additionalProperties: false
@@ -216,7 +217,7 @@ move-leader:
   description: Hand raft leadership to another voting member.
   params:
     to:
-      type: string
+      type: [string, integer]
       default: ""
       description: The new leader's ID in hexadecimal, or its name. Empty, the most advanced voter.
   additionalProperties: false
@@ -273,7 +274,7 @@ defrag:
     of what is in use.
   params:
     member:
-      type: string
+      type: [string, integer]
       default: ""
       description: The only member to defragment, its ID in hexadecimal or its name. Empty, all.
     format:
@@ -354,7 +355,8 @@ preview:
     revision before a mistake, which restore takes as revision. Nothing is changed.
   params:
     time:
-      type: string
+      type: [string, number]
+      minimum: 1
       description: The moment, with its zone, such as 2026-12-18T19:00:00Z, or how long ago, such as 10m.
     revision:
       type: integer
@@ -387,7 +389,8 @@ history:
       default: ""
       description: How the keys begin. Empty, all keys.
     since:
-      type: string
+      type: [string, number]
+      minimum: 1
       default: 1d
       description: The time from which on, as for preview.
     count:
@@ -413,7 +416,8 @@ diff-backup:
     taken. The old data is restored into a scratch etcd on this unit. Nothing is changed.
   params:
     time:
-      type: string
+      type: [string, number]
+      minimum: 1
       description: The moment, with its zone, such as 2026-12-18T19:00:00Z, or how long ago, such as 10m.
     revision:
       type: integer
@@ -454,7 +458,8 @@ undelete:
     it is, and what ended with a lease does not come back. Without confirm, it says what it would do.
   params:
     time:
-      type: string
+      type: [string, number]
+      minimum: 1
       description: The moment, with its zone, such as 2026-12-18T19:00:00Z, or how long ago, such as 10m.
     revision:
       type: integer

@@ -67,12 +67,17 @@ class Schedule:
             return cls(0.0)
         if values_cron.looks_like(text):
             expression = values_cron.parse(text)
-            return cls(values_cron.longest_gap(expression), expression)
+            return cls(values_cron.gap_range(expression)[1], expression)
         # `15M` has always meant minutes in this option.
         seconds = durations.parse(text, bare_unit=1, months_in="")
         if 0 < seconds < LEAST:
             raise InvalidValueError(f"Use at least {LEAST:.0f}s, or off")
         return cls(seconds)
+
+    @property
+    def shortest_gap(self) -> float:
+        """The shortest time between two scheduled backups, or 0 if backups are off."""
+        return values_cron.gap_range(self.cron)[0] if self.cron else self.interval
 
 
 @dataclasses.dataclass(frozen=True)
@@ -235,7 +240,7 @@ class Retention:
         """Return the rules, such as `monthly=12`, that ask for backups older than `age` allows.
 
         Args:
-            interval: the time between two backups, or 0 if it varies.
+            interval: the shortest time between two backups.
         """
         counts: dict[str, int] = {name: getattr(self, name) for name in ("last", *_PERIODS)}
         return tuple(

@@ -6,6 +6,7 @@ import contextlib
 import dataclasses
 import json
 import os
+import re
 import sys
 from typing import TYPE_CHECKING, Any
 
@@ -115,12 +116,13 @@ class Actions(action_base.Actions):
         node = self._charm.node()
         with node.client() as online:
             units = node.peers.units()
-            return operations.member_remove(online, event.params["member"], units).as_results()
+            member = str(event.params["member"])
+            return operations.member_remove(online, member, units).as_results()
 
     @action_base.answers
     def _on_move_leader(self, event: ops.ActionEvent) -> dict[str, Any]:
         with self._charm.node().client() as online:
-            return operations.move_leader(online, event.params["to"]).as_results()
+            return operations.move_leader(online, str(event.params["to"])).as_results()
 
     @action_base.answers
     def _on_alarm_list(self, _: ops.ActionEvent) -> dict[str, Any]:
@@ -142,7 +144,7 @@ class Actions(action_base.Actions):
     def _on_defrag(self, event: ops.ActionEvent) -> dict[str, Any]:
         node = self._charm.node()
         with node.client() as online:
-            done = operations.defrag(online, event.params["member"], node.member, event.log)
+            done = operations.defrag(online, str(event.params["member"]), node.member, event.log)
         return done.as_results(event.params["format"])
 
     @action_base.answers
@@ -224,7 +226,8 @@ class Actions(action_base.Actions):
             raise RefusedError(recover_preview.nowhere(silent))
         broken = {u.name for u in told if u.broken}  # etcd does not start from those
         best = max(disks, key=lambda name: (name not in broken, disks[name]))
-        unit = params["unit"] or best
+        # Accept the member name too, because the result lists the disks under that name.
+        unit = re.sub(r"-([0-9]+)$", r"/\1", params["unit"].strip().lower()) or best
         if unit not in disks:
             raise RefusedError(f"{unit} holds no data: choose one of {', '.join(sorted(disks))}")
         held = {

@@ -28,6 +28,8 @@ from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import Place
 from machine import juju_exec, untrusted
 from tls import store
+from values import durations
+from values.invalid import InvalidValueError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -36,7 +38,6 @@ _START_WAIT = 20.0  # seconds for etcd to be ready again
 _RESTORE = 600.0  # seconds that the charm may take to propose a restore, beside reading a file
 _PASSES = 6  # how often it reads or writes that: it verifies a copy
 _INTERRUPTED = 130  # the exit code of what a person ends, as shells have it
-_WAIT = 3600  # seconds that `restore --wait` waits by default
 _SNAPSHOTS = "/home/ubuntu/etcd-snapshots"  # the default target of the snapshot action
 _GROUP_ALIASES = {
     "backup": ("b", "backups"),
@@ -195,7 +196,7 @@ def _restore(
     *,
     yes: bool,
     wait: bool,
-    timeout: int,
+    timeout: float,
     dry_run: bool,
     **given: Any,
 ) -> Answer:
@@ -445,7 +446,7 @@ def _add_restores(verb: Callable[..., argparse.ArgumentParser]) -> None:
             "--wait", action="store_true", help="wait for the outcome; exit code 1 if it fails"
         )
         made.add_argument(
-            "--timeout", type=_whole(1), default=_WAIT, help=f"seconds to wait (default {_WAIT})"
+            "--timeout", type=_seconds, default="1h", help="how long to wait (default: 1h)"
         )
         _add_yes(made)
     made = verb("recover", "start the cluster again from one disk after quorum is lost", _recover)
@@ -497,6 +498,14 @@ def _of_folder(made: argparse.ArgumentParser) -> None:
 def _absolute(typed: str) -> str:
     """The path that somebody typed; "" names none."""
     return str(pathlib.Path(typed).absolute()) if typed else typed
+
+
+def _seconds(typed: str) -> float:
+    """Parse a duration. A number without a unit means seconds."""
+    try:
+        return durations.parse(typed, bare_unit=1)
+    except InvalidValueError as error:
+        raise argparse.ArgumentTypeError(str(error)) from error
 
 
 def _whole(least: int, most: int = (1 << 63) - 1) -> Callable[[str], int]:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster.model.view import DiskFacts
+from cluster.model.view import DiskFacts, Service
 from etcd.admin import formatting
 from etcd.offline import integrity
+from etcd.server import service
 from hook.backups import fencing
 from hook.context.unit import Node
 from keeper import fencing as keeper_fencing
@@ -97,7 +98,10 @@ def nowhere(others: Sequence[str]) -> str:
 def damage_warning(node: Node, unit: str, facts: DiskFacts) -> str:
     """Return what a recovery from the damaged data of `unit` loses, or "" if it is not damaged."""
     if unit == node.unit:
-        damaged = node.me.broken or integrity.log_broken(node.root.etcd_dir)
+        # A running etcd has read its log successfully, and is still writing to it.
+        damaged = node.peers.me().broken or (
+            service.state() is not Service.RUNNING and integrity.log_broken(node.root.etcd_dir)
+        )
     else:
         damaged = any(each.broken for each in node.peers.units() if each.name == unit)
     if not damaged:

@@ -8,6 +8,8 @@ import datetime
 import logging
 from typing import TYPE_CHECKING, Any
 
+import ops
+
 import errors
 from cluster.model.generation import Detail, Generation
 from commands import action_base
@@ -103,7 +105,9 @@ def run(charm: Port, params: Mapping[str, Any]) -> dict[str, str]:
     charm.peers.set_proposal(proposal)
     charm.peers.set_state("withdrawn", "")
     # A script that waits for active must not see the status from before the restore.
-    node.say(f"preparing the restore: 0 of {len(proposal.founders)} units ready")
+    charm.unit.status = ops.MaintenanceStatus(
+        f"Preparing the restore: 0 of {len(proposal.founders)} units ready"
+    )
     if warning:
         log.warning("restore of generation %d: %s", proposal.number, warning)
     return _results(source, proposal, warning, "the units are restoring it now, see juju status")

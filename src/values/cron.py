@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import functools
 import itertools
 import re
 from typing import TYPE_CHECKING
@@ -49,8 +50,9 @@ def next_run(expression: str, after: float) -> float:
     return next(_runs(expression, after))
 
 
-def longest_gap(expression: str) -> float:
-    """Return the longest time between two consecutive runs of a parsed expression, in seconds.
+@functools.cache
+def gap_range(expression: str) -> tuple[float, float]:
+    """Return the shortest and longest time between two runs of a parsed expression, in seconds.
 
     The times of day and the dates are independent, so they are enumerated separately: one day of
     times, and four years of dates.
@@ -61,14 +63,12 @@ def longest_gap(expression: str) -> float:
             lambda run: run < _START + DAY, _runs(f"{minute} {hour} * * *", _START - 1)
         )
     )
-    between_dates = float(DAY)
-    if dates != "* * *":
-        for earlier, later in itertools.pairwise(_runs(f"0 0 {dates}", _START - 1)):
-            between_dates = max(between_dates, later - earlier)
-            if later > _START + _LEAP_CYCLE:
-                break
-    overnight = between_dates - (times[-1] - times[0])
-    return max([overnight, *(later - earlier for earlier, later in itertools.pairwise(times))])
+    gaps = {later - earlier for earlier, later in itertools.pairwise(times)}
+    for earlier, later in itertools.pairwise(_runs(f"0 0 {dates}", _START - 1)):
+        gaps.add(later - earlier - (times[-1] - times[0]))
+        if dates == "* * *" or later > _START + _LEAP_CYCLE:
+            break
+    return min(gaps), max(gaps)
 
 
 def _runs(expression: str, after: float) -> Iterator[float]:

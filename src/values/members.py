@@ -16,7 +16,8 @@ def parse(text: str, names: Mapping[int, str]) -> int:
 
     A name or a hexadecimal ID, spelled as `member-list` prints it, takes precedence. Otherwise
     the text may be a unit name, a name in other letter case, a hexadecimal ID in upper case or
-    with leading zeros, or a decimal ID as `etcdctl -w json` prints it.
+    with leading zeros, or a decimal ID as `etcdctl -w json` prints it. Juju and jq round large
+    numbers to 53 bits, so a decimal ID also matches after that rounding.
 
     Args:
         text: the operator's input.
@@ -35,7 +36,8 @@ def parse(text: str, names: Mapping[int, str]) -> int:
     if re.fullmatch(r"(0x)?[0-9a-f]{1,32}", text):
         found.add(int(text, 16))
     if re.fullmatch(r"[0-9]{1,32}", text):
-        found.add(int(text))
+        exact = {int(text)} & names.keys()
+        found |= exact or {member for member in names if float(member) == float(text)}
     found &= names.keys()
     if len(found) == 1:
         return found.pop()

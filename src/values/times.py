@@ -68,7 +68,7 @@ _OFFSET = re.compile(r"(?:utc|gmt)?([+-])([0-9]{1,2}?)(?::?([0-5][0-9]))?")
 # A decimal fraction of hours or minutes, in the time or in its offset.
 _EARLY_FRACTION = re.compile(
     r"[0-9]{4}(?:-?[0-9]{2}-?[0-9]{2}|-?w[0-9]{2}(?:-?[0-9])?).(?:.*[+-])?"
-    r"[0-9]{1,2}(?::?[0-9]{2})?[.,][0-9]"
+    r"[0-9]{2}(?::?[0-9]{2})?[.,][0-9]"
 )
 
 

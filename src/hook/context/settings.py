@@ -460,7 +460,7 @@ def _etcd_duration(text: str, seconds: float) -> str:
 def _retention_notice(raw: Raw, backups: schedule.Schedule) -> str:
     """Validate `backup-retention`, and return a notice if its age cuts other rules short."""
     retention = _parse(raw, "backup-retention", schedule.Retention.parse)
-    rules = retention.overridden(0.0 if backups.cron else backups.interval)
+    rules = retention.overridden(backups.shortest_gap)
     if not rules:
         return ""
     age = durations.format_seconds(retention.age)

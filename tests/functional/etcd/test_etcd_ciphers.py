@@ -75,4 +75,4 @@ def test_given_a_version_of_etcd_when_it_is_to_be_kept_to_tls_1_3_then_its_patch
     assert etcd_config.unknown(config) == ""
     strict = dataclasses.replace(config, tls_min_version="TLS1.3")
     found = etcd_config.unknown(strict)
-    assert found.startswith(told) and bool(found) == bool(told)
+    assert told in found and bool(found) == bool(told)

@@ -25,20 +25,21 @@ LOW, HIGH = ({name: bounds[n] for name, bounds in NUMBERS.items()} for n in (0, 
 LONGEST = charm_settings.LONGEST_HISTORY // 3600
 MOST = {"auto_compaction_mode": "revision"}
 MOST["auto_compaction_retention"] = str(charm_settings.MOST_REVISIONS)
+LOG_LEVELS = list(charm_settings.CHOICES["log-level"])
 BOUNDS = {
     "low": {
         **LOW,
-        "log_level": charm_settings.LOG_LEVELS[0],
+        "log_level": LOG_LEVELS[0],
         "heartbeat_ms": 10,
         "election_ms": 50,
     },
     "high": {
         **HIGH,
-        "log_level": charm_settings.LOG_LEVELS[-1],
+        "log_level": LOG_LEVELS[-1],
         "auto_compaction_retention": f"{LONGEST}h",
     },
     "hours": {
-        "log_level": charm_settings.LOG_LEVELS[1],
+        "log_level": LOG_LEVELS[1],
         "auto_compaction_retention": str(LONGEST),
     },
     "revisions": MOST,

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from cluster.model import generation
 from cluster.model.generation import Founder, Generation
-from cluster.model.view import Unit
+from cluster.model.view import DiskFacts, Service, Unit
 from commands import recover_preview
+from etcd.server import service
 from hook.backups import fencing
 from keeper.fencing import Known
 from support import fake_unit
@@ -31,3 +34,12 @@ def test_given_a_leader_that_has_just_joined_when_a_recovery_is_weighed_then_mem
     assert "etcd/1 at b:2380 can be reached" in words
     peers.others = (Unit("etcd/1"),)
     assert "etcd/3" not in recover_preview.left_behind_by(fake_unit.made(tmp_path, peers))[1]
+
+
+@pytest.mark.parametrize(("state", "warns"), [(Service.FAILED, True), (Service.RUNNING, False)])
+def test_missing_wal_gives_a_warning(tmp_path, monkeypatch, state, warns):
+    monkeypatch.setattr(service, "state", lambda: state)
+    node = fake_unit.made(tmp_path, fake_unit.Peers(told=Unit("etcd/0")))
+    (node.root.etcd_dir / "member" / "snap").mkdir(parents=True)
+    warning = recover_preview.damage_warning(node, "etcd/0", DiskFacts(0, 0, 40))
+    assert ("revision 40" in warning) is warns

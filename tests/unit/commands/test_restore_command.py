@@ -51,8 +51,8 @@ def charm(tmp_path, monkeypatch):
     node = fake_unit.made(
         tmp_path, Peers(record=CURRENT, told=me), online=online, settings=settings
     )
-    node.say = lambda _: None
     made = types.SimpleNamespace(node=lambda: node, peers=node.peers, model=None)
+    made.unit = types.SimpleNamespace()
     made.detail = Detail(source="remote", id=BACKUP_ID, revision=7, size=MIB)
     made.backups = lambda _: types.SimpleNamespace(
         chosen=lambda *_: (None, made.detail),

@@ -168,7 +168,8 @@ def test_cron_matches_a_calendar(minutes, hours, weekdays, offset):
     last = sunday + offset
     due = schedule.due(last, parsed.interval, "seed", parsed.cron)
     assert due == next(run for run in runs if run > last)
-    assert parsed.interval == max(b - a for a, b in itertools.pairwise(runs))
+    gaps = [b - a for a, b in itertools.pairwise(runs)]
+    assert (parsed.shortest_gap, parsed.interval) == (min(gaps), max(gaps))
 
 
 def test_cron_does_not_repeat_the_run_just_taken():
@@ -321,6 +322,11 @@ def test_member_ignores_spelling(ids, form, space):
     names = {member: f"my-etcd-{number}" for number, member in enumerate(ids)}
     for number, member in enumerate(ids):
         assert members.parse(space + form.format(member, number) + space, names) == member
+
+
+def test_member_id_rounded_by_juju():
+    names = {0x8E9E05C52164694D: "etcd-0", 0x91BC3C398FB3C146: "etcd-1"}
+    assert members.parse("10276657743932975000", names) == 0x8E9E05C52164694D
 
 
 def test_member_id_that_fits_two_members():

@@ -125,6 +125,11 @@ def test_age_that_overrides_a_rule_gives_a_notice():
     assert charm_settings.resolve(DEFAULTS, {}, {}, "etcd").notice == ""
 
 
+def test_age_notice_follows_cron_schedule():
+    raw = {**DEFAULTS, "backup-interval": "30 2 * * *", "backup-retention": "last=30 age=7d"}
+    assert "last=30" in charm_settings.resolve(raw, {}, {}, "etcd").notice
+
+
 NEED_UNIT = pytest.mark.parametrize(
     ("key", "number"), [("archive-retention", "7"), ("authority-overlap", "90")]
 )

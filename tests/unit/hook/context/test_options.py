@@ -77,7 +77,7 @@ class Application:
         self.monkeypatch.setattr(files, "MEMORY", at / "run")
         self.monkeypatch.setattr(local_state, "SINCE", at / "run" / "since")
         self.monkeypatch.setattr(config_rollout, "FAILED", at / "run" / "failed")
-        self.monkeypatch.setattr("hook.tried.TRIED", at / "run" / "tried")
+        self.monkeypatch.setattr("hook.context.config_validation.TRIED", at / "run" / "tried")
         self.monkeypatch.setattr(unit_context, "CONFIGURED", at / "run" / "configured")
         told = self.told.get(unit)
         others = tuple(each for name, each in self.told.items() if name != unit)
