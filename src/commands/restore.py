@@ -106,7 +106,7 @@ def run(charm: Port, params: Mapping[str, Any]) -> dict[str, str]:
     charm.peers.set_state("withdrawn", "")
     # A script that waits for active must not see the status from before the restore.
     charm.unit.status = ops.MaintenanceStatus(
-        f"Preparing the restore: 0 of {len(proposal.founders)} units ready"
+        f"preparing the restore: 0 of {len(proposal.founders)} units ready"
     )
     if warning:
         log.warning("restore of generation %d: %s", proposal.number, warning)

@@ -125,8 +125,8 @@ def test_given_a_port_that_is_refused_when_any_event_comes_then_it_is_closed(
     agreed = json.dumps({"options": json.dumps({"port": 2379})})
     before = state(
         bags={"local_app_data": {"state": agreed}},
-        config={"port": 80},
-        opened_ports={testing.TCPPort(2379), testing.TCPPort(80)},
+        config={"port": 2380},  # the peer port
+        opened_ports={testing.TCPPort(2379), testing.TCPPort(2380)},
     )
     assert run(context, before).opened_ports == {testing.TCPPort(2379)}
 
@@ -377,7 +377,7 @@ def test_given_timings_that_exclude_each_other_when_any_event_comes_then_blocked
 ):
     after = run(context, state(config={"election-timeout": 100}))
     assert isinstance(after.unit_status, testing.BlockedStatus)
-    assert "five heartbeats" in after.unit_status.message
+    assert "election-timeout=100" in after.unit_status.message
     assert keeper_files.reason() == "configuration"
     assert keeper_files.reason() in reasons.REASONS
 
