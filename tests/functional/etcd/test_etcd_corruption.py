@@ -62,7 +62,7 @@ def test_given_members_that_agree_when_compared_then_clients_write_again(cluster
 
 def test_given_one_against_one_when_compared_then_nobody_is_named(cluster):
     online = alarmed(cluster, 2, 1)
-    with pytest.raises(UndecidedError, match="no majority of them agrees"):
+    with pytest.raises(UndecidedError, match="no majority agrees"):
         hash_check.compare(online)
     assert online.alarms() == (view.UNNAMED,)
 
