@@ -18,7 +18,7 @@ from cluster import leadership
 from cluster.model import generation, overlap
 from cluster.model.generation import Founder, Generation
 from cluster.model.rotation_record import Stage
-from cluster.model.view import DiskFacts, Failure, Loan, Turn, Unit
+from cluster.model.view import DiskFacts, Failure, Fault, Loan, Turn, Unit
 from etcd.server import config as etcd_config
 from relations.peer import app_secrets, databags, goal_state, network, schema
 from relations.peer.databags import LeadLostError
@@ -44,6 +44,7 @@ KINDS = {
     int: NUMBERS,
     int | None: st.none() | NUMBERS,
     bool: st.booleans(),
+    Fault: st.sampled_from(Fault),
     tuple[str, ...]: st.lists(NAMES, max_size=3).map(tuple),
     Failure | None: st.none() | st.builds(Failure, TOKENS, PRINTABLE),
     Loan | None: st.none()
