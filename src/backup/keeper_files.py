@@ -53,12 +53,6 @@ def reason() -> str:
     return ""
 
 
-def told_reason() -> dict[str, str]:
-    """The key of `health` for it, {} where it is not known."""
-    told = reason()
-    return {"reason": told} if told else {}
-
-
 @dataclasses.dataclass(frozen=True)
 class Config:
     """What the charm tells the keeper; no secrets.

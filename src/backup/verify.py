@@ -30,7 +30,6 @@ _PLACE = "etcd"  # in the directory of a proof, where the other user works
 _REMOVAL = 300.0  # seconds
 _LOOK = 1.0  # seconds between two looks at its memory
 _ANSWER = 5.0
-_HASH = 60.0  # seconds for the hash of a store, and what its size takes besides
 _PASSES = 8  # how often a snapshot is read or written until it is restored, opened and hashed
 
 
@@ -164,11 +163,6 @@ def opened(path: pathlib.Path, directory: pathlib.Path) -> Generator[Client]:
             yield online
     finally:
         clear(directory)
-
-
-def patience(size: int) -> float:
-    """Seconds in which a member can hash a store of so many bytes, by a slow disk."""
-    return _HASH + size / snapshot.SLOW_DISK
 
 
 def clear(directory: pathlib.Path) -> None:

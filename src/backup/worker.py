@@ -29,6 +29,7 @@ from backup.verify import HinderedError, Limits, Proof, ProofError
 from etcd.changelog import kv_hash
 from etcd.client import responses
 from etcd.client.api import Client
+from etcd.faults import consistency
 from machine import processes
 from tls import pem_files
 
@@ -241,7 +242,7 @@ def _work(request: dict[str, Any], say: Callable[[dict[str, Any]], None]) -> dic
 
         def theirs(revision: int) -> responses.HashKV | None:
             with contextlib.suppress(errors.EtcdError):
-                return online.hash_kv(local, revision, timeout=verify.patience(manifest.size))
+                return consistency.majority_hash(online, online.observe(), local, revision)
             return None  # compacted meanwhile, or busy: nothing to compare with
 
         found = verify.prove(

@@ -100,7 +100,7 @@ def health(online: Client, quota: int, ends: Mapping[str, float]) -> Answer:
     with contextlib.suppress(ValueError):  # the keeper was told nothing yet
         free = keeper_files.Config.read().free_bytes
     found = admin_health.look(online, quota, days, {"backups": words}, free)
-    keys = {**found.keys(), **keeper_files.told_reason()}
+    keys = {**found.keys(), "reason": found.reason(keeper_files.reason())}
     results = {**keys, "summary": found.words()}
     return Answer(found.words(), keys, results, well=found.healthy)
 

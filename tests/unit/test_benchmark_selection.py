@@ -24,7 +24,7 @@ def test_released_letters_select_every_benchmark(cli):
 
 
 def test_unknown_name_runs_nothing(cli, capsys):
-    assert cli.main(["deploy", "restor"]) == 2
+    assert cli.main(["deploy", "no-such-benchmark"]) == 2
     assert "BENCH=list" in capsys.readouterr().out
 
 

@@ -29,6 +29,7 @@ from backup.restore import fetch
 from backup.verify import Proof
 from etcd.admin import formatting
 from etcd.client import responses
+from etcd.faults import consistency
 
 if TYPE_CHECKING:
     import pathlib
@@ -190,8 +191,8 @@ class Operations:
         def theirs(revision: int) -> responses.HashKV | None:
             with contextlib.suppress(errors.EtcdError), self.cluster.client() as online:
                 if online.members(linearizable=False).cluster_id == manifest.cluster_id:
-                    wait = verify.patience(manifest.size)
-                    return online.hash_kv(self.cluster.local, revision, timeout=wait)
+                    local = self.cluster.local
+                    return consistency.majority_hash(online, online.observe(), local, revision)
             return None
 
         with create.scratch(self.workdir) as folder:

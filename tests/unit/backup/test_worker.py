@@ -46,20 +46,15 @@ def test_given_a_stream_that_stood_still_when_it_goes_on_then_it_is_no_faster_th
     assert clock[1:] == [pytest.approx(20.0), pytest.approx(20.1)]
 
 
-def test_given_a_large_store_when_its_backup_is_compared_then_the_member_has_time_to_hash_it(
-    tmp_path, monkeypatch
-):
-    """It goes on hashing whoever waits, and the comparison was left out without a word."""
-    asked: list[float] = []
+def test_verification_compares_with_the_majority(tmp_path, monkeypatch):
+    compared = []
 
-    def hash_kv(_: str, __: int, timeout: float = 60.0) -> None:
-        asked.append(timeout)
-
-    def prove(*given: object) -> Proof:
-        given[3](10)  # type: ignore[operator]
+    def prove(*given):
+        compared.append(given[3](10))
         return Proof(10, 1, 1, -1, matched=None, seconds=1.0, memory=0)
 
-    online = contextlib.nullcontext(types.SimpleNamespace(hash_kv=hash_kv))
+    online = contextlib.nullcontext(types.SimpleNamespace(observe=lambda: "members"))
+    monkeypatch.setattr(worker.consistency, "majority_hash", lambda _, *asked: asked)
     monkeypatch.setattr(worker.Cluster, "client", lambda _: online)
     monkeypatch.setattr(worker.os, "nice", lambda _: None)
     monkeypatch.setattr(verify, "prove", prove)
@@ -68,7 +63,8 @@ def test_given_a_large_store_when_its_backup_is_compared_then_the_member_has_tim
     request = {"work": "prove", "path": str(tmp_path), "tls": ("", "", ""), "local": "here"}
     request |= {"endpoints": (), "directory": "", "manifest": manifest.to_json()}
     worker._work({**request, "limits": dataclasses.asdict(Limits())}, lambda _: None)
-    assert asked[0] > 400
+    assert compared == [("members", "here", 10)]
+    assert worker.consistency.hash_timeout(manifest.size) > 400
 
 
 @pytest.mark.skipif(not processes._AUTOGROUP.exists(), reason="this kernel weighs no sessions")
