@@ -29,7 +29,7 @@ MEMORY = 100  # MiB that a backup's processes may take
 # What the keeper does when a backup is due, and as resident; its proof follows when there is time.
 _OURS = """\
 import dataclasses, pathlib
-from keeper import paced
+from keeper.backups import paced
 from backup import keeper_files, worker
 config = dataclasses.replace(keeper_files.Config.read(), workdir="/var/lib/etcd/due")
 with worker.reach(config).client() as online:

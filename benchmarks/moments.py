@@ -32,7 +32,7 @@ SPEED = 60_000  # revisions a second that are promised
 _CHILD = """\
 import json, pathlib, sys, threading, time
 sys.path.insert(0, sys.argv[1])
-from etcd import moment
+from etcd.changelog import replay
 path, revision, cluster, *parts = sys.argv[2:]
 peak, over = 0, threading.Event()
 def look():
@@ -45,9 +45,9 @@ watch.start()
 began = time.monotonic()
 if parts:
     segments = [pathlib.Path(part) for part in parts]
-    moment.roll_forward(pathlib.Path(path), segments, int(revision), int(cluster))
+    replay.roll_forward(pathlib.Path(path), segments, int(revision), int(cluster))
 else:
-    moment.cut(pathlib.Path(path), int(revision))
+    replay.cut(pathlib.Path(path), int(revision))
 took = time.monotonic() - began
 over.set()
 watch.join()

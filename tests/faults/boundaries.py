@@ -25,7 +25,7 @@ def _orders() -> list[str]:
 
 
 def _boundary(moment: str, step) -> None:
-    """`hook.reconcile.boundary`, which comes before and after each step."""
+    """`hook.reconcile.driver.boundary`, which comes before and after each step."""
     confirmed = getattr(getattr(step, "generation", None), "confirmed", False)
     kind = type(step).__name__
     name = f"{moment} {kind} confirmed" if kind == "Commit" and confirmed else f"{moment} {kind}"
