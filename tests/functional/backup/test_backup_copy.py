@@ -9,7 +9,7 @@ import backup_parts as parts
 import pytest
 import store_proxy
 from test_backup_keeper import Unit, write
-from test_backup_stores import odd, reach
+from test_backup_stores import reach
 from test_backup_way import reach as reach_etcd
 
 from backup import schedule
@@ -22,8 +22,6 @@ from hook.backups.manager import Backups
 from keeper.backups import paced, replicator, scheduler
 
 pytestmark = pytest.mark.slow
-
-__all__ = ["odd"]
 
 
 @pytest.fixture

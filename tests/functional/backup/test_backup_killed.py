@@ -30,12 +30,13 @@ if TYPE_CHECKING:
 
 _LOOP = """\
 import os, pathlib, sys, time
-from keeper import holder, scheduled as keeper
+from keeper.backups import election, scheduler
 from machine import processes
 processes.PATH = os.environ["PATH"]
-holder.TTL = 2
+election.TTL = 2
 folder = pathlib.Path(sys.argv[1])
-made = keeper.Keeper(*(folder / name for name in ("keeper.json", "status.json", "cache", "lock")))
+names = ("keeper.json", "status.json", "cache", "lock")
+made = scheduler.Keeper(*(folder / name for name in names))
 while True:
     time.sleep(min(made.step(), 0.2))
 """

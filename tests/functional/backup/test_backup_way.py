@@ -429,9 +429,9 @@ _AS_THE_KEEPER = """
 import pathlib
 from machine import processes
 processes.WORKER, processes.PATH = "nobody", {path!r}
-from backup import proof
+from backup import verify
 left = pathlib.Path({folder!r})
-found = proof.prove(pathlib.Path({snapshot!r}), left)
+found = verify.prove(pathlib.Path({snapshot!r}), left)
 print(found.revision, found.memory > 0, left.exists())
 """
 

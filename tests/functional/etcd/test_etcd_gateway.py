@@ -16,7 +16,7 @@ from etcd.client import election, grpc_channel
 from etcd.client.api import Client
 from etcd.server import service
 
-SOURCES = pathlib.Path(client_api.__file__).resolve().parent.parent
+SOURCES = pathlib.Path(client_api.__file__).resolve().parents[2]
 
 
 @pytest.fixture
