@@ -48,7 +48,8 @@ def git_requirement(folder: pathlib.Path) -> str:
     git = ["git", "-C", repository, "-c", "user.name=test", "-c", "user.email=test@example.com"]
     for words in (["init"], ["add", "."], ["commit", "--message=minijuju"]):
         subprocess.run([*git, *words], check=True, capture_output=True, timeout=60)
-    return f"minijuju[testing] @ git+file://{repository}#subdirectory=minijuju"
+    # Older releases of pip reject a URL without a host.
+    return f"minijuju[testing] @ git+file://localhost{repository}#subdirectory=minijuju"
 
 
 @pytest.fixture(params=[wheel_requirement, git_requirement], ids=["wheel", "git"])
