@@ -9,6 +9,8 @@ import os
 import pathlib
 import sys
 
+from hook.context.hook_state import HookState
+
 if __name__ == "__main__":
     # The charm ignores these hooks: `cluster-relation-changed` follows with the same information.
     if os.environ.get("JUJU_DISPATCH_PATH") in (
@@ -226,22 +228,16 @@ class EtcdCharm(ops.CharmBase):
         config = deployment.effective_config(
             self.config, self.peers, self.certificates.relation_id
         )
-        node = Node(
+        settings = config_rollout.read(config, self.peers, self.app.name)
+        return Node(
             unit=self.unit.name,
-            root=Root(root),
-            storage=storage,
             peers=self.peers,
-            settings=config_rollout.read(config, self.peers, self.app.name),
+            options=config,
             certificates=store.Store(),
             charm_dir=self.charm_dir,
-            me=self.peers.me(),
+            state=HookState(self.peers.me(), settings, Root(root), storage),
+            external_ca=self.certificates.related,
         )
-        node.outside = self.certificates.related
-        node.say = lambda text: setattr(self.unit, "status", ops.MaintenanceStatus(text))
-        node.reread = lambda own: config_rollout.read(config, self.peers, self.app.name, own)
-        node.remote = lambda detail: self.backups(node).holding(detail)
-        node.origin = lambda: self.backups(node).origin()
-        return node
 
     def backups(self, node: Node) -> Backups:
         """Where this application's backups go."""

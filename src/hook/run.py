@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import dataclasses
 import logging
 import os
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 import ops
 
+import errors
 from backup import keeper_files
 from cluster.status import messages
+from etcd.datadir.root import Root
 from etcd.release import install
 from hook import unit_status
 from hook.backups.manager import Backups, Problem
@@ -18,13 +21,19 @@ from hook.certificates import manager as certificate_manager
 from hook.certificates.manager import Keyring
 from hook.context import config_rollout
 from hook.context import unit as unit_context
-from hook.context.unit import Node
+from hook.context.configurator import EtcdConfigurator
 from hook.lifecycle import admin_command, upgrade
 from hook.lifecycle.admin_command import Place
-from hook.reconcile import driver, fast_path
-from hook.unit_status import Shown
-from relations import certificates, cos, db
-from relations.peer.relation import Peers
+from hook.reconcile import fast_path
+from hook.reconcile.driver import Reconciler
+from hook.reconcile.execute import Executor
+from hook.reconcile.observe import Observer
+
+if TYPE_CHECKING:
+    from hook.context.unit import Node
+    from hook.unit_status import Shown
+    from relations import certificates, cos, db
+    from relations.peer.relation import Peers
 
 log = logging.getLogger(__name__)
 
@@ -79,62 +88,70 @@ def run(
     *,
     event: ops.EventBase | None = None,
 ) -> Shown:
-    """Bring everything in line that an event may have moved.
+    """Run a full reconcile, and return the unit's status.
 
     Args:
         charm: the charm.
         node: this unit.
-        recover: an operator's order to found anew from this unit's disk.
-        event: what has brought this hook, None for an action.
-
-    Returns:
-        What `juju status` is to say.
+        recover: the unit whose disk the operator has chosen to recover from.
+        event: the event of this hook, or None in an action.
     """
     fast_path.forget()
-    ticks = isinstance(event, ops.UpdateStatusEvent)
-    told = _only_told(event)
-    keyring = _keyring(charm, node)
-    node.announce = keyring.announce
-    node.hook = event is not None and not ticks
-    node.quiet = told and keyring.is_fresh()
-    trusted = keyring.heed() if node.quiet else keyring.ensure()
-    if trusted.again is not None:
-        node.wake(trusted.again)
-    node.ready = trusted.ready and install.await_packages()
-    config_rollout.put_in_place(node, told=event is None or not trusted.ready or told)
-    if ticks:
+    state, keyring = node.state, _build_keyring(charm, node)
+    periodic, routine = isinstance(event, ops.UpdateStatusEvent), _is_routine(event)
+    state.real_hook = event is not None and not periodic
+    state.quiet = routine and keyring.is_fresh()
+
+    # Certificates and configuration.
+    certs = keyring.heed() if state.quiet else keyring.ensure()
+    if certs.again is not None:
+        node.wake(certs.again)
+    state.ready = certs.ready and install.await_packages()
+    config_rollout.put_in_place(node, options_only=event is None or not certs.ready or routine)
+    if periodic:
         config_rollout.try_again(node)
-    node.refuse_small_storage()
-    node.leads = leader = charm.peers.leads()
-    with charm.peers.leading():  # members, disks and remotes may take long to be looked at
-        plan = driver.reconcile(node, leader=leader, recover=recover)
-    # An etcd that is ready, or promoted, only now tells the consumers of it by itself.
-    tells = not (node.quiet and ticks) or plan.steps or node.me != node.said
-    if tells:
+    _check_storage_size(node)
+
+    # The planner loop.
+    state.leads = leader = charm.peers.leads()
+    with charm.peers.leading():  # Observing members, disks and remotes can take a long time.
+        settings, backups = node.settings, charm.backups(node)
+        executor = Executor(node, EtcdConfigurator(node), backups, keyring)
+        reconciler = Reconciler(node, Observer(node, backups), executor, charm.unit)
+        plan = reconciler.reconcile(leader=leader, recover=recover)
+    if node.settings is not settings:  # A failed restart has reverted the options.
+        backups = charm.backups(node)
+
+    # Relations and the keeper. Even update-status publishes if this unit has changed, because no
+    # other event follows when etcd becomes ready or is promoted after its hook has ended.
+    changed = not (state.quiet and periodic) or plan.steps or state.me != state.me_at_start
+    if changed:
         db_clients.publish(node, charm.db, leader=leader)
         ca_migration.tell(node, charm.db)
     leaving = leader and certificate_manager.revoke(node)
     if leader:
         operator_clients.remember(node)
-        keyring.heed()  # no event tells this unit what it revoked itself
-    problem = _instruct(charm, node)
-    if tells:
-        _tell_agents(charm, node)
+        keyring.heed()  # Juju sends the leader no event for its own revocations.
+    problem = _configure_tools(node, backups)
+    if changed:
+        _publish_cos(charm, node)
     if problem and problem.passing and plan.status == "active":
         node.wake(unit_context.WAKE_LONGEST)
+
+    # The status.
     withdrawn = charm.peers.state().get("withdrawn", "") if leader else ""
     record = charm.peers.generation() if leader else None
-    aftermath = messages.aftermath(plan.state, withdrawn, record)
-    found = unit_status.of(plan, trusted, problem, aftermath or node.settings.notice)
-    busy = trusted.message or plan.steps or plan.clocks or aftermath or leaving
-    busy = busy or charm.peers.rotations()  # their times come without an event
-    if found.status == "active" and not busy:
+    outcome = messages.aftermath(plan.state, withdrawn, record)
+    status = unit_status.of(plan, certs, problem, outcome or node.settings.notice)
+    busy = certs.message or plan.steps or plan.clocks or outcome or leaving
+    busy = busy or charm.peers.rotations()  # No event announces a rotation's deadlines.
+    if status.status == "active" and not busy:
         upgrade.tidy(node)
-        fast_path.remember(node, found.sentence)
-    return found
+        fast_path.remember(node, status.sentence)
+    return status
 
 
-def _keyring(charm: Charm, node: Node) -> Keyring:
+def _build_keyring(charm: Charm, node: Node) -> Keyring:
     owner = (charm.unit.name, charm.app.name, charm.model.uuid, node.token)
     return Keyring(
         node.certificates,
@@ -149,34 +166,50 @@ def _keyring(charm: Charm, node: Node) -> Keyring:
     )
 
 
-def _instruct(charm: Charm, node: Node) -> Problem | None:
-    """Tell the keeper and `etcd-admin` what changed; answers what the operator is to mend."""
+def _check_storage_size(node: Node) -> None:
+    """Cancel the move to attached storage that is too small, and report the problem.
+
+    Otherwise etcd would be stopped again and again for a move that fails.
+    """
+    state = node.state
+    if state.storage is None:
+        return
+    try:
+        node.root.refuse_small(Root(state.storage))
+    except errors.TargetError as error:
+        problem = node.settings.problem or str(error)
+        state.settings = dataclasses.replace(node.settings, problem=problem)
+        state.storage = None
+
+
+def _configure_tools(node: Node, backups: Backups) -> Problem | None:
+    """Configure the keeper and `etcd-admin`. Return any problem for the operator to fix."""
     try:
         problem = None
-        if node.ready and node.root.stamp() is not None:
-            with charm.peers.leading():  # a remote that does not answer takes a minute
-                problem = charm.backups(node).ensure()
+        if node.state.ready and node.root.stamp() is not None:
+            with node.peers.leading():  # An unreachable remote takes a minute to time out.
+                problem = backups.ensure()
         admin_command.ensure(node.charm_dir, Place.of(node))
     except OSError as error:
-        log.warning("the keeper and etcd-admin go on with what they had: %s", error)
+        log.warning("Cannot update the configuration of etcd-keeper and etcd-admin: %s", error)
         return Problem.untold(error)
-    if untaken := node.settings.problem:
-        return Problem(untaken, reason="configuration")
+    if node.settings.problem:
+        return Problem(node.settings.problem, reason="configuration")
     return problem
 
 
-def _tell_agents(charm: Charm, node: Node) -> None:
-    """Tell agents what to watch: no unit before its keeper runs, and nothing before a cluster.
+def _publish_cos(charm: Charm, node: Node) -> None:
+    """Publish to `cos-agent` once a cluster exists, with a scrape job once the keeper runs.
 
-    Else they alert of units that wait for others, as those do that are to found or to join it.
+    Publishing earlier would raise alerts for units that are only waiting to bootstrap or join.
     """
     if charm.peers.generation() is not None:
         port, ca = node.settings.metrics_port, operator_clients.server_ca(node)
         charm.cos.publish(port, ca, served=keeper_files.CONFIG.exists())
 
 
-def _only_told(event: ops.EventBase | None) -> bool:
-    """Only time has passed, or a unit has told something: certificates and configuration stay."""
+def _is_routine(event: ops.EventBase | None) -> bool:
+    """Return whether the event, by itself, cannot change certificates or configuration."""
     return isinstance(event, ops.UpdateStatusEvent) or (
         isinstance(event, ops.RelationEvent) and event.relation.name == "cluster"
     )

@@ -7,17 +7,23 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import types
 from typing import TYPE_CHECKING, Any
 
 import errors
 from backup.catalog.signing import Keys
+from backup.remote import selection
 from cluster.model import view
 from cluster.model.overlap import Overlap
 from cluster.model.rotation_record import Rotation
 from cluster.model.view import Turn
 from etcd.datadir.root import Root
+from hook.backups.manager import Backups
+from hook.context.configurator import EtcdConfigurator
+from hook.context.hook_state import HookState
 from hook.context.settings import Settings
 from hook.context.unit import Node
+from hook.reconcile.execute import Executor
 from relations.peer import network
 from tls import store
 
@@ -163,16 +169,21 @@ def made(
         online: what a connection to the cluster is, None where nobody answers.
         changes: any fields of `Node`.
     """
-    relation = peers or Peers()
-    plain: dict[str, Any] = {
-        "unit": relation.name,
-        "root": Root(folder / "root", owner=None),
-        "peers": relation,
-        "settings": Settings(),
-        "certificates": store.Store(folder / "tls", owner=None),
-        "charm_dir": folder,
+    relation: Any = peers or Peers()
+    options = changes.pop("options", {})
+    defaults = {
         "me": relation.me(),
+        "settings": Settings(),
+        "root": Root(folder / "root", owner=None),
     }
-    found = Unit(**{**plain, **changes})
-    found.online = online
-    return found
+    certificates = store.Store(folder / "tls", owner=None)
+    state = HookState(**{**defaults, **changes})
+    node = Unit(relation.name, relation, options, certificates, folder, state)
+    node.online = online
+    return node
+
+
+def executor(node: Node) -> Executor:
+    """Return an executor for a unit that has no remote and no certificates."""
+    keyring: Any = types.SimpleNamespace(announce=lambda: None)
+    return Executor(node, EtcdConfigurator(node), Backups(node, selection.OFF, "here"), keyring)

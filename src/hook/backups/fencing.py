@@ -6,9 +6,7 @@ import logging
 from typing import TYPE_CHECKING
 
 from cluster.model import generation
-from cluster.model.view import Member
 from etcd.server import service
-from hook.context.unit import Node
 from keeper import fencing
 from keeper.fencing import Known
 from machine import files
@@ -17,6 +15,9 @@ from tls.generation_uri import Served
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
+
+    from cluster.model.view import Member
+    from hook.context.unit import Node
 
 
 log = logging.getLogger(__name__)
@@ -29,8 +30,8 @@ def tell(node: Node) -> bool:
     before = Known.read()
     units = {u.peer_url: u.name for u in node.peers.units() if u.peer_url}
     members = dict(before.members) if before else {}
-    if node.seen is not None and node.seen[0].members is not None:
-        members = _others(node.seen[0].members, node.member, units)
+    if node.state.members is not None:
+        members = _others(node.state.members, node.member, units)
     former = {**(before.peers if before else {}), **units}
     for record in (node.peers.generation(), node.peers.proposal()):
         former |= {f.peer_url: f.unit for f in record.founders} if record else {}
@@ -56,9 +57,9 @@ def beside(node: Node) -> tuple[str, ...]:
     if known is None or committed is None:
         return ()
     new = Served.of(committed.number, committed.token)
-    asked = [url for url in known.peers if url not in node.unheard]
+    asked = [url for url in known.peers if url not in node.state.unreachable]
     found = ask(node, asked)
-    node.unheard.update(url for url in asked if url not in found)
+    node.state.unreachable.update(url for url in asked if url not in found)
     return tuple(
         sorted(
             fencing.place(known.peers, url)

@@ -12,23 +12,16 @@ import errors
 from backup import archiver_status, create, keeper_files, secondary, worker
 from backup.admin import operations, restore_target
 from backup.catalog import repository
-from backup.catalog.listing import Listing
-from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
-from backup.catalog.signing import Keys
 from backup.catalog.write_access import Claimant
 from backup.pitr import archive, auth_history
 from backup.remote import rclone, selection
 from backup.remote.error_map import RemoteError
-from backup.remote.selection import Choice
-from backup.remote.settings import Settings
 from backup.restore import fetch, total_loss
 from cluster.analysis import revision_bump
 from cluster.model import versions
-from cluster.model.generation import Detail
 from etcd.server import service
 from hook.backups import fencing
-from hook.context.unit import Node
 from hook.lifecycle import upgrade
 from keeper import systemd_unit
 from machine import files, processes
@@ -38,6 +31,14 @@ if TYPE_CHECKING:
     import pathlib
 
     import ops
+
+    from backup.catalog.listing import Listing
+    from backup.catalog.manifest import Manifest
+    from backup.catalog.signing import Keys
+    from backup.remote.selection import Choice
+    from backup.remote.settings import Settings
+    from cluster.model.generation import Detail
+    from hook.context.unit import Node
 
 
 log = logging.getLogger(__name__)
@@ -141,7 +142,7 @@ class Backups:
         """On the leader, record in the peer relation whether authentication is enabled."""
         node = self._node
         keeper_files.AUTH_CHANGED.unlink(missing_ok=True)
-        if not node.leads or node.seen is None or node.seen[0].members is None:
+        if not node.state.leads or node.state.members is None:
             return
         try:
             with node.client() as online:
@@ -308,7 +309,7 @@ class Backups:
         if listing.unseen or (unread and not listing.manifests):
             why = listing.unseen or listing.problems[-1]
             return None, f"whether {self._folder} has backups cannot be seen: {why}"
-        application = self._node.unit.rpartition("/")[0]
+        application = self._node.application
         # Where there was a cluster, no empty one takes its place.
         founds = self._node.peers.generation() is None
         if not listing.manifests and listing.unread:
@@ -426,7 +427,7 @@ class Backups:
             retention=settings.backup_retention,
             workdir=str(self._workdir),
             units=sum(unit.alive for unit in node.peers.units()),
-            leads=node.leads,
+            leads=node.state.leads,
             certificates={name: end for name, (_, end) in dates.items()},
             certificates_from={name: begin for name, (begin, _) in dates.items()},
             believed=facts["client"].ca_fingerprint if "client" in facts else "",

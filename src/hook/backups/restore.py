@@ -27,19 +27,21 @@ from cluster.analysis import queries, revision_bump
 from cluster.model import generation
 from cluster.model.generation import Detail, Founder, Generation
 from cluster.rules import restore
-from etcd.client.api import Client
 from etcd.datadir import root as data_root
-from etcd.datadir.root import Root
 from etcd.datadir.stamp import Stamp
 from etcd.offline import salvage, snapshot
-from etcd.offline.snapshot import SnapshotInfo
 from etcd.server import service
-from hook.context.unit import Node
 from hook.lifecycle import upgrade
 from machine import files, processes
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
+
+    from etcd.client.api import Client
+    from etcd.datadir.root import Root
+    from etcd.offline.snapshot import SnapshotInfo
+    from hook.backups.manager import Backups
+    from hook.context.unit import Node
 
 
 MARGIN = 64 * 1024**2  # bytes that must stay free
@@ -270,7 +272,7 @@ def check_quota(node: Node, size: int) -> None:
     quota = node.settings.quota_bytes
     if size + _LARGEST_REQUEST < quota:
         return
-    application = node.unit.rpartition("/")[0]
+    application = node.application
     enough = math.ceil(size * 1.25 / _GIB) * _GIB
     raise QuotaError(
         f"the database to restore has {math.ceil(size / 2**20)} MiB and quota-backend-bytes is "
@@ -463,19 +465,22 @@ def _source(node: Node, detail: Detail) -> fetch.Source:
     return fetch.from_detail(detail)
 
 
-def prepare(node: Node, proposal: Generation, founder: Founder) -> None:
+def prepare(
+    node: Node, proposal: Generation, founder: Founder, backups: Backups | None = None
+) -> None:
     """Restore the data of a proposal beside the running cluster's.
 
     Args:
         node: this unit.
         proposal: what is to be restored.
         founder: this unit's part in it.
+        backups: needed if the source is on a remote.
 
     Raises:
         errors.EtcdError: it cannot be had, or is not what the proposal names.
     """
     stamp = Stamp(proposal.token, proposal.number, None, founder.member)
-    with _opened(node, proposal) as source:
+    with _opened(node, proposal, backups) as source:
         snapshot.restore(
             source.path,
             node.root.preparing(stamp) / "etcd",
@@ -505,7 +510,7 @@ def _refuse_full(node: Node, need: int) -> None:
 
 
 @contextlib.contextmanager
-def _opened(node: Node, proposal: Generation) -> Generator[Source]:
+def _opened(node: Node, proposal: Generation, backups: Backups | None) -> Generator[Source]:
     """The snapshot that a proposal is made from, on this unit's disk and verified.
 
     Raises:
@@ -526,7 +531,7 @@ def _opened(node: Node, proposal: Generation) -> Generator[Source]:
     bump = revision_bump.high(proposal) - detail.revision
     try:
         _refuse_full(node, detail.size * 2 + MARGIN)
-        path = _fetch(node, detail, directory)
+        path = _fetch(node, detail, directory, backups)
         snapshot.refuse_newer(path, empty=upgrade.is_empty(node))
         # The size of a point in time is known only now. After a total loss, a cluster that can
         # be read is better than none, so the quota only protects existing data.
@@ -539,14 +544,16 @@ def _opened(node: Node, proposal: Generation) -> Generator[Source]:
         shutil.rmtree(directory, ignore_errors=True)
 
 
-def _fetch(node: Node, detail: Detail, directory: pathlib.Path) -> pathlib.Path:
+def _fetch(
+    node: Node, detail: Detail, directory: pathlib.Path, backups: Backups | None
+) -> pathlib.Path:
     """Bring the snapshot that a record names into `directory`, and return its path."""
     if detail.unit == node.unit and snapshot_file.is_packed(pathlib.Path(detail.path)):
         path = _copy_database(node, pathlib.Path(detail.path), directory).path
         if files.sha256(path) != detail.sha256:
             raise errors.BadHashError(f"{detail.path} has changed since it was verified")
         return path
-    remotes = node.remote(detail) if detail.folder and node.remote else (None, None)
+    remotes = backups.holding(detail) if detail.folder and backups else (None, None)
     return fetch.fetch(
         _source(node, detail),
         directory,

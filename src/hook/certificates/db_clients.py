@@ -15,11 +15,9 @@ from typing import TYPE_CHECKING
 
 from cluster.analysis import queries
 from cluster.model import upgrade_record, versions
-from cluster.model.view import Member, Unit
 from etcd.server import config as etcd_config
 from etcd.server import service
 from hook.certificates import operator_clients
-from hook.context.unit import Node
 from machine import codec
 from machine.untrusted import OutsideError
 from relations import db
@@ -28,6 +26,9 @@ from tls.ca import Usage
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping
+
+    from cluster.model.view import Member, Unit
+    from hook.context.unit import Node
 
 
 log = logging.getLogger(__name__)
@@ -77,7 +78,7 @@ def publish(node: Node, relation: db.Db, *, leader: bool) -> None:
     if not relation.related:
         return
     held = node.peers.secret(CREDENTIALS) or {}
-    members = node.seen[0].members if node.seen else None
+    members = node.state.members
     units = [unit for unit in node.peers.units() if unit.alive]
     voters = {name for unit in units if unit.started for name in unit.voters}
     urls = {u.name: u.client_url for u in units if u.client_url and _serves(u, members, voters)}
@@ -87,7 +88,7 @@ def publish(node: Node, relation: db.Db, *, leader: bool) -> None:
     for number in relation.numbers:
         cert, key = _names(number)
         told = relation.told(number)
-        version = _version(node.me, told, units)
+        version = _version(node.state.me, told, units)
         if cert not in held or not version:
             continue  # the leader is about to sign one, or etcd to start
         where = db.connection_string(_seen_from(node, urls, number))

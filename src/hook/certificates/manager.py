@@ -18,10 +18,8 @@ from cluster.ca import migration
 from cluster.model import generation
 from etcd.server import config as etcd_config
 from hook.certificates.ca_migration import Changeover
-from hook.context.unit import Node
 from machine import files
 from relations import certificates
-from relations.peer.relation import Peers
 from tls import certificate, csr, renewal, revocation, store
 from tls import chain as tls_chain
 from tls.ca import Authority, KeyType, Usage
@@ -29,6 +27,9 @@ from tls.generation_uri import Served
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
+
+    from hook.context.unit import Node
+    from relations.peer.relation import Peers
 
 
 LOOPBACK = ("127.0.0.1", "::1", "localhost")
@@ -68,7 +69,7 @@ def revoke(node: Node) -> bool:
         Whether a unit is leaving. When it has left the relation, no event tells of its end, and
         the charm is woken; one whose machine is gone never comes so far by itself.
     """
-    members = node.seen[0].members if node.seen else None
+    members = node.state.members
     if members is None:
         return False
     cluster = node.peers

@@ -19,15 +19,18 @@ from cluster.model.view import Failure, Service, Unit
 from etcd.server import config as etcd_config
 from etcd.server import exit_reason, service
 from etcd.server.exit_reason import FailureKind
+from hook.context import configurator
 from hook.context import settings as charm_settings
+from hook.context.configurator import EtcdConfigurator
 from hook.context.settings import Settings, SettingsError
-from hook.context.unit import Node
 from machine import files, untrusted
 from machine.untrusted import OutsideError
-from relations.peer.relation import Peers
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
+
+    from hook.context.unit import Node
+    from relations.peer.relation import Peers
 
 
 log = logging.getLogger(__name__)
@@ -77,43 +80,56 @@ def _agreed(text: str) -> charm_settings.Raw:
         return {}
 
 
-def put_in_place(node: Node, *, told: bool) -> None:
+def put_in_place(node: Node, *, options_only: bool) -> None:
     """Write etcd's configuration, or keep the current one if etcd rejects the new options.
 
     Args:
         node: this unit.
-        told: whether the options are the only part of the configuration that can have changed.
+        options_only: no other part of the configuration can have changed.
 
     Raises:
         configs.SettingsError: etcd rejects the options, and there are no previous ones.
     """
-    if node.me.refused and node.me.refused.of != node.settings.wanted:
-        node.me = dataclasses.replace(node.me, refused=None)
+    if node.state.me.refused and node.state.me.refused.of != node.settings.wanted:
+        node.state.update_me(refused=None)
     started = node.root.stamp() is not None
-    if told and (not started or node.configured == node.settings.fingerprint):
+    if options_only and (
+        not started or configurator.written_fingerprint() == node.settings.fingerprint
+    ):
         return
     try:
         if started:
-            node.keep_configured()
-        elif node.ready and not etcd_config.CONFIG.exists():
-            node.try_options()
+            EtcdConfigurator(node).refresh()
+        elif node.state.ready and not etcd_config.CONFIG.exists():
+            EtcdConfigurator(node).check_options()
     except errors.OptionsError as error:
-        if node.settings.fingerprint == node.me.options:
+        if node.settings.fingerprint == node.state.me.options:
             log.warning("Keeping etcd's current configuration: %s", error)
             return  # etcd already runs with these options, so they are not the cause.
         log.warning("etcd cannot start with the new options: %s", error)
-        node.refuse_options(str(error))
-        node.keep_configured()
+        _reject(node, str(error))
+        EtcdConfigurator(node).refresh()
     except errors.EtcdError as error:
         if not started:
             raise
         log.warning("Cannot check etcd's new configuration, will retry: %s", error)
-        if node.reread is not None:
-            # Revert the settings, or this unit would publish a port that etcd does not listen on.
-            with contextlib.suppress(SettingsError):
-                node.settings = node.reread(Failure(node.settings.fingerprint, str(error)))
-        node.settings = dataclasses.replace(node.settings, problem=str(error))
+        # Revert the settings, or this unit would publish a port that etcd does not listen on.
+        with contextlib.suppress(SettingsError):
+            _revert(node, Failure(node.settings.fingerprint, str(error)))
+        node.state.settings = dataclasses.replace(node.settings, problem=str(error))
         node.wake(RETRY)
+
+
+def _reject(node: Node, reason: str) -> None:
+    """Publish that etcd cannot use the current options, and revert to the previous ones."""
+    # A leader of an earlier revision reads the unit's name from the end of the reason.
+    rejection = Failure(node.settings.fingerprint, f"{reason} ({node.unit})")
+    node.state.update_me(refused=rejection)
+    _revert(node, rejection)
+
+
+def _revert(node: Node, rejection: Failure) -> None:
+    node.state.settings = read(node.options, node.peers, node.application, rejection)
 
 
 def try_again(node: Node) -> None:
@@ -124,16 +140,16 @@ def try_again(node: Node) -> None:
     cost another restart.
     """
     used, wanted = node.settings, node.settings.refused
-    if wanted is None or node.me.refused is None or _failed() == wanted.fingerprint:
+    if wanted is None or node.state.me.refused is None or _failed() == wanted.fingerprint:
         return
-    node.settings = wanted
+    node.state.settings = wanted
     try:
-        node.try_options()
-        node.me = dataclasses.replace(node.me, refused=None)
+        EtcdConfigurator(node).check_options()
+        node.state.update_me(refused=None)
     except errors.EtcdError as error:
         log.info("etcd still cannot start with the new options: %s", error)
     finally:
-        node.settings = used
+        node.state.settings = used
 
 
 def _failed() -> str:
@@ -150,7 +166,7 @@ def judge(node: Node, wait: float) -> None:
         node: this unit.
         wait: seconds to wait for etcd to be ready with the previous options.
     """
-    if node.me.options in ("", node.settings.fingerprint):
+    if node.state.me.options in ("", node.settings.fingerprint):
         return
     if service.state() is not Service.FAILED:
         return
@@ -160,13 +176,13 @@ def judge(node: Node, wait: float) -> None:
     log.warning("Reverting the options, because etcd failed with them: %s", failure.sentence)
     files.write(FAILED, node.settings.fingerprint)
     try:
-        node.refuse_options(failure.sentence)
+        _reject(node, failure.sentence)
     except SettingsError as error:
         log.warning("Cannot revert, because there are no previous options: %s", error)
         # A published rejection would leave every unit without usable options.
-        node.me = dataclasses.replace(node.me, refused=None)
+        node.state.update_me(refused=None)
         return
-    node.configure()
+    EtcdConfigurator(node).configure()
     service.restart(wait)
 
 
@@ -177,10 +193,10 @@ def agree(node: Node, *, healthy: bool) -> None:
         node: this unit. Nothing is recorded unless it is the Juju leader.
         healthy: whether all members are healthy.
     """
-    if not node.leads:
+    if not node.state.leads:
         return
     used = node.settings
-    living = [node.me, *(u for u in node.peers.units() if u.alive and u.name != node.unit)]
+    living = [node.state.me, *(u for u in node.peers.units() if u.alive and u.name != node.unit)]
     _record_rejection(node.peers, used.wanted, living)
     same = all(u.options == used.fingerprint and not u.stale for u in living)
     if healthy and same and not used.problem:

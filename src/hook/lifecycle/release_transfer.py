@@ -6,7 +6,6 @@ only root writes there, and not by the peer certificate, whose key etcd's user r
 
 from __future__ import annotations
 
-import dataclasses
 import logging
 from typing import TYPE_CHECKING
 
@@ -17,12 +16,13 @@ from cluster.model import upgrade_record
 from cluster.model.view import Loan
 from etcd.release import staging
 from etcd.release import tarball as release_tarball
-from hook.context.unit import Node
 from hook.lifecycle import upgrade
 from machine import files
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
+
+    from hook.context.unit import Node
 
 
 log = logging.getLogger(__name__)
@@ -47,7 +47,7 @@ def lend(node: Node, release: str) -> None:
             f"etcd {upgrade_record.shown(release)} cannot be served to a unit that joins: {error}"
         ) from error
     loan = Loan(release, share.url, tarball.stat().st_size, files.sha256(tarball))
-    node.me = dataclasses.replace(node.me, lends=loan)
+    node.state.update_me(lends=loan)
 
 
 def end() -> None:

@@ -6,13 +6,13 @@ import contextlib
 import dataclasses
 import logging
 import time
+from typing import TYPE_CHECKING
 
 import errors
 from backup import create
 from backup.restore import peer_transfer
 from cluster.analysis import queries
 from cluster.model import steps, upgrade_record, versions
-from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import Failure, Member, Releases
 from etcd.client.api import Client
 from etcd.datadir import inspection
@@ -20,10 +20,13 @@ from etcd.offline import snapshot
 from etcd.release import dry_run, staging
 from etcd.server import config as etcd_config
 from etcd.server import service
-from hook.context import config_validation
-from hook.context import unit as unit_context
-from hook.context.unit import Node
+from hook.context import config_validation, configurator
+from hook.context.configurator import EtcdConfigurator
 from machine import files, systemd
+
+if TYPE_CHECKING:
+    from cluster.model.upgrade_record import Upgrade
+    from hook.context.unit import Node
 
 log = logging.getLogger(__name__)
 
@@ -68,9 +71,9 @@ def rehearse(node: Node, record: Upgrade) -> None:
     if why:
         log.warning("etcd %s does not run here: %s", record.to, why)
         unfit = Failure(str(record.number), why)
-        node.me = dataclasses.replace(node.me, unfit=unfit, fit=0)
+        node.state.update_me(unfit=unfit, fit=0)
     else:
-        node.me = dataclasses.replace(node.me, unfit=None, fit=record.number)
+        node.state.update_me(unfit=None, fit=record.number)
 
 
 def _why_not(node: Node, record: Upgrade) -> str:
@@ -102,9 +105,11 @@ def _why_not(node: Node, record: Upgrade) -> str:
             f"the database has {'; '.join(wrong)}, where etcd's member list has not: attach the "
             f"newest patch of {versions.dotted(runs[:2])} first, which puts that right"
         )
-    config = node.config_for(to)
+    config = EtcdConfigurator(node).config_for(to)
     down = to[:2] < runs[:2]
-    present = node.config_for(runs) if down or dry_run.rewrites_log(runs, to) else None
+    present = (
+        EtcdConfigurator(node).config_for(runs) if down or dry_run.rewrites_log(runs, to) else None
+    )
     folder = node.root.path / REHEARSAL
     found = dry_run.why_not(program, config, safe, folder, present, begins)
     if not found:
@@ -148,12 +153,16 @@ def rewrite_log(node: Node, release: str) -> None:
     runs = service.version()
     if not dry_run.rewrites_log(runs, versions.minor_of(release)):
         return
-    files.remove(unit_context.CONFIGURED)  # a hook that is killed here leaves it to the next one
-    etcd_config.ensure_config(dataclasses.replace(node.config_for(runs), snapshot_count=1))
+    files.remove(
+        configurator.FINGERPRINT_FILE
+    )  # a hook that is killed here leaves it to the next one
+    etcd_config.ensure_config(
+        dataclasses.replace(EtcdConfigurator(node).config_for(runs), snapshot_count=1)
+    )
     before = dry_run.newest_snapshot(node.root.etcd_dir)
     reads = inspection.database_size(node.root.etcd_dir) / queries.READ
     service.restart(wait=REWRITTEN + reads)
-    node.configure()  # etcd has read it
+    EtcdConfigurator(node).configure()  # etcd has read it
     until = time.monotonic() + REWRITTEN
     with node.client() as online:
         while dry_run.newest_snapshot(node.root.etcd_dir) == before:
@@ -197,7 +206,7 @@ def switch_back(node: Node, step: steps.SwitchBack) -> None:
     switch(step.release)
     log.warning("etcd goes back to %s: %s", step.release, step.reason)
     unfit = Failure(str(step.number), step.reason)
-    node.me = dataclasses.replace(node.me, unfit=unfit, fit=0)
+    node.state.update_me(unfit=unfit, fit=0)
 
 
 def tidy(node: Node) -> None:
@@ -206,7 +215,7 @@ def tidy(node: Node) -> None:
     The release of before, and its snapshot, go after a day.
     """
     node.root.sweep()
-    if node.me.lends is None:  # its service has ended by itself, or with a boot
+    if node.state.me.lends is None:  # its service has ended by itself, or with a boot
         staging.lent().unlink(missing_ok=True)
     record = node.peers.upgrade()
     if record is not None and record.phase.open:

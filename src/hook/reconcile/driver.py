@@ -1,118 +1,145 @@
-"""The loop of a hook, driven: what `cluster.loop` asks for, looked at and done on this machine."""
+"""Drives the planner loop (`cluster.loop`), and does the I/O that the loop requests."""
 
 from __future__ import annotations
 
-import dataclasses
 import logging
 import time
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+import ops
 
 import errors
 from backup.restore import peer_transfer
-from cluster import loop, plan
-from cluster.model import steps
-from cluster.model.view import Failure, View
-from cluster.plan import Plan
+from cluster import loop
+from cluster.model.view import Failure
+from cluster.plan import Plan, State
 from etcd.release import install
 from hook.backups import restore
 from hook.context import config_rollout
-from hook.context.unit import Node
-from hook.reconcile import execute, observe, publish
 from machine import systemd
+
+if TYPE_CHECKING:
+    from cluster.model import steps
+    from hook.context.unit import Node
+    from hook.reconcile.execute import Executor
+    from hook.reconcile.observe import Observer
 
 log = logging.getLogger(__name__)
 
 
-def boundary(_moment: str, _step: steps.Step) -> None:
-    """Comes before and after each step, with the word `before` or `after`: a seam for tests."""
+def boundary(_when: str, _step: steps.Step) -> None:
+    """Do nothing. Fault tests replace this function to stop a hook `before` or `after` a step."""
 
 
 class StaysError(Exception):
-    """A unit that is being removed may not go yet; the text says what it waits for.
+    """The cluster cannot spare a unit that is being removed. The message says why.
 
-    It fails the hook, so that Juju removes nothing and runs it again.
+    This fails the hook, so Juju removes nothing and runs the hook again.
     """
 
 
-def reconcile(node: Node, *, leader: bool, recover: str | None = None) -> Plan:
-    """Observe, plan and act until nothing is left, or what was written waits for the hook's end.
+class Reconciler:
+    """Runs the observe, plan, act loop for one hook.
 
     Args:
         node: this unit.
-        leader: this unit is Juju's leader.
-        recover: an operator's confirmed order to found anew from this unit's disk.
-
-    Raises:
-        StaysError: the unit is being removed, and the others cannot spare it yet.
+        observer: builds the planner's view.
+        executor: executes the planner's steps.
+        unit: shows progress in `juju status` during a long hook.
     """
-    node.recall()
-    ended = _drive(node, leader=leader, recover=recover)
-    if ended.stays:
-        raise StaysError(ended.plan.message)
-    node.peers.publish(node.me)
-    healthy = ended.plan.state is plan.State.HEALTHY and not ended.plan.steps
-    config_rollout.agree(node, healthy=healthy)
-    if systemd.service_runs(peer_transfer.SHARE_UNIT):
-        # Costly, and few hooks come here with something served.
 
-        restore.end_share(node)
-    return ended.plan
+    def __init__(self, node: Node, observer: Observer, executor: Executor, unit: ops.Unit):
+        self._node = node
+        self._observer = observer
+        self._executor = executor
+        self._unit = unit
 
+    def reconcile(self, *, leader: bool, recover: str | None = None) -> Plan:
+        """Loop until nothing is left to do, or until progress needs this hook to end.
 
-def look(node: Node, *, leader: bool, recover: str | None = None) -> View:
-    """Observe, tell the others of this unit's part, and answer what policy may know."""
-    seen = observe.observe(node)
-    publish.tell(node, seen)
-    return observe.view(node, seen, leader=leader, recover=recover)
+        Args:
+            leader: this unit is the Juju leader.
+            recover: the unit whose disk the operator has chosen to recover from.
 
+        Returns:
+            The last plan.
 
-def _drive(node: Node, *, leader: bool, recover: str | None) -> loop.Ended:
-    """Give the loop what it asks for until it has ended."""
-    read_at = node.peers.read_at
-    run, answer = loop.run(leaves=node.torn_down, leader=leader, read_at=read_at), None
-    while True:
+        Raises:
+            RemovalBlockedError: this unit is being removed, and the cluster cannot spare it yet.
+        """
+        node = self._node
+        _load_counters(node)
+        ended = self._drive(leader=leader, recover=recover)
+        if ended.stays:
+            raise StaysError(ended.plan.message)
+        node.peers.publish(node.state.me)
+        healthy = ended.plan.state is State.HEALTHY and not ended.plan.steps
+        config_rollout.agree(node, healthy=healthy)
+        if systemd.service_runs(peer_transfer.SHARE_UNIT):
+            restore.end_share(node)
+        return ended.plan
+
+    def _drive(self, *, leader: bool, recover: str | None) -> loop.Ended:
+        node, response = self._node, None
+        run = loop.run(leaves=node.torn_down, leader=leader, read_at=node.peers.read_at)
+        while True:
+            try:
+                request = run.send(response)
+            except StopIteration as end:
+                return end.value
+            if isinstance(request, loop.Look):
+                leads = leader and node.peers.leads()
+                response = self._observer.build_view(leader=leads, recover=recover)
+            else:
+                response = self._handle(request)
+
+    def _handle(self, request: loop.Request) -> Any:
+        node = self._node
+        match request:
+            case loop.Planned(plan=plan, now=now):
+                return node.notes.remember(plan.clocks, now)
+            case loop.Time():
+                return time.monotonic()
+            case loop.Say(message=message):
+                self._unit.status = ops.MaintenanceStatus(message)
+                return None
+            case loop.Again(seconds=seconds, exactly=exactly):
+                return (node.wake_in if exactly else node.wake)(seconds)
+            case loop.Do(step=step):
+                return self._execute(step)
+            case _:
+                raise AssertionError(request)
+
+    def _execute(self, step: steps.Step) -> str:
+        """Execute one step. Return why it failed, or "" if it succeeded."""
+        node = self._node
+        if step.needs_etcd:
+            install.await_install()
+        log.info("step: %s", step)
+        last_started = node.state.me.last_started
+        boundary("before", step)
         try:
-            request = run.send(answer)
-        except StopIteration as end:
-            return end.value
-        if isinstance(request, loop.Look):
-            leads = leader and node.peers.leads()
-            answer = look(node, leader=leads, recover=recover)
-        else:
-            answer = _answer(node, request)
+            self._executor.do(step)
+        except (errors.EtcdError, OSError) as error:
+            log.warning("Step %s failed: %s", type(step).__name__, error)
+            if node.root.disk().token is None:
+                self._executor.record_started(last_started)  # Undo: no data was started.
+            if token := loop.founding(step):
+                node.state.update_me(failure=Failure(token, str(error)))
+            return str(error) or type(error).__name__
+        boundary("after", step)
+        return ""
 
 
-def _answer(node: Node, request: loop.Request) -> Any:
-    match request:
-        case loop.Planned(plan=plan, now=now):
-            return node.notes.remember(plan.clocks, now)
-        case loop.Time():
-            return time.monotonic()
-        case loop.Say(message=message):
-            return node.say(message)
-        case loop.Again(seconds=seconds, exactly=exactly):
-            return (node.wake_in if exactly else node.wake)(seconds)
-        case loop.Do(step=step):
-            return _do_one(node, step)
-        case _:
-            raise AssertionError(request)
+def _load_counters(node: Node) -> None:
+    """Merge the counters saved on the machine into this unit's record from the databag.
 
-
-def _do_one(node: Node, step: steps.Step) -> str:
-    """Carry out one step: "", or why it could not be done. What was there before still is then."""
-    if step.needs_etcd:
-        install.await_install()
-    log.info("step: %s", step)
-    begun = node.me.last_started
-    boundary("before", step)
-    try:
-        execute.Actor(node).do(step)
-    except (errors.EtcdError, OSError) as error:
-        log.warning("%s: %s", type(step).__name__, error)
-        if node.root.disk().token is None:
-            node.begin(begun)  # nothing was started after all
-        if token := loop.founding(step):
-            node.me = dataclasses.replace(node.me, failure=Failure(token, str(error)))
-        return str(error) or type(error).__name__
-    boundary("after", step)
-    return ""
+    A hook may have been killed after it recorded a start, but before it started the data. So a
+    generation whose data is still only prepared does not count as started.
+    """
+    me, saved, committed = node.state.me, node.notes.numbers(), node.peers.generation()
+    last_started = max(me.last_started, saved.get("begun", 0))
+    if committed is not None and committed.token in node.root.prepared():
+        last_started = min(last_started, committed.number - 1)
+    turn_done = max(me.turn_done, saved.get("turn_done", 0))
+    node.state.update_me(last_started=last_started, turn_done=turn_done)

@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-import dataclasses
 import functools
 import logging
 import pathlib
 import shutil
 import time
+from typing import TYPE_CHECKING
 
 import errors
 from cluster.model import steps
-from cluster.model.generation import Generation
 from cluster.model.view import Failure, Service, Turn
 from etcd.admin import hash_check
+from etcd.datadir.root import Root
 from etcd.datadir.stamp import Stamp
 from etcd.release import downgrade
 from etcd.server import config as etcd_config
@@ -21,28 +21,55 @@ from etcd.server import service
 from etcd.server.config import Initial
 from hook.backups import archive_tail, restore
 from hook.context import config_rollout
-from hook.context.unit import Node
 from hook.lifecycle import release_transfer, upgrade
-from hook.reconcile import hung_restarts
+from hook.reconcile import hung_restarts, observe
 from machine import files
+
+if TYPE_CHECKING:
+    from cluster.model.generation import Generation
+    from hook.backups.manager import Backups
+    from hook.certificates.manager import Keyring
+    from hook.context.configurator import EtcdConfigurator
+    from hook.context.unit import Node
 
 log = logging.getLogger(__name__)
 
-SYNC_PAUSE = 0.05  # seconds between two attempts to promote
-LOWER_WAIT = 60.0  # seconds of a hook in which etcd writes its stores for an earlier version
+PROMOTE_INTERVAL = 0.05  # seconds between two attempts to promote
+DOWNGRADE_WAIT = 60.0  # seconds of a hook in which etcd writes its stores for an earlier version
 YIELD_WAIT = 2.0  # seconds that a stalled raft leader gets to transfer leadership
 START_WAIT = 20  # seconds that a hook waits for a started etcd to become a member
 
 
-class Actor:
-    """Does what `cluster.plan` asks for on one unit."""
+class Executor:
+    """Executes the planner's steps on one unit.
 
-    def __init__(self, node: Node):
+    Args:
+        node: this unit.
+        configurator: writes etcd's configuration.
+        backups: the source of a restore from a remote.
+        keyring: puts a new generation into the peer certificate.
+    """
+
+    def __init__(
+        self, node: Node, configurator: EtcdConfigurator, backups: Backups, keyring: Keyring
+    ):
         self._node = node
+        self._configurator = configurator
+        self._backups = backups
+        self._keyring = keyring
+
+    def record_started(self, number: int) -> None:
+        """Record that this unit has started the data of a generation.
+
+        The copy on the machine outlives that data, and a hook that is killed before Juju commits
+        the databag.
+        """
+        self._node.state.update_me(last_started=number)
+        self._node.notes.note(begun=number)
 
     @functools.singledispatchmethod
     def do(self, step: steps.Step) -> None:
-        """Carry out one step."""
+        """Execute one step."""
         raise TypeError(f"no effect for {step!r}")
 
     @do.register
@@ -69,7 +96,7 @@ class Actor:
         try:
             if proposal.keep:
                 restore.check_keep(self._node, proposal.keep)
-            restore.prepare(self._node, proposal, founder)
+            restore.prepare(self._node, proposal, founder, self._backups)
         except (errors.EtcdError, OSError):
             self._node.root.discard(proposal.token)  # the disk may just be too full for it
             raise
@@ -90,9 +117,9 @@ class Actor:
 
     @do.register
     def _(self, step: steps.Adopt) -> None:
-        self._begin()
+        self._record_generation()
         service.ensure_unit(self._node.root.path)  # a boot in between heeds that it is closed
-        self._node.configure(compare=False)
+        self._configurator.configure(compare=False)
         self._node.root.adopt(step.token)
 
     @do.register
@@ -113,28 +140,30 @@ class Actor:
         with self._node.client(others=True) as client:
             member = client.members().by_url(step.peer_url)
             if member is None:
-                raise errors.NoSuchMemberError(f"no member is at {step.peer_url}")
+                raise errors.NoSuchMemberError(f"no member has the peer URL {step.peer_url}")
             while time.monotonic() < until and service.state() is Service.RUNNING:
                 try:
                     client.promote(member.id)
                     break
                 except errors.NotInSyncError:
-                    time.sleep(SYNC_PAUSE)
+                    time.sleep(PROMOTE_INTERVAL)
         service.await_active(until - time.monotonic())
 
     def _first_start(self, record: Generation, initial: Initial, initial_cluster: str) -> None:
-        self._begin()
+        self._record_generation()
         if files.is_folder(self._node.root.current):
             service.stop()  # one that was refused is started by systemd again and again
         stamp = Stamp(record.token, record.number, None, self._node.member)
         self._node.root.new_current(stamp, closed=record.closed)
         service.ensure_unit(self._node.root.path)
-        self._node.configure(initial=initial, initial_cluster=initial_cluster, token=record.token)
+        self._configurator.configure(
+            initial=initial, initial_cluster=initial_cluster, token=record.token
+        )
         service.start(wait=START_WAIT if initial is Initial.NEW else 0)
 
     @do.register
     def _(self, step: steps.Start) -> None:
-        self._begin()
+        self._record_generation()
         self._node.root.give()
         self._node.root.unfence()
         service.ensure_unit(self._node.root.path)
@@ -142,42 +171,62 @@ class Actor:
         service.start(wait=START_WAIT)
 
     def _configure(self, *, compare: bool = True) -> None:
-        """Write the configuration; where that cannot be, etcd starts with the one it has."""
+        """Write the configuration. If that fails, let etcd start with the existing file."""
         try:
-            self._node.configure(compare=compare)
+            self._configurator.configure(compare=compare)
         except (errors.EtcdError, OSError) as error:
             if not etcd_config.CONFIG.exists():
                 raise
-            log.warning("etcd starts with the configuration it has: %s", error)
+            log.warning("Starting etcd with its previous configuration: %s", error)
 
-    def _begin(self) -> None:
-        """Say for ever that this unit has started the committed generation's data once.
+    def _record_generation(self) -> None:
+        """Record permanently that this unit has started the committed generation.
 
-        Its peers, and those of earlier generations, read it in the certificate.
+        Its peers, including members of earlier generations, read this in its peer certificate.
         """
         committed = self._node.peers.generation()
         if committed is not None:
-            self._node.begin(committed.number)
-        self._node.announce()
+            self.record_started(committed.number)
+        self._keyring.announce()
 
     @do.register
     def _(self, step: steps.EndTurn) -> None:
-        self._node.use_turn(self._node.peers.turn().number)
+        self._use_restart_lock()
+
+    def _use_restart_lock(self) -> int:
+        """Record that this unit has used its restart lock, and return the lock's number."""
+        number = self._node.peers.turn().number
+        self._node.state.update_me(turn_done=number)
+        self._node.notes.note(turn_done=number)
+        return number
+
+    def _move_data(self, storage: pathlib.Path) -> None:
+        """Stop etcd and move its data to the attached storage. The member keeps its identity.
+
+        Any data already on the storage is moved aside there. The old location is emptied last.
+
+        Raises:
+            errors.EtcdError: the storage is too small. etcd is running on the old data again.
+        """
+        state, old = self._node.state, self._node.root
+        service.stop()
+        try:
+            old.copy_to(Root(storage))
+            state.root, state.storage = Root(storage), None
+            old.forget()
+        except (errors.EtcdError, OSError):
+            service.start()  # Do not wait for the next hook, which may be minutes away.
+            raise
+        service.ensure_unit(state.root.path)
 
     @do.register
     def _(self, step: steps.Restart) -> None:
-        self._node.restarts_in(self._node.peers.turn().number)
+        self._node.notes.note(restarted=self._use_restart_lock())
         if step.hung:
             hung_restarts.record()
             service.stop(last=True)
-        if self._node.storage is not None:
-            service.stop()
-            try:
-                self._node.move()
-            except (errors.EtcdError, OSError):
-                service.start()  # where it was: the next hook may be minutes away
-                raise
-            service.ensure_unit(self._node.root.path)
+        if self._node.state.storage is not None:
+            self._move_data(self._node.state.storage)
         if step.release:
             upgrade.rewrite_log(self._node, step.release)
             upgrade.switch(step.release)
@@ -197,7 +246,7 @@ class Actor:
 
     @do.register
     def _(self, step: steps.AskFor) -> None:
-        self._node.me = dataclasses.replace(self._node.me, borrows=step.release)
+        self._node.state.update_me(borrows=step.release)
 
     @do.register
     def _(self, step: steps.Borrow) -> None:
@@ -221,7 +270,7 @@ class Actor:
     @do.register
     def _(self, step: steps.Lower) -> None:
 
-        downgrade.lower(self._node.client, step.version, LOWER_WAIT)
+        downgrade.lower(self._node.client, step.version, DOWNGRADE_WAIT)
 
     @do.register
     def _(self, step: steps.CancelLower) -> None:
@@ -282,9 +331,7 @@ class Actor:
 
     @do.register
     def _(self, step: steps.Fail) -> None:
-        self._node.me = dataclasses.replace(
-            self._node.me, failure=Failure(step.token, step.reason)
-        )
+        self._node.state.update_me(failure=Failure(step.token, step.reason))
 
     @do.register
     def _(self, step: steps.Wake) -> None:
@@ -292,7 +339,7 @@ class Actor:
 
     @do.register
     def _(self, step: steps.Open) -> None:
-        self._node.configure(compare=False)
+        self._configurator.configure(compare=False)
         service.open_to_clients(self._node.root, START_WAIT)
 
     @do.register
@@ -326,4 +373,4 @@ class Actor:
             elif record.keep:
                 self._node.root.move(kept, pathlib.Path(record.keep))
         shutil.rmtree(self._node.fetched, ignore_errors=True)
-        self._node.finish(record.number)
+        files.write(self._node.root.current / observe.FINISHED_FILE, f"{record.number}\n")

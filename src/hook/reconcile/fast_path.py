@@ -10,17 +10,20 @@ from __future__ import annotations
 import dataclasses
 import pathlib
 import time
+from typing import TYPE_CHECKING
 
 import errors
 from backup import archiver_status, keeper_files
-from cluster.model.view import Disk, Etcd
 from etcd.client.api import Client
 from etcd.datadir.root import Root
 from etcd.release import staging
-from hook.context.unit import Node
 from hook.reconcile import observe
 from machine import codec, files
 from tls import pem_files, renewal
+
+if TYPE_CHECKING:
+    from cluster.model.view import Disk, Etcd
+    from hook.context.unit import Node
 
 FILE = files.MEMORY / "idle.json"
 VALID = 3600.0  # seconds until everything is looked at again
@@ -34,8 +37,6 @@ class _Place:
     local_url: str
     urls: tuple[str, ...]
     tls: tuple[str, ...]
-    ready: bool = True
-    storage: None = None
 
     def endpoints(self) -> tuple[str, ...]:
         return self.urls
@@ -73,7 +74,7 @@ def remember(node: Node, message: str) -> None:
         node: this unit.
         message: what its active status says.
     """
-    if node.seen is None or node.storage is not None:
+    if node.state.seen is None or node.state.storage is not None:
         return
     tls = node.tls_now()
     place = _Place(
@@ -84,7 +85,7 @@ def remember(node: Node, message: str) -> None:
     )
     now = time.time()
     due = renewal.next_due([facts for _, facts in node.certificate_facts()], now)
-    noted = _Noted(now, min(now + VALID, due), message, place, _looks(*node.seen))
+    noted = _Noted(now, min(now + VALID, due), message, place, _looks(*node.state.seen))
     try:
         FILE.parent.mkdir(parents=True, exist_ok=True)
         files.write(FILE, _NOTED.to_json(noted))

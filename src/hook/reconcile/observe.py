@@ -6,118 +6,118 @@ import dataclasses
 import logging
 import secrets
 import time
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Protocol
 
 import errors
 from cluster.model import generation, versions
-from cluster.model.view import Disk, Etcd, Fault, Releases, Service, View
+from cluster.model.view import Disk, Etcd, Fault, Service, View
 from cluster.rules import alarms
-from etcd.client import responses
-from etcd.client.api import Client
 from etcd.faults import fault_reports
 from etcd.offline import integrity
 from etcd.server import exit_reason, service
-from etcd.server.exit_reason import Failure
 from hook.backups import fencing
 from hook.certificates import clock_skew, trust_state
-from hook.context.unit import Node
 from hook.lifecycle import upgrade
+from hook.reconcile import publish
 
 if TYPE_CHECKING:
     import contextlib
-    import pathlib
     from collections.abc import Sequence
+
+    from etcd.client import responses
+    from etcd.client.api import Client
+    from etcd.server.exit_reason import Failure
+    from hook.backups.manager import Backups
+    from hook.context.unit import Node
 
 
 log = logging.getLogger(__name__)
 
-
-class Seen(NamedTuple):
-    """What one look found on this machine and in the cluster."""
-
-    etcd: Etcd
-    disk: Disk
-    releases: Releases
+FINISHED_FILE = "finished"
+"""A file in the current data. It holds the last generation whose post-restore clean-up ran."""
 
 
-def observe(node: Node) -> Seen:
-    """Look at etcd and at this unit's disk; what Juju says is read anew after that."""
-    etcd = look(node)
-    # After etcd: a member that was seen has its unit in Juju, or that unit is gone for good.
-    node.peers.look_again()
-    failure = _failure(node, etcd) if etcd.service is Service.FAILED else None
-    if failure is not None and not failure.data_broken:
-        etcd = dataclasses.replace(etcd, failure=failure.sentence)
-    return Seen(etcd, _disk(node, etcd, failure), upgrade.releases(node))
-
-
-def view(node: Node, seen: Seen, *, leader: bool, recover: str | None = None) -> View:
-    """Everything that policy may know.
+class Observer:
+    """Observes one unit and its cluster.
 
     Args:
         node: this unit.
-        seen: by the last look, of which it has told.
-        leader: this unit is Juju's leader.
-        recover: an operator's confirmed order to found anew from this unit's disk.
+        backups: asked for a backup to recover from when no unit has data.
     """
-    etcd, disk, here = seen
-    units = node.peers.units()
-    lost = disk.token is None and not any(unit.token for unit in units)
-    beside = _beside(node, etcd) if leader else ()
-    newest, held = node.origin() if leader and lost and node.ready else (None, "")
-    return View(
-        me=node.unit,
-        leader=leader,
-        now=time.time(),
-        ready=node.ready,
-        dying=node.peers.dying,
-        planned=node.peers.planned(),
-        units=units,
-        generation=node.peers.generation(),
-        proposal=node.peers.proposal(),
-        disk=disk,
-        etcd=alarms.mark_diverged(etcd, units),
-        fresh_token=secrets.token_hex(16),
-        since=tuple(node.notes.since().items()),
-        recover=recover,
-        policy=node.settings.policy,
-        turn=node.peers.turn(),
-        newest_backup=newest,
-        held=held,
-        beside=beside,
-        said_unanswered=node.said.unanswered,
-        upgrade=node.peers.upgrade(),
-        releases=here,
-        rotations=node.peers.rotations(),
-        ending=trust_state.ending(node.certificates) if leader else (),
-        overlap=node.peers.overlap(node.settings.authority_overlap),
-    )
+
+    def __init__(self, node: Node, backups: Backups):
+        self._node = node
+        self._backups = backups
+
+    def build_view(self, *, leader: bool, recover: str | None = None) -> View:
+        """Observe etcd and the disk, publish this unit's state, and return the planner's view.
+
+        Args:
+            leader: this unit is the Juju leader.
+            recover: the unit whose disk the operator has chosen to recover from.
+        """
+        node = self._node
+        etcd = look(node, ready=node.state.ready, moving=node.state.storage is not None)
+        # Read Juju after etcd. Then a member without a unit has really lost that unit.
+        node.peers.look_again()
+        failure = _failure(node, etcd) if etcd.service is Service.FAILED else None
+        if failure is not None and not failure.data_broken:
+            etcd = dataclasses.replace(etcd, failure=failure.sentence)
+        disk, releases = _disk(node, etcd, failure), upgrade.releases(node)
+        publish.tell(node, etcd, disk, releases)
+
+        units = node.peers.units()
+        lost = disk.token is None and not any(unit.token for unit in units)
+        beside = _old_members_still_serving(node, etcd) if leader else ()
+        newest, held = (
+            self._backups.origin() if leader and lost and node.state.ready else (None, "")
+        )
+        return View(
+            me=node.unit,
+            leader=leader,
+            now=time.time(),
+            ready=node.state.ready,
+            dying=node.peers.dying,
+            planned=node.peers.planned(),
+            units=units,
+            generation=node.peers.generation(),
+            proposal=node.peers.proposal(),
+            disk=disk,
+            etcd=alarms.mark_diverged(etcd, units),
+            fresh_token=secrets.token_hex(16),
+            since=tuple(node.notes.since().items()),
+            recover=recover,
+            policy=node.settings.policy,
+            turn=node.peers.turn(),
+            newest_backup=newest,
+            held=held,
+            beside=beside,
+            said_unanswered=node.state.me_at_start.unanswered,
+            upgrade=node.peers.upgrade(),
+            releases=releases,
+            rotations=node.peers.rotations(),
+            ending=trust_state.ending(node.certificates) if leader else (),
+            overlap=node.peers.overlap(node.settings.authority_overlap),
+        )
 
 
-def _beside(node: Node, etcd: Etcd) -> tuple[str, ...]:
-    """Old members that the committed generation is not confirmed beside."""
+def _old_members_still_serving(node: Node, etcd: Etcd) -> tuple[str, ...]:
+    """Return the members of an earlier generation that are still serving.
+
+    This is checked only while a restore or a recovery is unconfirmed.
+    """
     record = node.peers.generation()
     replacing = (generation.Source.BACKUP, generation.Source.SURVIVOR)
     if record is None or record.confirmed or record.source not in replacing:
         return ()
     if etcd.members is None and record.source is not generation.Source.SURVIVOR:
-        return ()  # it is not confirmed now, whoever is there
+        return ()  # Without quorum, the restore cannot be confirmed anyway.
 
     return fencing.beside(node)
 
 
 class Reach(Protocol):
     """What has to be known of a unit to look at its etcd."""
-
-    @property
-    def ready(self) -> bool:
-        """Whether etcd may run."""
-        ...
-
-    @property
-    def storage(self) -> pathlib.Path | None:
-        """Attached storage that the data has yet to move to."""
-        ...
 
     @property
     def local_url(self) -> str:
@@ -133,17 +133,17 @@ class Reach(Protocol):
         ...
 
 
-def look(node: Reach) -> Etcd:
+def look(node: Reach, *, ready: bool = True, moving: bool = False) -> Etcd:
     """Look at the cluster through its members."""
-    if not node.ready or not node.endpoints():
-        return _alone(node, service.state())
+    if not ready or not node.endpoints():
+        return _alone(moving, service.state())
     stall = fault_reports.current_stall()
     with node.client() as client:
         local = _local(client, node.local_url)
         if stall is not Fault.NONE:
             client.avoid(node.local_url)
         # One that answers runs: systemd need not be asked.
-        seen = _alone(node, Service.RUNNING if local else service.state())
+        seen = _alone(moving, Service.RUNNING if local else service.state())
         seen = dataclasses.replace(seen, local_id=local.member_id if local else None)
         try:
             membership = client.observe(local)
@@ -192,10 +192,10 @@ def _clock_skewed(node: Reach, error: errors.EtcdError) -> bool:
     return clock_skew.is_off([url for url in node.endpoints() if url != node.local_url])
 
 
-def _alone(node: Reach, state: Service) -> Etcd:
+def _alone(moving: bool, state: Service) -> Etcd:
     """What can be said of this unit's etcd without asking it."""
     running = state is Service.RUNNING
-    stale = running and (node.storage is not None or service.stale())
+    stale = running and (moving or service.stale())
     return Etcd(service=state, stale=stale)
 
 
@@ -233,6 +233,13 @@ def _disk(node: Node, etcd: Etcd, failure: Failure | None) -> Disk:
     disk = node.root.disk(broken, facts=etcd.members is None)
     differs = failure.differs if failure is not None else 0
     wal_damaged = failure is not None and failure.wal_damaged
-    return dataclasses.replace(
-        disk, differs=differs, finished=node.finished(), wal_damaged=wal_damaged
-    )
+    finished = _finished_generation(node)
+    return dataclasses.replace(disk, differs=differs, finished=finished, wal_damaged=wal_damaged)
+
+
+def _finished_generation(node: Node) -> int:
+    """Return the last generation whose post-restore clean-up ran on this data, or 0."""
+    try:
+        return int((node.root.current / FINISHED_FILE).read_text())
+    except (OSError, ValueError):
+        return 0

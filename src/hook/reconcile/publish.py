@@ -4,42 +4,45 @@ from __future__ import annotations
 
 import logging
 import time
+from typing import TYPE_CHECKING
 
 from cluster.analysis import queries, unit_report
 from cluster.analysis.unit_report import Known
-from cluster.model.view import Etcd
 from etcd.client import connected
 from hook.certificates import trust_state
-from hook.context.unit import Node
-from hook.reconcile import hung_restarts, observe
+from hook.context import configurator
+from hook.reconcile import hung_restarts
+
+if TYPE_CHECKING:
+    from cluster.model.view import Disk, Etcd, Releases
+    from hook.context.unit import Node
 
 log = logging.getLogger(__name__)
 
 DIAL_WAIT = 10.0  # seconds that an etcd has to dial its peers after a restart
 
 
-def tell(node: Node, seen: observe.Seen) -> None:
+def tell(node: Node, etcd: Etcd, disk: Disk, releases: Releases) -> None:
     """Publish this unit's part of the picture, and keep it for the rest of the hook."""
-    etcd, disk, here = seen
-    node.seen = (etcd, disk)
+    node.state.seen = (etcd, disk)
     proposal, committed = node.peers.proposal(), node.peers.generation()
     voters = unit_report.seen(etcd, committed, node.peers.units(), node.notes.known_voters())
     node.notes.keep_known_voters(voters)
     began = node.notes.since().get(queries.silent_key(committed)) if committed else None
     rotations = node.peers.rotations()
-    node.me = unit_report.describe_unit(
-        node.me,
+    node.state.me = unit_report.describe_unit(
+        node.state.me,
         etcd,
         disk,
         Known(
             voters,
-            peer_url=node.peer_url if node.ready else None,
-            client_url=node.client_url if node.ready else None,
+            peer_url=node.peer_url if node.state.ready else None,
+            client_url=node.client_url if node.state.ready else None,
             joins=node.notes.joins(),
             options=_running_options(node, etcd),
             cut_off=_cut_off(node, etcd),
             waited=0.0 if began is None else time.time() - began,
-            releases=here,
+            releases=releases,
             believes=trust_state.believed(node.certificates, rotations),
             shows=trust_state.shown(node.certificates, rotations),
             hung_restarts=hung_restarts.count(),
@@ -48,13 +51,17 @@ def tell(node: Node, seen: observe.Seen) -> None:
         proposal=proposal,
         patience=node.settings.policy.answer_wait,
     )
-    node.peers.publish(node.me)
+    node.peers.publish(node.state.me)
 
 
 def _running_options(node: Node, etcd: Etcd) -> str:
     """Fingerprint of the options that the running etcd was started with."""
-    if etcd.local_id is None or etcd.stale or node.configured != node.settings.fingerprint:
-        return node.me.options
+    if (
+        etcd.local_id is None
+        or etcd.stale
+        or configurator.written_fingerprint() != node.settings.fingerprint
+    ):
+        return node.state.me.options
     return node.settings.fingerprint
 
 
@@ -64,7 +71,7 @@ def _restarted(node: Node) -> bool:
     One that ran on may count a peer as inactive whose address went and came back, and reach it.
     """
     turn = node.peers.turn()
-    return turn.unit == node.unit and node.restarted_in == turn.number
+    return turn.unit == node.unit and node.notes.numbers().get("restarted", 0) == turn.number
 
 
 def _cut_off(node: Node, etcd: Etcd) -> bool:
@@ -73,20 +80,20 @@ def _cut_off(node: Node, etcd: Etcd) -> bool:
     A turn is over only then: each member looks well for as long as the others dial it. One that
     has moved cannot be dialled before its own turn.
     """
-    if not (node.me.cut_off or _restarted(node)):
+    if not (node.state.me.cut_off or _restarted(node)):
         return False
     if etcd.members is None or etcd.local_id is None:
-        return node.me.cut_off
+        return node.state.me.cut_off
     units = {unit.member_id: unit for unit in node.peers.units()}
     moved = {m.id for m in etcd.members if m.id in units and queries.moved(m, units[m.id])}
     answering = {m.id for m in etcd.members if m.healthy} - {etcd.local_id} - moved
-    until = time.monotonic() + (0 if node.me.cut_off else DIAL_WAIT)
+    until = time.monotonic() + (0 if node.state.me.cut_off else DIAL_WAIT)
     while True:
         try:
             missing = answering - connected.dialled(node.local_url, node.tls_now())
         except OSError as error:
             log.info("whom etcd has dialled is not known: %s", error)
-            return node.me.cut_off
+            return node.state.me.cut_off
         if not missing or time.monotonic() > until:
             return bool(missing)
         time.sleep(0.2)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import pathlib
 import threading
 import types
 from typing import TYPE_CHECKING, Any
@@ -23,8 +24,9 @@ from hook.certificates.manager import Trust
 from hook.context import config_rollout
 from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import Place
-from hook.reconcile import driver
+from hook.reconcile.driver import Reconciler
 from relations.peer import databags, goal_state
+from support import fake_unit
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -36,6 +38,7 @@ if TYPE_CHECKING:
 def leader(monkeypatch: pytest.MonkeyPatch) -> Iterator[charm.EtcdCharm]:
     """A unit that Juju says to lead, whenever it asks."""
     monkeypatch.setattr(admin_command, "ensure", lambda *_: False)
+    monkeypatch.setattr(goal_state, "goal_state", lambda: {"etcd/0": "active"})
     monkeypatch.setattr(Place, "of", lambda _: None)
     state = testing.State(relations=[testing.PeerRelation("cluster")], leader=True)
     context = charm_context.context()
@@ -61,20 +64,19 @@ def wait(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
     return passes
 
 
-def node(**more: Any) -> Any:
-    """As much of a unit as a hook's course looks at here."""
+def node(peers: Any, **state: Any) -> fake_unit.Unit:
+    """Return a unit that has data."""
     root = types.SimpleNamespace(stamp=lambda: "stamp")
-    settings = types.SimpleNamespace(problem="", notice="")
-    return types.SimpleNamespace(ready=True, root=root, settings=settings, charm_dir=None, **more)
+    return fake_unit.made(pathlib.Path("/nowhere"), peers, root=root, ready=True, **state)
 
 
 def test_given_a_remote_that_does_not_answer_when_a_record_was_written_then_it_is_kept(
     wait, leader, monkeypatch
 ):
     """Else each hook of the leader fails until the remote is back, and no record is written."""
-    monkeypatch.setattr(leader, "backups", lambda _: types.SimpleNamespace(ensure=wait))
+    backups: Any = types.SimpleNamespace(ensure=wait)
     assert leader.peers.set_turn(Turn("etcd/0", 1))
-    assert run._instruct(leader, node()) is None
+    assert run._configure_tools(node(leader.peers), backups) is None
     leader.peers.check_lead()
 
 
@@ -94,7 +96,7 @@ def test_given_a_unit_that_waits_when_agents_are_told_then_nobody_alerts_of_it(
     monkeypatch.setattr(leader, "cos", cos)
     monkeypatch.setattr(leader.peers, "generation", lambda: object() if founded else None)
     monkeypatch.setattr(operator_clients, "server_ca", lambda _: b"CA")
-    run._tell_agents(leader, types.SimpleNamespace(settings=types.SimpleNamespace(metrics_port=1)))
+    run._publish_cos(leader, types.SimpleNamespace(settings=types.SimpleNamespace(metrics_port=1)))
     assert told == ([(1, b"CA", served)] if founded else [])
 
 
@@ -102,8 +104,8 @@ def test_given_a_cluster_that_takes_long_to_be_looked_at_when_it_is_acted_on_the
     wait, leader, monkeypatch
 ):
     """Where that takes long each time, no hook could found or recover it."""
-    keyring = types.SimpleNamespace(ensure=lambda: Trust(True), announce=None)
-    monkeypatch.setattr(run, "_keyring", lambda *_: keyring)
+    keyring = types.SimpleNamespace(ensure=lambda: Trust(True))
+    monkeypatch.setattr(run, "_build_keyring", lambda *_: keyring)
     monkeypatch.setattr(install, "await_packages", lambda: True)
     monkeypatch.setattr(config_rollout, "put_in_place", lambda *_, **__: None)
 
@@ -113,9 +115,9 @@ def test_given_a_cluster_that_takes_long_to_be_looked_at_when_it_is_acted_on_the
         leader.peers.check_lead()
         raise InterruptedError
 
-    monkeypatch.setattr(driver, "reconcile", act)
+    monkeypatch.setattr(Reconciler, "reconcile", act)
     with pytest.raises(InterruptedError):
-        run.run(leader, node(refuse_small_storage=lambda: None))
+        run.run(leader, node(leader.peers))
 
 
 @pytest.mark.parametrize("passing", [True, False])
@@ -124,20 +126,21 @@ def test_given_backups_amiss_when_a_tick_ends_then_it_looks_again_only_for_what_
 ):
     """A remote with wrong credentials ran a full hook each minute."""
     woken: list[float] = []
-    keyring = types.SimpleNamespace(is_fresh=lambda: True, heed=lambda: Trust(True), announce=None)
+    keyring = types.SimpleNamespace(is_fresh=lambda: True, heed=lambda: Trust(True))
     healthy = plan.Plan((), plan.State.HEALTHY, "Healthy")
-    monkeypatch.setattr(run, "_keyring", lambda *_: keyring)
+    monkeypatch.setattr(run, "_build_keyring", lambda *_: keyring)
     monkeypatch.setattr(install, "await_packages", lambda: True)
     monkeypatch.setattr(config_rollout, "put_in_place", lambda *_, **__: None)
     monkeypatch.setattr(config_rollout, "try_again", lambda _: None)
-    monkeypatch.setattr(driver, "reconcile", lambda *_, **__: healthy)
+    monkeypatch.setattr(Reconciler, "reconcile", lambda *_, **__: healthy)
     problem = Problem("Backups are not taken: why", passing=passing)
-    monkeypatch.setattr(run, "_instruct", lambda *_: problem)
-    peers = types.SimpleNamespace(
-        leads=lambda: False, leading=contextlib.nullcontext, rotations=lambda: (), state=dict
-    )
-    unit = node(refuse_small_storage=lambda: None, wake=woken.append, me="me", said="me")
+    monkeypatch.setattr(run, "_configure_tools", lambda *_: problem)
+    peers: Any = fake_unit.Peers()
+    peers.leads, peers.leading = lambda: False, contextlib.nullcontext
+    unit = node(peers)
+    unit.wake = woken.append
+    host: Any = types.SimpleNamespace(peers=peers, unit=None, backups=lambda _: None)
     tick = ops.UpdateStatusEvent(None)  # type: ignore[arg-type]
-    found = run.run(types.SimpleNamespace(peers=peers), unit, event=tick)  # type: ignore[arg-type]
+    found = run.run(host, unit, event=tick)
     assert found.sentence == problem.sentence
     assert bool(woken) is passing

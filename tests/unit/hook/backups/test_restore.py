@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 import errors
-from backup import create
-from backup.admin import operations
+from backup import create, keeper_files
+from backup.remote import selection
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch
 from cluster.analysis import revision_bump
@@ -29,6 +29,7 @@ from etcd.offline import snapshot
 from etcd.offline.snapshot import SnapshotInfo
 from etcd.server import service
 from hook.backups import restore
+from hook.backups.manager import Backups
 from machine import files
 from support import fake_unit
 
@@ -306,17 +307,14 @@ def test_given_a_target_that_the_charm_clears_when_asked_for_then_refused(tmp_pa
 
 def test_given_a_unit_without_the_remote_when_it_prepares_a_restore_then_it_says_so(tmp_path):
     """Any other error fails its hook, and nobody learns what the restore waits for."""
-
-    def remote(_: Detail):
-        raise operations.BackupError("there is no remote")
-
-    node = fake_unit.made(tmp_path, remote=remote)
+    node = fake_unit.made(tmp_path)
     node.root.ensure()
     founder = Founder("etcd/0", URL)
     detail = Detail("remote", folder="prod/etcd", id="any", revision=5)
     proposal = Generation(4, "four", generation.Source.BACKUP, (founder,), detail)
-    with pytest.raises(errors.EtcdError, match="there is no remote"):
-        restore.prepare(node, proposal, founder)
+    with pytest.raises(errors.EtcdError) as caught:
+        restore.prepare(node, proposal, founder, Backups(node, selection.OFF, "here"))
+    assert str(caught.value) == keeper_files.NO_REMOTE
 
 
 def test_given_attached_data_that_cannot_found_when_a_backup_is_restored_then_it_takes_its_place(

@@ -10,13 +10,11 @@ import pytest
 
 import errors
 from backup.restore import peer_transfer
-from cluster import loop
 from cluster.model import generation
 from cluster.model.generation import Detail, Generation
 from commands import actions, restore
 from hook.backups import restore as backups_restore
 from hook.context.local_state import Notes
-from hook.reconcile import driver
 from support import fake_unit
 
 DETAIL = Detail(
@@ -119,23 +117,3 @@ def test_given_a_second_restore_when_refused_then_the_file_of_the_first_is_still
     with pytest.raises(errors.DataError, match="under way"):
         made._restore(params)
     assert served.share == "of the first"
-
-
-@pytest.mark.parametrize("runs", [True, False])
-def test_given_a_hook_when_something_is_served_then_it_asks_whether_that_is_needed(
-    monkeypatch, runs
-):
-    asked = []
-    monkeypatch.setattr(driver.systemd, "service_runs", lambda name: runs and "share" in name)
-    monkeypatch.setattr(backups_restore, "end_share", asked.append)
-    plan = types.SimpleNamespace(steps=(), message="", state=None)
-    monkeypatch.setattr(driver, "_drive", lambda *_, **__: loop.Ended(plan))
-    unit = types.SimpleNamespace(
-        me=None,
-        recall=lambda: None,
-        torn_down=False,
-        leads=False,
-        peers=types.SimpleNamespace(publish=lambda _: None),
-    )
-    driver.reconcile(unit, leader=True)
-    assert asked == ([unit] if runs else [])

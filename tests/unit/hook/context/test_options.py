@@ -19,8 +19,8 @@ from etcd.release import install
 from etcd.server import config as etcd_config
 from etcd.server import config_check, exit_reason, service
 from etcd.server.exit_reason import FailureKind
-from hook.context import config_rollout, local_state
-from hook.context import unit as unit_context
+from hook.context import config_rollout, config_validation, configurator, local_state
+from hook.context.configurator import EtcdConfigurator
 from hook.context.settings import Settings, SettingsError
 from hook.context.unit import Node
 from machine import files, juju_exec
@@ -61,12 +61,12 @@ class Application:
         with self.hook(unit) as made:
             made.root.new_current(Stamp("one", 1, None, made.member))
         with self.hook(unit) as made:
-            config_rollout.put_in_place(made, told=False)
+            config_rollout.put_in_place(made, options_only=False)
             self.run(made)
 
     def run(self, made: Node) -> None:
         """What a restart in its turn comes to."""
-        made.me = dataclasses.replace(made.me, options=made.configured)
+        made.state.update_me(options=configurator.written_fingerprint())
 
     @contextlib.contextmanager
     def hook(self, unit: str):
@@ -77,19 +77,17 @@ class Application:
         self.monkeypatch.setattr(files, "MEMORY", at / "run")
         self.monkeypatch.setattr(local_state, "SINCE", at / "run" / "since")
         self.monkeypatch.setattr(config_rollout, "FAILED", at / "run" / "failed")
-        self.monkeypatch.setattr("hook.context.config_validation.TRIED", at / "run" / "tried")
-        self.monkeypatch.setattr(unit_context, "CONFIGURED", at / "run" / "configured")
+        self.monkeypatch.setattr(config_validation, "TRIED", at / "run" / "tried")
+        self.monkeypatch.setattr(configurator, "FINGERPRINT_FILE", at / "run" / "configured")
         told = self.told.get(unit)
         others = tuple(each for name, each in self.told.items() if name != unit)
         juju = fake_unit.Peers(unit, told=told, others=others, free=self.state)
 
-        def read(own: view.Failure | None = None) -> Settings:
-            return config_rollout.read(self.raw, juju, "etcd", own)  # type: ignore[arg-type]
-
-        made = fake_unit.made(at, juju, settings=read(), ready=True, reread=read)
-        made.leads = unit == "etcd/0"
+        settings = config_rollout.read(self.raw, juju, "etcd")  # type: ignore[arg-type]
+        made = fake_unit.made(at, juju, options=self.raw, settings=settings, ready=True)
+        made.state.leads = unit == "etcd/0"
         yield made
-        self.told[unit] = made.me
+        self.told[unit] = made.state.me
 
     def text(self, unit: str) -> str:
         """What the next start of etcd reads on a unit."""
@@ -120,7 +118,7 @@ def test_given_options_that_etcd_refuses_when_told_then_its_next_start_reads_tho
     application.raw["peer-port"] = 2390
     application.problems["etcd/1"] = TAKEN
     with application.hook("etcd/1") as made:
-        config_rollout.put_in_place(made, told=False)
+        config_rollout.put_in_place(made, options_only=False)
         assert made.settings.peer_port == 2380
         assert TAKEN in made.settings.problem
         assert "`juju config etcd peer-port=2380`" in made.settings.problem
@@ -132,15 +130,15 @@ def test_given_a_refusal_when_others_hear_of_it_then_they_go_back_and_try_nothin
     before = {unit: application.text(unit) for unit in application.told}
     application.raw["peer-port"] = 2390
     with application.hook("etcd/0") as made:  # it was the first, and etcd could start there
-        config_rollout.put_in_place(made, told=False)
+        config_rollout.put_in_place(made, options_only=False)
     assert application.text("etcd/0") != before["etcd/0"]
     application.problems["etcd/1"] = TAKEN
     with application.hook("etcd/1") as made:
-        config_rollout.put_in_place(made, told=False)
+        config_rollout.put_in_place(made, options_only=False)
     application.tried.clear()
     for unit in ("etcd/0", "etcd/2"):
         with application.hook(unit) as made:
-            config_rollout.put_in_place(made, told=True)
+            config_rollout.put_in_place(made, options_only=True)
             assert "etcd/1" in made.settings.problem
     assert {unit: application.text(unit) for unit in application.told} == before
     assert application.tried == []
@@ -152,7 +150,7 @@ def test_given_a_refusal_when_its_unit_goes_then_it_stays_known_until_the_option
     application.raw["peer-port"] = 2390
     application.problems["etcd/1"] = TAKEN
     with application.hook("etcd/1") as made:
-        config_rollout.put_in_place(made, told=False)
+        config_rollout.put_in_place(made, options_only=False)
     application.all_agree()
     del application.told["etcd/1"]
     with application.hook("etcd/2") as made:
@@ -160,7 +158,7 @@ def test_given_a_refusal_when_its_unit_goes_then_it_stays_known_until_the_option
     assert json.loads(application.state[config_rollout.AGREED])["peer-port"] == 2380
     application.raw["peer-port"] = 2391
     with application.hook("etcd/2") as made:
-        config_rollout.put_in_place(made, told=False)
+        config_rollout.put_in_place(made, options_only=False)
         assert (made.settings.peer_port, made.settings.problem) == (2391, "")
     application.all_agree()
     assert config_rollout.REFUSED not in application.state
@@ -207,7 +205,7 @@ def test_given_a_refusal_when_a_unit_is_added_then_it_starts_with_what_the_other
     application.raw["max-txn-ops"] = 500
     application.problems["etcd/1"] = "it is too much"
     with application.hook("etcd/1") as made:
-        config_rollout.put_in_place(made, told=False)
+        config_rollout.put_in_place(made, options_only=False)
     application.add("etcd/3")
     assert "max-txn-ops: 128" in application.text("etcd/3")
     assert application.tried == ["etcd-1"]
@@ -219,7 +217,7 @@ def test_given_an_etcd_that_would_pass_over_an_option_when_told_then_it_is_refus
     monkeypatch.setattr(service, "version", lambda: (3, 4, 23))
     application.raw["tls-min-version"] = "TLS1.3"
     with application.hook("etcd/1") as made:
-        config_rollout.put_in_place(made, told=False)
+        config_rollout.put_in_place(made, options_only=False)
         assert made.settings.tls_min_version == "TLS1.2"
         assert "3.4.25" in made.settings.problem
         assert "`juju config etcd tls-min-version=TLS1.2`" in made.settings.problem
@@ -237,7 +235,7 @@ def test_given_a_database_when_its_quota_is_lowered_below_it_then_writers_are_no
         database.parent.mkdir(parents=True)
         database.touch()
         os.truncate(database, size)
-        config_rollout.put_in_place(made, told=False)
+        config_rollout.put_in_place(made, options_only=False)
         assert made.settings.quota_bytes == (8 << 30 if refused else 100 << 20)
         assert ("nobody could write" in made.settings.problem) is refused
     assert (application.text("etcd/1") == before) is refused
@@ -251,7 +249,7 @@ def test_given_a_quota_that_was_refused_when_the_database_is_smaller_then_all_ta
         database.parent.mkdir(parents=True)
         database.touch()
         os.truncate(database, 300 << 20)
-        config_rollout.put_in_place(made, told=False)
+        config_rollout.put_in_place(made, options_only=False)
     application.all_agree()
     for size, quota in ((200 << 20, 8 << 30), (50 << 20, 100 << 20)):
         os.truncate(database, size)
@@ -260,7 +258,7 @@ def test_given_a_quota_that_was_refused_when_the_database_is_smaller_then_all_ta
         application.all_agree()
         for unit in application.told:
             with application.hook(unit) as made:
-                config_rollout.put_in_place(made, told=True)
+                config_rollout.put_in_place(made, options_only=True)
                 assert made.settings.quota_bytes == quota
                 assert bool(made.settings.problem) is (quota == 8 << 30)
             assert f"quota-backend-bytes: {quota}" in application.text(unit)
@@ -271,7 +269,7 @@ def test_given_a_full_database_when_other_options_or_a_larger_quota_come_then_th
 ):
     application.raw["quota-backend-bytes"] = 100 << 20
     with application.hook("etcd/1") as made:
-        config_rollout.put_in_place(made, told=False)
+        config_rollout.put_in_place(made, options_only=False)
         database = made.root.etcd_dir / "member" / "snap" / "db"
         database.parent.mkdir(parents=True)
         database.touch()
@@ -279,7 +277,7 @@ def test_given_a_full_database_when_other_options_or_a_larger_quota_come_then_th
     for changed in ({"max-txn-ops": 500}, {"quota-backend-bytes": 200 << 20}):
         application.raw |= changed
         with application.hook("etcd/1") as made:
-            config_rollout.put_in_place(made, told=False)
+            config_rollout.put_in_place(made, options_only=False)
             assert made.settings.problem == ""
 
 
@@ -293,7 +291,7 @@ def test_given_no_options_of_before_when_etcd_refuses_then_nothing_is_written(
         pytest.raises(SettingsError, match="it is too much"),
         first.hook("etcd/0") as made,
     ):
-        config_rollout.put_in_place(made, told=False)
+        config_rollout.put_in_place(made, options_only=False)
     assert not etcd_config.CONFIG.exists()
 
 
@@ -302,7 +300,7 @@ def test_given_a_value_out_of_range_when_read_then_what_was_configured_before_st
 ):
     application.raw |= {"port": 70000, "backup-interval": "2h"}
     with application.hook("etcd/2") as made:
-        config_rollout.put_in_place(made, told=False)
+        config_rollout.put_in_place(made, options_only=False)
         assert (made.settings.port, made.settings.backup_interval) == (2379, 3600.0)
         assert "port=70000" in made.settings.problem
     application.all_agree()
@@ -317,7 +315,7 @@ def test_given_a_unit_that_can_try_nothing_now_when_told_then_it_says_so_and_tri
     application.problems["etcd/1"] = errors.DataError("the disk is full")
     for told in (False, True):
         with application.hook("etcd/1") as made:
-            config_rollout.put_in_place(made, told=told)
+            config_rollout.put_in_place(made, options_only=told)
             assert made.settings.problem == "the disk is full"
         assert application.text("etcd/1") == before
         assert application.told["etcd/1"].refused is None
@@ -325,7 +323,7 @@ def test_given_a_unit_that_can_try_nothing_now_when_told_then_it_says_so_and_tri
     assert application.woken == ["etcd/1"] * 2
     del application.problems["etcd/1"]
     with application.hook("etcd/1") as made:
-        config_rollout.put_in_place(made, told=True)
+        config_rollout.put_in_place(made, options_only=True)
     assert "max-txn-ops: 500" in application.text("etcd/1")
 
 
@@ -336,13 +334,13 @@ def test_given_a_port_that_cannot_be_tried_now_when_told_then_peers_hear_of_the_
     application.raw["peer-port"] = 2390
     application.problems["etcd/1"] = errors.DataError("the disk is full")
     with application.hook("etcd/1") as made:
-        config_rollout.put_in_place(made, told=False)
+        config_rollout.put_in_place(made, options_only=False)
         assert made.peer_url == "https://198.18.0.1:2380"
         assert made.settings.problem == "the disk is full"
     assert application.told["etcd/1"].refused is None
     del application.problems["etcd/1"]
     with application.hook("etcd/1") as made:
-        config_rollout.put_in_place(made, told=True)
+        config_rollout.put_in_place(made, options_only=True)
         assert made.peer_url == "https://198.18.0.1:2390"
 
 
@@ -364,14 +362,14 @@ def test_given_a_duration_that_is_written_anew_when_told_then_no_member_has_to_r
     application.raw |= {"auto-compaction-mode": mode, "auto-compaction-retention": before}
     for unit in ("etcd/0", "etcd/1", "etcd/2"):
         with application.hook(unit) as made:
-            config_rollout.put_in_place(made, told=False)
+            config_rollout.put_in_place(made, options_only=False)
             application.run(made)
     application.all_agree()
     text = application.text("etcd/1")
     assert f'auto-compaction-retention: "{before}"' in text
     application.raw["auto-compaction-retention"] = now
     with application.hook("etcd/1") as made:
-        config_rollout.put_in_place(made, told=False)
+        config_rollout.put_in_place(made, options_only=False)
         assert bool(made.settings.problem) is (mode == "revision")
     assert (application.text("etcd/1") == text) is (same or mode == "revision")
 
@@ -380,8 +378,8 @@ def test_given_a_tried_configuration_when_a_hook_comes_then_it_is_not_tried_agai
     application.raw["max-txn-ops"] = 500
     for _ in range(2):
         with application.hook("etcd/1") as made:
-            config_rollout.put_in_place(made, told=False)
-            made.configure(compare=False)
+            config_rollout.put_in_place(made, options_only=False)
+            EtcdConfigurator(made).configure(compare=False)
     assert application.tried == ["etcd-1"]
 
 
@@ -405,7 +403,7 @@ def test_given_an_etcd_that_fails_in_its_turn_when_judged_then_it_has_the_option
     monkeypatch.setattr(service, "restart", restarted.append)
     application.raw["max-txn-ops"] = 500
     with application.hook("etcd/1") as made:
-        config_rollout.put_in_place(made, told=False)
+        config_rollout.put_in_place(made, options_only=False)
         config_rollout.judge(made, 5.0)
     assert (application.text("etcd/1") == before) is back
     assert restarted == ([5.0] if back else [])
@@ -422,7 +420,7 @@ def test_given_an_etcd_that_fails_with_what_all_agreed_on_when_judged_then_other
     for value in (500, 128):  # it was the only one that had taken another value
         application.raw["max-txn-ops"] = value
         with application.hook("etcd/1") as made:
-            config_rollout.put_in_place(made, told=False)
+            config_rollout.put_in_place(made, options_only=False)
             if value == 500:
                 application.run(made)
     monkeypatch.setattr(service, "state", lambda: Service.FAILED)
@@ -456,9 +454,9 @@ def test_given_a_unit_that_has_other_options_when_all_is_looked_at_then_they_are
         if amiss == "behind" and unit == "etcd/2":
             continue
         with application.hook(unit) as made:
-            config_rollout.put_in_place(made, told=False)
+            config_rollout.put_in_place(made, options_only=False)
             application.run(made)
-            made.me = dataclasses.replace(made.me, stale=amiss == "stale" and unit == "etcd/1")
+            made.state.update_me(stale=amiss == "stale" and unit == "etcd/1")
     with application.hook("etcd/0") as made:
         config_rollout.agree(made, healthy=amiss != "unhealthy")
     assert json.loads(application.state[config_rollout.AGREED])["max-txn-ops"] == 128
@@ -471,7 +469,7 @@ def test_given_another_port_when_configured_then_etcd_is_asked_where_it_listens_
     application.raw["port"] = 2399
     with application.hook("etcd/1") as made:
         etcd_config.LISTENING.write_text(service_started)
-        config_rollout.put_in_place(made, told=False)
+        config_rollout.put_in_place(made, options_only=False)
         assert "https://198.18.0.1:2399" in application.text("etcd/1")
         assert made.local_url == "https://127.0.0.1:2379"
         assert made.client_url == "https://198.18.0.1:2379"
@@ -479,9 +477,9 @@ def test_given_another_port_when_configured_then_etcd_is_asked_where_it_listens_
         assert made.local_url == "https://127.0.0.1:2399"
         assert made.client_url == "https://198.18.0.1:2399"
         # A hook in which Juju is not asked for addresses.
-        made.quiet = True
-        made.me = dataclasses.replace(
-            made.me, client_url="https://[fd00::1]:2379", peer_url="https://[fd00::1]:2380"
+        made.state.quiet = True
+        made.state.update_me(
+            client_url="https://[fd00::1]:2379", peer_url="https://[fd00::1]:2380"
         )
         assert made.client_url == "https://[fd00::1]:2399"
         assert made.peer_url == "https://[fd00::1]:2380"

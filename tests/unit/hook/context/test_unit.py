@@ -17,10 +17,11 @@ from etcd.datadir.root import Root
 from etcd.datadir.stamp import Stamp
 from etcd.server import service
 from hook.context import local_state
+from hook.context.configurator import EtcdConfigurator
 from hook.context.local_state import Notes
 from hook.context.unit import Node
 from hook.lifecycle import admin_command
-from hook.reconcile import execute
+from hook.reconcile import driver
 from support import fake_unit
 
 RESTORED = Generation(2, "two", generation.Source.BACKUP, (Founder("etcd/0", "https://a:2380"),))
@@ -150,13 +151,15 @@ def test_given_a_hook_that_dies_beside_restored_data_when_the_next_comes_then_it
     made.root.preparing(Stamp("two", 2, None, "etcd-0"))
     made.root.prepare_done("two")
 
-    def dies(**_: object) -> None:
+    def dies(*_: object, **__: object) -> None:
         raise KeyboardInterrupt
 
     monkeypatch.setattr(service, "ensure_unit", lambda _: False)
-    monkeypatch.setattr(made, "configure", (lambda **_: False) if adopted else dies)
+    monkeypatch.setattr(
+        EtcdConfigurator, "configure", (lambda *_, **__: False) if adopted else dies
+    )
     with contextlib.nullcontext() if adopted else pytest.raises(KeyboardInterrupt):
-        execute.Actor(made).do(steps.Adopt("two"))
+        fake_unit.executor(made).do(steps.Adopt("two"))
     after = unit(tmp_path, RESTORED)
-    after.recall()
-    assert after.me.last_started == (2 if adopted else 1)
+    driver._load_counters(after)
+    assert after.state.me.last_started == (2 if adopted else 1)

@@ -63,7 +63,7 @@ def loan(network: Network, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPat
     """What a member with etcd 3.5 tells in its databag."""
     lender = machine(tmp_path / "member", monkeypatch, "3.5.35")
     release_transfer.lend(lender, staging.active())
-    told = schema.read_unit("etcd/0", {"unit": schema.unit_text(lender.me)}).lends
+    told = schema.read_unit("etcd/0", {"unit": schema.unit_text(lender.state.me)}).lends
     assert told is not None and told.url in network.served
     return told
 

@@ -19,9 +19,9 @@ from etcd.offline import snapshot
 from etcd.release import dry_run, staging
 from etcd.server import config as etcd_config
 from etcd.server import service
-from hook.context import unit as unit_context
+from hook.context import configurator
+from hook.context.configurator import EtcdConfigurator
 from hook.lifecycle import upgrade
-from hook.reconcile import execute
 from support import fake_unit
 
 OLD, NEW = "3.5.35-a", "3.6.16-b"
@@ -91,12 +91,12 @@ def test_given_a_member_that_comes_up_late_when_it_goes_back_then_only_with_data
     online = types.SimpleNamespace(cluster_version=lambda: seen[min(len(stopped), 1)])
     node = fake_unit.made(tmp_path, upgraded(upgrade_record.Phase.ROLLING), online=online)
     monkeypatch.setattr(service, "start", lambda *_, **__: stopped.append("start"))
-    monkeypatch.setattr(type(node), "configure", lambda *_, **__: False)
+    monkeypatch.setattr(EtcdConfigurator, "configure", lambda *_, **__: False)
     step = steps.SwitchBack(1, OLD, "etcd was not ready within 60 s")
     with pytest.raises(errors.DataError) if runs == NEW else contextlib.nullcontext():
-        execute.Actor(node).do(step)
+        fake_unit.executor(node).do(step)
     assert (staging.active(), stopped[-1]) == (runs, "start")
-    assert bool(node.me.unfit) is (runs == OLD)
+    assert bool(node.state.me.unfit) is (runs == OLD)
 
 
 def test_given_a_finished_upgrade_when_a_day_has_passed_then_what_ran_before_goes(
@@ -124,8 +124,8 @@ def test_given_a_hook_that_is_killed_when_etcd_snapshots_its_log_then_the_next_o
 ) -> None:
     """Etcd would make a snapshot at each write from then on, with options that look as usual."""
     node = fake_unit.made(tmp_path)
-    monkeypatch.setattr(unit_context, "CONFIGURED", tmp_path / "configured")
-    unit_context.CONFIGURED.write_text(node.settings.fingerprint)
+    monkeypatch.setattr(configurator, "FINGERPRINT_FILE", tmp_path / "configured")
+    configurator.FINGERPRINT_FILE.write_text(node.settings.fingerprint)
     monkeypatch.setattr(service, "version", lambda: (3, 6, 16))
     monkeypatch.setattr(upgrade.etcd_config, "ensure_config", lambda _: True)
 
@@ -135,7 +135,7 @@ def test_given_a_hook_that_is_killed_when_etcd_snapshots_its_log_then_the_next_o
     monkeypatch.setattr(service, "restart", killed)
     with pytest.raises(KeyboardInterrupt):
         upgrade.rewrite_log(node, "3.7.3-c")
-    assert node.configured != node.settings.fingerprint
+    assert configurator.written_fingerprint() != node.settings.fingerprint
 
 
 def test_given_a_rehearsal_that_was_killed_when_another_is_made_then_it_has_the_room(
@@ -160,7 +160,7 @@ def test_given_a_rehearsal_that_was_killed_when_another_is_made_then_it_has_the_
     record = node.peers.upgrade()
     assert record is not None
     upgrade.rehearse(node, record)
-    assert node.me.unfit and "0 MiB are free" in node.me.unfit.reason
+    assert node.state.me.unfit and "0 MiB are free" in node.state.me.unfit.reason
     killed()
     upgrade.tidy(fake_unit.made(tmp_path, upgraded(upgrade_record.Phase.FAILED)))
     assert not any(path.exists() for path in left)
@@ -233,7 +233,7 @@ def test_given_a_unit_that_leaves_while_a_release_is_tried_when_told_then_the_da
     assert record is not None
     with pytest.raises(errors.DataError, match="members came or went"):
         upgrade.rehearse(node, record)
-    assert node.me.unfit is None
+    assert node.state.me.unfit is None
 
 
 def test_given_a_restore_that_was_killed_and_given_up_when_all_is_well_then_it_takes_no_room(
@@ -304,8 +304,8 @@ def test_given_a_large_database_when_its_log_is_written_anew_then_etcd_has_the_t
     online = types.SimpleNamespace(grant=lambda _: 1, revoke=lambda _: None)
     node = fake_unit.made(tmp_path, online=online)
     config = etcd_config.Config("etcd-0", tmp_path, (3, 6, 16), (), (), (), ())
-    monkeypatch.setattr(type(node), "config_for", lambda *_: config)
-    monkeypatch.setattr(type(node), "configure", lambda _: False)
+    monkeypatch.setattr(EtcdConfigurator, "config_for", lambda *_: config)
+    monkeypatch.setattr(EtcdConfigurator, "configure", lambda _: False)
     monkeypatch.setattr(etcd_config, "ensure_config", lambda _: True)
     monkeypatch.setattr(service, "version", lambda: (3, 6, 16))
     monkeypatch.setattr(service, "restart", restart)

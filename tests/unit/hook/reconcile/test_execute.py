@@ -16,10 +16,10 @@ from etcd.client import responses
 from etcd.datadir.root import Root
 from etcd.datadir.stamp import Stamp
 from etcd.server import service
+from hook import run
 from hook.backups import restore
 from hook.context import local_state
-from hook.context.unit import Node
-from hook.reconcile import execute
+from hook.context.configurator import EtcdConfigurator
 from machine import files
 from support import fake_unit
 
@@ -66,7 +66,7 @@ def add(error: errors.EtcdError | None = None) -> int:
     """Try to become a learner; answers how many attempts are counted."""
     joining = unit(FakeEtcd(error))
     with contextlib.suppress(errors.EtcdError):
-        execute.Actor(joining).do(steps.AddLearner(URL))
+        fake_unit.executor(joining).do(steps.AddLearner(URL))
     return joining.notes.joins()
 
 
@@ -85,7 +85,7 @@ def test_given_a_learner_behind_when_it_catches_up_then_it_is_promoted_once_etcd
     monkeypatch.setattr(service, "state", lambda: Service.RUNNING)
     monkeypatch.setattr(service, "await_active", lambda _: None)
     etcd = FakeEtcd(refusals=3)
-    execute.Actor(unit(etcd)).do(steps.CatchUp(URL))
+    fake_unit.executor(unit(etcd)).do(steps.CatchUp(URL))
     assert etcd.promoted == [7]
 
 
@@ -97,7 +97,7 @@ def test_given_a_member_on_record_here_when_a_unit_has_moved_then_it_gives_way_i
     other = Unit("etcd/1", peer_url="https://198.18.0.2:2380" if moved else URL)
     etcd = FakeEtcd()
     here = fake_unit.made(pathlib.Path("/nowhere"), fake_unit.Peers(others=(other,)), online=etcd)
-    execute.Actor(here).do(steps.UpdateMember(7, URL))
+    fake_unit.executor(here).do(steps.UpdateMember(7, URL))
     assert etcd.vacated == [moved]
 
 
@@ -107,7 +107,7 @@ def test_given_an_etcd_that_gave_up_when_it_should_catch_up_then_nobody_waits_fo
     monkeypatch.setattr(service, "state", lambda: Service.FAILED)
     monkeypatch.setattr(service, "await_active", lambda _: None)
     etcd = FakeEtcd()
-    execute.Actor(unit(etcd)).do(steps.CatchUp(URL))
+    fake_unit.executor(unit(etcd)).do(steps.CatchUp(URL))
     assert etcd.promoted == []
 
 
@@ -126,9 +126,9 @@ def test_given_storage_of_another_machine_when_started_then_its_data_is_given_to
     )
     monkeypatch.setattr(service, "ensure_unit", lambda _: False)
     monkeypatch.setattr(service, "start", lambda wait: bool(given))
-    monkeypatch.setattr(Node, "configure", lambda *_, **__: False)
+    monkeypatch.setattr(EtcdConfigurator, "configure", lambda *_, **__: False)
     monkeypatch.setattr(local_state, "LOCAL", tmp_path / "notes")
-    execute.Actor(attached).do(steps.Start())
+    fake_unit.executor(attached).do(steps.Start())
     assert given[-2:] == [
         (attached.root.etcd_dir / "file", here),
         (attached.root.etcd_dir, here),  # last: who dies in between begins again
@@ -149,10 +149,10 @@ def test_given_storage_without_room_when_the_data_should_move_then_etcd_serves_w
     monkeypatch.setattr(Root, "free_bytes", lambda _: 4096)
     monkeypatch.setattr(files, "ids", lambda *_: (-1, -1))
     with pytest.raises(errors.TargetError, match="attach a larger storage"):
-        execute.Actor(node).do(steps.Restart())
+        fake_unit.executor(node).do(steps.Restart())
     assert calls == ["stop", "start"]
-    node.refuse_small_storage()
-    assert node.storage is None, "nothing restarts for it"
+    run._check_storage_size(node)
+    assert node.state.storage is None, "nothing restarts for it"
     assert "it stays in" in node.settings.problem
 
 
@@ -174,7 +174,7 @@ def test_given_data_of_earlier_restores_when_one_is_finished_then_only_what_it_r
         keep="" if skip_backup else str(tmp_path / "target"),
         skip_backup=skip_backup,
     )
-    execute.Actor(node).do(steps.Finish(third))
+    fake_unit.executor(node).do(steps.Finish(third))
     assert [kept.stamp.token for kept in node.root.kept() if kept.stamp] == ["first"]
     assert len(list(tmp_path.glob("target/*"))) == (0 if skip_backup else 1)
 
@@ -189,7 +189,7 @@ def test_given_the_next_restore_that_is_ready_when_one_is_finished_then_its_data
     node.root.prepare_done("third")
     founders = (Founder(fake_unit.NAME, URL),)
     second = Generation(2, "second", generation.Source.BACKUP, founders)
-    execute.Actor(node).do(steps.Finish(second))
+    fake_unit.executor(node).do(steps.Finish(second))
     assert node.root.prepared() == ("third",)
 
 
@@ -203,4 +203,4 @@ def test_given_no_room_for_what_is_replaced_when_a_restore_is_prepared_then_refu
     source, keep = generation.Source.BACKUP, str(tmp_path / "keep")
     proposal = Generation(2, "new", source, founders, keep=keep)
     with pytest.raises(errors.TargetError, match="has 0 MiB free"):
-        execute.Actor(fake_unit.made(tmp_path)).do(steps.Prepare(proposal))
+        fake_unit.executor(fake_unit.made(tmp_path)).do(steps.Prepare(proposal))

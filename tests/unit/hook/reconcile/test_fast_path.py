@@ -40,15 +40,13 @@ class Unit:
         self.node = types.SimpleNamespace(
             root=root,
             local_url="https://127.0.0.1:2379",
-            storage=None,
-            seen=(ETCD, root.disk()),
+            state=types.SimpleNamespace(storage=None, seen=(ETCD, root.disk())),
             endpoints=lambda: ("https://127.0.0.1:2379", "https://198.18.0.1:2379"),
             certificate_facts=lambda: [("server", each) for each in self.certificates],
             tls_now=lambda: pem_files.TLSFiles(*(folder / name for name in ("ca", "cert", "key"))),
         )
 
     def look(self, place: observe.Reach) -> Etcd:
-        assert place.ready and place.storage is None
         assert tuple(place.endpoints()) == self.node.endpoints()
         if isinstance(self.etcd, Exception):
             raise self.etcd
@@ -164,7 +162,7 @@ def test_given_backups_that_fail_when_looked_at_then_it_says_nothing(unit, monke
 
 def test_given_data_that_is_to_move_when_remembered_then_it_is_not(unit):
     fast_path.forget()
-    unit.node.storage = pathlib.Path("/data")
+    unit.node.state.storage = pathlib.Path("/data")
     fast_path.remember(unit.node, MESSAGE)
     assert not fast_path.FILE.exists()
 

@@ -10,17 +10,19 @@ import types
 import pytest
 
 import errors
+from backup.remote import selection
 from cluster.analysis import queries
-from cluster.model import generation
+from cluster.model import generation, steps
 from cluster.model.generation import Founder, Generation
-from cluster.model.view import Alarm, Disk, Etcd, Member, Service, Turn, Unit
+from cluster.model.view import Alarm, Disk, Etcd, Member, Service, Turn, Unit, View
 from etcd.client import responses
 from etcd.datadir.root import Root
 from etcd.offline import integrity
 from etcd.server import exit_reason, service
 from etcd.server.exit_reason import Failure, FailureKind
+from hook.backups.manager import Backups
 from hook.context import local_state
-from hook.reconcile import driver, observe, publish
+from hook.reconcile import observe, publish
 from support import fake_unit
 
 FOUNDERS = (Founder("etcd/0", "https://a:2380"),)
@@ -37,26 +39,22 @@ def unit(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> fake_unit.U
     return fake_unit.made(tmp_path, fake_unit.Peers(record=RECORD, told=told))
 
 
+def build_view(unit: fake_unit.Unit) -> View:
+    return observe.Observer(unit, Backups(unit, selection.OFF, "here")).build_view(leader=False)
+
+
 def answered(monkeypatch: pytest.MonkeyPatch, members: tuple[Member, ...] | None) -> None:
     seen = Etcd(Service.STOPPED, members)
-    monkeypatch.setattr(observe, "look", lambda _: seen)
+    monkeypatch.setattr(observe, "look", lambda *_, **__: seen)
 
 
 def test_given_a_unit_that_told_of_no_quorum_when_one_answers_then_its_word_holds_for_the_hook(
     unit, monkeypatch
 ):
     answered(monkeypatch, MEMBERS)
-    seen = [driver.look(unit, leader=False) for _ in range(2)]
+    seen = [build_view(unit) for _ in range(2)]
     assert [each.said_unanswered for each in seen] == [True, True]
     assert not unit.peers.told.unanswered, "what the others read when the hook has ended"
-
-
-def test_given_news_when_only_observed_then_nothing_is_written(unit, monkeypatch, tmp_path):
-    answered(monkeypatch, MEMBERS)
-    before = unit.me
-    observe.view(unit, observe.observe(unit), leader=False)
-    assert (unit.me, unit.peers.told, unit.seen) == (before, before, None)
-    assert not list(tmp_path.iterdir())
 
 
 def test_given_alarms_that_come_at_the_second_asking_when_looked_then_a_corrupt_member_is_one(
@@ -69,8 +67,6 @@ def test_given_alarms_that_come_at_the_second_asking_when_looked_then_a_corrupt_
         alarms=lambda: (Alarm(1, "CORRUPT"),),
     )
     node = types.SimpleNamespace(
-        ready=True,
-        storage=None,
         local_url="https://a:2379",
         endpoints=lambda: ("https://a:2379",),
         client=lambda: contextlib.nullcontext(client),
@@ -85,10 +81,10 @@ def test_given_silence_for_a_minute_when_looked_then_the_unit_tells_that_it_asks
 ):
     answered(monkeypatch, None)
     unit.notes.remember((queries.silent_key(RECORD),), time.time() - 59)
-    driver.look(unit, leader=False)
+    build_view(unit)
     assert not unit.peers.told.unanswered
     unit.notes.remember((queries.silent_key(RECORD),), time.time() - 61)
-    driver.look(unit, leader=False)
+    build_view(unit)
     assert unit.peers.told.unanswered
 
 
@@ -101,7 +97,7 @@ def test_given_a_clock_that_is_set_after_the_boot_when_looked_then_only_what_has
     real = time.time
     unit.notes.remember((queries.silent_key(RECORD),), real() - 30)
     monkeypatch.setattr(time, "time", lambda: real() + ahead)
-    driver.look(unit, leader=False)
+    build_view(unit)
     assert not unit.peers.told.unanswered
     assert unit.notes.since()[queries.silent_key(RECORD)] == pytest.approx(
         real() + ahead - 30, abs=5
@@ -148,7 +144,7 @@ def test_given_data_that_a_restore_put_aside_when_it_is_taken_back_then_told_as_
     record = Generation(3, "one", source, FOUNDERS)
     unit.peers.record = record
     monkeypatch.setattr(Root, "disk", lambda *_, **__: Disk(kept=("one",)))
-    driver.look(unit, leader=False)
+    build_view(unit)
     back = source is generation.Source.PREVIOUS
     assert unit.peers.told.prepared == ("one" if back else None)
 
@@ -162,6 +158,6 @@ def test_given_a_turn_when_etcd_ran_on_in_it_then_nobody_looks_whom_it_dials(
 ):
     unit.peers.granted = Turn(holder, 7)
     if restarts:
-        unit.restarts_in(restarts)
-    unit.use_turn(7)
+        unit.notes.note(restarted=restarts)
+    fake_unit.executor(unit).do(steps.EndTurn())
     assert publish._restarted(unit) is looks

@@ -2,111 +2,103 @@
 
 from __future__ import annotations
 
-import contextlib
 import time
 import types
 from typing import Any
 
+import ops
 import pytest
 
 import errors
 from cluster import loop
 from cluster import plan as planner
-from cluster.model import steps, view
-from cluster.model.view import Disk, Failure
+from cluster.model import steps
+from cluster.model.view import Failure
 from cluster.plan import Plan
-from hook.reconcile import driver, execute
-from hook.reconcile.driver import StaysError
+from hook.backups import restore
+from hook.context import local_state
+from hook.reconcile import driver
+from hook.reconcile.driver import Reconciler, StaysError
+from support import fake_unit
 
 TOKEN = "0" * 32
 
 
-class Unit:
-    """A unit whose looks are views of nothing, and what a hook did with it."""
+class Hook:
+    """A unit whose planner always returns the same plan, and the effects of its hook."""
 
-    def __init__(self, torn_down: bool = False) -> None:
-        self.torn_down, self.leads = torn_down, False
-        self.read_at = time.monotonic()
-        self.me = view.Unit("etcd/0")
-        self.peers = self.root = self.notes = self
-        self.said: list[str] = []
-        self.woken: list[float] = []
-        self.published: list[view.Unit] = []
-        self.began: list[int] = []
-        self.say, self.publish, self.begin = (
-            self.said.append,
-            self.published.append,
-            self.began.append,
+    def __init__(self, node: fake_unit.Unit, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.node = node
+        self.monkeypatch = monkeypatch
+        self.juju: Any = types.SimpleNamespace(status=None)
+        self.scheduled: list[float] = []
+        node.peers.read_at = time.monotonic()
+        node.wake = node.wake_in = self.scheduled.append
+
+    def run(self, plan: Plan, do: Any = lambda *_: None) -> Plan:
+        """Reconcile, with `do` in place of the execution of each step."""
+        self.monkeypatch.setattr(planner, "plan", lambda _: plan)
+        observer: Any = types.SimpleNamespace(
+            build_view=lambda **_: types.SimpleNamespace(now=5.0)
         )
-        self.wake = self.wake_in = self.woken.append
-
-    def recall(self) -> None: ...
-
-    def remember(self, *_: object) -> None: ...
-
-    def disk(self) -> Disk:
-        return Disk()
+        executor = fake_unit.executor(self.node)
+        self.monkeypatch.setattr(executor, "do", do)
+        return Reconciler(self.node, observer, executor, self.juju).reconcile(leader=False)
 
 
 @pytest.fixture
-def reconciled(monkeypatch: pytest.MonkeyPatch):
-    """Runs a hook in which one thing is always planned, and answers what became of it."""
-
-    def run(unit: Unit, plan: Plan, do: Any = lambda *_: None) -> Plan:
-        monkeypatch.setattr(planner, "plan", lambda _: plan)
-        monkeypatch.setattr(driver, "look", lambda *_, **__: types.SimpleNamespace(now=5.0))
-        monkeypatch.setattr(driver.install, "await_install", lambda: None)
-        monkeypatch.setattr(driver.config_rollout, "agree", lambda *_, **__: None)
-        monkeypatch.setattr(execute, "Actor", lambda _: types.SimpleNamespace(do=do))
-        monkeypatch.setattr(loop, "STAY", 0.05)
-        return driver.reconcile(unit, leader=False)  # type: ignore[arg-type]
-
-    return run
+def hook(tmp_path, monkeypatch: pytest.MonkeyPatch) -> Hook:
+    monkeypatch.setattr(local_state, "LOCAL", tmp_path / "state")
+    monkeypatch.setattr(local_state, "SINCE", tmp_path / "since.json")
+    monkeypatch.setattr(driver.install, "await_install", lambda: None)
+    monkeypatch.setattr(driver.systemd, "service_runs", lambda _: False)
+    monkeypatch.setattr(loop, "STAY", 0.05)
+    return Hook(fake_unit.made(tmp_path, real_hook=True), monkeypatch)
 
 
 WAITS = Plan((steps.Wake(1.0),), planner.State.LEAVING, "leaving the cluster; it waits")
 
 
-def test_given_a_leaver_that_must_stay_when_its_hook_has_waited_then_it_fails_and_writes_nothing(
-    reconciled,
-):
-    unit = Unit(torn_down=True)
+def test_blocked_removal_fails_hook(hook):
+    hook.node.peers.dying = True
     with pytest.raises(StaysError, match="it waits"):
-        reconciled(unit, WAITS)
-    assert unit.said == [WAITS.message]
-    assert not unit.published
-    assert unit.woken[-1] == loop.RETRY
+        hook.run(WAITS)
+    assert hook.juju.status == ops.MaintenanceStatus(WAITS.message)
+    assert hook.node.peers.told is None
+    assert hook.scheduled[-1] == loop.RETRY
 
 
-@pytest.mark.parametrize("sentence", ["no room for it", ""])
-def test_given_a_founding_that_fails_when_it_is_tried_then_the_unit_tells_of_it(
-    reconciled, sentence
-):
-    def refuse(_: object) -> None:
-        raise errors.DataError(sentence)
+@pytest.mark.parametrize("message", ["no room for it", ""])
+def test_failed_bootstrap_step_is_published(hook, message):
+    def fail(_: object) -> None:
+        fake_unit.executor(hook.node).record_started(1)
+        raise errors.DataError(message)
 
-    unit = Unit()
     plan = Plan((steps.Adopt(TOKEN),), planner.State.HEALTHY, "")
-    told = reconciled(unit, plan, refuse).message
-    assert told == (sentence or "DataError")
-    assert unit.published == [unit.me]
-    assert unit.me.failure == Failure(TOKEN, sentence)
-    assert unit.began == [0], "nothing was started after all"
+    assert (message or "DataError") in hook.run(plan, fail).message
+    assert hook.node.peers.told.failure == Failure(TOKEN, message)
+    assert hook.node.peers.told.last_started == hook.node.notes.numbers()["begun"] == 0
 
 
-def test_given_a_seam_when_steps_are_done_then_it_comes_before_and_after_each(
-    reconciled, monkeypatch: pytest.MonkeyPatch
-):
+def test_boundary_surrounds_each_step(hook, monkeypatch):
     seen: list[str] = []
-    monkeypatch.setattr(driver, "boundary", lambda moment, step: seen.append(moment))
-    reconciled(Unit(), WAITS, lambda _: seen.append("done"))
+    monkeypatch.setattr(driver, "boundary", lambda when, _: seen.append(when))
+    hook.run(WAITS, lambda _: seen.append("done"))
     assert seen == ["before", "done", "after"]
 
 
-def test_given_an_error_that_is_no_steps_when_it_is_met_then_the_hook_ends_with_it(reconciled):
+def test_unexpected_error_fails_hook(hook):
     def broken(_: object) -> None:
         raise KeyError
 
-    with contextlib.suppress(KeyError):
-        reconciled(Unit(), WAITS, broken)
-        pytest.fail("it was swallowed")
+    with pytest.raises(KeyError):
+        hook.run(WAITS, broken)
+
+
+@pytest.mark.parametrize("running", [True, False])
+def test_running_share_is_reviewed(hook, monkeypatch, running):
+    reviewed: list[object] = []
+    monkeypatch.setattr(driver.systemd, "service_runs", lambda name: running and "share" in name)
+    monkeypatch.setattr(restore, "end_share", reviewed.append)
+    hook.run(WAITS)
+    assert len(reviewed) == running

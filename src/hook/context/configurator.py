@@ -1,0 +1,136 @@
+"""Builds, checks and writes etcd's configuration file."""
+
+from __future__ import annotations
+
+import logging
+from typing import TYPE_CHECKING
+
+from etcd.release import install
+from etcd.server import config as etcd_config
+from etcd.server import service
+from etcd.server.config import Initial
+from hook.context import config_validation
+from machine import files
+
+if TYPE_CHECKING:
+    from hook.context.unit import Node
+
+log = logging.getLogger(__name__)
+
+FINGERPRINT_FILE = files.MEMORY / "configured"
+"""Holds the fingerprint of the options in etcd's configuration file."""
+
+
+def written_fingerprint() -> str:
+    """Return the fingerprint of the options that etcd's next start reads, or "" if unknown."""
+    try:
+        return FINGERPRINT_FILE.read_text()
+    except OSError:
+        return ""
+
+
+class EtcdConfigurator:
+    """Turns a unit's current settings into etcd's configuration."""
+
+    def __init__(self, node: Node):
+        self._node = node
+
+    def configure(
+        self,
+        *,
+        initial: Initial = Initial.EXISTING,
+        initial_cluster: str = "",
+        token: str = "",
+        compare: bool = True,
+    ) -> bool:
+        """Check the configuration, write it, and return whether it changed.
+
+        Args:
+            initial: whether etcd bootstraps a new cluster or belongs to an existing one.
+            initial_cluster: the members, for a first start.
+            token: the generation's token, for a first start.
+            compare: have etcd compare its data with its peers' at start-up.
+
+        Raises:
+            errors.OptionsError: etcd cannot start with it. The file is unchanged.
+            errors.EtcdError: the check could not run. The file is unchanged.
+        """
+        config = self._build(initial, initial_cluster, token, compare)
+        self._validate(config)
+        changed = etcd_config.ensure_config(config)
+        files.ensure_dir(files.MEMORY)
+        files.write(FINGERPRINT_FILE, self._node.settings.fingerprint)
+        config_validation.note(config)
+        return changed
+
+    def refresh(self) -> None:
+        """Run `configure` if this unit has data, and tolerate a full disk.
+
+        Call this after the certificates are installed: if etcd crashes, it restarts with the new
+        file at once.
+        """
+        self._node.root.guard()
+        if self._node.root.stamp() is None:
+            return
+        install.await_install()
+        try:
+            self.configure()
+        except OSError as error:
+            log.warning("Cannot write etcd's configuration, so it is unchanged: %s", error)
+
+    def check_options(self) -> None:
+        """Check the configuration as `configure` does, without writing it."""
+        if not self._node.settings.usual:
+            install.await_install()  # the test start needs etcd, and apt changes the data root
+        self._validate(self._build())
+
+    def config_for(self, version: tuple[int, int, int]) -> etcd_config.Config:
+        """Return this unit's configuration for a given version of etcd."""
+        return self._build(version=version)
+
+    def _validate(self, config: etcd_config.Config) -> None:
+        config_validation.check(config, self._node.root, usual=self._node.settings.usual)
+
+    def _build(
+        self,
+        initial: Initial = Initial.EXISTING,
+        initial_cluster: str = "",
+        token: str = "",
+        compare: bool = True,
+        version: tuple[int, int, int] | None = None,
+    ) -> etcd_config.Config:
+        node, wanted = self._node, self._node.settings
+        # Before `OWN_GATEWAY`, etcd's HTTP gateway logs in with the server certificate. That works
+        # only if the CA of that certificate is trusted for clients.
+        server_is_client = wanted.trust_client_authority or not node.external_ca
+        version = version or service.version()
+        listen = (node.addresses.client_bind, "127.0.0.1")
+        return etcd_config.Config(
+            name=node.member,
+            data_dir=node.root.etcd_dir,
+            version=version,
+            listen_client_urls=tuple(
+                dict.fromkeys(etcd_config.url(at, wanted.port) for at in listen)
+            ),
+            advertise_client_urls=(etcd_config.url(node.client_host, wanted.port),),
+            listen_peer_urls=(etcd_config.url(node.addresses.peer_bind, wanted.peer_port),),
+            advertise_peer_urls=(node.peer_url,),
+            gateway_tls=etcd_config.tls_files(etcd_config.GATEWAY),
+            gateway=server_is_client or version >= etcd_config.OWN_GATEWAY,
+            token=token,
+            initial_cluster=initial_cluster,
+            initial=initial,
+            heartbeat_ms=wanted.heartbeat_ms,
+            election_ms=wanted.election_ms,
+            quota_bytes=wanted.quota_bytes,
+            auto_compaction_mode=wanted.compaction_mode,
+            auto_compaction_retention=wanted.compaction_retention,
+            snapshot_count=wanted.snapshot_count,
+            max_request_bytes=wanted.max_request_bytes,
+            max_txn_ops=wanted.max_txn_ops,
+            watch_progress=wanted.watch_progress,
+            log_level=wanted.log_level,
+            tls_min_version=wanted.tls_min_version,
+            compare=compare,
+            revoked=etcd_config.REVOKED if etcd_config.REVOKED.exists() else None,
+        )
