@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The etcd charm: events in, steps out."""
+"""The etcd charm: connects Juju events to the code in `hook` and `commands`."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ class EtcdCharm(ops.CharmBase):
         self.db = db.Db(self)
         self.s3 = s3.S3(self)
         self.cos = cos.Cos(self)
-        self._shown: Shown | None = None
+        self._status: Shown | None = None
         for event in (
             self.on.install,
             self.on.start,
@@ -93,22 +93,23 @@ class EtcdCharm(ops.CharmBase):
 
     def _on_event(self, event: ops.EventBase) -> None:
         if isinstance(event, ops.StorageAttachedEvent) and not self.peers.related:
-            return  # before `install`
+            return  # This event comes before `install`.
         try:
-            fresh = machine_owner.claim(self._me(), lambda: self.peers.told)
+            fresh = machine_owner.claim(self._identity(), lambda: self.peers.told)
         except ForeignError as error:
-            self._shown = unit_status.fault(error)
+            self._status = unit_status.fault(error)
             return
         if isinstance(event, ops.UpdateStatusEvent) and self._check_idle():
             return
         fast_path.forget()
         if isinstance(event, ops.RemoveEvent):
-            self._shown = Shown("", "maintenance", install.remove(self._me()))
+            self._status = Shown("", "maintenance", install.remove(self._identity()))
             return
         try:
             if isinstance(event, ops.InstallEvent):
-                with contextlib.suppress(PeerError):  # said below: packages go in first
-                    self.peers.ensure_authorities()  # the others want them in their next hook
+                # Install the packages in any case. The reconcile below reports the error.
+                with contextlib.suppress(PeerError):
+                    self.peers.ensure_authorities()  # Other units need the CAs in their next hook.
             if fresh or install.wanted(event):
                 install.ensure(self, event, fresh)
             if isinstance(event, ops.StorageDetachingEvent) and not self.peers.dying:
@@ -116,46 +117,46 @@ class EtcdCharm(ops.CharmBase):
             elif self.peers.related:
                 self._reconcile(event)
         except tuple(unit_status.FAULTS) as error:
-            self._shown = unit_status.fault(error)
-            self._look_again(event, error)
+            self._status = unit_status.fault(error)
+            self._schedule_retry(event, error)
         if problem := install.problem():
-            fast_path.forget()  # there is something left to do
-            if self._shown is None or self._shown.status == "active" or not service.installed():
-                self._shown = Shown("packages", "blocked", problem)
+            fast_path.forget()  # The next update-status must retry the installation.
+            if self._status is None or self._status.status == "active" or not service.installed():
+                self._status = Shown("packages", "blocked", problem)
 
     def _check_idle(self) -> bool:
         """Run the quick periodic checks; return whether the unit is healthy and unchanged."""
         install.restart_outdated_keeper()
         if message := fast_path.still():
-            self._shown = Shown("healthy", "active", message)
+            self._status = Shown("healthy", "active", message)
         return bool(message)
 
     def _detach(self, storage: str) -> None:
-        """Stop an etcd whose storage is detached from a unit that stays.
+        """Stop etcd if Juju is detaching its storage from a unit that is not being removed.
 
-        The next hook finds no data, and joins anew on the machine's own disk.
+        The next hook finds no data, and joins as a new member on the machine's own disk.
 
         Raises:
-            errors.DataError: it was stopped; the data stays on the storage.
+            errors.DataError: etcd was stopped. Its data remains on the storage.
         """
         if files.is_folder(service.DATA_ROOT / "current"):
-            return  # it has yet to move there
+            return  # The data has not moved to the storage yet.
         service.stop()
         raise errors.DataError(
-            f"etcd was stopped, as its data is on {storage}, which Juju detaches: this unit joins "
-            "anew where others are a quorum, and else `juju attach-storage "
-            f"{self.unit.name} {storage}` brings the data back"
+            f"Stopped etcd because Juju is detaching its storage, {storage}. If the other "
+            "members have quorum, this unit will rejoin as a new member. Otherwise run `juju "
+            f"attach-storage {self.unit.name} {storage}`"
         )
 
-    def _look_again(self, event: ops.EventBase, error: Exception) -> None:
-        """Have another hook come after a moment's fault: no event tells that it is over.
+    def _schedule_retry(self, event: ops.EventBase, error: Exception) -> None:
+        """Schedule a retry after a transient error, because Juju sends no event when it clears.
 
-        A hook of this unit's removal fails instead, so that Juju runs it again: its member could
-        not leave etcd. One that does not run is missed already, and where no unit stays nobody
-        needs it.
+        If this unit is being removed, also fail the hook so that Juju runs it again: the member
+        has not left the cluster yet. That is unnecessary if etcd is not running, because quorum
+        does not depend on it then, or if the whole application is being removed.
 
         Raises:
-            reconcile.StaysError: the others may lose their quorum with the member.
+            RemovalBlockedError: the other members could lose quorum if this unit went now.
         """
         if isinstance(error, (SettingsError, ForeignError)):
             return
@@ -175,8 +176,9 @@ class EtcdCharm(ops.CharmBase):
     def _reconcile(self, event: ops.EventBase) -> None:
         node = self.node()
         self.reconcile(node, event=event)
-        # Until its turn to restart etcd serves at the old one. No event tells of that, nor that
-        # what kept an earlier hook from this is over.
+        # Open both the configured port and the port in use: etcd keeps listening on the old one
+        # until its rolling restart. Do this on every reconcile, because Juju sends no event for
+        # that restart, or when an error that stopped an earlier hook has cleared.
         self.unit.set_ports(*{node.settings.port, node.port})
 
     def reconcile(
@@ -186,44 +188,44 @@ class EtcdCharm(ops.CharmBase):
         *,
         event: ops.EventBase | None = None,
     ) -> None:
-        """Bring everything in line that an event may have moved, see `hook.course`."""
-        self._shown = run.run(self, node, recover, event=event)
+        """Run a full reconcile and keep the resulting status. See `hook.run`."""
+        self._status = run.run(self, node, recover, event=event)
         install.report_version(self.unit)
 
     def _on_secret_remove(self, event: ops.SecretRemoveEvent) -> None:
-        """Have Juju forget keys that were replaced, and that no unit reads any more.
+        """Remove a secret revision that no unit reads any more.
 
-        Juju before 3.6.11 removes revision 12 together with revision 1 (juju/juju#20782), and each
-        tells of revisions of a secret that is gone (#20794): that one has no label.
+        Juju before 3.6.11 removes revision 12 together with revision 1 (juju/juju#20782). Juju
+        also sends this event for a secret that was deleted (juju/juju#20794), which has no label.
         """
         if event.secret.label and self.model.juju_version >= "3.6.11":
             event.remove_revision()
 
     def _on_collect_unit_status(self, event: ops.CollectStatusEvent) -> None:
-        if (own := self._shown) is not None:
-            event.add_status(ops.StatusBase.from_name(own.status, own.printable))
-            own.tell()
+        if (current := self._status) is not None:
+            event.add_status(ops.StatusBase.from_name(current.status, current.printable))
+            current.tell()
 
     def _on_pre_commit(self, _: ops.EventBase) -> None:
-        self.peers.check_lead()  # the last act of each hook and action
+        self.peers.check_lead()  # This must be the last step of every hook and action.
 
     # Parts
 
     def node(self) -> Node:
-        """This unit's parts, as they are now.
+        """Read the machine, the options and the peer relation, and return this hook's context.
 
         Raises:
-            owner.ForeignError: the etcd of this machine is another's.
-            configs.SettingsError: the configuration cannot be used.
-            peers.PeerError: the peer relation cannot be read.
-            errors.DataError: this unit's storage, or the disk of its data, is not mounted.
+            ForeignEtcdError: this machine's etcd belongs to something other than this unit.
+            SettingsError: the options are invalid.
+            PeerError: the peer relation cannot be read.
+            DataError: the storage or disk that holds this unit's data is not mounted.
         """
-        machine_owner.check(self._me(), lambda: self.peers.told)
+        machine_owner.check(self._identity(), lambda: self.peers.told)
         attached = [storage.location for storage in self.model.storages["data"]]
-        noted = Notes(self.unit.name)
-        mounted = noted.storage(attached[0]) if attached else None
+        local = Notes(self.unit.name)
+        mounted = local.storage(attached[0]) if attached else None
         if not attached:
-            noted.await_disk(service.DATA_ROOT)
+            local.await_disk(service.DATA_ROOT)
         root, storage = data_root.place(service.DATA_ROOT, mounted)
         config = deployment.effective_config(
             self.config, self.peers, self.certificates.relation_id
@@ -240,17 +242,18 @@ class EtcdCharm(ops.CharmBase):
         )
 
     def backups(self, node: Node) -> Backups:
-        """Where this application's backups go."""
+        """Return the application's backups, on the remote that is configured or related."""
         s3 = self.s3.choice(node.settings.s3_encryption, node.settings.s3_kms_key)
         return Backups.of(self, node, s3)
 
-    def _me(self) -> machine_owner.Owner:
+    def _identity(self) -> machine_owner.Owner:
         return machine_owner.Owner(self.model.uuid, self.model.name, self.app.name, self.unit.name)
 
 
 if __name__ == "__main__":
     gc.freeze()  # The imported modules stay alive, so the collector need not scan them.
-    # Nothing is kept between hooks: with a full disk, a database there would fail every one.
+    # Keep the ops state database in memory. The charm stores nothing in it, and on a full disk it
+    # would fail every hook.
     name = f"{os.environ['JUJU_UNIT_NAME'].replace('/', '-')}.db"
     files.keep_in_memory(pathlib.Path(".unit-state.db"), name)
     ops.main(EtcdCharm)

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Runs a module of ours: `python -I launch.py MODULE ARGUMENT...`, the way of `python -m`.
+"""Runs one of the charm's modules, like `python -m`: `python -I launch.py MODULE ARGUMENT...`.
 
-Isolated, Python looks for modules neither where it was started nor where variables say: only
-here, in `lib` beside this folder, and among the charm's packages.
+In isolated mode, Python ignores the working directory and `PYTHONPATH`. Modules come only from
+this folder, from `lib` next to it, and from the charm's packages.
 """
 
 from __future__ import annotations

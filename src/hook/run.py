@@ -1,4 +1,4 @@
-"""The course of a hook: certificates, options, the loop, clients, the keeper, the status."""
+"""The sequence of one hook: certificates, options, the planner loop, relations, keeper, status."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ log = logging.getLogger(__name__)
 
 
 class Charm(Protocol):
-    """What a hook's course uses of the charm."""
+    """The parts of the charm that `run` uses."""
 
     @property
     def unit(self) -> ops.Unit:
@@ -48,12 +48,12 @@ class Charm(Protocol):
 
     @property
     def app(self) -> ops.Application:
-        """Its application."""
+        """The application."""
         ...
 
     @property
     def model(self) -> ops.Model:
-        """Its model."""
+        """The model."""
         ...
 
     @property
@@ -63,21 +63,21 @@ class Charm(Protocol):
 
     @property
     def certificates(self) -> certificates.Certificates:
-        """The relation with an authority."""
+        """The relation with an external CA."""
         ...
 
     @property
     def db(self) -> db.Db:
-        """The relations with consumers."""
+        """The relations with client applications."""
         ...
 
     @property
     def cos(self) -> cos.Cos:
-        """The relations with agents of observability."""
+        """The relations with observability agents."""
         ...
 
     def backups(self, node: Node) -> Backups:
-        """Where this application's backups go."""
+        """Return the application's backups."""
         ...
 
 

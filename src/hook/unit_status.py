@@ -1,19 +1,22 @@
-"""What a unit shows in `juju status` when its hook has ended, and the reason for it."""
+"""Chooses the status that a unit shows at the end of a hook."""
 
 from __future__ import annotations
 
 import contextlib
 import dataclasses
+from typing import TYPE_CHECKING
 
 import errors
 from backup import keeper_files
-from cluster.plan import Plan
-from hook.backups.manager import Problem
-from hook.certificates.manager import Trust
 from hook.context.settings import SettingsError
 from hook.lifecycle.machine_owner import ForeignError
 from machine import files, untrusted
 from relations.peer.schema import PeerError
+
+if TYPE_CHECKING:
+    from cluster.plan import Plan
+    from hook.backups.manager import Problem
+    from hook.certificates.manager import Trust
 
 FAULTS: dict[type[Exception], str] = {
     ForeignError: "machine",
@@ -21,17 +24,17 @@ FAULTS: dict[type[Exception], str] = {
     PeerError: "relation",
     errors.EtcdError: "machine-tool",
 }
-"""What ends a hook with its own sentence, and the reason for it; the kinds of an error first."""
+"""The errors that block the unit, and their reason keys. Subclasses come before their bases."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Shown:
-    """A status.
+    """A unit status.
 
     Attributes:
-        reason: its key in `cluster.reasons`, which metrics and `health` tell; "" for none.
-        status: Juju's word: active, waiting, maintenance or blocked.
-        sentence: what it says.
+        reason: the key in `cluster.status.reasons`, for metrics and `health`. May be empty.
+        status: `active`, `waiting`, `maintenance` or `blocked`.
+        message: the text in `juju status`.
     """
 
     reason: str
@@ -40,20 +43,20 @@ class Shown:
 
     @property
     def printable(self) -> str:
-        """The sentence, which may have words of others in it, without what steers a terminal."""
+        """The message without control characters. It may quote untrusted text."""
         return untrusted.printable(self.sentence)
 
     def tell(self) -> None:
-        """Tell the keeper and the actions the reason; a full disk keeps the one before."""
+        """Save the reason key for the keeper and the actions, unless the disk is full."""
         if self.reason in ("", FAULTS[ForeignError]):
-            return  # where the machine is another unit's, the file is, too
+            return  # If another unit owns the machine, it owns this file too.
         with contextlib.suppress(OSError):
             files.ensure_dir(keeper_files.REASON.parent)
             files.write(keeper_files.REASON, self.reason, 0o644)
 
 
 def fault(error: Exception) -> Shown:
-    """Of a hook that ended with one of `FAULTS`."""
+    """Return the status of a hook that ended with one of `ERROR_REASONS`."""
     reason = next(name for kind, name in FAULTS.items() if isinstance(error, kind))
     return Shown(reason, "blocked", str(error))
 
@@ -64,17 +67,20 @@ def of(
     problem: Problem | None,
     aftermath: str,
 ) -> Shown:
-    """Of a hook that came to its end: what keeps etcd from serving goes first, backups go last.
+    """Return the status of a completed hook.
+
+    Certificate problems come first, because they stop etcd from serving. Backup and option
+    problems are shown only if the unit would otherwise be active.
 
     Args:
-        plan: what is left to do, and its sentence.
-        trusted: what came of the certificates.
-        problem: what keeps backups or options from being as they should be.
-        aftermath: why the last restore did not come to be, "" for nothing.
+        plan: the planner's last plan.
+        trusted: the state of this unit's certificates.
+        problem: a problem with the backups or the options.
+        aftermath: why the last restore failed, or another notice. May be empty.
     """
     if not trusted.ready or trusted.wrong:
         return Shown("certificates", "blocked" if trusted.wrong else "waiting", trusted.message)
     if problem and plan.status == "active":
         return Shown(problem.reason, "waiting" if problem.waiting else "blocked", problem.sentence)
-    words = "; ".join(filter(None, [plan.message, aftermath, trusted.message]))
-    return Shown(plan.state.value, plan.status, words)
+    text = "; ".join(filter(None, [plan.message, aftermath, trusted.message]))
+    return Shown(plan.state.value, plan.status, text)

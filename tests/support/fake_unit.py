@@ -1,7 +1,4 @@
-"""One unit of the application as the charm has it, beside a peer relation that holds its state.
-
-The unit is the charm's own (`hook.unit.Node`), with folders of the test's; only Juju is not there.
-"""
+"""A real `Node` in a test's own folders, with a fake peer relation that holds state."""
 
 from __future__ import annotations
 
@@ -40,23 +37,23 @@ NAME = "etcd/0"
 
 @dataclasses.dataclass
 class Peers:
-    """The `cluster` relation of one unit: what is set is what is read from then on.
+    """One unit's `cluster` relation. Getters return what the setters stored.
 
     Attributes:
-        name: of the unit.
-        record: the committed one.
-        proposed: the proposed one.
-        others: what other units tell.
-        told: what this unit told last.
-        free: the application's free keys.
-        granted: who may restart.
-        rotating: authorities that are being replaced.
-        keys: for the backups' manifests.
-        address: of this unit, for peers and clients alike.
-        bind: where it listens.
-        dying: Juju is removing it.
-        upgraded: how far an upgrade is.
-        last_restore: the record of the last one that was confirmed.
+        name: the unit's name.
+        record: the committed generation.
+        proposed: the proposed generation.
+        others: the records of the other units.
+        told: the record that this unit last published.
+        free: the application's key-value state.
+        granted: the restart lock.
+        rotating: the CA rotations in progress.
+        keys: the keys that sign backup manifests.
+        address: this unit's address, for both peers and clients.
+        bind: the address that it listens on.
+        dying: Juju is removing the unit.
+        upgraded: the upgrade record.
+        last_restore: the last confirmed restore.
     """
 
     name: str = NAME
@@ -136,7 +133,7 @@ class Peers:
         return sum(unit.alive for unit in self.units())
 
     def look_again(self) -> None:
-        """Nothing is kept here from before."""
+        """Do nothing, because this fake has no cache."""
 
     def addresses(self) -> network.Addresses:
         return network.Addresses(self.address, self.address, self.bind, self.bind, (), ())
@@ -146,7 +143,7 @@ class Peers:
 
 
 class Unit(Node):
-    """A unit whose cluster answers by `online`, or not at all where that is None."""
+    """A unit whose client is `online`. The cluster is unreachable if that is None."""
 
     online: Any = None
 
@@ -161,13 +158,13 @@ class Unit(Node):
 def made(
     folder: pathlib.Path, peers: Peers | None = None, *, online: Any = None, **changes: Any
 ) -> Unit:
-    """A unit whose files are in a folder.
+    """Return a unit whose files are in `folder`.
 
     Args:
-        folder: of the test; nothing is made in it yet.
-        peers: its peer relation; by default that of a unit that has heard nothing.
-        online: what a connection to the cluster is, None where nobody answers.
-        changes: any fields of `Node`.
+        folder: the test's folder. Nothing is created in it.
+        peers: the peer relation, empty by default.
+        online: the fake etcd client, or None for an unreachable cluster.
+        changes: `options`, and any fields of `HookState`.
     """
     relation: Any = peers or Peers()
     options = changes.pop("options", {})

@@ -1,4 +1,4 @@
-"""A context of the library of tests that knows this charm's files."""
+"""Builds an `ops.testing.Context` from the charm's YAML files."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ ACTIONS: dict[str, Any] = yaml.safe_load((ROOT / "actions.yaml").read_text())
 
 
 class _File(dict[str, Any]):
-    """What a file of the charm says, which all contexts share."""
+    """A parsed YAML file of the charm, shared by all contexts."""
 
     def __init__(self, said: dict[str, Any]) -> None:
         super().__init__(said)
@@ -28,8 +28,8 @@ class _File(dict[str, Any]):
         return self
 
 
-# For each event the library of tests writes the charm's files anew, and reads them: that would be
-# most of its time.
+# `ops.testing` writes and parses the charm's YAML files for every event. Cache both steps, which
+# would otherwise take most of a test's time.
 _dump = yaml.safe_dump
 yaml.safe_dump = lambda data, *args, **named: (
     data.text if isinstance(data, _File) else _dump(data, *args, **named)
@@ -39,7 +39,11 @@ ops.CharmMeta.from_yaml = functools.cache(ops.CharmMeta.from_yaml)
 
 @functools.cache
 def _files() -> tuple[_File, _File, _File]:
-    """metadata.yaml, config.yaml and actions.yaml."""
+    """Return metadata.yaml, config.yaml and actions.yaml.
+
+    `ops.testing` supports only one type per action parameter, so a list of types is cut to its
+    first.
+    """
     actions = copy.deepcopy(ACTIONS)
     for action in actions.values():
         for param in action.get("params", {}).values():
@@ -51,10 +55,6 @@ def _files() -> tuple[_File, _File, _File]:
 
 
 def context(**names: Any) -> testing.Context[charm.EtcdCharm]:
-    """The charm as its files say it; the library knows one type for a parameter, and no list.
-
-    Args:
-        names: of application and unit, as `testing.Context` takes them.
-    """
+    """Return a context for the charm. `names` are passed on to `testing.Context`."""
     meta, config, actions = _files()
     return testing.Context(charm.EtcdCharm, meta=meta, actions=actions, config=config, **names)

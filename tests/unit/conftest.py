@@ -1,4 +1,4 @@
-"""For all unit tests: the machine belongs to the unit under test."""
+"""Makes the unit under test the owner of the machine, in every unit test."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The charm with no etcd behind it: what it says when what it reads cannot be used."""
+"""Tests for the charm's event handling, without etcd."""
 
 from __future__ import annotations
 
@@ -74,9 +74,7 @@ def run(context: testing.Context, before: testing.State) -> testing.State:
 
 
 @pytest.mark.parametrize("record", ["{", "[]", '{"number": 1}', json.dumps({"number": "x"})])
-def test_given_a_corrupt_record_when_any_event_comes_then_blocked_and_the_record_stays(
-    context: testing.Context, record: str
-):
+def test_corrupt_generation_record_blocks(context: testing.Context, record: str):
     after = run(context, state(bags={"local_app_data": {"generation": record}}))
     assert isinstance(after.unit_status, testing.BlockedStatus)
     assert "generation record" in after.unit_status.message
@@ -84,9 +82,7 @@ def test_given_a_corrupt_record_when_any_event_comes_then_blocked_and_the_record
     assert after.get_relations("cluster")[0].local_app_data == {"generation": record}
 
 
-def test_given_a_corrupt_databag_of_our_own_when_any_event_comes_then_blocked_naming_the_unit(
-    context: testing.Context,
-):
+def test_own_corrupt_databag_blocks(context: testing.Context):
     relation = testing.PeerRelation("cluster", local_unit_data={"unit": "{"})
     after = run(context, testing.State(relations={relation}))
     assert isinstance(after.unit_status, testing.BlockedStatus)
@@ -94,10 +90,10 @@ def test_given_a_corrupt_databag_of_our_own_when_any_event_comes_then_blocked_na
     assert keeper_files.reason() == "relation"
 
 
-def test_given_a_port_when_etcd_has_moved_to_it_then_the_old_one_is_closed(
+def test_old_port_is_closed_after_restart(
     context: testing.Context, monkeypatch: pytest.MonkeyPatch
 ):
-    ports = iter([2379])  # before its turn
+    ports = iter([2379])  # before the rolling restart
     monkeypatch.setattr(Node, "port", property(lambda _: next(ports, 4001)))
     monkeypatch.setattr(hook_run, "run", lambda charm, node, *_, **__: node.port and None)
     before = state(
@@ -106,34 +102,30 @@ def test_given_a_port_when_etcd_has_moved_to_it_then_the_old_one_is_closed(
     assert run(context, before).opened_ports == {testing.TCPPort(4001)}
 
 
-def test_given_a_port_that_is_refused_when_any_event_comes_then_it_is_closed(
-    context: testing.Context, monkeypatch: pytest.MonkeyPatch
-):
+def test_rejected_port_is_closed(context: testing.Context, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(Node, "port", property(lambda _: 2379))
     monkeypatch.setattr(hook_run, "run", lambda *_, **__: None)
     agreed = json.dumps({"options": json.dumps({"port": 2379})})
     before = state(
         bags={"local_app_data": {"state": agreed}},
-        config={"port": 2380},  # the peer port
+        config={"port": 2380},
         opened_ports={testing.TCPPort(2379), testing.TCPPort(2380)},
     )
     assert run(context, before).opened_ports == {testing.TCPPort(2379)}
 
 
-def test_given_a_unit_that_was_blocked_at_its_config_changed_when_it_goes_on_then_its_port_is_open(
+def test_port_is_opened_after_blocked_hook(
     context: testing.Context, monkeypatch: pytest.MonkeyPatch
 ):
-    """As on a machine with a foreign etcd, until somebody sets that aside."""
+    """For example, `config-changed` ran while the machine had a foreign etcd."""
     monkeypatch.setattr(Node, "port", property(lambda _: 2379))
     monkeypatch.setattr(hook_run, "run", lambda *_, **__: None)
     assert run(context, state()).opened_ports == {testing.TCPPort(2379)}
 
 
 @pytest.mark.parametrize("moved", [True, False])
-def test_given_storage_when_it_is_detached_then_etcd_stops_only_where_the_data_is_on_it(
-    context, monkeypatch, tmp_path, moved
-):
-    """No event follows, and a unit without its etcd is not `active` until Juju's next tick."""
+def test_detach_stops_etcd_only_if_data_is_there(context, monkeypatch, tmp_path, moved):
+    """No event follows, so the status must change in this hook."""
     monkeypatch.setattr(service, "DATA_ROOT", tmp_path)
     (tmp_path / ("kept" if moved else "current")).mkdir()
     stopped: list[bool] = []
@@ -151,10 +143,8 @@ def test_given_storage_when_it_is_detached_then_etcd_stops_only_where_the_data_i
 
 
 @pytest.mark.parametrize("before", [True, False])
-def test_given_storage_that_juju_mounts_late_when_the_machine_has_booted_then_nothing_is_done(
-    context, monkeypatch, tmp_path, before
-):
-    """Juju runs `start` before that: the empty directory in its place is no lost disk."""
+def test_late_mounted_storage_changes_nothing(context, monkeypatch, tmp_path, before):
+    """Juju runs `start` before the mount. The empty directory does not mean a lost disk."""
     monkeypatch.setattr(local_state, "LOCAL", tmp_path)
     monkeypatch.setattr(local_state, "MOUNT_WAIT", 0)
     monkeypatch.setattr(lifecycle_install, "ensure", lambda *_: None)
@@ -180,14 +170,12 @@ def test_given_storage_that_juju_mounts_late_when_the_machine_has_booted_then_no
         (errors.ToolError("systemctl show failed"), [60]),
         (errors.UnreadError("a file cannot be read now"), [60]),
         (PeerError("Juju does not say which units there are"), [60]),
-        (SettingsError("port is no number"), []),  # an event tells of another value
-        (ForeignError("the etcd here is another's"), []),  # that stays as it is
+        (SettingsError("port is no number"), []),  # config-changed will follow
+        (ForeignError("the etcd here is another's"), []),  # permanent
     ],
 )
-def test_given_what_ends_without_an_event_when_it_ends_a_hook_then_another_one_comes(
-    context, monkeypatch, fault, again
-):
-    """Juju's next tick is minutes away: a restore may be taken back until then."""
+def test_transient_error_schedules_retry(context, monkeypatch, fault, again):
+    """The next `update-status` is minutes away, and a restore could time out before then."""
 
     def stumbles(*_: object, **__: object) -> None:
         raise fault
@@ -215,12 +203,10 @@ RUNS = Service.RUNNING
         ("active", RUNS, ForeignError("the etcd here is another's"), False),
     ],
 )
-def test_given_a_hook_that_ends_early_when_a_unit_is_removed_then_its_member_does_not_stay_behind(
-    context, monkeypatch, juju, others, etcd, fault, stays
-):
-    """On the way from two units to one, a member without its unit takes the quorum along.
+def test_error_during_removal_fails_hook(context, monkeypatch, juju, others, etcd, fault, stays):
+    """When scaling from two units to one, a member that is left behind costs the quorum.
 
-    What is in nobody's way goes: the whole application, and a unit that never served.
+    The removal continues if the whole application is going, or if etcd is not running.
     """
 
     def stumbles(*_: object, **__: object) -> None:
@@ -232,15 +218,13 @@ def test_given_a_hook_that_ends_early_when_a_unit_is_removed_then_its_member_doe
     failed = pytest.raises(testing.errors.UncaughtCharmError, match=str(fault))
     with failed if stays else contextlib.nullcontext():
         context.run(context.on.stop(), state())
-    run(context, state())  # a tick holds nothing up
+    run(context, state())  # update-status never fails
 
 
 @pytest.mark.parametrize("linked", [True, False])
 @pytest.mark.parametrize("copied", [True, False])
-def test_given_data_on_an_operators_disk_when_that_is_mounted_late_then_it_is_not_taken_for_lost(
-    context, monkeypatch, tmp_path, copied, linked
-):
-    """Else its member is removed, or the cluster counts as lost where all disks are late."""
+def test_late_mounted_disk_is_not_data_loss(context, monkeypatch, tmp_path, copied, linked):
+    """Otherwise the member would be removed, or the cluster treated as lost."""
     root, disk = tmp_path / "machine", tmp_path / ("disk of ours" if linked else "machine")
     disk.mkdir()
     if linked:
@@ -260,13 +244,13 @@ def test_given_data_on_an_operators_disk_when_that_is_mounted_late_then_it_is_no
     files._MOUNTS.write_text(machines + line.format(str(disk).replace(" ", "\\040")))
     context.run(context.on.config_changed(), state())
     files._MOUNTS.write_text(machines)
-    if copied:  # the operator has given that disk up
+    if copied:  # The operator moved the data to the root disk.
         (root.resolve() / "current").mkdir(parents=True)
     after = context.run(context.on.start(), state())
     assert ran == ([True, True] if copied else [True])
     said = f"is not mounted at {disk}" in after.unit_status.message
     assert said is not copied
-    way = f"run `juju exec --unit etcd/0 -- mount {disk}`"
+    way = f"`juju exec --unit etcd/0 -- mount {disk}`"
     assert (way in after.unit_status.message) is not copied, "Juju has no storage to show"
     if copied:  # a member that is replaced has no data between two hooks
         (root.resolve() / "current").rmdir()
@@ -275,10 +259,8 @@ def test_given_data_on_an_operators_disk_when_that_is_mounted_late_then_it_is_no
 
 
 @pytest.mark.parametrize("mounted", [True, False])
-def test_given_storage_that_is_attached_when_nothing_is_mounted_there_then_no_data_goes_there(
-    context, monkeypatch, tmp_path, mounted
-):
-    """LXD tells Juju that it is there, and mounts it at the next boot: over the data."""
+def test_unmounted_storage_gets_no_data(context, monkeypatch, tmp_path, mounted):
+    """LXD reports the storage as attached, but mounts it over the data at the next boot."""
     monkeypatch.setattr(local_state, "LOCAL", tmp_path)
     monkeypatch.setattr(service, "DATA_ROOT", tmp_path / "machine")
     (tmp_path / "machine" / "current").mkdir(parents=True)
@@ -293,10 +275,8 @@ def test_given_storage_that_is_attached_when_nothing_is_mounted_there_then_no_da
 @pytest.mark.parametrize(
     ("version", "removed"), [("3.6.10", []), ("3.6.11", [12]), ("4.0.15", [12])]
 )
-def test_given_keys_that_were_replaced_when_no_unit_reads_them_then_juju_forgets_them(
-    version: str, removed: list[int]
-):
-    """Juju keeps them for ever otherwise, and removes the present ones as well before 3.6.11."""
+def test_unused_secret_revision_is_removed(version: str, removed: list[int]):
+    """Juju before 3.6.11 would remove the current revision too."""
     context = charm_context.context(juju_version=version)
     secret = testing.Secret({"key": "new"}, label="authorities", owner="app")
     before = state(secrets={secret}, leader=True)
@@ -304,7 +284,7 @@ def test_given_keys_that_were_replaced_when_no_unit_reads_them_then_juju_forgets
     assert context.removed_secret_revisions == removed
 
 
-def test_given_a_providers_text_when_it_reaches_a_status_then_it_steers_no_terminal(
+def test_status_has_no_control_characters(
     context: testing.Context, monkeypatch: pytest.MonkeyPatch
 ):
     evil = Trust(ready=False, message="the issuer is \x1b[2J\u202e\r\nHealthy")
@@ -314,17 +294,13 @@ def test_given_a_providers_text_when_it_reaches_a_status_then_it_steers_no_termi
     assert after.unit_status.message.isprintable()
 
 
-def test_given_a_corrupt_databag_of_a_peer_when_any_event_comes_then_it_is_not_our_problem(
-    context: testing.Context,
-):
+def test_corrupt_peer_databag_does_not_block(context: testing.Context):
     relation = testing.PeerRelation("cluster", peers_data={1: {"unit": "{"}, 2: {}})
     after = run(context, testing.State(relations={relation}))
     assert isinstance(after.unit_status, testing.WaitingStatus)
 
 
-def test_given_timings_that_exclude_each_other_when_any_event_comes_then_blocked(
-    context: testing.Context,
-):
+def test_conflicting_timings_block(context: testing.Context):
     after = run(context, state(config={"election-timeout": 100}))
     assert isinstance(after.unit_status, testing.BlockedStatus)
     assert "election-timeout=100" in after.unit_status.message
@@ -332,16 +308,14 @@ def test_given_timings_that_exclude_each_other_when_any_event_comes_then_blocked
     assert keeper_files.reason() in reasons.REASONS
 
 
-def test_given_no_certificates_when_any_event_comes_then_waiting_for_them(
-    context: testing.Context,
-):
+def test_missing_certificates_set_waiting(context: testing.Context):
     after = run(context, state())
     assert after.unit_status == testing.WaitingStatus("no certificates")
     assert keeper_files.reason() == "certificates"
 
 
 @pytest.mark.parametrize("started", [True, False])
-def test_given_an_etcd_that_became_ready_after_its_hook_when_time_passes_then_consumers_hear(
+def test_late_start_is_published_to_clients(
     context: testing.Context, monkeypatch: pytest.MonkeyPatch, started: bool
 ):
     def look(reconciler: Reconciler, **_: object) -> Plan:
@@ -357,9 +331,7 @@ def test_given_an_etcd_that_became_ready_after_its_hook_when_time_passes_then_co
     assert len(told) == started
 
 
-def test_given_a_hook_in_which_another_may_have_led_when_it_ends_then_it_fails(
-    context: testing.Context, monkeypatch: pytest.MonkeyPatch
-):
+def test_lost_leadership_fails_hook(context: testing.Context, monkeypatch: pytest.MonkeyPatch):
     def lost(_: Peers) -> None:
         raise LeadLostError("another unit may have led")
 
@@ -368,9 +340,7 @@ def test_given_a_hook_in_which_another_may_have_led_when_it_ends_then_it_fails(
         context.run(context.on.config_changed(), state(leader=True))
 
 
-def test_given_a_full_disk_when_the_configuration_changes_then_the_hook_goes_on(
-    context: testing.Context, monkeypatch: pytest.MonkeyPatch
-):
+def test_full_disk_does_not_fail_hook(context: testing.Context, monkeypatch: pytest.MonkeyPatch):
     def full(_: EtcdConfigurator) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
@@ -381,11 +351,9 @@ def test_given_a_full_disk_when_the_configuration_changes_then_the_hook_goes_on(
     assert after.unit_status == testing.WaitingStatus("no certificates")
 
 
-def test_given_the_keeper_when_told_then_it_knows_the_units_and_where_to_serve_metrics(
-    context: testing.Context,
-):
+def test_keeper_config_has_units_and_port(context: testing.Context):
     with context(context.on.update_status(), state(config={"metrics-port": 9381})) as manager:
-        told = manager.charm.backups(manager.charm.node())._config()
+        told = manager.charm.backups(manager.charm.node())._keeper_config()
     assert told.units == 3
     assert told.metrics_port == 9381
     assert keeper_files.Config.from_json(told.to_json()) == told

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import logging
 import pathlib
+from typing import TYPE_CHECKING
 
 import errors
 from backup import create, keeper_files
 from backup.pitr import archive, tail
 from backup.remote.error_map import RemoteError
 from etcd.datadir import inspection
-from etcd.datadir.retained import Kept
 from keeper.archiver import outbox
+
+if TYPE_CHECKING:
+    from etcd.datadir.retained import Kept
 
 log = logging.getLogger(__name__)
 
@@ -44,4 +47,4 @@ def archive_tail(kept: Kept, config_file: pathlib.Path = keeper_files.CONFIG) ->
             ):
                 outbox.Outbox(outbox.FOLDER).take_all(folder / tail.SEGMENTS)
     except (errors.EtcdError, RemoteError, OSError) as error:
-        log.warning("the last revisions in %s were not archived: %s", kept.path, error)
+        log.warning("Cannot archive the last revisions in %s: %s", kept.path, error)

@@ -1,4 +1,4 @@
-"""What the keeper is told of its peers, and which of them serve an earlier generation."""
+"""Gives the keeper the list of peers to watch, and finds members that run an old generation."""
 
 from __future__ import annotations
 
@@ -22,27 +22,29 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-_MOST = 24  # former members that are remembered
+_MAX_FORMER = 24  # former members to remember
 
 
 def tell(node: Node) -> bool:
-    """Tell the keeper which peers there are; True when that changed."""
+    """Write the current and former members for the keeper. Return whether the file changed."""
     before = Known.read()
     units = {u.peer_url: u.name for u in node.peers.units() if u.peer_url}
     members = dict(before.members) if before else {}
     if node.state.members is not None:
-        members = _others(node.state.members, node.member, units)
+        members = _other_members(node.state.members, node.member, units)
     former = {**(before.peers if before else {}), **units}
     for record in (node.peers.generation(), node.peers.proposal()):
         former |= {f.peer_url: f.unit for f in record.founders} if record else {}
     former = {u: name for u, name in former.items() if u != node.peer_url and u not in members}
-    former = dict(list(former.items())[-_MOST:])
+    former = dict(list(former.items())[-_MAX_FORMER:])
     known = Known(str(service.HOME), str(node.root.path), members, former)
     return files.write(fencing.FILE, known.to_json())
 
 
-def _others(members: Iterable[Member], own: str, units: Mapping[str, str]) -> dict[str, str]:
-    """Peer URLs of all members but this unit's, with their units."""
+def _other_members(
+    members: Iterable[Member], own: str, units: Mapping[str, str]
+) -> dict[str, str]:
+    """Map the peer URL of every other member to its unit's name."""
     return {
         url: generation.unit_name(m.name) if m.name else units.get(url, "a new member")
         for m in members
@@ -52,7 +54,7 @@ def _others(members: Iterable[Member], own: str, units: Mapping[str, str]) -> di
 
 
 def beside(node: Node) -> tuple[str, ...]:
-    """Members of an earlier generation that serve beside the committed one, as far as seen."""
+    """Return the reachable members of an earlier generation that are still serving."""
     known, committed = Known.read(), node.peers.generation()
     if known is None or committed is None:
         return ()
@@ -70,9 +72,9 @@ def beside(node: Node) -> tuple[str, ...]:
 
 
 def ask(node: Node, urls: Iterable[str]) -> dict[str, Served]:
-    """What peers serve, as this unit sees it; those that do not answer are left out."""
+    """Return the generation that each peer URL serves. Unreachable peers are left out."""
     try:
         return generation_uri.ask_all(urls, node.certificates.path("peer"))
     except OSError as error:
-        log.warning("other generations were not looked for: %s", error)
+        log.warning("Cannot check the peers for other generations: %s", error)
         return {}

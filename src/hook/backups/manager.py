@@ -1,4 +1,4 @@
-"""Backups of this application: where they go, and what an operator asks of them."""
+"""Configures the keeper's backups, and selects the backup to restore."""
 
 from __future__ import annotations
 
@@ -50,13 +50,13 @@ AUTH_KEY = "authentication"
 
 @dataclasses.dataclass(frozen=True)
 class Problem:
-    """What keeps backups, or options, from being as they should be.
+    """A problem with the backups or the options, for the unit status.
 
     Attributes:
-        sentence: for `juju status`.
-        waiting: another application's answer is awaited; nobody here can do anything.
-        passing: it may be over at any time, and nothing tells of that.
-        reason: its key in `cluster.reasons`.
+        message: the text for `juju status`.
+        waiting: another application has yet to respond, so the operator has nothing to fix.
+        transient: the problem can clear at any time, without a Juju event.
+        reason: the key in `cluster.status.reasons`.
     """
 
     sentence: str
@@ -66,22 +66,22 @@ class Problem:
 
     @classmethod
     def untold(cls, error: OSError) -> Problem:
-        """The keeper's files cannot be written."""
+        """Return the problem that the keeper's files cannot be written."""
         return cls(
-            f"the keeper and etcd-admin were not told what changed ({error.strerror}): "
-            "they go on with what they had, and are told once that is mended",
+            f"Cannot update the configuration of etcd-keeper and etcd-admin: {error.strerror}. "
+            "They keep their previous configuration. The charm will retry",
             passing=True,
         )
 
 
 class Backups:
-    """The backups of one application, as one unit sees them.
+    """The application's backups, as seen from this unit.
 
     Args:
         node: this unit.
-        chosen: where they go.
+        chosen: the primary remote.
         folder: the application's folder on the remote.
-        copy: where copies of them go, None for nowhere.
+        copy: the secondary remote, if there is one.
     """
 
     def __init__(
@@ -98,13 +98,7 @@ class Backups:
 
     @classmethod
     def of(cls, charm: ops.CharmBase, node: Node, related: Choice) -> Backups:
-        """Those of an application, by its configuration.
-
-        Args:
-            charm: the charm.
-            node: this unit.
-            related: what the `s3-credentials` relation says.
-        """
+        """Build the object from the options and from `related`, the S3 relation's remote."""
         config, environment = rclone_config.read(charm.model, charm.config)
         settings = node.settings
         way = (config, settings.backup_bandwidth, environment, processes.proxies())
@@ -116,18 +110,19 @@ class Backups:
         return cls(node, chosen, folder, copy)
 
     def ensure(self) -> Problem | None:
-        """Tell the keeper of this unit what to do; answers what is wrong with the remote.
+        """Write the keeper's configuration, and return any problem with the backups.
 
-        A remote is tried by a write, a read back and a delete before it is used. Until that works,
-        and while what is chosen cannot be read or used, the keeper goes on with the one before.
+        A new remote must pass a write, read and delete test before it is used. The keeper
+        continues with the previous remote until then, and while the new settings are invalid or
+        unreadable.
         """
         fencing.tell(self._node)
         self.record_auth()
-        settings, problem = self._usable()
+        settings, problem = self._choose_keeper_remote()
         unread = self._copy.state is selection.State.UNREAD
         systemd_unit.ensure(
             self._node.charm_dir,
-            self._config(),
+            self._keeper_config(),
             settings,
             self._chosen.settings,
             self._keys,
@@ -148,7 +143,7 @@ class Backups:
             with node.client() as online:
                 enabled = online.auth_enabled()
         except errors.EtcdError as error:  # the keeper triggers another hook if it matters
-            log.info("cannot tell whether authentication is enabled: %s", error)
+            log.info("Cannot determine whether authentication is enabled: %s", error)
             return
         node.peers.set_state(AUTH_KEY, "on" if enabled else "")
         if enabled:
@@ -157,15 +152,15 @@ class Backups:
         else:
             keeper_files.AUTH_RECORDED.unlink(missing_ok=True)
 
-    def _usable(self) -> tuple[Settings | None, Problem | None]:
-        """The remote that the keeper is to use, and why it is not the one that was chosen."""
+    def _choose_keeper_remote(self) -> tuple[Settings | None, Problem | None]:
+        """Return the remote for the keeper and, if that is not the configured one, the reason."""
         settings, state = self._chosen.settings, self._chosen.state
         if state is selection.State.OFF:
             return None, None
         if settings is None:
             before, sentence = systemd_unit.remote(), self._chosen.sentence
             if before and state is selection.State.WRONG:
-                sentence += "; backups still go where they went before"
+                sentence += ". Backups still go to the previous remote"
             waiting, unread = selection.State.WAITING, selection.State.UNREAD
             return before, Problem(sentence, waiting=state is waiting, passing=state is unread)
         try:
@@ -176,19 +171,21 @@ class Backups:
         except RemoteError as error:
             before = systemd_unit.remote()
             if before is None or before == settings:
-                return before, Problem(f"Backups are not taken: {error}", passing=error.passing)
-            sentence = f"Backups still go where they went before: {error}"
+                return before, Problem(f"Backups are not running: {error}", passing=error.passing)
+            sentence = (
+                f"Backups still go to the previous remote, because the new one failed: {error}"
+            )
             return before, Problem(sentence, passing=error.passing)
         return settings, None
 
     def remote(self) -> rclone.Remote:
-        """The remote that was chosen, also while the keeper still uses the one before.
+        """Return the configured remote, even if the keeper still uses the previous one.
 
-        To list and to restore it has to be readable only; and who has just named another remote
-        never restores or deletes what is on the former.
+        Listing and restoring need only read access. And an operator who has just changed the
+        remote does not expect to restore or delete backups on the old one.
 
         Raises:
-            operations.BackupError: there is none.
+            BackupError: no usable remote is configured.
         """
         if self._chosen.settings is None:
             raise operations.BackupError(self._refusal)
@@ -196,31 +193,32 @@ class Backups:
 
     @property
     def _refusal(self) -> str:
-        """Why nobody can ask of backups, "" where there is a remote."""
+        """Why backup commands are unavailable, or "" if there is a remote."""
         return "" if self._chosen.settings else self._chosen.sentence or keeper_files.NO_REMOTE
 
     def copy(self) -> rclone.Remote | None:
-        """The remote for copies, None where there is none."""
+        """Return the secondary remote, or None if there is none."""
         return rclone.Remote(self._copy.settings) if self._copy.settings else None
 
     def holding(self, detail: Detail) -> tuple[rclone.Remote, rclone.Remote | None]:
-        """The remote that a backup to restore comes from, and the other one where there are two.
+        """Return the remote to restore a backup from, and the other remote if there are two.
 
-        It is that of the copies where only that one has it: else the first says what is wrong.
+        The secondary remote comes first only if it alone has the backup. Otherwise the primary
+        does, so that any error describes the primary.
 
         Raises:
-            operations.BackupError: there is none.
+            BackupError: no usable remote is configured.
         """
         first, copy = self.remote(), self.copy()
-        if copy is not None and not _has(first, detail) and _has(copy, detail):
+        if copy is not None and not _has_backup(first, detail) and _has_backup(copy, detail):
             return copy, first
         return first, copy
 
     def manual(self) -> operations.Operations:
-        """What an operator may ask of them.
+        """Return the operator's commands on these backups.
 
         Raises:
-            operations.BackupError: there is no remote.
+            BackupError: no usable remote is configured.
         """
         node, committed = self._node, self._node.peers.generation()
         return operations.Operations(
@@ -242,30 +240,30 @@ class Backups:
         )
 
     def chosen(self, wanted: str, cluster_name: str = "") -> tuple[Manifest, Detail]:
-        """A backup to restore from, and what the generation record says of it.
+        """Return a backup's manifest, and its description for the generation record.
 
         Args:
-            wanted: id, part of one, `latest` or `proven`.
-            cluster_name: another cluster's folder, "" for this application's.
+            wanted: a backup ID, part of one, `latest` or `proven`.
+            cluster_name: another cluster's folder, or "" for this application's.
         """
         listing = self._listing(cluster_name)
         manifest = operations.select(listing, wanted)
-        _refuse_newer(manifest, service.version(), empty=upgrade.is_empty(self._node))
-        # Clients of this application remember what its own backups know of.
+        _check_version(manifest, service.version(), empty=upgrade.is_empty(self._node))
+        # This application's clients may have seen any revision in its own backups.
         high = max(listing.high, self.high()) if cluster_name else listing.high
         return manifest, self._detail(listing, manifest, high, cluster_name)
 
     def moment(self, revision: int, named: str, cluster_name: str = "") -> tuple[Detail, str]:
-        """What the generation record says of one moment, and what an operator is told of it.
+        """Return a point in time, described for the generation record and for the operator.
 
         Args:
-            revision: see `chosen.choose`.
-            named: see `chosen.choose`.
-            cluster_name: as for `chosen`.
+            revision: the revision to restore, as in `backup.admin.restore_target`.
+            named: the time or the pin to restore, likewise.
+            cluster_name: another cluster's folder, or "" for this application's.
         """
         found = restore_target.choose(self.manual(), revision, named, cluster_name)
         manifest, listing = found.way.base, found.found.listing
-        _refuse_newer(manifest, service.version(), empty=upgrade.is_empty(self._node))
+        _check_version(manifest, service.version(), empty=upgrade.is_empty(self._node))
         high = max(listing.high, self.high()) if cluster_name else listing.high
         detail = dataclasses.replace(
             self._detail(listing, manifest, high, cluster_name),
@@ -280,64 +278,63 @@ class Backups:
         return detail, found.words
 
     def high(self) -> int:
-        """The highest revision that the backups know of, 0 where they cannot be listed."""
+        """Return the highest revision recorded in the backups, or 0 if they cannot be listed."""
         try:
             return self._listing().high
         except (operations.BackupError, RemoteError) as error:
-            log.info("what revisions the backups know of cannot be seen: %s", error)
+            log.info("Cannot list the backups to find their highest revision: %s", error)
             return 0
 
     def origin(self) -> tuple[Detail | None, str]:
-        """What a cluster without data is to be founded from, as the operator has it.
+        """Decide how a cluster without any data starts, according to the options.
 
         Returns:
-            What a record says of the newest proven backup, None for nothing; and one sentence on
-            why an empty cluster may not be founded, "" when it may.
+            The backup to recover from, or None. Then the reason why an empty cluster must not be
+            bootstrapped, or "" if there is no such reason.
         """
         settings = self._node.settings
         if not settings.recover_total_loss and not settings.cluster_name:
             return None, ""
         continues = settings.recover_total_loss and settings.cluster_name
         if self._chosen.state is selection.State.OFF and not continues:
-            return None, ""  # nothing says that anything was ever stored
+            return None, ""  # Nothing suggests that there ever were backups.
         try:
             listing = self._listing()
             secondary.refuse_unseen(listing, self.remote(), self.copy())
         except (operations.BackupError, RemoteError) as error:
-            return None, f"whether {self._folder} has backups cannot be seen: {error}"
+            return None, f"cannot check {self._folder} for backups: {error}"
         unread = self._copy.settings is not None and listing.copied is None
         if listing.unseen or (unread and not listing.manifests):
             why = listing.unseen or listing.problems[-1]
-            return None, f"whether {self._folder} has backups cannot be seen: {why}"
+            return None, f"cannot check {self._folder} for backups: {why}"
         application = self._node.application
-        # Where there was a cluster, no empty one takes its place.
-        founds = self._node.peers.generation() is None
+        # An empty cluster never replaces one that has existed.
+        first_cluster = self._node.peers.generation() is None
         if not listing.manifests and listing.unread:
-            other = "; set another cluster-name for an empty cluster" if founds else ""
+            other = ". For an empty cluster, set a different cluster-name" if first_cluster else ""
             return None, (
-                f"whether {self._folder} has backups cannot be seen: the manifest of "
-                f"{max(listing.unread)} cannot be read{other}"
+                f"cannot check {self._folder} for backups: the manifest of {max(listing.unread)} "
+                f"cannot be read{other}"
             )
         if not listing.manifests:
             return None, ""
         if settings.recover_total_loss and listing.proven is not None:
             try:
-                return self._keep_auth(listing, self._newest(listing, listing.proven)), ""
+                return self._keep_auth(listing, self._latest_source(listing, listing.proven)), ""
             except (RemoteError, errors.ArchiveError) as error:
                 return None, (
-                    f"what {self._folder} has last cannot be seen: {error}; to choose a backup, "
-                    f"run `juju run {application}/leader restore backup-id=ID`"
+                    f"cannot determine the latest data in {self._folder}: {error}. To choose a "
+                    f"backup, run `juju run {application}/leader restore backup-id=ID`"
                 )
-        proven = "none of them proven by this one, " if settings.recover_total_loss else ""
-        other = ", or set another cluster-name for an empty cluster" if founds else ""
+        proven = ", none verified by this application" if settings.recover_total_loss else ""
+        other = ". For an empty cluster, set a different cluster-name" if first_cluster else ""
         return None, (
-            f"the remote has {len(listing.manifests)} backups in {self._folder}, {proven}and they "
-            f"are not used unasked: run `juju run {application}/leader restore backup-id=latest`"
-            f"{other}"
+            f"{self._folder} has {len(listing.manifests)} backups{proven}. To restore the "
+            f"latest, run `juju run {application}/leader restore backup-id=latest`{other}"
         )
 
-    def _newest(self, listing: Listing, proven: Manifest) -> Detail:
-        """The newest proven backup, with all changes that this application archived since."""
+    def _latest_source(self, listing: Listing, proven: Manifest) -> Detail:
+        """Return the newest verified backup, plus the changes that were archived after it."""
         record = self._node.peers.restored() or self._node.peers.generation()
         if again := total_loss.restored(record, listing, proven, self._folder):
             return again
@@ -345,7 +342,8 @@ class Backups:
         # It would fail again and again, and nobody may be there.
         told = (unit.failure for unit in self._node.peers.units() if unit.failure)
         unmade = any(fetch.UNMADE in failure.reason for failure in told)
-        # Else somebody went back to an earlier moment since, and had a reason.
+        # If the newest backup is of another cluster, an operator has deliberately restored an
+        # earlier state since, so the later changes must not be replayed.
         if not unmade and listing.manifests[0].cluster_id == proven.cluster_id:
             recorded = archive.Archive(self.remote(), self._folder, self.copy(), self._keys)
             found = recorded.read(proven.cluster_id)
@@ -390,12 +388,12 @@ class Backups:
 
     @functools.cached_property
     def _keys(self) -> Keys:
-        """What this application seals manifests with, asked once for each hook."""
+        """The keys that sign this application's manifests, read once."""
         return self._node.peers.ensure_backup_keys(keeper_files.keys())
 
     @property
     def _claimant(self) -> Claimant:
-        """Who wants to write in the folder."""
+        """This application's identity, which decides whether it may write to the folder."""
         committed = self._node.peers.generation()
         place = self._node.peers.place
         if committed is None:
@@ -406,7 +404,7 @@ class Backups:
     def _workdir(self) -> pathlib.Path:
         return self._node.root.path / "backup"
 
-    def _config(self) -> keeper_files.Config:
+    def _keeper_config(self) -> keeper_files.Config:
         node, settings = self._node, self._node.settings
         committed = node.peers.generation()
         tls, claimant = node.tls(), self._claimant
@@ -452,36 +450,39 @@ class Backups:
             return False
 
 
-def _has(remote: rclone.Remote, detail: Detail) -> bool:
-    """Whether a backup can be had from a remote now."""
+def _has_backup(remote: rclone.Remote, detail: Detail) -> bool:
+    """Return whether a backup's manifest can be read from a remote now."""
     try:
         Catalog(remote, detail.folder).manifest(detail.id)
     except RemoteError as error:
-        log.warning("%s cannot be had from %s: %s", detail.id, remote.words, error)
+        log.warning("Cannot read backup %s from %s: %s", detail.id, remote.words, error)
         return False
     return True
 
 
-def _refuse_newer(
+def _check_version(
     manifest: Manifest, installed: tuple[int, int, int], *, empty: bool = False
 ) -> None:
-    """Refuse a backup whose etcd is of a newer minor version than the installed one.
+    """Reject a backup from a newer minor version of etcd than the installed one.
 
     Args:
-        manifest: of the backup.
-        installed: the version here.
-        empty: no unit has data, see `versions.road_to_restore`.
+        manifest: the backup's manifest.
+        installed: the installed version.
+        empty: no unit has data, so etcd can be upgraded without intermediate versions.
 
     Raises:
-        operations.BackupError: it is; the running cluster is as it was.
+        BackupError: the backup is too new.
     """
     taken = manifest.storage_version or manifest.etcd_version
     minor = versions.minor_of(taken)
-    if not manifest.storage_version:  # the store of a later etcd beside members of 3.5 has none
+    # A newer etcd in a cluster with 3.5 members writes the 3.5 format, which has no storage
+    # version.
+    if not manifest.storage_version:
         minor = min(minor, (3, 5))
     if minor > installed[:2]:
         own = versions.dotted(installed)
         raise operations.BackupError(
-            f"{manifest.id} is of etcd {taken}, and {own} is installed: nothing was changed; "
-            f"before you restore it, {versions.road_to_restore(installed, minor, empty=empty)}"
+            f"backup {manifest.id} is from etcd {taken}, but {own} is installed. Nothing was "
+            "changed. Before you restore it, "
+            f"{versions.road_to_restore(installed, minor, empty=empty)}"
         )

@@ -1,4 +1,10 @@
-"""Snapshot files: taken on request, turned into a proposal, fetched by its founders."""
+"""Saves snapshots, proposes restores, and prepares the restored data on each unit.
+
+A restore has three stages. The leader verifies the source and publishes a proposal for a new
+generation (`build_proposal`). Each unit fetches the snapshot and restores it next to its running
+data (`prepare`). When all are ready, the planner commits the generation and the units switch to it
+(`cluster.rules.restore`).
+"""
 
 from __future__ import annotations
 
@@ -45,7 +51,7 @@ if TYPE_CHECKING:
 
 
 MARGIN = 64 * 1024**2  # bytes that must stay free
-_PERSON = "ubuntu"  # whom juju scp and juju ssh log in as
+_LOGIN_USER = "ubuntu"  # the user of `juju scp` and `juju ssh`
 _LARGEST_REQUEST = 1536 << 10  # bytes; etcd rejects a write that would cross its quota
 _GIB = 1 << 30
 
@@ -56,12 +62,7 @@ class QuotaError(errors.TargetError):
 
 @dataclasses.dataclass(frozen=True)
 class VerifiedFile:
-    """A private, verified copy of the database in an operator's file or folder.
-
-    Attributes:
-        copy: where it is, and how it was packed.
-        info: what it holds.
-    """
+    """A private, verified copy of the database in an operator's file or folder."""
 
     copy: snapshot_file.Copy
     info: SnapshotInfo
@@ -73,7 +74,7 @@ class Source:
 
     Attributes:
         path: the file.
-        bump: how far the revision is raised, so that no watcher is fooled.
+        bump: how much to raise the revision, so that watchers notice the restore.
     """
 
     path: pathlib.Path
@@ -81,11 +82,7 @@ class Source:
 
 
 def take(node: Node, target: str) -> SnapshotInfo:
-    """Save a snapshot of the cluster in the directory `target` on this unit.
-
-    Raises:
-        errors.EtcdError: the directory cannot be used, or no snapshot could be had.
-    """
+    """Save a snapshot of the cluster in the local directory `target`. See `save_snapshot`."""
     return save(node.client, node.root, target)
 
 
@@ -104,64 +101,67 @@ def save(
         file_name: by default, a name with the time. A number is added if the name is taken.
 
     Raises:
-        errors.EtcdError: the directory cannot be used, or no snapshot could be had.
+        errors.EtcdError: the directory cannot be used, or the snapshot failed.
     """
     directory = pathlib.Path(target)
     if not directory.is_absolute():
-        raise errors.TargetError(f"target {target!r} is not an absolute path: nothing was written")
-    _refuse_data(root, directory)
+        raise errors.TargetError(f"target {target!r} is not an absolute path. Nothing was written")
+    _check_outside_data(root, directory)
     now = datetime.datetime.now(datetime.timezone.utc)
     try:
-        with files.reached(directory, create=True) as there, connect() as client:
-            name = file_name or _free_name(f"etcd-{now:%Y%m%d-%H%M%S}", there)
+        with files.reached(directory, create=True) as parent_fd, connect() as client:
+            name = file_name or _free_name(f"etcd-{now:%Y%m%d-%H%M%S}", parent_fd)
             need = client.status().db_size + MARGIN
-            free = files.free_bytes(files.through(there))
+            free = files.free_bytes(files.through(parent_fd))
             if free < need:
                 raise errors.TargetError(
-                    f"{directory} has {free >> 20} MiB free and the snapshot needs "
-                    f"{(need >> 20) + 1} MiB: nothing was written; make room or choose another "
-                    "target"
+                    f"{directory} has {free >> 20} MiB free, but the snapshot needs "
+                    f"{(need >> 20) + 1} MiB. Nothing was written. Free some space or choose "
+                    "another target"
                 )
-            with _unreachable(there) as own:
-                info = _taken(client, files.through(own) / name, directory / name)
-                files.give(name, _owner(there), own)
-                kept = _reserved(name, there)
-                os.rename(name, kept, src_dir_fd=own, dst_dir_fd=there)
-            os.fsync(there)
+            with _private_dir(parent_fd) as own:
+                info = _take_verified(client, files.through(own) / name, directory / name)
+                files.give(name, _home_owner(parent_fd), own)
+                kept = _reserve_name(name, parent_fd)
+                os.rename(name, kept, src_dir_fd=own, dst_dir_fd=parent_fd)
+            os.fsync(parent_fd)
     except OSError as error:
         raise errors.TargetError(
-            f"{directory} cannot be written: {error.strerror}; nothing was kept there"
+            f"cannot write to {directory}: {error.strerror}. No snapshot was saved"
         ) from error
     return dataclasses.replace(info, path=directory / kept)
 
 
-def _free_name(stem: str, there: int) -> str:
-    """A name that no file of an open directory has; short, because it ends in a command."""
-    taken = set(os.listdir(there))
+def _free_name(stem: str, parent_fd: int) -> str:
+    """Return an unused name in an open directory. It is short, because people type it."""
+    taken = set(os.listdir(parent_fd))
     names = (f"{stem}{f'-{number}' if number else ''}.db" for number in itertools.count())
     return next(name for name in names if name not in taken)
 
 
-def _reserved(name: str, there: int) -> str:
-    """This name in an open directory, or one like it: units that share one may have the same."""
+def _reserve_name(name: str, parent_fd: int) -> str:
+    """Create an empty file under this name or a similar one, and return the name.
+
+    Units that share the directory may have chosen the same name.
+    """
     while True:
         with contextlib.suppress(FileExistsError):
-            os.close(os.open(name, os.O_CREAT | os.O_EXCL, 0o600, dir_fd=there))
+            os.close(os.open(name, os.O_CREAT | os.O_EXCL, 0o600, dir_fd=parent_fd))
             return name
-        name = _free_name(name.removesuffix(".db"), there)
+        name = _free_name(name.removesuffix(".db"), parent_fd)
 
 
-def _taken(client: Client, path: pathlib.Path, shown: pathlib.Path) -> SnapshotInfo:
-    """A verified snapshot at `path`, which is called `shown` in all that is said of it."""
-    with _called(shown, path), create.not_defragmented(wait=600.0):
+def _take_verified(client: Client, path: pathlib.Path, shown: pathlib.Path) -> SnapshotInfo:
+    """Take and verify a snapshot at `path`. Errors and the result refer to it as `shown`."""
+    with _display_name(shown, path), create.not_defragmented(wait=600.0):
         taken = client.snapshot(path)
         info = snapshot.verify(path, sha256=taken.sha256)
     return dataclasses.replace(info, path=shown)
 
 
 @contextlib.contextmanager
-def _called(shown: pathlib.Path | str, path: pathlib.Path) -> Generator[None]:
-    """Errors of a file call it by the name that the operator knows."""
+def _display_name(shown: pathlib.Path | str, path: pathlib.Path) -> Generator[None]:
+    """Replace the internal `path` in error messages with the name that the operator knows."""
     try:
         yield
     except errors.EtcdError as error:
@@ -170,47 +170,47 @@ def _called(shown: pathlib.Path | str, path: pathlib.Path) -> Generator[None]:
 
 
 @contextlib.contextmanager
-def _unreachable(there: int) -> Generator[int]:
-    """A directory of ours in an open one, which its owner can rename and remove, but not enter."""
+def _private_dir(parent_fd: int) -> Generator[int]:
+    """Yield a temporary directory that the parent's owner can rename or remove, but not enter."""
     name = f".snapshot-{secrets.token_hex(8)}"
-    os.mkdir(name, 0o700, dir_fd=there)
-    with processes.ending_in_order(), files.folder(name, there) as own:
+    os.mkdir(name, 0o700, dir_fd=parent_fd)
+    with processes.ending_in_order(), files.folder(name, parent_fd) as own:
         try:
             yield own
         finally:
             for left in os.listdir(own):
                 os.unlink(left, dir_fd=own)
-            with contextlib.suppress(OSError):  # somebody moved it: it is empty
-                os.rmdir(name, dir_fd=there)
+            with contextlib.suppress(OSError):  # It may have been moved, but it is empty.
+                os.rmdir(name, dir_fd=parent_fd)
 
 
-def _refuse_data(root: Root, directory: pathlib.Path) -> None:
-    """Refuse a directory in which etcd, or the charm, moves and removes what it finds.
+def _check_outside_data(root: Root, directory: pathlib.Path) -> None:
+    """Reject a directory whose contents etcd or the charm may move or delete.
 
     Raises:
-        errors.TargetError: it is in the data, or where the charm works beside that.
+        errors.TargetError: it is inside etcd's data or one of the charm's working folders.
     """
     cleared = (root.path / name for name in (*data_root.WORK, upgrade.REHEARSAL))
     for own in (root.current, root.prepared_dir, root.kept_dir, *cleared):
         if directory.resolve().is_relative_to(own.resolve()):
             raise errors.TargetError(
-                f"target {directory} is inside etcd's own data, {own}: nothing was changed; "
-                "choose a directory outside of it"
+                f"target {directory} is inside etcd's own data, {own}. Nothing was changed. "
+                "Choose a directory outside it"
             )
 
 
-def _owner(there: int) -> str | None:
-    """The person whose home an open directory is in, to whom a snapshot there is given."""
+def _home_owner(parent_fd: int) -> str | None:
+    """Return the user ubuntu if an open directory is in that user's home, otherwise None."""
     with contextlib.suppress(KeyError):  # no such user: root keeps the file
-        home = pathlib.Path(pwd.getpwnam(_PERSON).pw_dir)
-        return _PERSON if files.path_of(there).is_relative_to(home) else None
+        home = pathlib.Path(pwd.getpwnam(_LOGIN_USER).pw_dir)
+        return _LOGIN_USER if files.path_of(parent_fd).is_relative_to(home) else None
     return None
 
 
 def can_be_copied(path: pathlib.Path) -> bool:
     """Return whether `juju scp`, which runs as the user ubuntu, can read a saved snapshot."""
     try:
-        uid = pwd.getpwnam(_PERSON).pw_uid
+        uid = pwd.getpwnam(_LOGIN_USER).pw_uid
         folders = [folder.stat() for folder in {*path.parents, *path.resolve().parents}]
         owned = path.stat().st_uid == uid
     except (KeyError, OSError):
@@ -239,7 +239,7 @@ def verified_file(
     folder = node.fetched / "given"
     try:
         copy = _copy_database(node, pathlib.Path(path), folder)
-        with _called(f"{copy.name} in {path}" if copy.name else path, copy.path):
+        with _display_name(f"{copy.name} in {path}" if copy.name else path, copy.path):
             info = snapshot.verify(
                 copy.path,
                 binary_version=service.version(),
@@ -284,7 +284,7 @@ def check_quota(node: Node, size: int) -> None:
 def file_detail(node: Node, path: str, info: SnapshotInfo) -> Detail:
     """Return the generation record's description of a verified file on this unit.
 
-    If there are other units, the caller must serve the file to them with `serve`.
+    If there are other units, the caller must serve the file to them with `start_share`.
     """
     detail = Detail(
         unit=node.unit,
@@ -307,9 +307,10 @@ def _share(node: Node, path: pathlib.Path, port: int) -> peer_transfer.Share:
 
 
 def serve(node: Node, proposal: Generation, unpacked: pathlib.Path | None = None) -> None:
-    """Serve this unit's file to the other founders, over mutual TLS, until `end_share`.
+    """Serve this unit's file to the other units over mutual TLS, until `stop_share_if_unused`.
 
-    Nothing may refuse the proposal after this: it takes the place of what was served before.
+    Call this only after every check that can reject the proposal, because it replaces any file
+    that is being served.
 
     Args:
         node: this unit.
@@ -318,7 +319,7 @@ def serve(node: Node, proposal: Generation, unpacked: pathlib.Path | None = None
             as this returns; its disk space is freed when the share ends.
 
     Raises:
-        rclone_errors.RemoteError: it cannot be served.
+        RemoteError: the server cannot start.
     """
     if _is_shared_by(node, proposal):
         port = urllib.parse.urlsplit(proposal.detail.url).port or 0
@@ -327,10 +328,10 @@ def serve(node: Node, proposal: Generation, unpacked: pathlib.Path | None = None
 
 
 def end_share(node: Node) -> None:
-    """Serve no longer than the restore needs it that asked for it."""
+    """Stop serving the file once no pending restore needs it."""
     committed = node.peers.generation()
     now = time.time()
-    unsettled = committed if committed and _unsettled(node, committed, now) else None
+    unsettled = committed if committed and _is_pending(node, committed, now) else None
     waiting = [record for record in (node.peers.proposal(), unsettled) if record]
     if not any(_is_shared_by(node, record) for record in waiting):
         peer_transfer.Share.stop()
@@ -348,18 +349,18 @@ def propose(
     keep: str = "",
     skip_backup: bool = False,
 ) -> Generation:
-    """The next generation, restored on every unit from what `detail` names.
+    """Return the next generation, which every unit restores from the source in `detail`.
 
     Args:
-        node: this unit, Juju's leader.
-        detail: of a file (`file_detail`) or of a backup (`backups.Backups.chosen`).
-        known: the highest revision that the backups know of, asked where the cluster is silent
-            and `detail` does not tell it.
-        keep: directory for the replaced data, "" beside the data.
-        skip_backup: drop the replaced data once the new generation is healthy.
+        node: this unit, the Juju leader.
+        detail: the source, from `file_detail` or `Backups.select_backup`.
+        known: returns the highest revision in the backups. It is called only if the cluster is
+            unreachable and `detail` lacks that revision.
+        keep: the directory for the replaced data, or "" to keep it in the data root.
+        skip_backup: delete the replaced data once the new generation is healthy.
 
     Raises:
-        errors.EtcdError: no unit is ready yet, or `keep` cannot be used.
+        errors.EtcdError: no unit is ready, another restore is running, or `keep` is unusable.
     """
     if keep:
         check_keep(node, keep)
@@ -370,16 +371,26 @@ def propose(
         if unit.alive and unit.peer_url
     )
     if not founders:
-        raise errors.DataError("no unit has etcd installed yet: wait until one has")
-    told = node.peers.units()
-    # Where the data could not found, nothing else ends the wait; it is set aside, not deleted.
-    if committed is None and any(u.token for u in told) and not any(u.failure for u in told):
         raise errors.DataError(
-            "attached disks hold a cluster's data, nothing was changed: wait until it is founded"
+            "no unit has etcd installed yet. Wait for the installation, then try again"
         )
-    if node.peers.proposal() is not None or (committed and _unsettled(node, committed)):
-        raise errors.DataError("a restore is under way already: wait for its end in juju status")
-    high = _begin(node, detail, committed, known)
+    reported = node.peers.units()
+    # If starting from the disks failed, a restore is the only way out, so allow it. The data on
+    # the disks is moved aside, not deleted.
+    if (
+        committed is None
+        and any(u.token for u in reported)
+        and not any(u.failure for u in reported)
+    ):
+        raise errors.DataError(
+            "attached disks hold a cluster's data. Nothing was changed. Wait until the cluster "
+            "has started from them"
+        )
+    if node.peers.proposal() is not None or (committed and _is_pending(node, committed)):
+        raise errors.DataError(
+            "a restore is already in progress. Wait until `juju status` shows that it has finished"
+        )
+    high = _first_revision(node, detail, committed, known)
     return Generation(
         number=committed.number + 1 if committed else 1,
         token=secrets.token_hex(16),
@@ -391,13 +402,13 @@ def propose(
     )
 
 
-def _begin(
+def _first_revision(
     node: Node,
     detail: Detail,
     committed: Generation | None,
     known: Callable[[], int],
 ) -> int:
-    """The revision that a restore begins with, above all that this unit can learn of."""
+    """Return the first revision after the restore, higher than any that this unit can find."""
     live, backups = 0, detail.high
     disks = [unit.facts for unit in node.peers.units()]
     try:
@@ -415,13 +426,13 @@ def _begin(
     )
 
 
-def _unsettled(node: Node, committed: Generation, unknown: float = 0.0) -> bool:
-    """The last restore or recovery is neither confirmed nor given up yet.
+def _is_pending(node: Node, committed: Generation, unknown: float = 0.0) -> bool:
+    """Return whether the last restore or recovery is unconfirmed and has not timed out.
 
     Args:
         node: this unit.
-        committed: its record.
-        unknown: when it began where this unit has not noted that.
+        committed: the committed generation.
+        unknown: the start time to assume if this unit has no timer for it.
     """
     if committed.confirmed or committed.source is generation.Source.NEW:
         return False
@@ -430,36 +441,37 @@ def _unsettled(node: Node, committed: Generation, unknown: float = 0.0) -> bool:
 
 
 def check_keep(node: Node, keep: str) -> None:
-    """Refuse a directory for replaced data that cannot take it.
+    """Check that the directory `keep` can hold the data that a restore replaces.
 
     Raises:
-        errors.TargetError: not absolute, not writable, or too small.
+        errors.TargetError: it is not absolute, not writable, or too small.
     """
     directory = pathlib.Path(keep)
     if not directory.is_absolute():
-        raise errors.TargetError(f"target {keep!r} is not an absolute path: nothing was changed")
-    if directory.resolve() != node.root.kept_dir.resolve():  # where it is anyway
-        _refuse_data(node.root, directory)
+        raise errors.TargetError(f"target {keep!r} is not an absolute path. Nothing was changed")
+    if directory.resolve() != node.root.kept_dir.resolve():  # the default location
+        _check_outside_data(node.root, directory)
     try:
         with (
-            files.reached(directory, create=True) as there,
-            tempfile.TemporaryFile(dir=files.through(there)),  # it has no name
+            files.reached(directory, create=True) as parent_fd,
+            tempfile.TemporaryFile(dir=files.through(parent_fd)),  # leaves nothing behind
         ):
-            free = files.free_bytes(files.through(there))
+            free = files.free_bytes(files.through(parent_fd))
     except OSError as error:
         raise errors.TargetError(
-            f"target {keep} cannot be written: {error.strerror}; nothing was changed"
+            f"cannot write to target {keep}: {error.strerror}. Nothing was changed"
         ) from error
     need = node.root.used_bytes() + MARGIN
     if free < need:
         raise errors.TargetError(
-            f"target {keep} has {free >> 20} MiB free and the replaced data needs "
-            f"{(need >> 20) + 1} MiB: nothing was changed; make room or choose another target"
+            f"target {keep} has {free >> 20} MiB free, but the replaced data needs "
+            f"{(need >> 20) + 1} MiB. Nothing was changed. Free some space or choose another "
+            "target"
         )
 
 
 def _source(node: Node, detail: Detail) -> fetch.Source:
-    """Where this unit gets the file of a record from."""
+    """Return where this unit fetches the snapshot from."""
     if detail.unit == node.unit:
         return fetch.File(detail.path, detail.sha256, detail.size)
     return fetch.from_detail(detail)
@@ -468,19 +480,19 @@ def _source(node: Node, detail: Detail) -> fetch.Source:
 def prepare(
     node: Node, proposal: Generation, founder: Founder, backups: Backups | None = None
 ) -> None:
-    """Restore the data of a proposal beside the running cluster's.
+    """Restore a proposal's snapshot into a new directory, without touching the running data.
 
     Args:
         node: this unit.
-        proposal: what is to be restored.
-        founder: this unit's part in it.
+        proposal: the generation to prepare.
+        founder: this unit's entry among its initial members.
         backups: needed if the source is on a remote.
 
     Raises:
-        errors.EtcdError: it cannot be had, or is not what the proposal names.
+        errors.EtcdError: the snapshot cannot be fetched, or does not match the proposal.
     """
     stamp = Stamp(proposal.token, proposal.number, None, founder.member)
-    with _opened(node, proposal, backups) as source:
+    with _open_snapshot(node, proposal, backups) as source:
         snapshot.restore(
             source.path,
             node.root.preparing(stamp) / "etcd",
@@ -489,35 +501,31 @@ def prepare(
             proposal.token,
             founder.peer_url,
             bump=source.bump,
-            skip_hash_check=True,  # all of it was just compared with what the record says
+            skip_hash_check=True,  # already checked against the proposal's SHA-256
         )
 
 
-def _refuse_full(node: Node, need: int) -> None:
-    """Refuse a restore without room; what a killed one had fetched is gone on with.
+def _check_free_space(node: Node, need: int) -> None:
+    """Check the free space. Files left by an interrupted download count as free: they are reused.
 
     Raises:
-        errors.TargetError: there is none.
+        errors.TargetError: there is too little.
     """
     free = node.root.free_bytes()
     if node.fetched.is_dir():
         free += files.used_bytes(node.fetched)
     if free < need:
         raise errors.TargetError(
-            f"{free >> 20} MiB are free beside the data and the restore needs "
-            f"{(need >> 20) + 1} MiB: the cluster was left as it was; make room and restore again"
+            f"the restore needs {(need >> 20) + 1} MiB on the data disk, but only {free >> 20} "
+            "MiB are free. The cluster is unchanged. Free some space and restore again"
         )
 
 
 @contextlib.contextmanager
-def _opened(node: Node, proposal: Generation, backups: Backups | None) -> Generator[Source]:
-    """The snapshot that a proposal is made from, on this unit's disk and verified.
-
-    Raises:
-        errors.EtcdError: it cannot be had, or is not what the proposal names.
-    """
+def _open_snapshot(node: Node, proposal: Generation, backups: Backups | None) -> Generator[Source]:
+    """Yield the proposal's snapshot, verified and on this unit's disk. Delete it afterwards."""
     detail, directory = proposal.detail, node.fetched
-    node.root.ensure()  # without what a killed one had restored: it would take the room of this
+    node.root.ensure()  # Also deletes a half-finished restore, to free its space.
     if proposal.source is generation.Source.SURVIVOR:
         shutil.rmtree(directory, ignore_errors=True)
         try:
@@ -530,7 +538,7 @@ def _opened(node: Node, proposal: Generation, backups: Backups | None) -> Genera
         return
     bump = revision_bump.high(proposal) - detail.revision
     try:
-        _refuse_full(node, detail.size * 2 + MARGIN)
+        _check_free_space(node, detail.size * 2 + MARGIN)
         path = _fetch(node, detail, directory, backups)
         snapshot.refuse_newer(path, empty=upgrade.is_empty(node))
         # The size of a point in time is known only now. After a total loss, a cluster that can
@@ -547,7 +555,7 @@ def _opened(node: Node, proposal: Generation, backups: Backups | None) -> Genera
 def _fetch(
     node: Node, detail: Detail, directory: pathlib.Path, backups: Backups | None
 ) -> pathlib.Path:
-    """Bring the snapshot that a record names into `directory`, and return its path."""
+    """Fetch the snapshot that `detail` describes into `directory`, and return its path."""
     if detail.unit == node.unit and snapshot_file.is_packed(pathlib.Path(detail.path)):
         path = _copy_database(node, pathlib.Path(detail.path), directory).path
         if files.sha256(path) != detail.sha256:

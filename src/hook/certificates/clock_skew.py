@@ -1,4 +1,4 @@
-"""Whether this machine's clock is far off, as the dates of the others' certificates tell."""
+"""Detects a wrong local clock from the validity dates of other members' certificates."""
 
 from __future__ import annotations
 
@@ -14,28 +14,24 @@ from tls import certificate
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-_ANSWER = 2.0  # seconds that a member has to show its certificate
+_TIMEOUT = 2.0  # seconds for a member to present its certificate
 
 
 def is_off(endpoints: Sequence[str]) -> bool:
-    """Whether most of these members show certificates that are not valid now, by this clock.
-
-    Args:
-        endpoints: client URLs of other units' members.
-    """
+    """Return whether most of these members' certificates are invalid by the local clock."""
     if not endpoints:
         return False
     now = time.time()
     with concurrent.futures.ThreadPoolExecutor(len(endpoints)) as pool:
-        undated = pool.map(_is_undated, endpoints, itertools.repeat(now))
-        return 2 * sum(undated) > len(endpoints)
+        invalid = pool.map(_is_outside_validity, endpoints, itertools.repeat(now))
+        return 2 * sum(invalid) > len(endpoints)
 
 
-def _is_undated(endpoint: str, now: float) -> bool:
+def _is_outside_validity(endpoint: str, now: float) -> bool:
     parts = urllib.parse.urlsplit(endpoint)
     address = (parts.hostname or "", parts.port or 0)
     try:
-        shown = ssl.get_server_certificate(address, timeout=_ANSWER)
-        return not certificate.is_valid_at(shown.encode(), now)
+        pem = ssl.get_server_certificate(address, timeout=_TIMEOUT)
+        return not certificate.is_valid_at(pem.encode(), now)
     except (OSError, certificate.CertificateError):
         return False

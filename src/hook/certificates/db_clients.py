@@ -1,8 +1,8 @@
-"""What applications on `db` are told: where the cluster is, and a client certificate each.
+"""Publishes the endpoints and a client certificate to each application related on `db`.
 
-The leader signs one for each relation, keeps them in one secret of the application, and revokes
-that of a relation which is gone. It notes their serial numbers in the peer relation, so that the
-other units hear of a new one.
+The leader signs one certificate per relation, keeps them all in one application secret, and
+revokes a certificate when its relation is removed. It records the serial numbers in the peer
+relation, which also triggers a hook on the other units when there is a new certificate.
 """
 
 from __future__ import annotations
@@ -33,20 +33,21 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 CREDENTIALS = "db-client"  # app-owned secret
-RENEW_BELOW = 90  # days left at which the leader signs a new one
+RENEW_BELOW = 90  # days of validity left at which a certificate is renewed
 DAYS = 365
-LEARN = 86400  # seconds that applications have to go over to a certificate of their own
+LEARN = 86400  # seconds for applications to switch from the shared certificate to their own
 _SHARED = "shared"
-"""What earlier revisions gave to all of them, by its place in the records."""
+"""The record's key for the one certificate that earlier revisions gave to all applications."""
 _STATE = "consumers"
-_HAD = "consumers-had"
-"""What they had before. An earlier revision that leads refuses at once what it finds beside the
-numbers of relations in the other record."""
+_PREVIOUS = "consumers-had"
+"""The state key for certificates that were renewed but are still valid. They need a key of their
+own, because a leader of an earlier revision revokes any entry in `_STATE` that is not a relation
+ID."""
 
 
 @dataclasses.dataclass(frozen=True)
-class _Given:
-    """One certificate: its serial number, its end, and when it was signed or replaced."""
+class _Issued:
+    """A certificate's serial number, its expiry time, and when it was signed or replaced."""
 
     serial: str
     until: int
@@ -55,44 +56,42 @@ class _Given:
 
 @dataclasses.dataclass(frozen=True)
 class _Record:
-    """Number of a relation to the certificate that it was given.
+    """The certificates by relation ID. A renewed one has the key "RELATION_ID SERIAL"."""
 
-    One that it had before is behind the same number, with its own serial number.
-    """
-
-    given: dict[str, _Given] = dataclasses.field(default_factory=dict[str, _Given])
+    given: dict[str, _Issued] = dataclasses.field(default_factory=dict[str, _Issued])
 
 
 _RECORD = codec.Codec(_Record, {"given": codec.Form(listed=True)})
 
 
 def publish(node: Node, relation: db.Db, *, leader: bool) -> None:
-    """Tell each consumer where the cluster is; nothing until a member is started.
+    """Publish the endpoints and credentials on each relation, once a member has started.
 
-    A consumer reads any one unit: one that has yet to join tells the same as the members, and one
-    whose member is down keeps up with them.
+    An application may read any unit's databag. So every unit publishes the same data, even if it
+    has not joined yet or its member is down.
     """
-    if leader and not node.peers.dying:  # a unit that is removed loses relations that others keep
-        _give(node, relation)
-    _tell_reached(node, relation)
+    # A unit that is being removed loses relations that the application keeps.
+    if leader and not node.peers.dying:
+        _sync_certificates(node, relation)
+    _publish_external_addresses(node, relation)
     if not relation.related:
         return
     held = node.peers.secret(CREDENTIALS) or {}
     members = node.state.members
     units = [unit for unit in node.peers.units() if unit.alive]
     voters = {name for unit in units if unit.started for name in unit.voters}
-    urls = {u.name: u.client_url for u in units if u.client_url and _serves(u, members, voters)}
+    urls = {u.name: u.client_url for u in units if u.client_url and _is_voter(u, members, voters)}
     ca = operator_clients.server_ca(node).decode()
     if not urls or not ca:
         return
     for number in relation.numbers:
-        cert, key = _names(number)
+        cert, key = _secret_keys(number)
         told = relation.told(number)
         version = _version(node.state.me, told, units)
         if cert not in held or not version:
-            continue  # the leader is about to sign one, or etcd to start
-        where = db.connection_string(_seen_from(node, urls, number))
-        if told and members is None:  # no quorum says who has a vote now
+            continue  # The certificate is not signed yet, or etcd has not started.
+        where = db.connection_string(_urls_for(node, urls, number))
+        if told and members is None:  # Without quorum, the current voters are unknown.
             where = told.connection_string
         relation.publish(
             db.Credentials(
@@ -107,10 +106,10 @@ def publish(node: Node, relation: db.Db, *, leader: bool) -> None:
         relation.publish_first_unit((unit.name for unit in units), number)
 
 
-def _tell_reached(node: Node, relation: db.Db) -> None:
-    """Tell the other units where consumers in other models reach this one.
+def _publish_external_addresses(node: Node, relation: db.Db) -> None:
+    """Publish to the peers the addresses at which applications in other models reach this unit.
 
-    Not before the certificate that it shows has that address: they would refuse it.
+    An address is published only once the server certificate covers it.
     """
     hosts = relation.reached()
     shown = node.certificates.load("server") if hosts else None
@@ -124,15 +123,15 @@ def _tell_reached(node: Node, relation: db.Db) -> None:
     )
 
 
-def _seen_from(node: Node, urls: Mapping[str, str], number: int) -> Iterable[str]:
-    """The URLs of units, by their names, as one consumer has to call them."""
+def _urls_for(node: Node, urls: Mapping[str, str], number: int) -> Iterable[str]:
+    """Yield the units' URLs as the application on relation `number` must address them."""
     for unit, url in urls.items():
         host, port = node.peers.reached(unit).get(str(number)), urllib.parse.urlsplit(url).port
         yield etcd_config.url(host, port) if host and port else url
 
 
 def _version(me: Unit, told: db.Credentials | None, units: Iterable[Unit]) -> str:
-    """The version of etcd, "" while none has started; this unit's may not even be installed."""
+    """Return etcd's version, or "" if no member has started. This unit may lack etcd so far."""
     if me.started:
         return versions.dotted(service.version())
     if told:
@@ -140,11 +139,11 @@ def _version(me: Unit, told: db.Credentials | None, units: Iterable[Unit]) -> st
     return next(filter(None, (upgrade_record.shown(u.release) for u in units if u.started)), "")
 
 
-def _serves(unit: Unit, members: Iterable[Member] | None, voters: Collection[str]) -> bool:
-    """Whether consumers are to know of a unit: it has a vote, as far as that is known.
+def _is_voter(unit: Unit, members: Iterable[Member] | None, voters: Collection[str]) -> bool:
+    """Return whether to publish a unit's endpoint: its member is a voter, as far as is known.
 
-    A learner refuses what they ask. One that is away for a moment stays: they go on with the
-    others, and a control plane of Kubernetes restarts at every change.
+    Learners reject client requests. A voter that is down stays in the list, because clients fail
+    over to the others, and a Kubernetes control plane restarts whenever the list changes.
     """
     if members is None:
         return unit.name in voters if voters else unit.started or unit.token is not None
@@ -154,57 +153,60 @@ def _serves(unit: Unit, members: Iterable[Member] | None, voters: Collection[str
     )
 
 
-def _give(node: Node, relation: db.Db) -> None:
-    """Leader: sign what is missing or ends soon, revoke what nobody should have any more."""
-    noted, now = _noted(node), int(time.time())
+def _sync_certificates(node: Node, relation: db.Db) -> None:
+    """On the leader, sign missing or expiring certificates and revoke those no longer needed."""
+    recorded, now = _read_record(node), int(time.time())
     authorities = node.peers.authorities()
-    if authorities is None or not (noted or relation.related):
+    if authorities is None or not (recorded or relation.related):
         return
     present = {str(number) for number in relation.numbers}
     held = node.peers.secret(CREDENTIALS)
-    if held is None and noted:
-        return  # Juju does not find it now: what consumers have is still believed
+    if held is None and recorded:
+        return  # Juju cannot find the secret now. The issued certificates stay valid.
     held, refused = held or {}, operator_clients.refused(node)
-    given: dict[str, _Given] = {}
+    given: dict[str, _Issued] = {}
     kept: dict[str, str] = {}
     signer = authorities.client.for_clients
     ours = authorities.client.ca
-    (above,) = certificate.loaded(signer.cert, "the client authority")
-    # None lasts longer than its authority: another one would be signed in each hook.
+    (above,) = certificate.loaded(signer.cert, "the client CA")
+    # No certificate outlives its CA. Without this cap, every hook would renew it near the CA's
+    # expiry.
     due = min(now + RENEW_BELOW * certificate.DAY, int(above.not_valid_after_utc.timestamp()))
-    shared = noted.get(_SHARED) or _facts(held.get("client-cert", ""), ours, now)
+    shared = recorded.get(_SHARED) or _describe(held.get("client-cert", ""), ours, now)
     if shared is not None and now < shared.at + LEARN:
-        # Units of that revision, which are refreshed later, still read it.
+        # Units that have not been refreshed yet still read the shared certificate.
         given[_SHARED] = shared
         kept = {key: text for key, text in held.items() if key in ("client-cert", "client-key")}
     for number in sorted(present):
-        names = _names(int(number))
+        names = _secret_keys(int(number))
         pair = {name: held[name] for name in names if name in held}
-        facts = _facts(pair.get(names[0], ""), signer.cert, now)
-        # One is refused whose relation was suspended, and goes on by the same number.
+        facts = _describe(pair.get(names[0], ""), signer.cert, now)
+        # A relation that was suspended resumes under the same ID, with a revoked certificate.
         if facts is None or facts.until < due or facts.serial in refused:
             made = signer.sign("client", (), Usage.CLIENT, DAYS)
             pair = dict(zip(names, (made.cert.decode(), made.key.decode()), strict=True))
-            facts = _facts(pair[names[0]], signer.cert, now)
-        before = noted.get(number)
+            facts = _describe(pair[names[0]], signer.cert, now)
+        before = recorded.get(number)
         if facts is not None:
             given[number] = before if before and before.serial == facts.serial else facts
-            given |= _earlier(noted, number, facts.serial, now)
+            given |= _previous_certificates(recorded, number, facts.serial, now)
         kept |= pair
-    _revoke(node, [each for number, each in noted.items() if number not in given])
+    _revoke(node, [each for number, each in recorded.items() if number not in given])
     if kept and kept != held:
         node.peers.set_secret(CREDENTIALS, kept)
-    for key, had in ((_STATE, False), (_HAD, True)):
+    for key, had in ((_STATE, False), (_PREVIOUS, True)):
         part = {number: each for number, each in given.items() if (" " in number) is had}
         node.peers.set_state(key, _RECORD.to_json(_Record(part)) if part else "")
 
 
-def _earlier(noted: dict[str, _Given], number: str, serial: str, now: int) -> dict[str, _Given]:
-    """What a consumer had before its present certificate: members believe it to its end.
+def _previous_certificates(
+    recorded: dict[str, _Issued], number: str, serial: str, now: int
+) -> dict[str, _Issued]:
+    """Return a relation's earlier certificates that have not expired.
 
-    It is forgotten then, and revoked where the relation is gone before.
+    They stay trusted until they expire, and are revoked if the relation is removed before then.
     """
-    had = [each for key, each in noted.items() if key.partition(" ")[0] == number]
+    had = [each for key, each in recorded.items() if key.partition(" ")[0] == number]
     return {
         f"{number} {each.serial}": each
         for each in had
@@ -212,33 +214,35 @@ def _earlier(noted: dict[str, _Given], number: str, serial: str, now: int) -> di
     }
 
 
-def _revoke(node: Node, gone: list[_Given]) -> None:
-    """Have all members refuse these from the next connection on."""
+def _revoke(node: Node, gone: list[_Issued]) -> None:
+    """Add certificates to the list of revoked serial numbers."""
     if gone:
         listed = revocation.of_all(node.peers.revoked())
         listed |= {each.serial: each.until for each in gone}
         node.peers.set_revoked(revocation.to_text(revocation.latest(listed, now=time.time())))
 
 
-def _names(number: int) -> tuple[str, str]:
-    """The keys of a relation's certificate and private key in the secret."""
+def _secret_keys(number: int) -> tuple[str, str]:
+    """Return the secret's keys for a relation's certificate and private key."""
     return f"r{number}-cert", f"r{number}-key"
 
 
-def _facts(cert: str, believed: bytes, now: int) -> _Given | None:
-    """What to note of a certificate, None when no authority among the PEM `believed` signed it."""
+def _describe(cert: str, trusted: bytes, now: int) -> _Issued | None:
+    """Return a certificate's record, or None if no CA in the bundle `trusted` signed it."""
     try:
-        facts = certificate.parse(cert.encode(), believed)
+        facts = certificate.parse(cert.encode(), trusted)
     except certificate.CertificateError:
         return None
-    return _Given(facts.serial, int(facts.not_after), now)
+    return _Issued(facts.serial, int(facts.not_after), now)
 
 
-def _noted(node: Node) -> dict[str, _Given]:
+def _read_record(node: Node) -> dict[str, _Issued]:
     state = node.peers.state()
     try:
-        had, given = (_RECORD.read_json(state.get(key) or "{}").given for key in (_HAD, _STATE))
+        had, given = (
+            _RECORD.read_json(state.get(key) or "{}").given for key in (_PREVIOUS, _STATE)
+        )
         return had | given
     except OutsideError as error:
-        log.warning("the record of what consumers were given cannot be read: %s", error)
+        log.warning("Cannot read the record of certificates issued on db relations: %s", error)
         return {}

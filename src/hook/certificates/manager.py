@@ -1,8 +1,9 @@
-"""This unit's certificates: who signs them, when they are renewed, whether etcd may start.
+"""Issues, renews and installs this unit's certificates.
 
-Two trust domains (docs/decisions.md): peers believe only the cluster's own authority; clients are
-believed by our client authority, whoever signed what the servers show. An etcd that is closed to
-clients believes the peers' authority alone: `founder` is the administrator's certificate for that.
+There are two trust domains. Peer connections trust only the cluster's peer CA. By default, client
+certificates are verified against the cluster's client CA, even when an external CA signed the
+server certificates. While client access is blocked, etcd trusts only the peer CA, so the charm
+connects with the `founder` certificate, which that CA signs.
 """
 
 from __future__ import annotations
@@ -33,21 +34,21 @@ if TYPE_CHECKING:
 
 
 LOOPBACK = ("127.0.0.1", "::1", "localhost")
-ADMIN = "root"  # the user that etcd's own auth wants for administration
+ADMIN = "root"  # etcd's administrative user
 _NAMES = ("peer", "server", "client", etcd_config.GATEWAY, etcd_config.CLOSED_TLS)
-FRESH = 6 * 3600  # seconds that certificates found in order are not looked at without an event
-_LEAVING = 30.0  # seconds between two looks whether a unit that leaves has left
+FRESH = 6 * 3600  # seconds between full certificate checks when no event requires one
+_DEPARTURE_POLL = 30.0  # seconds between checks whether a departing unit is gone
 
 
 @dataclasses.dataclass(frozen=True)
 class Trust:
-    """What came of it.
+    """The state of this unit's certificates.
 
     Attributes:
-        ready: all certificates are on disk: etcd may start.
-        message: what is waited for, or what is wrong, in one sentence.
-        wrong: the message names a fault that somebody has to mend.
-        again: seconds until another look is due of which no event tells, None for none.
+        ready: all certificates are on disk, so etcd can start.
+        message: what the unit is waiting for, or what is wrong.
+        blocked: the message describes a problem that the operator must fix.
+        recheck_in: seconds until a check that no Juju event will trigger, or None.
     """
 
     ready: bool
@@ -57,17 +58,16 @@ class Trust:
 
 
 def revoke(node: Node) -> bool:
-    """Leader: remember the certificates of all units, and give up those of units that are gone.
+    """On the leader, record every unit's certificates and revoke those of removed units.
 
-    A unit is gone when Juju has it no more and no member is its: certificates are not what takes
-    a member out. What another unit has, too, stays believed: a unit says itself what it has.
-
-    Args:
-        node: this unit, which has looked at etcd.
+    A unit counts as removed once it is gone from both Juju and the member list, so revocation
+    never cuts off a member. Units report their own serial numbers, so a number that a remaining
+    unit also reports is not revoked.
 
     Returns:
-        Whether a unit is leaving. When it has left the relation, no event tells of its end, and
-        the charm is woken; one whose machine is gone never comes so far by itself.
+        Whether a unit is being removed. Once it has left the peer relation, Juju sends no further
+        event about it, so a reconcile is scheduled. A unit whose machine is lost never leaves the
+        relation by itself.
     """
     members = node.state.members
     if members is None:
@@ -78,39 +78,39 @@ def revoke(node: Node) -> bool:
     for unit, text in cluster.certificates().items():
         issued[unit] = revocation.merged(issued.get(unit, {}), revocation.of_unit(text))
     names = {member.name for member in members}
-    settled = "" not in names  # a member that has no name yet may be anybody's
+    settled = "" not in names  # A member without a name could belong to any unit.
     gone = [u for u in issued if u not in goals and generation.member_name(u) not in names]
-    given_up = revocation.of_all(cluster.revoked())
+    revoked_now = revocation.of_all(cluster.revoked())
     for unit in gone if settled else ():
-        given_up |= issued.pop(unit)
-    had = {serial for serials in issued.values() for serial in serials}
-    given_up = {serial: until for serial, until in given_up.items() if serial not in had}
+        revoked_now |= issued.pop(unit)
+    in_use = {serial for serials in issued.values() for serial in serials}
+    revoked_now = {serial: until for serial, until in revoked_now.items() if serial not in in_use}
     cluster.set_issued({u: revocation.to_text(s) for u, s in sorted(issued.items()) if s})
-    cluster.set_revoked(revocation.to_text(revocation.latest(given_up, now=now)))
+    cluster.set_revoked(revocation.to_text(revocation.latest(revoked_now, now=now)))
     leaving = {unit for unit in issued if not goals.get(unit)}
     if leaving - cluster.joined():
-        node.wake_in(_LEAVING)
+        node.wake_in(_DEPARTURE_POLL)
     return bool(leaving)
 
 
 class Keyring:
-    """The certificates of this unit: `peer`, `server`, `gateway`, `client` and `founder`.
+    """This unit's certificates: `peer`, `server`, `gateway`, `client` and `founder`.
 
-    `ca.pem` beside `client` verifies what the servers show, the one beside `gateway` says who is a
-    client of etcd.
+    The `ca.pem` next to `client` verifies the servers. The one next to `gateway` holds the CAs
+    that etcd trusts for clients.
 
     Args:
-        disk: where they are.
+        disk: the certificate store.
         cluster: the peer relation.
         relation: the `certificates` relation.
         unit: this unit's name.
         application: the application's name.
-        model_uuid: the model's.
-        token: token of the data that this unit has now, None without any.
-        trust_clients: clients of the `certificates` relation's authority are believed as well.
-        extra_sans: names and addresses of the server certificate that Juju does not know.
-        overlap: the option `authority-overlap`, seconds.
-        applications: there are some on `db` or `cos-agent`.
+        model_uuid: the model's UUID.
+        token: returns the generation token of this unit's data, or None if it has no data.
+        trust_clients: also trust client certificates from the external CA.
+        extra_sans: names and addresses for the server certificate, in addition to Juju's.
+        overlap: the option `authority-overlap`, in seconds.
+        applications: whether any application is related on `db` or `cos-agent`.
         key_type: `rsa` or `ec`, for signing requests on the `certificates` relation.
     """
 
@@ -137,108 +137,112 @@ class Keyring:
         self._token = token
         self._trust_clients = trust_clients
         self._extra_sans = tuple(extra_sans)
-        self._moves = Changeover(cluster, overlap, applications=applications)
+        self._migration = Changeover(cluster, overlap, applications=applications)
         self._member = generation.member_name(unit)
         self._common_name = certificates.common_name(application, unit, model_uuid)
 
     def is_fresh(self) -> bool:
-        """Whether `ensure` found all in order lately, with the authorities of today."""
+        """Return whether `ensure` succeeded recently, and the CAs have not changed since."""
         if not all(self._disk.path(name).exists() for name in _NAMES):
             return False
         try:
-            noted = json.loads(self._checked.read_text())
-            if self._was_due(float(noted["at"])):
+            recorded = json.loads(self._checked.read_text())
+            if self._became_due(float(recorded["at"])):
                 return False
-            age = time.time() - float(noted["at"])
-            uris = self._uris()
-            told = uris is None or noted["uris"] == list(uris)
-            same = noted["chains"] == self._chains_mark()
-            same = same and noted["mark"] == self._peers.authorities_mark()
-            same = same and noted["sources"] == list(self._peers.sources())
+            age = time.time() - float(recorded["at"])
+            uris = self._generation_uris()
+            told = uris is None or recorded["uris"] == list(uris)
+            same = recorded["chains"] == self._chains_digest()
+            same = same and recorded["mark"] == self._peers.authorities_mark()
+            same = same and recorded["sources"] == list(self._peers.sources())
             return told and same and 0 <= age < FRESH
         except (OSError, ValueError, KeyError, TypeError):
             return False
 
     def ensure(self) -> Trust:
-        """Bring the certificates on disk in line with the authorities and addresses."""
+        """Update the certificates on disk to match the current CAs and addresses."""
         trust = self._ensure()
         if trust.ready:
-            rest = "" if trust.message else self._moves.rest()
+            rest = "" if trust.message else self._migration.rest()
             trust = dataclasses.replace(
-                trust, message=trust.message or rest, again=self._moves.next_look()
+                trust, message=trust.message or rest, again=self._migration.next_look()
             )
         self.heed()
         if not trust.ready or trust.message:
             self._checked.unlink(missing_ok=True)
         elif not self.is_fresh():
-            noted = {
+            recorded = {
                 "at": time.time(),
                 "mark": self._peers.authorities_mark(),
-                "chains": self._chains_mark(),
-                "uris": self._uris(),
+                "chains": self._chains_digest(),
+                "uris": self._generation_uris(),
                 "sources": self._peers.sources(),
             }
-            files.write(self._checked, json.dumps(noted))
+            files.write(self._checked, json.dumps(recorded))
         return trust
 
     def announce(self) -> None:
-        """Have the peer certificate name the committed generation before etcd starts its data.
+        """Put the committed generation into the peer certificate. Call this before starting etcd.
 
-        Whoever runs an older one stops when it meets this certificate (see `keeper.fence`).
+        A member of an older generation stops when it sees this certificate (`keeper.fencing`).
         """
-        facts, uris = self._disk.load("peer"), self._uris()
+        facts, uris = self._disk.load("peer"), self._generation_uris()
         if facts is None or uris is None or facts.uris == uris:
             return
         authorities = self._peers.authorities()
         if authorities is not None:
             signer = authorities.peer
             self._sign("peer", signer, self._member, facts.sans, signer.ca, uris)
-            self._tell()
+            self._publish_serials()
 
     def heed(self) -> Trust:
-        """Have etcd refuse the certificates that the leader says are believed no more.
+        """Write the CRL from the leader's list of revoked serial numbers.
 
-        This unit's own stay believed, whatever it is told. etcd reads the list at its next
-        handshake.
+        This unit's own certificates are never added to it. etcd reads the CRL at each handshake.
         """
-        if not self._disk.path("peer").exists():  # the authorities may have come only just now
+        if not self._disk.path("peer").exists():  # The CAs may have arrived only during this hook.
             return Trust(True)
         told = self._peers.revoked()
-        listed, noted = (self._disk.path("server").with_name(n) for n in ("revoked.crl", "heeded"))
+        listed, recorded = (
+            self._disk.path("server").with_name(n) for n in ("revoked.crl", "heeded")
+        )
         with contextlib.suppress(OSError):
-            if listed.exists() and noted.read_text() == told:
+            if listed.exists() and recorded.read_text() == told:
                 return Trust(True)
         if (authorities := self._peers.authorities()) is not None:
-            own = self._own()
+            own = self._own_serials()
             refused = {k: v for k, v in revocation.of_all(told).items() if k not in own}
             files.write(listed, revocation.render(authorities.peer, refused), 0o644)
-            files.write(noted, told, 0o644)
+            files.write(recorded, told, 0o644)
         return Trust(True)
 
-    def _own(self) -> dict[str, int]:
-        """The certificates of this unit that one of our authorities signed."""
+    def _own_serials(self) -> dict[str, int]:
+        """Return the serial numbers and expiry times of this unit's certificates from our CAs."""
         found = {name: self._disk.load(name) for name in _NAMES}
         peer, server = found["client"], found["server"]
         if server and peer and server.signer != peer.signer:
-            del found["server"]  # another authority's serial numbers mean nothing beside ours
+            del found["server"]  # Our CRL cannot revoke an external CA's certificate.
         return {f.serial: int(f.not_after) for f in found.values() if f and f.serial}
 
-    def _tell(self) -> None:
-        """Tell the leader which certificates this unit has."""
-        self._peers.tell_certificates(revocation.to_text(self._own()))
+    def _publish_serials(self) -> None:
+        """Publish this unit's serial numbers, so that the leader can revoke them later."""
+        self._peers.tell_certificates(revocation.to_text(self._own_serials()))
 
-    def _uris(self) -> tuple[str, ...] | None:
-        """What the peer certificate is to say, None for what it says already.
+    def _generation_uris(self) -> tuple[str, ...] | None:
+        """Return the generation URI for the peer certificate, or None to keep the current one.
 
-        A unit without data can only start that of the committed generation.
+        A unit without data gets the committed generation, because it can start no other.
         """
         record, token = self._peers.generation(), self._token()
         if record is None or token not in (None, record.token):
             return None
         return (Served.of(record.number, record.token).uri,)
 
-    def _was_due(self, since: float) -> bool:
-        """Whether a certificate has become due: a short one does within `FRESH`."""
+    def _became_due(self, since: float) -> bool:
+        """Return whether a certificate became due for renewal after the time `since`.
+
+        A short-lived certificate can do so within `RECHECK_INTERVAL`.
+        """
         held = [self._disk.load(name) for name in _NAMES]
         return renewal.next_due([each for each in held if each], since) <= time.time()
 
@@ -246,52 +250,58 @@ class Keyring:
         addresses = self._peers.addresses()
         known = {*addresses.client_sans, *LOOPBACK, self._member}
         server_sans = tuple(sorted({*known, *self._extra_sans}))
-        asked = self._request(server_sans) if self._relation.related else None
+        asked = self._signing_request(server_sans) if self._relation.related else None
         if asked:
             self._relation.request(self._common_name, server_sans, asked)
         authorities = self._peers.ensure_authorities()
         if authorities is None:
-            return Trust(False, "waiting for the leader to make the cluster's authorities")
-        # It is shown to the other units' charms, too, where etcd is closed to clients.
+            return Trust(
+                False, "Waiting for the leader to create the cluster's certificate authorities"
+            )
+        # While client access is blocked, etcd serves the other units' charms with the peer
+        # certificate, so it needs the client addresses too.
         known = {*addresses.peer_sans, *addresses.client_sans, *self._peers.sources()}
         peer_sans = tuple(sorted({*known, self._member}))
         signer = authorities.peer
-        self._sign("peer", signer, self._member, peer_sans, signer.ca, self._uris())
+        self._sign("peer", signer, self._member, peer_sans, signer.ca, self._generation_uris())
         self._sign(etcd_config.CLOSED_TLS, signer, ADMIN, (), signer.ca)
 
         answer = self._relation.answer(self._common_name, server_sans, asked)
         answered = certificate.union(b"", self._relation.client_ca(), answer.ca)
-        self._moves.review(authorities.client.ca, answered)
-        trust = self._all_authorities(authorities.client, answer.ca)
+        self._migration.review(authorities.client.ca, answered)
+        trust = self._server_ca_bundle(authorities.client, answer.ca)
         clients = authorities.client.for_clients
         self._sign("client", clients, ADMIN, (), trust)
-        # Nobody's name: etcd takes the one in it for the user's, where HTTP has no Accept header.
+        # The gateway certificate has no common name. For an HTTP request without an Accept header,
+        # etcd would take that name as the user.
         believed = trust if self._trust_clients and self._relation.related else None
         self._sign(etcd_config.GATEWAY, clients, "", (), believed or authorities.client.ca)
-        self._tell()
+        self._publish_serials()
         ours = authorities.client
         if answer.state is certificates.State.NOT_RELATED:
             self._sign("server", ours, self._member, server_sans, ours.ca)
-            self._tell()
-            self._tell_chain(ours)
+            self._publish_serials()
+            self._publish_chain(ours)
             return Trust(True)
         if answer.state is certificates.State.READY:
             try:
-                held_back = self._accept(answer, ours, server_sans)
-                self._tell_chain(ours)
+                held_back = self._install_external(answer, ours, server_sans)
+                self._publish_chain(ours)
                 return Trust(True, held_back)
             except certificate.CertificateError as error:
                 answer = self._relation.refuse(error)
         if self._disk.load("server") is not None:
-            self._keep_serving(ours, server_sans)
-        self._tell_chain(ours)
-        return self._without(answer, ours)
+            self._ensure_fallback(ours, server_sans)
+        self._publish_chain(ours)
+        return self._pending_status(answer, ours)
 
-    def _accept(self, answer: certificates.Answer, ours: Authority, sans: tuple[str, ...]) -> str:
-        """Show what the authority answered with, or say what it is held back for.
+    def _install_external(
+        self, answer: certificates.Answer, ours: Authority, sans: tuple[str, ...]
+    ) -> str:
+        """Install the external CA's certificate. Return why it has to wait, or "" if installed.
 
         Raises:
-            CertificateError: it cannot be used; what was shown stays.
+            CertificateError: the certificate is unusable. The current one stays in use.
         """
         chain = tls_chain.arranged(answer.cert, answer.ca)
         shown = self._disk.holds("server", chain.sent, answer.key)
@@ -302,16 +312,18 @@ class Keyring:
                 chain.sent, answer.key, answer.ca, self._common_name, sans
             )
         if migration.ends(facts, time.time()):
-            what = "it" if facts.usable_until == facts.not_after else "its authority"
+            what = "it" if facts.usable_until == facts.not_after else "its CA"
             until = time.strftime("%Y-%m-%d %H:%M", time.gmtime(facts.usable_until))
-            raise certificate.CertificateError(f"{what} ends {until} UTC, and no other has come")
+            raise certificate.CertificateError(
+                f"{what} expires at {until} UTC, and no replacement has arrived"
+            )
         begins = max(facts.not_before, facts.chain_begins)
-        early = begins > time.time()  # clients refuse it until then
-        if not shown and (early or not self._moves.may_show(chain, self._above_shown(ours))):
-            self._keep_serving(ours, sans)
+        early = begins > time.time()  # Clients would reject it until then.
+        if not shown and (early or not self._migration.may_show(chain, self._external_cas(ours))):
+            self._ensure_fallback(ours, sans)
             if renewal.ends_soon(facts, time.time()):
-                self._request(sans, spent=answer.key)  # the next hook publishes it
-            return _early(begins) if early else self._moves.why(chain)
+                self._signing_request(sans, spent=answer.key)  # the next hook publishes it
+            return _not_yet_valid_message(begins) if early else self._migration.why(chain)
         self._disk.accept(
             "server",
             chain.sent,
@@ -323,10 +335,11 @@ class Keyring:
         )
         return ""
 
-    def _above_shown(self, ours: Authority) -> bytes | None:
-        """PEM of the outside authorities above what this unit shows, None where it has nothing.
+    def _external_cas(self, ours: Authority) -> bytes | None:
+        """Return the external CAs above the server certificate as PEM, or None without one.
 
-        Beside an outside one, its bundle has ours, and that may have been replaced since.
+        The bundle on disk also holds the cluster's client CA, possibly one that has since been
+        replaced. That CA is left out.
         """
         held = self._disk.read("server")
         if held is None:
@@ -338,44 +351,45 @@ class Keyring:
                 others = certificate.without(tls_chain.arranged(cert, bundle).above, ours.ca)
         return others
 
-    def _keep_serving(self, ours: Authority, sans: tuple[str, ...]) -> None:
-        """Show one of our own where there is none, or it is one, or another's has all but ended.
+    def _ensure_fallback(self, ours: Authority, sans: tuple[str, ...]) -> None:
+        """Fall back on a server certificate from the cluster's client CA, which all clients trust.
 
-        All clients believe it.
+        An external certificate is kept, unless it is about to expire.
         """
         facts = self._disk.load("server")
         own = {certificate.fingerprint(each) for each in certificate.split(ours.ca)}
         if facts is None or facts.signer in own or migration.ends(facts, time.time()):
             self._sign("server", ours, self._member, sans, ours.ca)
-            self._tell()
+            self._publish_serials()
 
-    def _all_authorities(self, ours: Authority, answered: bytes) -> bytes:
-        """What verifies every member: all that any unit serves with, or is about to.
+    def _server_ca_bundle(self, ours: Authority, answered: bytes) -> bytes:
+        """Return the CAs that verify every member, now and after pending certificate changes.
 
-        The same for every unit that heard the same: whoever reads one of them can ask them all.
+        Units with the same relation data return the same bundle, so a client can take it from any
+        unit.
         """
         shown = [chain.encode() for chain in self._peers.chains().values()]
-        own = self._above_shown(ours) or b""
-        others = (self._relation.client_ca(), answered, own, self._moves.bundle, *shown)
+        own = self._external_cas(ours) or b""
+        others = (self._relation.client_ca(), answered, own, self._migration.bundle, *shown)
         return certificate.union(ours.ca, *others)
 
-    def _tell_chain(self, ours: Authority) -> None:
-        """Tell the others what verifies this unit, and drop here what verifies nobody any more."""
-        chain, client = self._above_shown(ours) or b"", self._disk.read("client")
+    def _publish_chain(self, ours: Authority) -> None:
+        """Publish this unit's external CA chain, and stop trusting CAs that no unit uses."""
+        chain, client = self._external_cas(ours) or b"", self._disk.read("client")
         if self._peers.tell_chain(chain.decode()) and client is not None:
-            believed = self._all_authorities(ours, b"")
+            believed = self._server_ca_bundle(ours, b"")
             self._disk.publish("client", client[0], client[1], believed)
 
-    def _chains_mark(self) -> str:
-        """Which authorities units serve with and publish, and what was decided of them."""
+    def _chains_digest(self) -> str:
+        """Return a digest of the CAs that units use and publish, and of the migration record."""
         shown = sorted(self._peers.chains().items())
         published = [self._peers.published_authorities(name) for name, _ in shown]
         decided = [self._peers.noted_authorities(), self._peers.overlap(0.0).ended]
         told = json.dumps([shown, published, decided])
         return hashlib.sha256(told.encode()).hexdigest()
 
-    def _request(self, sans: tuple[str, ...], spent: bytes = b"") -> csr.Request:
-        """The signing request, made anew when the certificate that answered it ends soon."""
+    def _signing_request(self, sans: tuple[str, ...], spent: bytes = b"") -> csr.Request:
+        """Return the signing request. It is replaced when the certificate is due for renewal."""
         served, facts = self._disk.read("server"), self._disk.load("server")
         due = served and facts and renewal.ends_soon(facts, time.time())
         spent = served[1] if due and served and not spent else spent
@@ -383,21 +397,21 @@ class Keyring:
         is_signed = self._relation.has_signed
         return requests.ensure(self._common_name, sans, spent, self._key_type, is_signed)
 
-    def _without(self, answer: certificates.Answer, ours: Authority) -> Trust:
-        """What served goes on serving while another certificate is waited for.
+    def _pending_status(self, answer: certificates.Answer, ours: Authority) -> Trust:
+        """Return the status for an external CA that has not provided a usable certificate.
 
-        To leave the authority is advised only where nothing serves: it would take away the
-        certificate that does.
+        The current certificate stays in use. Removing the relation is suggested only if there is
+        no valid certificate, because it would discard that certificate.
         """
         facts, message = self._disk.load("server"), answer.message
         serves = facts is not None and facts.usable_until > time.time()
         if facts is not None and serves and facts.signer != ours.fingerprint:
             until = time.strftime("%Y-%m-%d %H:%M", time.gmtime(facts.usable_until))
-            message = f"{message}; etcd serves with the one that it has, until {until} UTC"
+            message = f"{message}; the current certificate is valid until {until} UTC"
         ways = ", or ".join(filter(None, (answer.mend, "" if serves else answer.leave)))
         wrong = answer.state is certificates.State.WRONG
         if facts is not None and not wrong:
-            message = message[:1].lower() + message[1:]  # it stands behind that all is well
+            message = message[:1].lower() + message[1:]  # It is appended to the healthy status.
         return Trust(facts is not None, f"{message}: {ways}" if ways else message, wrong)
 
     def _sign(
@@ -433,9 +447,9 @@ class Keyring:
         self._disk.publish(name, signer.with_links(cert) if name == "peer" else cert, key, ca)
 
 
-def _early(begins: float) -> str:
+def _not_yet_valid_message(begins: float) -> str:
     moment = time.strftime("%Y-%m-%d %H:%M", time.gmtime(begins))
     return (
-        f"Etcd shows the new certificate once it is valid, at {moment} UTC: compare the clocks of"
-        " this machine and of the authority"
+        f"the new server certificate is not valid until {moment} UTC. Compare the clocks of this "
+        "machine and the CA"
     )

@@ -1,4 +1,4 @@
-"""Client certificates that people are handed, and what clients verify the members by."""
+"""Issues, lists and revokes the client certificates that operators request."""
 
 from __future__ import annotations
 
@@ -7,13 +7,14 @@ import time
 from typing import TYPE_CHECKING
 
 from cluster.model import rotation_record
-from hook.context.unit import Node
 from tls import ca, certificate, client_archive, inventory, issued, revocation
 from tls.ca import Authority, KeyType, Usage
 from tls.issued import Handed
 
 if TYPE_CHECKING:
     import pathlib
+
+    from hook.context.unit import Node
 
 
 def hand_out(
@@ -28,8 +29,8 @@ def hand_out(
 
     Args:
         node: this unit.
-        common_name: etcd's user, with authentication on.
-        days: how long it is valid.
+        common_name: the etcd user, if authentication is enabled.
+        days: its lifetime.
         key_type: `ec` or `rsa`.
         classic: use the path and the layout of the classic charm's tarball.
 
@@ -40,21 +41,22 @@ def hand_out(
     """
     if isinstance(common_name, bool | int | float):
         raise client_archive.BundleError(
-            f"Juju read common-name as {json.dumps(common_name)}, not as a text; nothing was made:"
-            f" run `juju run {node.unit} generate-client-certificates 'common-name=\"NAME\"'"
-            f" validity-days={days} key-type={key_type}`"
+            f"Juju read common-name as {json.dumps(common_name)}, not as a string. No "
+            f"certificate was issued. Run `juju run {node.unit} generate-client-certificates "
+            f"'common-name=\"NAME\"' validity-days={days} key-type={key_type}`"
         )
     name = client_archive.check_common_name(common_name)
-    signer = _authority(node)
+    signer = _client_ca(node)
     lifetime = client_archive.check_days(days)
     kind = KeyType(key_type)
     pair = signer.sign(name, (), Usage.CLIENT, lifetime, key_type=kind)
     urls = [u.client_url for u in node.peers.units() if u.alive and u.client_url]
     if not (ca := server_ca(node)):
         raise client_archive.BundleError(
-            f"{node.unit} has no certificates yet: wait until it is healthy"
+            f"{node.unit} has no certificates yet. Wait until it is healthy, then try again"
         )
-    node.peers.extras(node.unit)  # it is noted there: one that is not could not be revoked
+    # Fail early if the databag is unreadable: an unrecorded certificate could not be revoked.
+    node.peers.extras(node.unit)
     target = client_archive.CLASSIC_PATH if classic else client_archive.PATH
     path = client_archive.write(pair, ca, urls, target, classic=classic)
     facts = certificate.parse(pair.cert, signer.ca)
@@ -72,26 +74,26 @@ def hand_out(
 
 
 def handed(node: Node) -> tuple[Handed, ...]:
-    """The client certificates that people were handed and that have not ended, newest first."""
+    """Return the issued client certificates that have not expired, newest first."""
     return issued.known(node.peers.handed_out(), time.time())
 
 
 def remember(node: Node) -> None:
-    """Leader: keep what units tell of certificates that they handed out: units go."""
+    """On the leader, copy each unit's record of issued certificates, to outlive that unit."""
     node.peers.remember_handed_out(issued.to_text(handed(node)))
 
 
 def refused(node: Node) -> dict[str, int]:
-    """What members refuse, or will once they have heard: serial number to its end."""
+    """Map each revoked serial number to the expiry time of its certificate."""
     return revocation.of_all(node.peers.revoked())
 
 
 def states(node: Node) -> list[tuple[Handed, str]]:
-    """Each client certificate that people were handed, and whether members believe it.
+    """Return each issued client certificate with its state.
 
-    `believed`, `revoked`, or `replaced` where its authority was.
+    The state is `believed` (trusted), `revoked`, or `replaced` if its CA has been rotated out.
     """
-    known, given_up, authorities = handed(node), refused(node), node.peers.authorities()
+    known, revoked_now, authorities = handed(node), refused(node), node.peers.authorities()
     if authorities is None:
         return []
     ours = inventory.details(authorities.client.ca)
@@ -99,30 +101,30 @@ def states(node: Node) -> list[tuple[Handed, str]]:
     first = min(each.not_before for each in ours) + ca.SKEW.total_seconds()
 
     def state(one: Handed) -> str:
-        if one.serial in given_up:
+        if one.serial in revoked_now:
             return "revoked"
-        # Before signers were noted, no authority had been replaced.
-        there = one.signer in marks if one.signer else one.made >= first
-        return "believed" if there else "replaced"
+        # A record without a signer is older than any CA rotation.
+        current = one.signer in marks if one.signer else one.made >= first
+        return "believed" if current else "replaced"
 
     return [(one, state(one)) for one in known]
 
 
 def take_back(node: Node, serial: str, name: str) -> tuple[Handed, ...]:
-    """Leader: have all members refuse client certificates; answers with them.
+    """On the leader, revoke client certificates and return them.
 
-    A member refuses them at the next connection, once its unit has heard.
+    Each member rejects new connections with them once its unit has run its next hook.
 
     Args:
         node: this unit.
-        serial: of the one, hexadecimal, "" to go by the name.
-        name: the common name of all that are meant, "" to go by the number.
+        serial: one certificate's serial number in hexadecimal, or "" to select by name.
+        name: the common name of the certificates, or "" to select by serial number.
 
     Raises:
-        client_archive.BundleError: none is meant, or none is there.
+        BundleError: both or neither are given, or no unrevoked certificate matches.
     """
     if bool(serial) == bool(name):
-        raise client_archive.BundleError("give serial or common-name; nothing was revoked")
+        raise client_archive.BundleError("give either serial or common-name. Nothing was revoked")
     known = refused(node)
     wanted = serial.lower().replace(":", "").lstrip("0")
     issued = handed(node)
@@ -141,8 +143,8 @@ def take_back(node: Node, serial: str, name: str) -> tuple[Handed, ...]:
     if not found:
         which = f"the serial {serial!r}" if serial else f"the common name {name!r}"
         raise client_archive.BundleError(
-            f"no client certificate with {which} is believed; nothing was revoked: "
-            "list-client-certificates shows those there are"
+            f"no valid client certificate has {which}. Nothing was revoked. Run `juju run "
+            f"{node.unit} list-client-certificates` to see them all"
         )
     listed = {**known, **{one.serial: one.until for one in found}}
     node.peers.set_revoked(revocation.to_text(revocation.latest(listed, now=time.time())))
@@ -150,17 +152,17 @@ def take_back(node: Node, serial: str, name: str) -> tuple[Handed, ...]:
 
 
 def server_ca(node: Node) -> bytes:
-    """What a client must believe to verify every member, b"" before there are certificates."""
+    """Return the CA bundle that verifies every member, or b"" if there are no certificates yet."""
     try:
         return node.tls().ca.read_bytes()
     except FileNotFoundError:
         return b""
 
 
-def _authority(node: Node) -> Authority:
+def _client_ca(node: Node) -> Authority:
     authorities = node.peers.authorities()
     if authorities is None:
         raise client_archive.BundleError(
-            "the cluster has no client authority yet: wait until it is healthy"
+            "the cluster has no client CA yet. Wait until it is healthy, then try again"
         )
     return authorities.client.for_clients

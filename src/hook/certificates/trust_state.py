@@ -1,4 +1,4 @@
-"""What a unit believes and shows of the cluster's own authorities, and which of them end."""
+"""Which of the cluster's own CAs this unit trusts and uses, and which are about to expire."""
 
 from __future__ import annotations
 
@@ -6,31 +6,32 @@ import time
 from typing import TYPE_CHECKING
 
 from cluster.model import rotation_record
-from cluster.model.rotation_record import Rotation
 from etcd.server import config as etcd_config
 from tls import certificate, store
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+    from cluster.model.rotation_record import Rotation
+
 
 ENDING = 0.2
-"""An authority is replaced when less than this part of its life is left: two years of ten."""
-_BELIEVED_IN = ("peer", etcd_config.GATEWAY)
-"""Beside these certificates is what etcd believes: its peers, and its clients."""
-_SHOWN = {
+"""A CA is rotated when less than this fraction of its lifetime is left: two years of ten."""
+_TRUST_STORES = ("peer", etcd_config.GATEWAY)
+"""The `ca.pem` files next to these certificates hold the CAs that etcd trusts."""
+_SIGNED_BY = {
     rotation_record.PEER: ("peer", etcd_config.CLOSED_TLS),
     rotation_record.CLIENT: ("server", "client", etcd_config.GATEWAY),
 }
-"""The certificates that an authority of the cluster's own signs for a unit, by its domain."""
+"""The certificates of a unit that each of the cluster's CAs signs."""
 
 
 def believed(disk: store.Store, rotations: Iterable[Rotation]) -> tuple[str, ...]:
-    """Marks of the authorities in rotation that etcd believes when it starts now."""
+    """Return the short fingerprints of the rotating CAs that etcd would trust if started now."""
     named = {mark for each in rotations for mark in (each.old, each.new)}
     if not named:
         return ()
-    held = filter(None, map(disk.read, _BELIEVED_IN))
+    held = filter(None, map(disk.read, _TRUST_STORES))
     known = {
         rotation_record.mark(certificate.fingerprint(x))
         for _, _, ca in held
@@ -40,16 +41,16 @@ def believed(disk: store.Store, rotations: Iterable[Rotation]) -> tuple[str, ...
 
 
 def shown(disk: store.Store, rotations: Iterable[Rotation]) -> tuple[str, ...]:
-    """Marks of the authorities in rotation that signed what this unit shows."""
+    """Return the short fingerprints of the rotating CAs that signed this unit's certificates."""
     found: set[str] = set()
     for each in rotations:
-        facts = filter(None, map(disk.load, _SHOWN[each.domain]))
+        facts = filter(None, map(disk.load, _SIGNED_BY[each.domain]))
         found |= {rotation_record.mark(one.signer) for one in facts} & {each.old, each.new}
     return tuple(sorted(found))
 
 
 def ending(disk: store.Store) -> tuple[str, ...]:
-    """Domains whose authority is to be replaced, by the certificates that it signed here."""
+    """Return the trust domains whose CA is due for rotation, judging by the local certificates."""
     held = {domain: disk.load(domain) for domain in rotation_record.DOMAINS}
     now = time.time()
     return tuple(
@@ -64,8 +65,8 @@ def _due_at(facts: certificate.Facts) -> float:
 
 
 def signed(disk: store.Store, domain: str) -> list[str]:
-    """Names of this unit's certificates that the authority of a domain signed."""
-    held = {name: disk.load(name) for name in _SHOWN[domain]}
-    # The first that our authority signs whatever is related: the server's may be another's.
+    """Return the names of this unit's certificates that a domain's CA signed."""
+    held = {name: disk.load(name) for name in _SIGNED_BY[domain]}
+    # Compare with a certificate that is always ours. `server` may be from an external CA.
     own = held["peer" if domain == rotation_record.PEER else "client"]
     return [name for name, facts in held.items() if facts and own and facts.signer == own.signer]

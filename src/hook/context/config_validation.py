@@ -1,39 +1,42 @@
-"""Which configurations etcd may be told: those that it has tried, each of them once."""
+"""Checks that etcd can start with a configuration, and caches the ones that passed."""
 
 from __future__ import annotations
 
 import contextlib
+from typing import TYPE_CHECKING
 
 import errors
 from etcd.datadir import inspection
-from etcd.datadir.root import Root
 from etcd.server import config as etcd_config
 from etcd.server import config_check
 from machine import files
 
-TRIED = files.MEMORY / "tried"  # digests of the last configurations that etcd could start with
-_KNOWN = 4  # of these
+if TYPE_CHECKING:
+    from etcd.datadir.root import Root
+
+TRIED = files.MEMORY / "tried"  # digests of the latest configurations that passed
+_CACHE_SIZE = 4  # digests to keep
 
 
 def check(config: etcd_config.Config, root: Root, *, usual: bool) -> None:
-    """Have etcd try a configuration, unless it is known to start with it.
+    """Test-start etcd with a configuration, unless it is known to work.
 
     Args:
-        config: what it would be told.
+        config: the configuration to check.
         root: the data root, in which the test start gets a temporary folder.
-        usual: the options are such that a first start needs no trial.
+        usual: the options are ordinary enough that a first start needs no check.
 
     Raises:
-        errors.EtcdError: it could not be tried.
-        errors.OptionsError: etcd cannot have it.
+        errors.EtcdError: the check could not run.
+        errors.OptionsError: etcd cannot use the configuration.
     """
     if problem := etcd_config.unknown(config):
         raise errors.OptionsError(problem)
     if etcd_config.in_place(config) or (usual and not etcd_config.CONFIG.exists()):
         return
-    if problem := _shuts_writers_out(config):
+    if problem := _quota_problem(config):
         raise errors.OptionsError(problem)
-    if etcd_config.digest(config) in _tried():
+    if etcd_config.digest(config) in _valid_digests():
         return
 
     # The test start runs as the etcd user, which must be able to enter the data root. Installing
@@ -45,28 +48,29 @@ def check(config: etcd_config.Config, root: Root, *, usual: bool) -> None:
         raise errors.OptionsError(problem)
 
 
-def _shuts_writers_out(config: etcd_config.Config) -> str:
-    """Why a quota cannot be lowered so far, "" where it can: one full member stops all writes.
+def _quota_problem(config: etcd_config.Config) -> str:
+    """Return why the quota cannot be lowered this far, or "" if it can.
 
-    What is not lowered changes nothing for a database that is full already.
+    One member over its quota stops all writes. A quota that is not being lowered is accepted even
+    if the database is already full, because it makes nothing worse.
     """
     size = inspection.database_size(config.data_dir)
     if size < config.quota_bytes or etcd_config.quota() <= config.quota_bytes:
         return ""
     return (
-        f"the database has {size} bytes already, so that nobody could write until it is "
+        f"the database already has {size} bytes, so etcd would reject all writes until it is "
         "compacted and defragmented"
     )
 
 
 def note(config: etcd_config.Config) -> None:
-    """Remember that etcd starts with a configuration: it need not try that again."""
+    """Record that etcd starts with a configuration, so that it is not checked again."""
     digest = etcd_config.digest(config)
-    known = [each for each in _tried() if each != digest]
-    files.write(TRIED, "\n".join([*known[1 - _KNOWN :], digest]))
+    known = [each for each in _valid_digests() if each != digest]
+    files.write(TRIED, "\n".join([*known[1 - _CACHE_SIZE :], digest]))
 
 
-def _tried() -> list[str]:
+def _valid_digests() -> list[str]:
     try:
         return TRIED.read_text().split()
     except OSError:

@@ -1,4 +1,4 @@
-"""What a unit notes on its machine from one hook to the next."""
+"""State that a unit keeps on its machine between hooks."""
 
 from __future__ import annotations
 
@@ -14,129 +14,137 @@ from machine import codec, files
 
 SINCE = files.MEMORY / "since.json"
 EXAMINED = files.MEMORY / "data-examined"
-"""In `examined`, earlier revisions noted as broken what they had no memory to read."""
+"""Not named `examined`: in that file, earlier revisions recorded data as damaged when they only
+lacked the memory to read it."""
 JOINS = files.MEMORY / "joins.json"
 LOCAL = pathlib.Path("/var/lib/etcd-charm")
-JOINS_WITHIN = 3600  # seconds that an attempt to join is counted
+JOINS_WITHIN = 3600  # seconds for which an attempt to join counts
 MOUNT_WAIT = 60.0  # seconds
 MISSED = files.MEMORY / "missed"
-"""Names the storage that a hook has waited for in vain: those that follow look once."""
-_BEGAN = "began"
-"""In `since`, beside the clocks of policy: see `_began`."""
+"""Names the storage that a hook waited for without success. Later hooks do not wait for it."""
+_BOOT_KEY = "began"
+"""The key in `TIMERS_FILE` that holds `_boot_time` at the time of writing."""
 
 
 _VOTERS = codec.Codec(KnownVoters)
 
 
 class Notes:
-    """One unit's notes: those in memory end at a reboot, the others outlive its data."""
+    """One unit's local state. Some is lost at a reboot, and the rest outlives etcd's data."""
 
     def __init__(self, unit: str):
         self._unit = unit
         member = generation.member_name(unit)
-        self._numbers = LOCAL / f"{member}.json"
+        self._counters = LOCAL / f"{member}.json"
         self._voters = LOCAL / f"{member}-voters.json"
         self._mounted = LOCAL / f"{member}-mounted"
 
-    # In memory.
+    # Kept in /run, so lost at a reboot.
 
     def since(self) -> dict[str, float]:
-        """When each thing that policy waits for began, wall clock; lost at a reboot.
+        """Return the start time of each planner timer, in seconds since the epoch.
 
-        By the clock of today: it may have been set since, where the time server came after the
-        boot or the machine was suspended, and nobody has waited for so long.
+        The times are corrected for any jump of the wall clock since they were written, as after a
+        late NTP sync or a suspend. Otherwise a jump would count as time spent waiting.
         """
-        began = _began()
+        began = _boot_time()
         try:
             raw = json.loads(SINCE.read_text())
         except (OSError, ValueError):
             return {}
-        set_by = began - float(raw.pop(_BEGAN, began))
-        return {str(key): float(value) + set_by for key, value in raw.items()}
+        jump = began - float(raw.pop(_BOOT_KEY, began))
+        return {str(key): float(value) + jump for key, value in raw.items()}
 
     def remember(self, clocks: tuple[str, ...], now: float) -> None:
-        """Keep the clocks that policy runs, and forget the others."""
+        """Start the named timers unless they are running already, and delete all others."""
         before = self.since()
         wanted = {clock: min(before.get(clock, now), now) for clock in clocks}
         if wanted != before:
             SINCE.parent.mkdir(parents=True, exist_ok=True)
-            SINCE.write_text(json.dumps({**wanted, _BEGAN: _began()}))
+            SINCE.write_text(json.dumps({**wanted, _BOOT_KEY: _boot_time()}))
 
-    def examined(self, looked: str) -> bool | None:
-        """What a look at the data found, None when it was no look at just this."""
+    def examined(self, key: str) -> bool | None:
+        """Return whether the check with this key found damage, or None if it is not cached."""
         try:
-            noted, _, found = EXAMINED.read_text().rpartition("\n")
+            recorded, _, found = EXAMINED.read_text().rpartition("\n")
         except (OSError, ValueError):
             return None
-        return found == "broken" if noted == looked else None
+        return found == "broken" if recorded == key else None
 
-    def note_examined(self, looked: str, found: bool) -> None:
-        """Remember what a look at the data found, so that the next hook need not read it all."""
-        files.write(EXAMINED, f"{looked}\n{'broken' if found else 'whole'}")
+    def note_examined(self, key: str, found: bool) -> None:
+        """Cache the result of a data check, so that the next hook need not read all the data."""
+        files.write(EXAMINED, f"{key}\n{'broken' if found else 'whole'}")
 
     def joins(self) -> int:
-        """How often this unit was added as a learner in the last hour."""
+        """Return how often this unit was added as a learner in the last hour."""
         return len(_recent_joins())
 
     def joined(self) -> None:
-        """Count one more attempt."""
+        """Count one attempt to join."""
         JOINS.parent.mkdir(parents=True, exist_ok=True)
         JOINS.write_text(json.dumps([*_recent_joins(), time.time()]))
 
     def not_joined(self) -> None:
-        """Take the last attempt back: etcd refused it, and added nobody."""
+        """Stop counting the last attempt, because etcd rejected it and added no member."""
         JOINS.write_text(json.dumps(_recent_joins()[:-1]))
 
-    # On the machine's own disk.
+    # Kept on the machine's root disk.
 
     def numbers(self) -> dict[str, int]:
-        """What was noted by name: `begun`, `turn_done` and `restarted`, see `views.Unit`.
+        """Return the counters `begun`, `turn_done` and `restarted`, as far as they are set.
+
+        `begun` is the last generation started here. `turn_done` is the last restart lock used, and
+        `restarted` the last one under which etcd was really restarted.
 
         Raises:
-            errors.UnreadError: it cannot be read now: a unit that forgets what it began may found
-                again, and the next note would take the place of this one.
+            errors.UnreadError: the file cannot be read now. It must not be treated as empty: the
+                next update would overwrite it, and the unit could bootstrap a generation twice.
         """
         try:
-            return dict(json.loads(self._numbers.read_text()))
+            return dict(json.loads(self._counters.read_text()))
         except (FileNotFoundError, ValueError):
             return {}
         except OSError as error:
-            raise _unread(self._numbers, error) from error
+            raise _read_error(self._counters, error) from error
 
     def note(self, **numbers: int) -> None:
-        """Note some: they outlive a hook that dies before its databag is flushed."""
+        """Set counters. Unlike the databag, they survive a hook that is killed."""
         files.ensure_dir(LOCAL)
-        files.write(self._numbers, json.dumps({**self.numbers(), **numbers}))
+        files.write(self._counters, json.dumps({**self.numbers(), **numbers}))
 
     def known_voters(self) -> KnownVoters:
-        """The voters that this unit last saw agreed by a quorum."""
+        """Return the voters that a quorum last reported to this unit."""
         return _VOTERS.read_file(self._voters)
 
     def keep_known_voters(self, voters: KnownVoters) -> None:
-        """Remember it for the day on which no quorum answers; a full disk keeps the one before."""
+        """Save the voters for use after a loss of quorum, unless the disk is full."""
         if voters != self.known_voters():
             with contextlib.suppress(OSError):
                 files.ensure_dir(LOCAL)
                 files.write(self._voters, _VOTERS.to_json(voters))
 
-    def storage(self, place: pathlib.Path, way: str = "see `juju storage`") -> pathlib.Path | None:
-        """Attached storage that may be used; None where it is no more than an empty directory.
+    def storage(
+        self, place: pathlib.Path, advice: str = "Check `juju storage`"
+    ) -> pathlib.Path | None:
+        """Return the path of attached storage, or None if it is only an empty directory.
 
-        Juju and LXD may mount it later, at the next boot even: that would hide what was put there.
-        After a reboot, hooks may run before it is mounted again: that is no lost disk. The first
-        one waits for it; Juju lets no other charm of the machine work meanwhile.
+        Juju and LXD may mount storage late, even at the next boot, and the mount would hide any
+        data written there before. After a reboot, hooks can also run before the storage is mounted
+        again, which must not be mistaken for a lost disk. Only the first such hook waits for the
+        mount, because a running hook blocks every other charm on the machine.
 
         Args:
-            place: where it belongs.
-            way: what an operator is to do where it stays away.
+            place: the mount point.
+            advice: what the operator should do if the storage stays unmounted.
 
         Raises:
-            errors.DataError: it was mounted here before, and within bounds is not again.
-            errors.UnreadError: whether it was cannot be read now.
+            errors.DataError: the storage was mounted before, and did not return within
+                `MOUNT_WAIT`.
+            errors.UnreadError: the record of earlier mounts cannot be read now.
         """
-        until = time.monotonic() + (0 if _place(MISSED) == place else MOUNT_WAIT)
+        until = time.monotonic() + (0 if _read_path(MISSED) == place else MOUNT_WAIT)
         while not files.is_mount(place):
-            if _place(self._mounted) != place:
+            if _read_path(self._mounted) != place:
                 aside = (files.listed(place / name, "") for name in ("prepared", "kept"))
                 return place if files.is_folder(place / "current") or any(aside) else None
             if time.monotonic() >= until:
@@ -144,8 +152,8 @@ class Notes:
                     files.ensure_dir(MISSED.parent)
                     files.write(MISSED, str(place))
                 raise errors.DataError(
-                    f"the storage of this unit is not mounted at {place}, and nothing was done "
-                    f"without it: {way}; it is looked for again"
+                    f"This unit's storage is not mounted at {place}. Nothing was changed, and "
+                    f"the charm will retry. {advice}"
                 )
             time.sleep(0.5)
         with contextlib.suppress(OSError):
@@ -155,41 +163,43 @@ class Notes:
         return place
 
     def await_disk(self, root: pathlib.Path) -> None:
-        """Take no data root for empty that an operator has on another disk, mounted late.
+        """Wait for the disk of a data root that the operator has put on a separate disk.
 
         Args:
-            root: that disk is mounted there, or this is a link to a directory of it.
+            root: the data root. It is the disk's mount point, or a symlink to a directory on it.
 
         Raises:
-            errors.EtcdError: as for `storage`.
+            errors.EtcdError: as for `await_storage`.
         """
         disk = files.disk_of(root)
         if disk != files.disk_of(LOCAL):
             self.storage(disk)
-        elif files.is_folder(root / "current"):  # the operator has given that disk up
+        elif files.is_folder(root / "current"):  # The data is on the root disk again.
             with contextlib.suppress(OSError):
                 self._mounted.unlink()
-        elif (noted := _place(self._mounted)) and root.resolve().is_relative_to(noted):
-            gone = f"`juju remove-unit {self._unit}` where that disk is gone"
-            self.storage(noted, f"run `juju exec --unit {self._unit} -- mount {noted}`, or {gone}")
+        elif (recorded := _read_path(self._mounted)) and root.resolve().is_relative_to(recorded):
+            gone = f"`juju remove-unit {self._unit}` if the disk is lost"
+            self.storage(
+                recorded, f"Run `juju exec --unit {self._unit} -- mount {recorded}`, or {gone}"
+            )
 
 
-def _place(note: pathlib.Path) -> pathlib.Path | None:
-    """The place that a note names, None without one."""
+def _read_path(note: pathlib.Path) -> pathlib.Path | None:
+    """Return the path stored in a file, or None if there is none."""
     try:
         return pathlib.Path(files.read(note))
     except (FileNotFoundError, ValueError):
         return None
     except OSError as error:
-        raise _unread(note, error) from error
+        raise _read_error(note, error) from error
 
 
-def _unread(path: pathlib.Path, error: OSError) -> errors.UnreadError:
+def _read_error(path: pathlib.Path, error: OSError) -> errors.UnreadError:
     return errors.UnreadError(f"{path} cannot be read now: {error.strerror}")
 
 
-def _began() -> float:
-    """When the machine began to run, by the wall clock: it moves when that one is set."""
+def _boot_time() -> float:
+    """Return the boot time by the wall clock. It changes when that clock is set."""
     return time.time() - time.monotonic()
 
 
@@ -198,5 +208,5 @@ def _recent_joins() -> list[float]:
         raw = json.loads(JOINS.read_text())
     except (OSError, ValueError):
         return []
-    now = time.time()  # what lies ahead was noted by a clock that was wrong
+    now = time.time()  # Times in the future came from a wrong clock, and are dropped.
     return [float(at) for at in raw if now - JOINS_WITHIN < float(at) <= now]

@@ -1,4 +1,4 @@
-"""This unit's parts, gathered once for each hook: what `observe` reads and steps work on."""
+"""`Node`, the context that every part of a hook receives."""
 
 from __future__ import annotations
 
@@ -78,12 +78,12 @@ class Node:
 
     @functools.cached_property
     def notes(self) -> Notes:
-        """What it notes from one hook to the next."""
+        """The state that is kept on the machine between hooks."""
         return Notes(self.unit)
 
     @property
     def torn_down(self) -> bool:
-        """Whether this is a hook of the unit's removal: when it ends well, the removal goes on."""
+        """Whether this hook is part of the unit's removal, which continues if it succeeds."""
         return self.state.real_hook and self.peers.dying
 
     @property
@@ -92,7 +92,7 @@ class Node:
         return generation.member_name(self.unit)
 
     def token(self) -> str | None:
-        """Token of the data that this unit has, None without any, "" where that is not known."""
+        """Return the generation token of this unit's data: None without data, "" if unreadable."""
         try:
             stamp = self.root.stamp()
         except errors.DataError:
@@ -101,62 +101,63 @@ class Node:
 
     @functools.cached_property
     def addresses(self) -> network.Addresses:
-        """What `network-get` says, asked once for each hook."""
+        """The unit's addresses from `network-get`, read once."""
         return self.peers.addresses()
 
     @property
     def fetched(self) -> pathlib.Path:
-        """Where fetched snapshots wait, on the file system of the data."""
+        """The directory for downloads. It is on the same file system as the data."""
         return self.root.path / "fetched"
 
     @property
     def peer_url(self) -> str:
-        """Where peers reach this unit."""
-        told = self.state.me.peer_url if self.state.quiet else None
-        return etcd_config.url(_host(told) or self.addresses.peer, self.settings.peer_port)
+        """The URL at which peers reach this unit."""
+        published = self.state.me.peer_url if self.state.quiet else None
+        return etcd_config.url(_host(published) or self.addresses.peer, self.settings.peer_port)
 
     @property
     def client_url(self) -> str:
-        """Where clients reach this unit: another port than configured until etcd has restarted."""
+        """The URL at which clients reach this unit. A new port applies after etcd restarts."""
         return etcd_config.url(self.client_host, self.port)
 
     @property
     def client_host(self) -> str:
         """The address at which clients reach this unit."""
-        told = self.state.me.client_url if self.state.quiet else None
-        return _host(told) or self.addresses.client
+        published = self.state.me.client_url if self.state.quiet else None
+        return _host(published) or self.addresses.client
 
     @property
     def port(self) -> int:
-        """The port on which etcd serves clients, by what it runs with."""
+        """The client port that etcd is using, which may differ from the configured one."""
         return listeners.client_port() or self.settings.port
 
     @property
     def local_url(self) -> str:
-        """Where the charm reaches the etcd of this unit."""
+        """The URL at which the charm reaches this unit's etcd."""
         return etcd_config.url("127.0.0.1", self.port)
 
     def tls(self) -> pem_files.TLSFiles:
-        """The administrator's client certificate."""
+        """Return the administrator's client certificate."""
         return self._tls("client")
 
     def tls_now(self) -> pem_files.TLSFiles:
-        """The administrator's certificate that members of the committed generation believe now.
+        """Return the administrator's certificate that the committed generation trusts now.
 
-        Where somebody opened the data of this unit by hand, its etcd is heard all the same: else a
-        cluster that serves clients would look dead, and be rolled back.
+        That is the `founder` certificate while client access is blocked, unless an operator has
+        opened this unit's etcd by hand. Without this exception, a cluster that is serving clients
+        would look dead and be rolled back.
         """
         committed = self.peers.generation()
         closed = committed is not None and committed.closed and not self._is_open(committed.token)
         return self._tls(etcd_config.CLOSED_TLS if closed else "client")
 
     def _is_open(self, token: str) -> bool:
-        """Whether clients reach the data of this generation on this unit."""
+        """Return whether this unit has the generation's data and accepts clients."""
         stamp = self.root.stamp()
         return stamp is not None and stamp.token == token and not self.root.is_closed()
 
     def peer_files(self) -> tuple[pathlib.Path, pathlib.Path, pathlib.Path]:
-        """The peer certificate, its key and its authority."""
+        """Return the paths of the peer certificate, its key and its CA."""
         tls = self._tls("peer")
         return tls.cert, tls.key, tls.ca
 
@@ -165,10 +166,10 @@ class Node:
         return pem_files.TLSFiles(path / "ca.pem", path / "cert.pem", path / "key.pem")
 
     def endpoints(self) -> tuple[str, ...]:
-        """Client URLs of the members of the committed generation, this unit's first.
+        """Return the client URLs of the committed generation's members, this unit's first.
 
-        A unit whose disk holds another generation's data is left out: in the middle of a restore
-        its etcd is another cluster.
+        Units with another generation's data are left out. During a restore, they are a different
+        cluster.
         """
         committed = self.peers.generation()
         if committed is None:
@@ -184,12 +185,12 @@ class Node:
         return (*local, *others)
 
     def certificate_facts(self) -> list[tuple[str, certificate.Facts]]:
-        """What this unit's certificates say, by name."""
+        """Return the name and parsed contents of each certificate that this unit has."""
         found = [(name, self.certificates.load(name)) for name in CERTIFICATES]
         return [(name, facts) for name, facts in found if facts]
 
     def certificate_dates(self) -> dict[str, tuple[float, float]]:
-        """When each certificate, and the authority above it that ends first, begins and ends."""
+        """Return the validity period of each certificate, and of its CA that expires first."""
         found: dict[str, tuple[float, float]] = {}
         for name, facts in self.certificate_facts():
             found[name] = facts.not_before, facts.not_after
@@ -199,10 +200,10 @@ class Node:
 
     @contextlib.contextmanager
     def client(self, *, others: bool = False) -> Generator[Client]:
-        """A client of the whole cluster.
+        """Yield a client for the whole cluster.
 
         Args:
-            others: leave out this unit's member, which does not serve yet.
+            others: leave out this unit's member, for example because it is not serving yet.
 
         Raises:
             errors.UnreachableError: no unit has a member of the committed generation.
@@ -214,11 +215,14 @@ class Node:
             yield open_client
 
     def wake(self, seconds: float, within: float = math.inf) -> None:
-        """Look again in so many seconds; a leaving unit, which has no later hook, waits here.
+        """Schedule a reconcile in at least `seconds`. In a removal hook, sleep briefly instead.
 
-        Juju runs a wake-up before it delivers relation events: one that came too often would keep
-        them from this unit for ever. So it is several hooks away, and further the longer nothing
-        has moved; but no later than `within`.
+        A unit that is being removed gets no later hook, so it has to wait in this one.
+
+        Juju runs a scheduled reconcile before queued relation events, so frequent ones could
+        starve those events. The delay is therefore raised to four times this hook's run time, or
+        to a quarter of the age of the oldest timer if that is longer. It is capped at `within` and
+        at 60 seconds.
         """
         if self.torn_down:
             time.sleep(min(seconds, 1.0))
@@ -231,11 +235,11 @@ class Node:
         self.wake_in(min(delay, within, WAKE_LONGEST))
 
     def wake_in(self, seconds: float) -> None:
-        """Look again in exactly so many seconds."""
+        """Schedule a reconcile in exactly `seconds`."""
         try:
             juju_exec.wake(seconds, self.unit, self.charm_dir)
         except errors.EtcdError as error:
-            log.warning("no earlier look than update-status: %s", error)
+            log.warning("Cannot schedule a reconcile, so waiting for update-status: %s", error)
 
 
 def _host(url: str | None) -> str | None:

@@ -1,4 +1,4 @@
-"""etcd-admin as a command of this unit: its files, and what it reaches by them."""
+"""Installs the `etcd-admin` command, and the files that describe the cluster to it."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import dataclasses
 import pathlib
 import shlex
 import urllib.parse
+from typing import TYPE_CHECKING
 
 import errors
 from cluster.model import generation
@@ -14,12 +15,14 @@ from cluster.model.view import Unit
 from etcd.client.api import Client
 from etcd.server import config as etcd_config
 from etcd.server import service
-from hook.context.unit import Node
 from machine import codec, files, processes, untrusted
-from tls import pem_files
+
+if TYPE_CHECKING:
+    from hook.context.unit import Node
+    from tls import pem_files
 
 PLACE = pathlib.Path("/etc/etcd/admin.json")
-"""Where the charm writes what a person on the unit needs: endpoints and quota."""
+"""The configuration of `etcd-admin`: a serialised `AdminConfig`."""
 COMMAND = pathlib.Path("/usr/local/bin/etcd-admin")
 ALIAS = COMMAND.with_name("flyadmin")
 """A symlink to `COMMAND`, under the name that users of fly-etcd know."""
@@ -83,14 +86,14 @@ class Progress:
 
 @dataclasses.dataclass(frozen=True)
 class Place:
-    """The cluster as this unit reaches it.
+    """What `etcd-admin` knows about the cluster.
 
     Attributes:
         endpoints: client URLs, this unit's first.
-        quota: configured quota of the database, bytes.
-        member: name of this unit's member.
-        units: the units that Juju has, with their names and what tells their members.
-        progress: how far a restore or a recovery is.
+        quota: the configured database quota, in bytes.
+        member: the name of this unit's member.
+        units: the living units, with the peer URL and member ID of each.
+        progress: the progress of a restore or a recovery.
     """
 
     endpoints: tuple[str, ...]
@@ -101,7 +104,7 @@ class Place:
 
     @classmethod
     def of(cls, node: Node) -> Place:
-        """The cluster as this unit reaches it now."""
+        """Return the configuration for the cluster's current state."""
         units = (
             Unit(u.name, peer_url=u.peer_url, member_id=u.member_id)
             for u in node.peers.units()
@@ -111,8 +114,8 @@ class Place:
         return cls(node.endpoints(), quota, node.member, tuple(units), Progress.of(node))
 
     def to_json(self) -> str:
-        """The file's text."""
-        return _PLACE.to_json(self) + "\n"
+        """Return the text of the file."""
+        return _CODEC.to_json(self) + "\n"
 
     @classmethod
     def read(cls, path: pathlib.Path = PLACE) -> Place:
@@ -122,34 +125,34 @@ class Place:
             errors.EtcdError: the charm has not written it yet.
         """
         try:
-            return _PLACE.read_json(path.read_text())
+            return _CODEC.read_json(path.read_text())
         except (OSError, ValueError) as error:
             raise errors.EtcdError(
-                f"{path} cannot be read: wait until juju status says that etcd is installed, and "
-                "run this as root"
+                f"cannot read {path}. Run this command as root, after `juju status` shows that "
+                "etcd is installed"
             ) from error
 
     def client(self) -> Client:
-        """A connection, as the administrator."""
+        """Return a client that uses the administrator's certificate."""
         return Client(self.endpoints, admin_tls())
 
 
-_PLACE = codec.Codec(Place, {"units": codec.Form(sparse=True)})
+_CODEC = codec.Codec(Place, {"units": codec.Form(sparse=True)})
 
 
 def admin_tls() -> pem_files.TLSFiles:
-    """The administrator's certificate that the etcd of this unit believes now."""
+    """Return the administrator's certificate that the local etcd currently trusts."""
     return etcd_config.tls_files(etcd_config.CLOSED_TLS if service.is_closed() else "client")
 
 
 def ensure(charm_dir: pathlib.Path, place: Place) -> bool:
-    """Give people on the unit the command; answers whether anything changed."""
-    env, alone, *command = processes.charm_python(charm_dir, "commands.etcd_admin")
-    person = '${SUDO_USER:+"SUDO_USER=$SUDO_USER"}'  # whom a pin names
-    text = f'#!/bin/sh\numask 077\nexec {env} {alone} {person} {shlex.join(command)} "$@"\n'
+    """Install the command and its configuration. Return whether anything changed."""
+    env, clean, *command = processes.charm_python(charm_dir, "commands.etcd_admin")
+    sudo_user = '${SUDO_USER:+"SUDO_USER=$SUDO_USER"}'  # recorded as the author of a pin
+    text = f'#!/bin/sh\numask 077\nexec {env} {clean} {sudo_user} {shlex.join(command)} "$@"\n'
     files.ensure_dir(PLACE.parent)
     changed = files.write(COMMAND, text, mode=0o755)
-    with contextlib.suppress(FileExistsError):  # ours already, or another program's
+    with contextlib.suppress(FileExistsError):  # It is our link, or another program's file.
         COMMAND.with_name(ALIAS.name).symlink_to(COMMAND.name)
         changed = True
     if place.endpoints:

@@ -1,4 +1,4 @@
-"""The packages of a unit: installed beside its first hooks, again when that failed or is new."""
+"""Installs etcd and the charm's services, and retries an installation that failed."""
 
 from __future__ import annotations
 
@@ -32,33 +32,36 @@ def ensure(
     event: ops.EventBase,
     fresh: bool = False,
 ) -> None:
-    """Install what this event asks for; what cannot be installed is said until it can.
+    """Install whatever this event requires. `install_error` reports a failure until it is fixed.
 
-    A machine of our own is used by nobody else while the packages go in beside the hooks. Where
-    other units are, Juju lets one of them work at a time, and this one keeps to it.
+    If this unit has the machine to itself, the first installation runs in the background while
+    hooks continue. On a shared machine it runs inside the hook, because Juju lets only one unit
+    there work at a time.
 
     Args:
         charm: the charm.
-        event: what has brought this hook.
-        fresh: this unit has just got the machine, in a hook later than its first.
+        event: the event of this hook.
+        fresh: this unit has only now claimed the machine, after its `install` hook.
     """
     if isinstance(event, ops.InstallEvent):
         charm.unit.status = ops.MaintenanceStatus("Installing etcd")
-        _install(charm, beside=_alone(charm))
+        _install(charm, background=_is_only_unit(charm))
         _install_services(charm)
         return
     if fresh:
         install.owe_install()
     install.await_install()
     wanted = isinstance(event, ops.UpgradeCharmEvent) or staging.packaged_moved()
-    if wanted or _is_due():
+    if wanted or _retry_is_due():
         charm.unit.status = ops.MaintenanceStatus("Installing etcd")
         installed = _install(charm)
         if installed or isinstance(event, ops.UpgradeCharmEvent):
-            _install_services(charm)  # of this revision, whatever became of etcd's release
+            _install_services(charm)  # Update the services even if installing etcd failed.
     elif isinstance(event, ops.StartEvent):
-        _watch(charm)  # systemd may not have answered the install hook
-    with contextlib.suppress(errors.ToolError):  # it is yet to come: `problem` tells why
+        _install_watchers(
+            charm
+        )  # Repeat this in case systemd was not responding during `install`.
+    with contextlib.suppress(errors.ToolError):  # etcd may be missing. `install_error` says why.
         version = versions.dotted(service.version())
         charm.unit.set_workload_version(version)
         log.info("etcd is installed, version %s", version)
@@ -91,41 +94,41 @@ def restart_outdated_keeper() -> None:
         log.warning("Cannot restart etcd-keeper: %s. The charm will retry.", error)
 
 
-def _install(charm: ops.CharmBase, *, beside: bool = False) -> bool:
-    """Install the release that is attached, or the distribution's where there never was one."""
+def _install(charm: ops.CharmBase, *, background: bool = False) -> bool:
+    """Install the attached release, or the distribution's package if none was ever attached."""
     try:
         release = resource(charm.model, "etcd")
     except errors.InstallError as error:
-        install.put_off(f"{error}: it is tried again")
+        install.put_off(f"{error}. The charm will retry")
         return False
-    if beside:
+    if background:
         install.begin_install(release, charm.charm_dir)
         return True
     return install.install(release)
 
 
 def wanted(event: ops.EventBase) -> bool:
-    """Whether this event is one to install at, or to look whether that went well."""
+    """Return whether `ensure` has to run for this event."""
     if isinstance(event, ops.UpdateStatusEvent):
-        return _is_due() or staging.packaged_moved()
+        return _retry_is_due() or staging.packaged_moved()
     return isinstance(event, (ops.InstallEvent, ops.UpgradeCharmEvent, ops.StartEvent))
 
 
-def _is_due() -> bool:
-    """Whether what could not be installed is to be tried again."""
+def _retry_is_due() -> bool:
+    """Return whether it is time to retry a failed installation."""
     return bool(problem()) and not install.failed_lately()
 
 
 def problem() -> str:
-    """Why etcd could not be installed, "" when it was, or somebody is still at it."""
+    """Return why the installation failed, or "" if it succeeded or is still running."""
     return "" if install.installing() else install.install_problem()
 
 
 def resource(model: ops.Model, name: str) -> pathlib.Path | None:
-    """An attached resource; an empty file means none, as charms have it.
+    """Return the path of an attached resource, or None. By convention, an empty file means none.
 
     Raises:
-        errors.InstallError: there is one, and Juju cannot bring it here now.
+        errors.InstallError: the resource exists, but Juju cannot deliver it now.
     """
     try:
         path = model.resources.fetch(name)
@@ -134,29 +137,29 @@ def resource(model: ops.Model, name: str) -> pathlib.Path | None:
             return None
         why = " ".join(str(error).split()).rpartition("could not download resource: ")[2]
         raise errors.InstallError(
-            f"the {name} resource cannot be had from Juju ({why})"
+            f"the {name} resource cannot be downloaded from Juju ({why})"
         ) from error
     return path if path.stat().st_size else None
 
 
 def remove(me: machine_owner.Owner) -> str:
-    """Leave the machine in this unit's last hook; answers with what is left, one sentence."""
-    told = f"{me.unit} is removed: {removal.leave(me)}"
-    log.warning("%s", told)
-    return told
+    """Clean up the machine in the unit's last hook. Return a message that says what remains."""
+    message = f"Removed {me.unit}: {removal.leave(me)}"
+    log.warning("%s", message)
+    return message
 
 
 def _install_services(charm: ops.CharmBase) -> None:
-    _watch(charm)
+    _install_watchers(charm)
     systemd_unit.install(charm.charm_dir)
 
 
-def _watch(charm: ops.CharmBase) -> None:
-    """Have systemd wake the charm, and clean up where the unit is removed and no hook comes."""
+def _install_watchers(charm: ops.CharmBase) -> None:
+    """Install the systemd units that trigger hooks and that clean up after a forced removal."""
     juju_exec.ensure_wakes(charm.unit.name, charm.charm_dir)
     removal.ensure_services(charm.charm_dir.parent, charm.unit.name)
 
 
-def _alone(charm: ops.CharmBase) -> bool:
-    """Whether no other unit's agent is on this machine."""
+def _is_only_unit(charm: ops.CharmBase) -> bool:
+    """Return whether this is the only Juju unit on the machine."""
     return len(list(charm.charm_dir.parent.parent.glob("unit-*"))) <= 1

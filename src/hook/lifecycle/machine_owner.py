@@ -1,8 +1,8 @@
-"""Whose the etcd of this machine is: a record that is read before anything here is touched.
+"""Records which unit owns this machine's etcd. Every hook checks the record first.
 
-A machine has one etcd, with one data root, one service and one keeper, and Juju may place several
-applications on it. The unit that takes the machine writes down that it did; a unit that finds
-another one's record, or an etcd that no record tells of, touches nothing.
+A machine has one etcd, with one data root, one service and one keeper, but Juju can place several
+applications on it. The first unit records its claim. A unit that finds another unit's record, or
+an etcd without any record, changes nothing on the machine.
 """
 
 from __future__ import annotations
@@ -30,31 +30,24 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 LOCAL = local_state.LOCAL
-"""What outlives a reboot: the record, and the notes of the unit that it names."""
+"""Holds the owner record and the owner's local state. It survives a reboot."""
 FILE = LOCAL / "owner.json"
 AGENTS = service.HOME.parent
 ASIDE = pathlib.Path("/var/lib/etcd-before")
-"""Where an operator is told to move what was found here."""
-_COPY = "/root/found.db"  # on the leader's machine: it restores what it has itself
+"""Where the status suggests moving an existing etcd's files."""
+_COPY = "/root/found.db"  # on the leader's machine, because `restore` reads local files
 _CONFIGS = (etcd_config.CONFIG, etcd_config.CLOSED_CONFIG, etcd_config.TLS, keeper_files.CONFIG)
-_CLEANING = 900.0  # seconds: it waits for packages that go in, and for etcd's end
+_CLEANUP_TIMEOUT = 900.0  # seconds; the clean-up waits for an installation and for etcd to stop
 _KEEPER = keeper_files.STATUS.parent
 
 
 class ForeignError(errors.EtcdError):
-    """The machine's etcd is not this unit's; the text says whose, and what to do."""
+    """This machine's etcd does not belong to this unit."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Owner:
-    """A unit of one application of one model.
-
-    Attributes:
-        model_uuid: the model's UUID.
-        model: its name.
-        application: the application's name.
-        unit: `etcd/0`.
-    """
+    """A unit, identified across models. `model` is the model's name."""
 
     model_uuid: str
     model: str
@@ -63,16 +56,16 @@ class Owner:
 
     @property
     def home(self) -> str:
-        """The name of the directory that the unit has among Juju's agents."""
+        """The name of the unit's directory under Juju's agents directory."""
         return f"unit-{self.unit.replace('/', '-')}"
 
     def is_kin(self, other: Owner) -> bool:
-        """Whether both are of one application."""
+        """Return whether both units belong to the same application in the same model."""
         mine = (self.model_uuid, self.application)
         return mine == (other.model_uuid, other.application)
 
     def to_json(self) -> str:
-        """The record's text."""
+        """Return the text of the owner record."""
         return _OWNER.to_json(self) + "\n"
 
 
@@ -80,7 +73,7 @@ _OWNER = codec.Codec(Owner)
 
 
 def read() -> Owner | None:
-    """The record of this machine, None where there is none that can be read."""
+    """Return this machine's owner, or None if the record is missing or unreadable."""
     try:
         return _OWNER.read_json(files.read(FILE))
     except (OSError, ValueError):
@@ -88,109 +81,113 @@ def read() -> Owner | None:
 
 
 def claim(me: Owner, began: Callable[[], bool]) -> bool:
-    """Take the machine's etcd for this unit; True when it has yet to be installed for it.
+    """Record this unit as the owner. Return whether etcd has yet to be installed for it.
 
     Args:
         me: this unit.
-        began: tells whether it was at work here before there were records.
+        began: returns whether this unit ran here under a charm revision that kept no record.
 
     Raises:
-        ForeignError: another unit has it, or there is an etcd that is nobody's; nothing was
-            touched.
+        ForeignEtcdError: another unit owns the machine, or it has an etcd that no unit owns.
+            Nothing was changed.
     """
     found = read()
     if found == me:
         return False
-    _await_cleaning()
+    _await_cleanup()
     if found is not None and found.home != me.home and files.is_folder(AGENTS / found.home):
         raise ForeignError(
-            f"the etcd of this machine belongs to {found.unit} and was left alone: run `juju "
-            f"add-unit {me.application}`, which gets a machine of its own, and then `juju "
-            f"remove-unit {me.unit}`"
+            f"This machine's etcd belongs to {found.unit}. Nothing was changed. Run `juju "
+            f"add-unit {me.application}` to get a new machine, then `juju remove-unit {me.unit}`"
         )
     known = began() if found is None else found.unit == me.unit and found.is_kin(me)
-    # A unit of this application that was removed by force is succeeded as it stands.
+    # Take over the files of a force-removed unit of the same application as they are.
     if not known and not (found is not None and found.is_kin(me)):
-        if there := remains():
-            raise ForeignError(_words(me, found, there))
-        _clear()
+        if existing := remains():
+            raise ForeignError(_existing_etcd_message(me, found, existing))
+        _clear_state()
     try:
         files.ensure_dir(LOCAL)
         files.write(FILE, me.to_json(), 0o644)
     except OSError as error:
         if not known:
             raise
-        log.warning("whose this etcd is could not be written down: %s", error)
+        log.warning("Cannot record this unit as the owner of the machine's etcd: %s", error)
     return not known
 
 
-def _await_cleaning() -> None:
-    """Wait, within bounds, while systemd cleans up after a unit that is gone."""
-    until = time.monotonic() + _CLEANING
+def _await_cleanup() -> None:
+    """Wait up to `_CLEANUP_TIMEOUT` for systemd to finish cleaning up after a removed unit."""
+    until = time.monotonic() + _CLEANUP_TIMEOUT
     while systemd.service_active(systemd_unit.ORPHANED_UNIT) and time.monotonic() < until:
         time.sleep(0.5)
 
 
 def check(me: Owner, began: Callable[[], bool]) -> None:
-    """Refuse what would touch another unit's etcd.
-
-    Args:
-        me: this unit.
-        began: as for `claim`.
+    """Check that this unit owns the machine's etcd. The arguments are those of `claim`.
 
     Raises:
-        ForeignError: the machine is not this unit's.
+        ForeignEtcdError: it does not.
     """
     found = read()
     if found != me and not (found is None and began()):
         raise ForeignError(
-            f"{me.unit} does not have the etcd of its machine: nothing was done; its status in "
-            "`juju status` says why"
+            f"{me.unit} does not own its machine's etcd. Nothing was changed. See `juju status` "
+            "for the reason"
         )
 
 
 def remains() -> tuple[str, ...]:
-    """What of an etcd is on this machine: a running service by its name, and paths.
+    """Return the traces of an etcd on this machine: the name of a running service, and paths.
 
-    Programs that are only installed are no etcd: nobody loses anything when they are used.
+    Installed binaries do not count, because using them destroys nothing.
     """
-    there = [service.UNIT] if systemd.service_active(service.UNIT) else []
+    existing = [service.UNIT] if systemd.service_active(service.UNIT) else []
     if has_files(service.DATA_ROOT):
-        there.append(str(service.DATA_ROOT))
+        existing.append(str(service.DATA_ROOT))
     if any(os.path.lexists(path) for path in _CONFIGS):
-        there.append(str(etcd_config.CONFIG.parent))
+        existing.append(str(etcd_config.CONFIG.parent))
     if os.path.lexists(service.UNIT_FILE):
-        there.append(str(service.UNIT_FILE))
-    return tuple(there)
+        existing.append(str(service.UNIT_FILE))
+    return tuple(existing)
 
 
-def _words(me: Owner, found: Owner | None, there: tuple[str, ...]) -> str:
-    """Whose it is, that it was left alone, and the ways on."""
-    whose = f"of {found.unit} in model {found.model}, which is gone" if found else "of its own"
-    paths = [*(path for path in there if path.startswith("/")), *([str(LOCAL)] if found else [])]
-    aside = _unused(ASIDE)
-    steps = [f"systemctl disable --now {service.UNIT}"] if service.UNIT in there else []
+def _existing_etcd_message(me: Owner, found: Owner | None, existing: tuple[str, ...]) -> str:
+    """Return a message that describes the existing etcd and what the operator can do."""
+    whose = (
+        f"from the removed unit {found.unit} in model {found.model}"
+        if found
+        else "that the charm did not install"
+    )
+    paths = [
+        *(path for path in existing if path.startswith("/")),
+        *([str(LOCAL)] if found else []),
+    ]
+    aside = _unused_path(ASIDE)
+    steps = [f"systemctl disable --now {service.UNIT}"] if service.UNIT in existing else []
     if paths:
         steps += [f"mkdir -m 700 {aside}", f"mv {' '.join(paths)} {aside}/"]
     database = next((p for p in _files(service.DATA_ROOT) if p.name == "db"), None)
-    onward = ""
+    restore_advice = ""
     if database is not None:
         moved = aside / database.relative_to(service.DATA_ROOT.parent)
-        onward = (
-            f"; to go on with its data, copy {moved} to {_COPY} on the machine of the leader when "
-            f"the new cluster is healthy, and run `juju run {me.application}/leader restore "
+        restore_advice = (
+            f". To keep using its data, wait until the new cluster is healthy, copy {moved} to "
+            f"{_COPY} on the leader's machine, and run `juju run {me.application}/leader restore "
             f"path={_COPY} allow-missing-hash=true`"
         )
     return (
-        f"this machine has an etcd {whose} ({', '.join(there)}), which was left alone: take "
-        f"another machine, or set it aside there with `sudo sh -c '{' && '.join(steps)}'`{onward}"
+        f"This machine already has an etcd {whose} ({', '.join(existing)}). Nothing was changed. "
+        f"Use another machine, or move it aside by running `sudo sh -c '{' && '.join(steps)}'` "
+        f"there{restore_advice}"
     )
 
 
 def has_files(folder: pathlib.Path) -> bool:
-    """Whether anything but directories is in a directory, at any depth, or may be.
+    """Return whether a directory contains anything but directories, at any depth.
 
-    One that cannot be listed now may hold everything: what has no files is deleted.
+    A directory that cannot be listed counts as containing files, because callers delete empty
+    ones.
     """
     unread: list[OSError] = []
     found = next(_files(folder, unread.append), None)
@@ -200,15 +197,15 @@ def has_files(folder: pathlib.Path) -> bool:
 def _files(
     folder: pathlib.Path, unread: Callable[[OSError], None] | None = None
 ) -> Iterator[pathlib.Path]:
-    """Everything in a directory, at any depth, that is no directory."""
+    """Yield every entry under a directory that is not itself a directory."""
     for where, folders, names in os.walk(folder, onerror=unread):
         folders.sort()
         links = (name for name in folders if os.path.islink(os.path.join(where, name)))
         yield from (pathlib.Path(where, name) for name in sorted([*names, *links]))
 
 
-def _unused(path: pathlib.Path) -> pathlib.Path:
-    """The path, or one like it where nothing is."""
+def _unused_path(path: pathlib.Path) -> pathlib.Path:
+    """Return the path, with a number appended if it already exists."""
     number = 1
     found = path
     while os.path.lexists(found):
@@ -217,15 +214,15 @@ def _unused(path: pathlib.Path) -> pathlib.Path:
     return found
 
 
-def _clear() -> None:
-    """Forget what another application noted on this machine."""
+def _clear_state() -> None:
+    """Delete the state that another application left on this machine."""
     for folder in (LOCAL, _KEEPER):
         shutil.rmtree(folder, ignore_errors=True)
     forget_memory()
 
 
 def forget_memory() -> None:
-    """Delete what need not outlive a reboot, but for the state of hooks that may be running."""
+    """Delete the charm's files in /run, except the ops databases of hooks that may be running."""
     with contextlib.suppress(FileNotFoundError):
         for path in files.MEMORY.iterdir():
             if path.suffix != ".db":

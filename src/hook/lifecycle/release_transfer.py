@@ -1,7 +1,8 @@
-"""A release of etcd on its way from a member to a unit that joins; `cluster.lending` says when.
+"""Copies an etcd release from a member to a new unit, when the planner asks for it.
 
-Root runs what comes. So it is believed by the sha256 that the lender has told through Juju, which
-only root writes there, and not by the peer certificate, whose key etcd's user reads as well.
+The downloaded binaries run as root, so they are checked against the SHA-256 in the sender's
+databag, which only root can write. The peer certificate is not enough, because the `etcd` user can
+read its key.
 """
 
 from __future__ import annotations
@@ -29,10 +30,10 @@ log = logging.getLogger(__name__)
 
 
 def lend(node: Node, release: str) -> None:
-    """Serve a release of this machine to the other units, and tell them where.
+    """Serve one of this machine's releases to the other units, and publish its URL.
 
     Raises:
-        errors.ToolError: it cannot be served; nothing of it is left.
+        errors.ToolError: the server cannot start. The tarball has been deleted.
     """
     end()
     tarball, at = staging.lent(), node.addresses
@@ -44,38 +45,38 @@ def lend(node: Node, release: str) -> None:
     except (OSError, RemoteError) as error:
         end()
         raise errors.ToolError(
-            f"etcd {upgrade_record.shown(release)} cannot be served to a unit that joins: {error}"
+            f"cannot serve etcd {upgrade_record.shown(release)} to a joining unit: {error}"
         ) from error
     loan = Loan(release, share.url, tarball.stat().st_size, files.sha256(tarball))
     node.state.update_me(lends=loan)
 
 
 def end() -> None:
-    """Serve no release any more."""
+    """Stop the server and delete its tarball."""
     peer_transfer.Share.stop(peer_transfer.LOAN_UNIT)
     staging.lent().unlink(missing_ok=True)
 
 
 def borrow(node: Node, loans: Sequence[Loan]) -> None:
-    """Fetch a release from the first unit that has it, for etcd's next start.
+    """Download a release from the first unit that delivers it, and switch to it.
 
     Raises:
-        errors.InstallError: none has; the sentence has the reason of the last one.
+        errors.InstallError: every download failed. The message gives the last error.
     """
     why: Exception | None = None
     for loan in loans:
         try:
             _fetch(node, loan)
         except (errors.InstallError, RemoteError) as error:  # noqa: PERF203
-            log.warning("%s: %s", loan.url, error)
+            log.warning("Cannot download an etcd release from %s: %s", loan.url, error)
             why = error
         else:
             upgrade.switch(loan.release)
             return
     version, ports = upgrade_record.shown(loans[0].release), peer_transfer.PORTS
     raise errors.InstallError(
-        f"etcd {version} cannot be fetched from the members ({why}): let the units reach each "
-        f"other on the ports {ports[0]} to {ports[-1]}, or attach a release of {version}"
+        f"cannot download etcd {version} from the members ({why}). Allow traffic between the "
+        f"units on ports {ports[0]} to {ports[-1]}, or attach a release of {version}"
     )
 
 
@@ -87,4 +88,4 @@ def _fetch(node: Node, loan: Loan) -> None:
     finally:
         files.remove(folder)
     if found != loan.release:
-        raise errors.InstallError(f"{loan.url} has etcd {found}, and not {loan.release}")
+        raise errors.InstallError(f"{loan.url} served etcd {found} instead of {loan.release}")

@@ -1,8 +1,9 @@
-"""What is left of a unit on a machine that stays: its data, and nothing that runs or is secret.
+"""Cleans up a machine after its unit is removed. The data stays, but no service or secret does.
 
-The unit's last hook sees to it. A unit that was removed by force has no such hook: there a service
-does it that systemd starts when Juju has taken the unit's directory away. The keeper asks for it,
-and so does every boot. That one leaves the data and the record of its owner in place.
+Normally the unit's last hook does this. A force-removed unit runs no such hook, so a systemd
+service runs the same commands once Juju has deleted the unit's directory. That service is
+triggered by a path unit, by the keeper and at every boot. It leaves the data and the owner record
+in place.
 """
 
 from __future__ import annotations
@@ -33,18 +34,18 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 KEPT = pathlib.Path("/var/lib/etcd-removed")
-"""Root's own: data of units that were removed from this machine."""
+"""Holds the data of removed units. Only root can read it."""
 _RUNNING = (systemd_unit.UNIT, juju_exec.WAKE_PATH_UNIT, service.UNIT)
 _ENABLED = (*_RUNNING, systemd_unit.ORPHANED_UNIT, systemd_unit.ORPHANED_PATH_UNIT)
 _UNITS = (*_ENABLED, juju_exec.FAILED_UNIT, juju_exec.WAKE_UNIT)
 _WANTS = systemd.SYSTEM_UNITS / "multi-user.target.wants"
-_STOP = 150.0  # seconds: etcd hands leadership on
-_INSTALL = 600  # seconds that packages may take to go in
-_GONE = 3  # seconds after which a unit that is still gone is gone
+_COMMAND_TIMEOUT = 150.0  # seconds; etcd transfers leadership before it stops
+_INSTALL_TIMEOUT = 600  # seconds to wait for a running installation
+_REMOVAL_DELAY = 3  # seconds that the unit's directory must stay missing
 
 
 def paths() -> tuple[pathlib.Path, ...]:
-    """Everything that goes: what is secret, what somebody would run, and what only we read."""
+    """Return every path to delete: secrets, commands, services and the charm's own files."""
     return (
         store.ROOT,
         etcd_config.CONFIG,
@@ -65,15 +66,15 @@ def paths() -> tuple[pathlib.Path, ...]:
         keeper_files.STATUS.parent,
         service.STARTED.parent,
         *(systemd.SYSTEM_UNITS / name for name in _UNITS),
-        *(_WANTS / name for name in _ENABLED),  # also where systemd does not obey
+        *(_WANTS / name for name in _ENABLED),  # in case `systemctl disable` failed
     )
 
 
 def commands() -> Iterator[list[str]]:
-    """All of it as commands, each of which may fail where there is nothing to do."""
-    # A package that is just going in would start its own etcd once our unit file is gone.
+    """Yield the clean-up commands. Each may fail if it has nothing to do."""
+    # A package that is still being installed would start its own etcd once our unit file is gone.
     installs = f"systemctl is-active --quiet {install.INSTALL_UNIT}"
-    yield ["timeout", str(_INSTALL), "sh", "-c", f"while {installs}; do sleep 1; done"]
+    yield ["timeout", str(_INSTALL_TIMEOUT), "sh", "-c", f"while {installs}; do sleep 1; done"]
     for unit in _RUNNING:
         yield ["systemctl", "disable", "--now", unit]
     yield ["systemctl", "disable", "--now", systemd_unit.ORPHANED_PATH_UNIT]
@@ -92,7 +93,7 @@ def commands() -> Iterator[list[str]]:
     # when it reloads and finds the service's file gone, so the last step removes that file.
     own = [str(folder / systemd_unit.ORPHANED_UNIT) for folder in (systemd.SYSTEM_UNITS, _WANTS)]
     yield ["rm", "-rf", *(path for path in map(str, paths()) if path not in own)]
-    # The state of a hook that runs lies there, too.
+    # Keep the ops databases, which running hooks use.
     yield ["find", str(files.MEMORY), "-mindepth", "1", "!", "-name", "*.db", "-delete"]
     yield [
         "rmdir",
@@ -110,11 +111,11 @@ def commands() -> Iterator[list[str]]:
 
 
 def ensure_services(home: pathlib.Path, unit: str) -> bool:
-    """Have systemd clean up where this unit is removed and no hook comes; True when that is new.
+    """Install the units that clean up after a forced removal. Return whether they changed.
 
     Args:
-        home: the unit's directory among Juju's agents.
-        unit: its name, `etcd/0`.
+        home: the unit's directory under Juju's agents directory.
+        unit: the unit's name, such as `etcd/0`.
     """
     watch = systemd_unit.ORPHANED_PATH_UNIT
     units = {systemd_unit.ORPHANED_UNIT: unit_text(home, unit), watch: path_text(home)}
@@ -124,7 +125,7 @@ def ensure_services(home: pathlib.Path, unit: str) -> bool:
 
 
 def path_text(home: pathlib.Path) -> str:
-    """Has systemd look when one of Juju's agents comes or goes, also while no keeper runs."""
+    """Return a path unit that fires when a Juju agent is added or removed. It needs no keeper."""
     return f"""# Written by the charm; changes made here are lost.
 [Unit]
 Description=Watch for the removal of a unit of etcd
@@ -138,11 +139,12 @@ WantedBy=multi-user.target
 
 
 def unit_text(home: pathlib.Path, unit: str) -> str:
-    """The service's systemd unit: it does nothing where the machine has another owner by now."""
-    # `"unit": "etcd/0"}`, without what systemd and the shell take for their own.
+    """Return the clean-up service, which does nothing if another unit now owns the machine."""
+    # Matches `"unit": "etcd/0"}`. Dots stand for the characters that systemd or the shell would
+    # interpret.
     record = machine_owner.FILE
     ours = f"{systemd_unit.absent(record)} || grep -q unit....{unit}.}} {record}"
-    check = f"sleep {_GONE}; {systemd_unit.absent(home)} && {{ {ours}; }}"
+    check = f"sleep {_REMOVAL_DELAY}; {systemd_unit.absent(home)} && {{ {ours}; }}"
     condition = processes.alone(["/bin/sh", "-c", check])
     writable = ("/etc", "/usr/local", "/var/lib", "/run", client_archive.PATH.parent)
     steps = "\n".join(f"ExecStart=-{shlex.join(processes.alone(w))}" for w in commands())
@@ -166,33 +168,33 @@ WantedBy=multi-user.target
 
 
 def leave(me: machine_owner.Owner) -> str:
-    """Clean up in the unit's last hook; answers where its data is, in a sentence.
+    """Clean up in the unit's last hook. Return a message that says where its data is.
 
-    The record goes last: whoever dies in between does it all again.
+    The owner record is deleted last, so that a hook that is killed repeats all the work.
     """
     install.await_install()
     with contextlib.suppress(errors.ToolError):
         service.end()
-    for words in commands():
-        _try(words)
-    kept = _keep(me)
+    for argv in commands():
+        _run_logged(argv)
+    kept = _retain_data(me)
     files.remove(machine_owner.LOCAL)
     if not kept:
-        return "nothing of it is left on the machine"
-    return f"its data is kept in {kept}, for root alone"
+        return "nothing is left on the machine"
+    return f"its data is kept in {kept}, readable only by root"
 
 
-def _try(words: list[str]) -> None:
+def _run_logged(argv: list[str]) -> None:
     try:
-        done = processes.run(words, _STOP)
+        done = processes.run(argv, _COMMAND_TIMEOUT)
     except (OSError, subprocess.TimeoutExpired) as error:
-        log.warning("%s: %s", shlex.join(words[:3]), error)
+        log.warning("%s: %s", shlex.join(argv[:3]), error)
     else:
-        log.info("%s: %d %s", shlex.join(words[:3]), done.returncode, done.stderr.strip())
+        log.info("%s: %d %s", shlex.join(argv[:3]), done.returncode, done.stderr.strip())
 
 
-def _keep(me: machine_owner.Owner) -> pathlib.Path | None:
-    """Move the data on the machine's own disk aside; answers where it is, None without any."""
+def _retain_data(me: machine_owner.Owner) -> pathlib.Path | None:
+    """Move the data on the machine's own disk aside. Return its path, or None without data."""
     if not machine_owner.has_files(service.DATA_ROOT):
         if not files.is_mount(service.DATA_ROOT):
             files.remove(service.DATA_ROOT)
@@ -204,8 +206,8 @@ def _keep(me: machine_owner.Owner) -> pathlib.Path | None:
         files.ensure_dir(KEPT, 0o700)
         files.write(service.DATA_ROOT / machine_owner.FILE.name, me.to_json(), 0o600)
         files.rename(service.DATA_ROOT, target)
-    except OSError as error:  # a file system of its own, or a full one
-        log.warning("the data stays in %s: %s", service.DATA_ROOT, error)
+    except OSError as error:  # It is a separate file system, or the disk is full.
+        log.warning("Cannot move the data, so it stays in %s: %s", service.DATA_ROOT, error)
         return service.DATA_ROOT
     target.chmod(0o700)
     return target

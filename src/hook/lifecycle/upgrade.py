@@ -1,4 +1,4 @@
-"""This unit's part in an upgrade: what it has of etcd, the rehearsal, and the way back."""
+"""This unit's part in an etcd upgrade: the dry run, the switch, the rollback and the clean-up."""
 
 from __future__ import annotations
 
@@ -30,200 +30,206 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-KEPT = 86400.0  # seconds that what ran before an upgrade is kept
-REWRITTEN = 30.0  # seconds for etcd to snapshot its log, once it has read its database
+KEPT = 86400.0  # seconds to keep the previous release and its snapshot
+REWRITTEN = 30.0  # seconds for etcd to write a raft snapshot, after it has loaded its database
 SAFE = "before-upgrade.db"
 """A verified snapshot from before the last upgrade, in the data root of each unit."""
 REHEARSAL = "rehearsal"
-"""The copy that a release is tried on, beside it."""
+"""The folder in the data root that holds the dry run's copy of the data."""
 
 
 def releases(node: Node) -> Releases:
-    """What this unit's machine has of etcd."""
+    """Return the etcd releases on this machine."""
     active, record = staging.active(), node.peers.upgrade()
-    goes_on = record is not None and record.phase.open
-    switched = record is not None and goes_on and active == record.to
+    in_progress = record is not None and record.phase.open
+    switched = record is not None and in_progress and active == record.to
     data = _cluster_version(node) if switched else ""
-    size = inspection.database_size(node.root.etcd_dir) if goes_on else 0
+    size = inspection.database_size(node.root.etcd_dir) if in_progress else 0
     lent = systemd.service_runs(peer_transfer.LOAN_UNIT)
     return Releases(active, staging.offered(), staging.before(), data, size, lent)
 
 
 def is_empty(node: Node) -> bool:
-    """Whether no unit has data: what is attached runs at once, whatever ran before."""
+    """Return whether no unit has data. Any release can then be installed without an upgrade."""
     return not any(unit.token for unit in node.peers.units())
 
 
 def _cluster_version(node: Node) -> str:
-    """The version that no etcd below it joins or starts with, "" where nobody knows it.
+    """Return the cluster version, or "" if it is unknown. An older etcd cannot start or join.
 
-    The database of a member that ended early is behind what the others have agreed upon.
+    The cluster is queried too, because the database of a member that stopped early may be behind.
     """
-    told = [inspection.cluster_version(node.root.etcd_dir)]
+    found_versions = [inspection.cluster_version(node.root.etcd_dir)]
     with contextlib.suppress(errors.EtcdError), node.client() as online:
-        told.append(online.cluster_version())
-    return max(told, key=versions.minor_of)
+        found_versions.append(online.cluster_version())
+    return max(found_versions, key=versions.minor_of)
 
 
 def rehearse(node: Node, record: Upgrade) -> None:
-    """Try the release on a copy of this unit's data, and note for all whether it runs."""
-    why = _why_not(node, record)
+    """Run the new release on a copy of this unit's data, and report the result to the peers."""
+    why = _run_checks(node, record)
     if why:
-        log.warning("etcd %s does not run here: %s", record.to, why)
+        log.warning("The dry run of etcd %s failed: %s", record.to, why)
         unfit = Failure(str(record.number), why)
         node.state.update_me(unfit=unfit, fit=0)
     else:
         node.state.update_me(unfit=None, fit=record.number)
 
 
-def _why_not(node: Node, record: Upgrade) -> str:
+def _run_checks(node: Node, record: Upgrade) -> str:
 
     clear(node)
-    safe, program = node.root.path / SAFE, staging.folder(record.to) / "etcd"
+    saved, program = node.root.path / SAFE, staging.folder(record.to) / "etcd"
     with Client([node.local_url], node.tls_now()) as online:
         need = dry_run.room(node.root.etcd_dir, online.status(node.local_url).db_size)
         free = _make_room(node, need)
         if free < need:
             return (
-                f"trying it on a copy of the data needs {need >> 20} MiB beside the data, and "
-                f"{free >> 20} MiB are free"
+                f"the dry run needs {need >> 20} MiB on the data disk, but only {free >> 20} MiB "
+                "are free"
             )
-        members, begins, sha256 = _take(node, online)
-        runs, to = service.version(), service.version(program)
-        if to[:2] > runs[:2] and dry_run.misread(safe, members):
-            # A fixed etcd puts a row right when that member starts: not those that started before.
+        members, begins, sha256 = _take_snapshot(node, online)
+        running, to = service.version(), service.version(program)
+        if to[:2] > running[:2] and dry_run.misread(saved, members):
+            # A patched etcd corrects a member's stored record when that member starts. Members
+            # that started earlier need their records rewritten.
             online.rewrite_voters()
-            members, begins, sha256 = _take(node, online)
-    info = snapshot.verify(safe, sha256=sha256)
-    if info.auth_enabled and runs[:2] == (3, 4) < to[:2]:
+            members, begins, sha256 = _take_snapshot(node, online)
+    info = snapshot.verify(saved, sha256=sha256)
+    if info.auth_enabled and running[:2] == (3, 4) < to[:2]:
         return (
-            "authentication is on, and members of 3.4 and of 3.5 do not read each other's users: "
-            "turn it off for the upgrade (`etcdctl auth disable`)"
+            "authentication is enabled, and etcd 3.4 and 3.5 cannot read each other's users. "
+            "Run `etcdctl auth disable` for the duration of the upgrade"
         )
-    if to[:2] > runs[:2] and (wrong := dry_run.misread(safe, members)):
+    if to[:2] > running[:2] and (wrong := dry_run.misread(saved, members)):
         return (
-            f"the database has {'; '.join(wrong)}, where etcd's member list has not: attach the "
-            f"newest patch of {versions.dotted(runs[:2])} first, which puts that right"
+            f"the database disagrees with etcd's member list: it has {'; '.join(wrong)}. First "
+            f"attach the newest patch release of {versions.dotted(running[:2])}, which fixes it"
         )
     config = EtcdConfigurator(node).config_for(to)
-    down = to[:2] < runs[:2]
+    down = to[:2] < running[:2]
     present = (
-        EtcdConfigurator(node).config_for(runs) if down or dry_run.rewrites_log(runs, to) else None
+        EtcdConfigurator(node).config_for(running)
+        if down or dry_run.rewrites_log(running, to)
+        else None
     )
     folder = node.root.path / REHEARSAL
-    found = dry_run.why_not(program, config, safe, folder, present, begins)
+    found = dry_run.why_not(program, config, saved, folder, present, begins)
     if not found:
         config_validation.note(config)
     return found
 
 
-def _take(node: Node, online: Client) -> tuple[tuple[Member, ...], tuple[str, bytes], str]:
-    """Take the snapshot `SAFE`: the members in it, raft's snapshot before it, and its sha256."""
+def _take_snapshot(
+    node: Node, online: Client
+) -> tuple[tuple[Member, ...], tuple[str, bytes], str]:
+    """Take the pre-upgrade snapshot. Return its members, raft snapshot and SHA-256."""
     members = online.members().members
     begins = dry_run.raft_snapshot(node.root.etcd_dir)
     with create.not_defragmented():
         taken = online.snapshot(node.root.path / SAFE, node.local_url)
-    if online.members().members != members:  # the snapshot has some of before
-        raise errors.DataError("members came or went while the database was copied")
+    if online.members().members != members:  # The snapshot's member list is out of date.
+        raise errors.DataError("the member list changed while the database was being copied")
     return members, begins, taken.sha256
 
 
 def _make_room(node: Node, need: int) -> int:
-    """Bytes that are free; the last snapshot goes before the next one where both have no room."""
-    free, safe = node.root.free_bytes(), node.root.path / SAFE
+    """Return the free bytes, after deleting the previous snapshot if that makes enough room."""
+    free, saved = node.root.free_bytes(), node.root.path / SAFE
     with contextlib.suppress(FileNotFoundError):
-        if free < need <= free + safe.stat().st_size:
-            safe.unlink()
+        if free < need <= free + saved.stat().st_size:
+            saved.unlink()
             return node.root.free_bytes()
     return free
 
 
 def clear(node: Node) -> None:
-    """Remove what a rehearsal left that was killed: it takes the room of the next, and etcd's."""
+    """Delete the files of an interrupted dry run, which take up space that etcd may need."""
     for name in (REHEARSAL, f"{SAFE}.part"):
         files.remove(node.root.path / name)
 
 
 def rewrite_log(node: Node, release: str) -> None:
-    """Have the present etcd put its log into a snapshot, where the next one could not read it.
+    """Make the running etcd write a raft snapshot, if the next release cannot read its log.
 
     Raises:
-        errors.ToolError: it did not in time; it is tried again in another turn.
+        errors.ToolError: no snapshot was written in time. This is retried under the next restart
+            lock.
     """
-    runs = service.version()
-    if not dry_run.rewrites_log(runs, versions.minor_of(release)):
+    running = service.version()
+    if not dry_run.rewrites_log(running, versions.minor_of(release)):
         return
     files.remove(
         configurator.FINGERPRINT_FILE
-    )  # a hook that is killed here leaves it to the next one
+    )  # If this hook is killed, the next one must rewrite the configuration.
     etcd_config.ensure_config(
-        dataclasses.replace(EtcdConfigurator(node).config_for(runs), snapshot_count=1)
+        dataclasses.replace(EtcdConfigurator(node).config_for(running), snapshot_count=1)
     )
     before = dry_run.newest_snapshot(node.root.etcd_dir)
     reads = inspection.database_size(node.root.etcd_dir) / queries.READ
     service.restart(wait=REWRITTEN + reads)
-    EtcdConfigurator(node).configure()  # etcd has read it
+    EtcdConfigurator(node).configure()  # etcd has read the temporary configuration.
     until = time.monotonic() + REWRITTEN
     with node.client() as online:
         while dry_run.newest_snapshot(node.root.etcd_dir) == before:
             if time.monotonic() > until:
-                raise errors.ToolError("etcd did not write a snapshot of its log in time")
-            online.revoke(online.grant(60))  # an entry that no client sees
+                raise errors.ToolError("etcd did not write a raft snapshot in time")
+            online.revoke(online.grant(60))  # adds log entries without changing any key
             time.sleep(0.1)
 
 
 def switch(release: str) -> None:
-    """Have etcd run another release from its next start on; it is stopped for that.
+    """Stop etcd, and make its next start use another release.
 
     Raises:
-        errors.EtcdError: the release is gone; etcd is as it was.
+        errors.EtcdError: the release is missing. Nothing was changed.
     """
     if not (staging.folder(release) / "etcd").exists():
         raise errors.DataError(
-            f"etcd {upgrade_record.shown(release)} is not on this machine any more"
+            f"etcd {upgrade_record.shown(release)} is no longer on this machine"
         )
     service.stop()
     staging.switch(release)
 
 
 def switch_back(node: Node, step: steps.SwitchBack) -> None:
-    """Have etcd run the release of before, and tell the others that the new one cannot be used.
+    """Switch to the previous release, and report to the peers that the new one failed.
 
-    A member that comes up late lets the cluster agree upon the new version within seconds.
+    The cluster version is read after etcd has stopped: if the member comes up late, the cluster
+    adopts the new version within seconds.
 
     Raises:
-        errors.EtcdError: the release of before is gone, or does not start with the data any more.
+        errors.EtcdError: the previous release is missing, or can no longer read the data.
     """
     service.stop()
     agreed = _cluster_version(node)
     if versions.minor_of(agreed) > versions.minor_of(step.release):
         service.start()
         raise errors.DataError(
-            f"etcd cannot go back to {upgrade_record.shown(step.release)}: "
-            "the cluster has agreed upon "
-            f"{agreed} meanwhile"
+            f"cannot roll back to etcd {upgrade_record.shown(step.release)}, because the cluster "
+            f"version is already {agreed}"
         )
     switch(step.release)
-    log.warning("etcd goes back to %s: %s", step.release, step.reason)
+    log.warning("Rolling back to etcd %s: %s", step.release, step.reason)
     unfit = Failure(str(step.number), step.reason)
     node.state.update_me(unfit=unfit, fit=0)
 
 
 def tidy(node: Node) -> None:
-    """Remove what killed hooks left, and releases that nobody needs.
+    """Delete the leftovers of killed hooks, and releases that are no longer needed.
 
-    The release of before, and its snapshot, go after a day.
+    The previous release and the pre-upgrade snapshot are kept for a day.
     """
     node.root.sweep()
-    if node.state.me.lends is None:  # its service has ended by itself, or with a boot
+    if node.state.me.lends is None:  # The transfer service has exited, or the machine rebooted.
         staging.lent().unlink(missing_ok=True)
     record = node.peers.upgrade()
     if record is not None and record.phase.open:
         return
     clear(node)
-    old, safe = staging.age() > KEPT, node.root.path / SAFE
+    old, saved = staging.age() > KEPT, node.root.path / SAFE
     staging.tidy(forget=old)
     with contextlib.suppress(FileNotFoundError):
-        # Where no unit switched there is no release of before, and the snapshot has its own age.
-        if old or (not staging.before() and time.time() - safe.stat().st_mtime > KEPT):
-            safe.unlink()
+        # If no unit switched, there is no previous release, so use the snapshot's own age.
+        if old or (not staging.before() and time.time() - saved.stat().st_mtime > KEPT):
+            saved.unlink()

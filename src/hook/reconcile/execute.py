@@ -1,4 +1,4 @@
-"""Steps into effects: each one idempotent, so that a hook may die anywhere in it."""
+"""Executes the planner's steps. Each is idempotent, because a hook can be killed at any time."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-PROMOTE_INTERVAL = 0.05  # seconds between two attempts to promote
-DOWNGRADE_WAIT = 60.0  # seconds of a hook in which etcd writes its stores for an earlier version
+PROMOTE_INTERVAL = 0.05  # seconds between attempts to promote a learner
+DOWNGRADE_WAIT = 60.0  # seconds that a hook waits for etcd to downgrade its storage version
 YIELD_WAIT = 2.0  # seconds that a stalled raft leader gets to transfer leadership
 START_WAIT = 20  # seconds that a hook waits for a started etcd to become a member
 
@@ -70,7 +70,7 @@ class Executor:
     @functools.singledispatchmethod
     def do(self, step: steps.Step) -> None:
         """Execute one step."""
-        raise TypeError(f"no effect for {step!r}")
+        raise TypeError(f"no handler for {step!r}")
 
     @do.register
     def _(self, step: steps.Propose) -> None:
@@ -92,13 +92,13 @@ class Executor:
         proposal = step.proposal
         founder = proposal.founder(self._node.unit)
         if founder is None:
-            raise errors.DataError(f"{self._node.unit} is no founder of this proposal")
+            raise errors.DataError(f"{self._node.unit} is not an initial member of this proposal")
         try:
             if proposal.keep:
                 restore.check_keep(self._node, proposal.keep)
             restore.prepare(self._node, proposal, founder, self._backups)
         except (errors.EtcdError, OSError):
-            self._node.root.discard(proposal.token)  # the disk may just be too full for it
+            self._node.root.discard(proposal.token)  # Free the space, in case the disk is full.
             raise
         self._node.root.prepare_done(proposal.token)
 
@@ -118,7 +118,8 @@ class Executor:
     @do.register
     def _(self, step: steps.Adopt) -> None:
         self._record_generation()
-        service.ensure_unit(self._node.root.path)  # a boot in between heeds that it is closed
+        # Write the unit first, so that clients stay blocked even after a reboot here.
+        service.ensure_unit(self._node.root.path)
         self._configurator.configure(compare=False)
         self._node.root.adopt(step.token)
 
@@ -152,7 +153,7 @@ class Executor:
     def _first_start(self, record: Generation, initial: Initial, initial_cluster: str) -> None:
         self._record_generation()
         if files.is_folder(self._node.root.current):
-            service.stop()  # one that was refused is started by systemd again and again
+            service.stop()  # systemd keeps restarting an etcd that the cluster rejected.
         stamp = Stamp(record.token, record.number, None, self._node.member)
         self._node.root.new_current(stamp, closed=record.closed)
         service.ensure_unit(self._node.root.path)
@@ -289,7 +290,8 @@ class Executor:
             try:
                 client.add_learner([step.peer_url])
             except errors.RefusedError:
-                self._node.notes.not_joined()  # another was faster: no failure of this unit
+                # Another unit was added first, so this attempt does not count.
+                self._node.notes.not_joined()
                 raise
 
     @do.register
@@ -347,7 +349,7 @@ class Executor:
 
         with self._node.client() as client:
             for member in hash_check.compare(client):
-                log.warning("%s holds other keys than the majority", member.name)
+                log.warning("The keys of member %s differ from those of the majority", member.name)
 
     @do.register
     def _(self, step: steps.Arm) -> None:
@@ -364,7 +366,8 @@ class Executor:
 
         record = step.generation
         for kept in self._node.root.kept():
-            # What earlier restores kept stays, and what came with storage since.
+            # Handle only the data that this generation replaced. Data from earlier restores, or
+            # from storage attached since, stays.
             if kept.stamp is None or kept.stamp.token != record.detail.previous_token:
                 continue
             archive_tail.archive_tail(kept)

@@ -1,8 +1,8 @@
-"""What a unit looked like when it had nothing left to do: a tick that finds it so again is over.
+"""Ends `update-status` early when nothing has changed since the last idle reconcile.
 
-What Juju knows it announces by an event. A tick has only to look at what nobody announces: etcd,
-its configuration, the disk and the keeper. All else is looked at again every hour, and when a
-certificate is due.
+Juju sends an event for every change that it knows about. So `update-status` only has to check
+etcd, its configuration, the disk and the keeper. A full reconcile still runs every hour, and when
+a certificate is due for renewal.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ if TYPE_CHECKING:
     from hook.context.unit import Node
 
 FILE = files.MEMORY / "idle.json"
-VALID = 3600.0  # seconds until everything is looked at again
+VALID = 3600.0  # seconds between full reconciles
 
 
 @dataclasses.dataclass(frozen=True)
-class _Place:
-    """How etcd is reached without asking Juju; an `observe.Reach`."""
+class _Connection:
+    """How to reach etcd without calling Juju. Implements `observe.EtcdAccess`."""
 
     root: str
     local_url: str
@@ -46,38 +46,33 @@ class _Place:
 
 
 @dataclasses.dataclass(frozen=True)
-class _Noted:
-    """What a hook saw that left nothing to do.
+class _IdleState:
+    """The state at the end of a reconcile that left nothing to do.
 
     Attributes:
-        at: when, seconds since the epoch.
-        until: when all is looked at again.
-        message: what the active status says.
-        place: how to look.
-        looks: what was seen, see `_looks`.
+        at: when it was recorded, in seconds since the epoch.
+        until: when the next full reconcile is due.
+        message: the message of the active status.
+        place: how to reach etcd.
+        looks: the result of `_summarize`.
     """
 
     at: float
     until: float
     message: str
-    place: _Place
+    place: _Connection
     looks: str
 
 
-_NOTED = codec.Codec(_Noted, {"looks": codec.Form(free=True, longest=1 << 20)})
+_CODEC = codec.Codec(_IdleState, {"looks": codec.Form(free=True, longest=1 << 20)})
 
 
 def remember(node: Node, message: str) -> None:
-    """Note what was seen by a hook that left nothing to do; a full disk notes nothing.
-
-    Args:
-        node: this unit.
-        message: what its active status says.
-    """
+    """Record an idle unit's observed state and status message, unless the disk is full."""
     if node.state.seen is None or node.state.storage is not None:
         return
     tls = node.tls_now()
-    place = _Place(
+    place = _Connection(
         str(node.root.path),
         node.local_url,
         node.endpoints(),
@@ -85,40 +80,40 @@ def remember(node: Node, message: str) -> None:
     )
     now = time.time()
     due = renewal.next_due([facts for _, facts in node.certificate_facts()], now)
-    noted = _Noted(now, min(now + VALID, due), message, place, _looks(*node.state.seen))
+    idle = _IdleState(now, min(now + VALID, due), message, place, _summarize(*node.state.seen))
     try:
         FILE.parent.mkdir(parents=True, exist_ok=True)
-        files.write(FILE, _NOTED.to_json(noted))
+        files.write(FILE, _CODEC.to_json(idle))
     except OSError:
         forget()
 
 
 def forget() -> None:
-    """From here on anything may change."""
+    """Make the next `update-status` run a full reconcile."""
     FILE.unlink(missing_ok=True)
 
 
 def still() -> str:
-    """What the status said when all looked as it does now, "" when anything has changed."""
+    """Return the recorded status message, or "" if anything has changed since."""
     try:
         if keeper_files.AUTH_CHANGED.exists():
             return ""
-        noted = _NOTED.read_json(FILE.read_text())
-        place = noted.place
+        idle = _CODEC.read_json(FILE.read_text())
+        place = idle.place
         now = time.time()
         trouble = keeper_files.Status.read().trouble(now) or keeper_files.silence(now)
         trouble = trouble or archiver_status.Status.read().trouble(now)
-        if not noted.at <= now < noted.until or trouble or staging.packaged_moved():
+        if not idle.at <= now < idle.until or trouble or staging.packaged_moved():
             return ""
         etcd = observe.look(place)
         disk = Root(pathlib.Path(place.root)).disk()
-        return noted.message if _looks(etcd, disk) == noted.looks else ""
+        return idle.message if _summarize(etcd, disk) == idle.looks else ""
     except (OSError, ValueError, errors.EtcdError):
         return ""
 
 
-def _looks(etcd: Etcd, disk: Disk) -> str:
-    """All that tells two states apart: everything but what each write moves on."""
+def _summarize(etcd: Etcd, disk: Disk) -> str:
+    """Return a comparable summary of etcd and the disk that client writes do not change."""
     members = tuple(dataclasses.replace(m, raft_index=0) for m in etcd.members or ())
     return repr(
         (dataclasses.replace(etcd, members=members), dataclasses.replace(disk, finished=0))

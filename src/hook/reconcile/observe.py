@@ -1,4 +1,4 @@
-"""The frozen picture for policy: Juju, etcd and this unit's disk, read once."""
+"""Builds the planner's view from Juju, etcd and this unit's disk."""
 
 from __future__ import annotations
 
@@ -60,10 +60,10 @@ class Observer:
         etcd = look(node, ready=node.state.ready, moving=node.state.storage is not None)
         # Read Juju after etcd. Then a member without a unit has really lost that unit.
         node.peers.look_again()
-        failure = _failure(node, etcd) if etcd.service is Service.FAILED else None
+        failure = _diagnose_failure(node, etcd) if etcd.service is Service.FAILED else None
         if failure is not None and not failure.data_broken:
             etcd = dataclasses.replace(etcd, failure=failure.sentence)
-        disk, releases = _disk(node, etcd, failure), upgrade.releases(node)
+        disk, releases = _observe_disk(node, etcd, failure), upgrade.releases(node)
         publish.tell(node, etcd, disk, releases)
 
         units = node.peers.units()
@@ -117,40 +117,46 @@ def _old_members_still_serving(node: Node, etcd: Etcd) -> tuple[str, ...]:
 
 
 class Reach(Protocol):
-    """What has to be known of a unit to look at its etcd."""
+    """What `observe_etcd` needs to know about a unit."""
 
     @property
     def local_url(self) -> str:
-        """Where the etcd of this unit is reached."""
+        """The client URL of this unit's etcd."""
         ...
 
     def endpoints(self) -> Sequence[str]:
-        """Client URLs of the members, this unit's first."""
+        """Return the members' client URLs, this unit's first."""
         ...
 
     def client(self) -> contextlib.AbstractContextManager[Client]:
-        """A client of them all."""
+        """Return a client for those endpoints."""
         ...
 
 
 def look(node: Reach, *, ready: bool = True, moving: bool = False) -> Etcd:
-    """Look at the cluster through its members."""
+    """Return the state of the local etcd service and of the cluster.
+
+    Args:
+        node: how to reach etcd.
+        ready: the packages and certificates are installed.
+        moving: the data has yet to move to attached storage, which needs a restart.
+    """
     if not ready or not node.endpoints():
-        return _alone(moving, service.state())
+        return _service_view(moving, service.state())
     stall = fault_reports.current_stall()
     with node.client() as client:
-        local = _local(client, node.local_url)
+        local = _local_status(client, node.local_url)
         if stall is not Fault.NONE:
             client.avoid(node.local_url)
-        # One that answers runs: systemd need not be asked.
-        seen = _alone(moving, Service.RUNNING if local else service.state())
+        # If etcd responds, it is running, so skip the call to systemd.
+        seen = _service_view(moving, Service.RUNNING if local else service.state())
         seen = dataclasses.replace(seen, local_id=local.member_id if local else None)
         try:
             membership = client.observe(local)
             leader = membership.leader or client.leader()
             alarms = client.alarms() if membership.alarms is None else membership.alarms
         except errors.EtcdError as error:
-            log.info("the cluster does not answer: %s", error)
+            log.info("The cluster is not responding: %s", error)
             return dataclasses.replace(seen, clock_skewed=_clock_skewed(node, error), fault=stall)
     corrupt = {alarm.member_id for alarm in alarms if alarm.kind == "CORRUPT"}
     return dataclasses.replace(
@@ -159,7 +165,7 @@ def look(node: Reach, *, ready: bool = True, moving: bool = False) -> Etcd:
         cluster_id=membership.cluster_id,
         leader=leader,
         alarms=tuple(alarms),
-        installed=_installed(local, seen.stale),
+        installed=_installed_version(local, seen.stale),
         fault=_local_fault(membership, seen.local_id, stall),
         disputed=membership.disputed,
     )
@@ -174,8 +180,8 @@ def _local_fault(membership: responses.Membership, local_id: int | None, stall: 
     return report.fault if report.member_id == local_id else Fault.NONE
 
 
-def _installed(local: responses.EndpointStatus | None, stale: bool) -> str:
-    """Version of the installed etcd; what runs is that one, unless it was replaced since."""
+def _installed_version(local: responses.EndpointStatus | None, stale: bool) -> str:
+    """Return the installed etcd version. Unless `stale`, that is the running version."""
     if not stale:
         return local.version if local else ""
     try:
@@ -185,50 +191,53 @@ def _installed(local: responses.EndpointStatus | None, stale: bool) -> str:
 
 
 def _clock_skewed(node: Reach, error: errors.EtcdError) -> bool:
-    """Whether nobody answers because this machine's clock is far off."""
+    """Return whether the members are unreachable because this machine's clock is wrong."""
     if not isinstance(error, errors.UnreachableError):
         return False
 
     return clock_skew.is_off([url for url in node.endpoints() if url != node.local_url])
 
 
-def _alone(moving: bool, state: Service) -> Etcd:
-    """What can be said of this unit's etcd without asking it."""
+def _service_view(moving: bool, state: Service) -> Etcd:
+    """Return what is known about the local etcd without contacting it."""
     running = state is Service.RUNNING
     stale = running and (moving or service.stale())
     return Etcd(service=state, stale=stale)
 
 
-def _local(client: Client, local_url: str) -> responses.EndpointStatus | None:
-    """What this unit's etcd says, None when it does not answer or is of another cluster."""
+def _local_status(client: Client, local_url: str) -> responses.EndpointStatus | None:
+    """Return the local etcd's status, or None if it is unreachable or in another cluster."""
     if local_url not in client.endpoints:
         return None
     try:
         return client.status(local_url, timeout=3)
     except errors.EtcdError as error:
-        log.info("the local etcd does not answer: %s", error)
+        log.info("The local etcd is not responding: %s", error)
         return None
 
 
-def _failure(node: Node, etcd: Etcd) -> Failure | None:
-    """Why etcd gave up; broken data only when the member list or the disk says the same."""
+def _diagnose_failure(node: Node, etcd: Etcd) -> Failure | None:
+    """Return why etcd exited.
+
+    The data is reported as damaged only if the member list or a check of the disk confirms it.
+    """
     failure = exit_reason.why_failed()
     if failure is None or not failure.data_broken:
         return failure
 
     listed = None if etcd.members is None else [member.id for member in etcd.members]
-    looked = f"{failure} {listed} {integrity.mark(node.root.etcd_dir)}"
-    found = node.notes.examined(looked)
+    key = f"{failure} {listed} {integrity.mark(node.root.etcd_dir)}"
+    found = node.notes.examined(key)
     if found is None:
         try:
             found = integrity.confirms(failure, node.root.etcd_dir, listed)
-        except errors.ToolError as error:  # the next hook looks again
+        except errors.ToolError as error:  # Not cached, so the next hook checks again.
             return integrity.unconfirmed(failure, str(error))
-        node.notes.note_examined(looked, found)
+        node.notes.note_examined(key, found)
     return failure if found else integrity.unconfirmed(failure)
 
 
-def _disk(node: Node, etcd: Etcd, failure: Failure | None) -> Disk:
+def _observe_disk(node: Node, etcd: Etcd, failure: Failure | None) -> Disk:
     broken = failure.sentence if failure is not None and failure.data_broken else ""
     disk = node.root.disk(broken, facts=etcd.members is None)
     differs = failure.differs if failure is not None else 0

@@ -1,4 +1,4 @@
-"""What this unit tells the others after each look; `cluster.telling` says what that is."""
+"""Publishes this unit's state to its peers. `cluster.analysis.unit_report` decides the content."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-DIAL_WAIT = 10.0  # seconds that an etcd has to dial its peers after a restart
+DIAL_WAIT = 10.0  # seconds for etcd to connect to its peers after a restart
 
 
 def tell(node: Node, etcd: Etcd, disk: Disk, releases: Releases) -> None:
-    """Publish this unit's part of the picture, and keep it for the rest of the hook."""
+    """Publish what was just observed to the unit databag, and keep it in the hook's state."""
     node.state.seen = (etcd, disk)
     proposal, committed = node.peers.proposal(), node.peers.generation()
     voters = unit_report.seen(etcd, committed, node.peers.units(), node.notes.known_voters())
@@ -40,7 +40,7 @@ def tell(node: Node, etcd: Etcd, disk: Disk, releases: Releases) -> None:
             client_url=node.client_url if node.state.ready else None,
             joins=node.notes.joins(),
             options=_running_options(node, etcd),
-            cut_off=_cut_off(node, etcd),
+            cut_off=_is_cut_off(node, etcd),
             waited=0.0 if began is None else time.time() - began,
             releases=releases,
             believes=trust_state.believed(node.certificates, rotations),
@@ -55,7 +55,7 @@ def tell(node: Node, etcd: Etcd, disk: Disk, releases: Releases) -> None:
 
 
 def _running_options(node: Node, etcd: Etcd) -> str:
-    """Fingerprint of the options that the running etcd was started with."""
+    """Return the fingerprint of the options that the running etcd was started with."""
     if (
         etcd.local_id is None
         or etcd.stale
@@ -65,34 +65,36 @@ def _running_options(node: Node, etcd: Etcd) -> str:
     return node.settings.fingerprint
 
 
-def _restarted(node: Node) -> bool:
-    """Whether this unit has the turn to restart, and its etcd was restarted in it.
+def _restarted_under_lock(node: Node) -> bool:
+    """Return whether this unit holds the restart lock and has restarted etcd under it.
 
-    One that ran on may count a peer as inactive whose address went and came back, and reach it.
+    An etcd that was not restarted can list a reachable peer as inactive, if that peer's address
+    disappeared and came back.
     """
     turn = node.peers.turn()
     return turn.unit == node.unit and node.notes.numbers().get("restarted", 0) == turn.number
 
 
-def _cut_off(node: Node, etcd: Etcd) -> bool:
-    """Whether the local etcd cannot dial a member that answers; looked at after its turn.
+def _is_cut_off(node: Node, etcd: Etcd) -> bool:
+    """Return whether the local etcd, after its restart, cannot connect to a healthy member.
 
-    A turn is over only then: each member looks well for as long as the others dial it. One that
-    has moved cannot be dialled before its own turn.
+    The restart lock is held until it can. Health checks miss this fault, because a member looks
+    healthy as long as the others connect to it. Members whose address has changed are ignored:
+    they are unreachable until their own restart.
     """
-    if not (node.state.me.cut_off or _restarted(node)):
+    if not (node.state.me.cut_off or _restarted_under_lock(node)):
         return False
     if etcd.members is None or etcd.local_id is None:
         return node.state.me.cut_off
     units = {unit.member_id: unit for unit in node.peers.units()}
     moved = {m.id for m in etcd.members if m.id in units and queries.moved(m, units[m.id])}
-    answering = {m.id for m in etcd.members if m.healthy} - {etcd.local_id} - moved
+    healthy = {m.id for m in etcd.members if m.healthy} - {etcd.local_id} - moved
     until = time.monotonic() + (0 if node.state.me.cut_off else DIAL_WAIT)
     while True:
         try:
-            missing = answering - connected.dialled(node.local_url, node.tls_now())
+            missing = healthy - connected.dialled(node.local_url, node.tls_now())
         except OSError as error:
-            log.info("whom etcd has dialled is not known: %s", error)
+            log.info("Cannot determine which peers etcd is connected to: %s", error)
             return node.state.me.cut_off
         if not missing or time.monotonic() > until:
             return bool(missing)

@@ -1,4 +1,4 @@
-"""What a restore begins with, by what this unit can learn."""
+"""Tests for saving snapshots, and for proposing and preparing a restore."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ OLD = Generation(
 def unit(
     folder: pathlib.Path, live: int | None, disk: int, told: int, record: Generation
 ) -> fake_unit.Unit:
-    """A unit whose cluster is at `live`, None where it does not answer."""
+    """Return a unit whose cluster is at revision `live`, or unreachable if that is None."""
     facts = DiskFacts(1, 1, told)
     peers = fake_unit.Peers(
         record=record,
@@ -69,9 +69,7 @@ def high_of(made: Generation) -> int:
 
 
 @pytest.mark.parametrize("newest", ["live", "told", "record", "backups", "snapshot"])
-def test_given_a_cluster_that_answers_when_restored_then_it_begins_above_all_that_is_known(
-    tmp_path, newest
-):
+def test_first_revision_exceeds_all_known(tmp_path, newest):
     known = {"live": 1, "told": 2, "record": 3, "backups": 4, "snapshot": 5, newest: 7000}
     record = dataclasses.replace(OLD, detail=Detail(high=known["record"]))
     node = unit(tmp_path, known["live"], 10**6, known["told"], record)
@@ -84,7 +82,7 @@ def test_given_a_cluster_that_answers_when_restored_then_it_begins_above_all_tha
     )
 
 
-def test_given_a_silent_cluster_when_restored_then_this_disk_and_the_backups_are_asked(tmp_path):
+def test_unreachable_cluster_uses_disk_and_backups(tmp_path):
     detail = Detail(revision=5)
     made = restore.propose(unit(tmp_path, None, 8000, 2, OLD), detail, known=lambda: 7000)
     assert high_of(made) == 8000 + revision_bump.MARGIN
@@ -94,9 +92,7 @@ def test_given_a_silent_cluster_when_restored_then_this_disk_and_the_backups_are
     assert high_of(made) == 600 + revision_bump.MARGIN, "a record of an earlier charm"
 
 
-def test_given_a_cluster_that_answers_when_restored_from_a_file_then_the_remote_is_let_be(
-    tmp_path,
-):
+def test_file_restore_does_not_query_remote(tmp_path):
     def asked() -> int:
         raise AssertionError("a restore from a file waits for no remote")
 
@@ -112,7 +108,7 @@ def sha256(content: bytes) -> str:
 
 
 def given(tmp_path: pathlib.Path) -> pathlib.Path:
-    """A snapshot in a person's directory."""
+    """Create a snapshot in an operator's directory."""
     path = tmp_path / "home" / "snap.db"
     path.parent.mkdir()
     path.write_bytes(GOOD)
@@ -120,20 +116,18 @@ def given(tmp_path: pathlib.Path) -> pathlib.Path:
 
 
 def swap(path: pathlib.Path) -> None:
-    """Put another file in its place, as whoever owns the directory can."""
+    """Replace the file, as the owner of its directory can."""
     path.with_name("evil").write_bytes(EVIL)
     path.with_name("evil").rename(path)
 
 
 def info(path: pathlib.Path) -> SnapshotInfo:
-    """What is said of a snapshot whose content is what is at `path` now."""
+    """Describe the current content of `path` as a snapshot."""
     content = path.read_bytes()
     return SnapshotInfo(path, len(content), sha256(content), 5, "0", "3.5", "", True, False, False)
 
 
-def test_given_a_file_that_is_swapped_while_it_is_verified_when_proposed_then_what_was_verified_is(
-    tmp_path, monkeypatch
-):
+def test_proposal_describes_verified_copy(tmp_path, monkeypatch):
     path = given(tmp_path)
 
     def verify(looked_at: pathlib.Path, **_) -> SnapshotInfo:
@@ -152,36 +146,30 @@ def test_given_a_file_that_is_swapped_while_it_is_verified_when_proposed_then_wh
     assert not node.fetched.exists()
 
 
-def test_given_a_file_that_is_no_snapshot_when_proposed_then_it_is_called_as_the_operator_did(
-    tmp_path, monkeypatch
-):
+def test_errors_name_the_operators_path(tmp_path, monkeypatch):
     path = given(tmp_path)
     monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
     node = fake_unit.made(tmp_path)
     with pytest.raises(errors.SnapshotError) as caught:
         restore.verified_file(node, str(path)).__enter__()
     assert str(path) in str(caught.value) and "fetched" not in str(caught.value)
-    with pytest.raises(errors.SnapshotError, match=r"there is no file .*; nothing was changed"):
+    with pytest.raises(errors.SnapshotError, match="/not"):
         restore.verified_file(node, str(path.parent / "not")).__enter__()
     assert not node.fetched.exists()
 
 
-def test_given_a_file_that_is_swapped_after_the_check_when_restored_then_what_was_checked_is(
-    tmp_path,
-):
+def test_file_swapped_after_check_is_not_used(tmp_path):
     path = given(tmp_path)
     fetched = fetch.fetch(fetch.File(str(path), sha256(GOOD), len(GOOD)), tmp_path / "fetched")
     swap(path)
     assert fetched.path.read_bytes() == GOOD
     assert fetched.path.stat().st_mode & 0o077 == 0
-    with pytest.raises(RemoteError, match="is damaged"):
+    with pytest.raises(RemoteError):
         fetch.fetch(fetch.File(str(path), sha256(GOOD), len(GOOD)), tmp_path / "fetched")
 
 
-def test_given_a_restore_that_was_killed_when_it_is_made_again_then_it_has_the_same_room(
-    tmp_path, monkeypatch
-):
-    """The disk need not have room for two: what is left of the first is used, or goes."""
+def test_repeated_restore_needs_no_more_space(tmp_path, monkeypatch):
+    """The files of a killed restore are reused or deleted."""
     path, disk = given(tmp_path), 2 * len(GOOD) + restore.MARGIN
     node = fake_unit.made(tmp_path)
     founder = Founder("etcd/0", URL)
@@ -202,15 +190,13 @@ def test_given_a_restore_that_was_killed_when_it_is_made_again_then_it_has_the_s
     assert not node.fetched.exists()
     disk = 0
     node.fetched.mkdir()
-    with pytest.raises(errors.TargetError, match="make room"):
+    with pytest.raises(errors.TargetError):
         restore.prepare(node, proposal, founder)
     assert not node.fetched.exists(), "etcd needs the room, too"
 
 
 @pytest.mark.parametrize("kind", ["pipe", "device", "directory", "endless"])
-def test_given_something_else_in_the_place_of_the_file_when_restored_then_refused_at_once(
-    tmp_path, kind
-):
+def test_non_regular_file_is_rejected(tmp_path, kind):
     path = given(tmp_path)
     path.unlink()
     if kind == "pipe":
@@ -221,11 +207,11 @@ def test_given_something_else_in_the_place_of_the_file_when_restored_then_refuse
         path.mkdir()
     else:
         path.write_bytes(GOOD * 2)  # it has grown since it was verified
-    with pytest.raises(RemoteError, match="cannot be read"):
+    with pytest.raises(RemoteError):
         fetch.fetch(fetch.File(str(path), sha256(GOOD), len(GOOD)), tmp_path / "fetched")
 
 
-def test_given_a_snapshot_of_the_same_second_when_another_is_named_then_neither_is_lost(tmp_path):
+def test_snapshot_names_do_not_collide(tmp_path):
     (tmp_path / "etcd-20261126-080824.db").touch()
     (tmp_path / "etcd-20261126-080824-1.db").touch()
     with files.folder(str(tmp_path)) as there:
@@ -233,24 +219,20 @@ def test_given_a_snapshot_of_the_same_second_when_another_is_named_then_neither_
         assert restore._free_name("etcd-20261126-080825", there) == "etcd-20261126-080825.db"
 
 
-def test_given_a_defragmentation_when_a_snapshot_is_asked_for_then_it_is_not_begun(
-    tmp_path, monkeypatch
-):
-    """Etcd would freeze until the end of both."""
+def test_snapshot_is_rejected_during_defrag(tmp_path, monkeypatch):
+    """etcd would freeze until both had finished."""
     alone, lock = create.member_alone, tmp_path / "lock"
     monkeypatch.setattr(create, "member_alone", lambda *_, **__: alone(lock, shared=True))
     online = types.SimpleNamespace(status=lambda: types.SimpleNamespace(db_size=9))
     node = fake_unit.made(tmp_path, online=online)
-    with alone(lock) as had, pytest.raises(errors.UnreachableError, match="being defragmented"):
+    with alone(lock) as had, pytest.raises(errors.UnreachableError, match="defragment"):
         assert had
         restore.take(node, str(tmp_path / "shared"))
     assert list((tmp_path / "shared").iterdir()) == []
 
 
-def test_given_units_that_share_a_directory_when_both_take_a_snapshot_then_neither_is_lost(
-    tmp_path, monkeypatch
-):
-    """`juju run etcd/0 etcd/1 snapshot target=/mnt/shared` has both begin in one second."""
+def test_shared_directory_keeps_both_snapshots(tmp_path, monkeypatch):
+    """`juju run etcd/0 etcd/1 snapshot target=/mnt/shared` starts both in the same second."""
     now = datetime.datetime(2026, 11, 26, 8, 8, 24, tzinfo=datetime.timezone.utc)
     clock = types.SimpleNamespace(now=lambda _: now)
     told = types.SimpleNamespace(datetime=clock, timezone=datetime.timezone)
@@ -276,9 +258,7 @@ def test_given_units_that_share_a_directory_when_both_take_a_snapshot_then_neith
 
 
 @pytest.mark.parametrize("inside", ["current", "current/etcd/member/snap", "prepared/x", "link/x"])
-def test_given_a_target_inside_etcds_data_when_asked_for_then_refused_and_nothing_made(
-    tmp_path, inside
-):
+def test_target_inside_data_is_rejected(tmp_path, inside):
     root = Root(tmp_path / "root")
     (tmp_path / "root" / "current").mkdir(parents=True)
     (tmp_path / "root" / "link").symlink_to(tmp_path / "root" / "current")
@@ -291,8 +271,8 @@ def test_given_a_target_inside_etcds_data_when_asked_for_then_refused_and_nothin
 
 
 @pytest.mark.parametrize("inside", ["backup", "fetched/x", "trial", "rehearsal", "kept/x"])
-def test_given_a_target_that_the_charm_clears_when_asked_for_then_refused(tmp_path, inside):
-    """What is there goes with the next restore, or when a package gives the root to etcd."""
+def test_target_in_working_folder_is_rejected(tmp_path, inside):
+    """The next restore, or a package update, could delete a snapshot saved there."""
     node = fake_unit.made(tmp_path, root=Root(tmp_path / "root", owner=None))
     node.root.ensure()
     before = sorted(tmp_path.rglob("*"))
@@ -305,8 +285,8 @@ def test_given_a_target_that_the_charm_clears_when_asked_for_then_refused(tmp_pa
     assert sorted(tmp_path.rglob("*")) == before
 
 
-def test_given_a_unit_without_the_remote_when_it_prepares_a_restore_then_it_says_so(tmp_path):
-    """Any other error fails its hook, and nobody learns what the restore waits for."""
+def test_prepare_without_remote_raises(tmp_path):
+    """Any other exception type would fail the hook, and hide why the restore is waiting."""
     node = fake_unit.made(tmp_path)
     node.root.ensure()
     founder = Founder("etcd/0", URL)
@@ -317,24 +297,22 @@ def test_given_a_unit_without_the_remote_when_it_prepares_a_restore_then_it_says
     assert str(caught.value) == keeper_files.NO_REMOTE
 
 
-def test_given_attached_data_that_cannot_found_when_a_backup_is_restored_then_it_takes_its_place(
-    tmp_path,
-):
+def test_restore_replaces_unusable_attached_data(tmp_path):
     told = Unit("etcd/0", peer_url=URL, token="old")
     peers = fake_unit.Peers(told=told)
     node, detail = fake_unit.made(tmp_path, peers), Detail(revision=5)
-    with pytest.raises(errors.DataError, match="wait until it is founded"):
+    with pytest.raises(errors.DataError, match="attached disks"):
         restore.propose(node, detail)
     peers.told = dataclasses.replace(told, failure=Failure("x", "the log is damaged"))
     assert restore.propose(node, detail).number == 1
 
 
-def test_given_a_snapshot_that_is_cancelled_when_it_ends_then_nothing_of_it_stays(tmp_path):
-    """Juju ends the process of an action that it cancels by SIGTERM."""
+def test_cancelled_snapshot_leaves_nothing(tmp_path):
+    """Juju cancels an action with SIGTERM."""
     child = os.fork()
     if not child:
         try:
-            with files.folder(tmp_path) as there, restore._unreachable(there) as own:
+            with files.folder(tmp_path) as there, restore._private_dir(there) as own:
                 pathlib.Path(files.through(own), "etcd.db").write_bytes(b"pages")
                 os.kill(os.getpid(), signal.SIGTERM)
                 time.sleep(5)

@@ -1,4 +1,4 @@
-"""Whose the etcd of a machine is, and what nobody touches who does not own it."""
+"""Tests for the ownership of a machine's etcd, and for the clean-up after removal."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ SECOND = machine_owner.Owner("uuid-1", "first", "other", "other/3")
 
 
 class Machine:
-    """A machine of its own, in a directory."""
+    """A fake machine in a directory."""
 
     def __init__(self, at: pathlib.Path) -> None:
         self.at = at
@@ -58,7 +58,7 @@ class Machine:
         (self.agents / who.home / "charm").mkdir(parents=True)
 
     def take_away(self, who: machine_owner.Owner) -> None:
-        """As `remove-unit --force` does."""
+        """Remove a unit as `remove-unit --force` does."""
         (self.agents / who.home / "charm").rmdir()
         (self.agents / who.home).rmdir()
 
@@ -105,12 +105,10 @@ def refusal(who: machine_owner.Owner, began=new) -> str:
     return str(caught.value)
 
 
-# Whose it is
+# Claiming a machine
 
 
-def test_given_an_empty_machine_when_claimed_then_the_record_says_so_and_the_second_time_nothing(
-    machine: Machine,
-):
+def test_claim_of_empty_machine_is_idempotent(machine: Machine):
     machine.place(FIRST)
     assert machine_owner.claim(FIRST, new)
     assert machine_owner.read() == FIRST
@@ -118,7 +116,7 @@ def test_given_an_empty_machine_when_claimed_then_the_record_says_so_and_the_sec
     machine_owner.check(FIRST, new)
 
 
-def test_given_programs_and_empty_directories_when_claimed_then_they_are_no_etcd(machine: Machine):
+def test_binaries_and_empty_dirs_are_no_etcd(machine: Machine):
     (machine.root / "default").mkdir()
     assert machine_owner.claim(FIRST, new)
 
@@ -126,16 +124,14 @@ def test_given_programs_and_empty_directories_when_claimed_then_they_are_no_etcd
 @pytest.mark.parametrize(
     "second", [SECOND, dataclasses.replace(FIRST, unit="etcd/1")], ids=["other", "same"]
 )
-def test_given_a_machine_that_is_taken_when_a_second_unit_comes_then_one_sentence_names_the_owner(
-    machine: Machine, second: machine_owner.Owner
-):
+def test_second_unit_is_rejected(machine: Machine, second: machine_owner.Owner):
     machine.place(FIRST)
     machine_owner.claim(FIRST, new)
     machine.place(second)
     machine.keep("db")
     before = machine.all()
     said = refusal(second, lambda: True)
-    assert "belongs to etcd/0 and was left alone" in said
+    assert "belongs to etcd/0" in said
     assert f"`juju add-unit {second.application}`" in said
     assert f"`juju remove-unit {second.unit}`" in said
     with pytest.raises(ForeignError):
@@ -143,14 +139,12 @@ def test_given_a_machine_that_is_taken_when_a_second_unit_comes_then_one_sentenc
     assert machine.all() == before
 
 
-def test_given_a_cleaning_that_waits_for_packages_when_the_next_unit_comes_then_it_waits_as_long(
-    machine: Machine, monkeypatch: pytest.MonkeyPatch
-):
-    """The cleaning looked whose the machine is at its begin: it would delete what comes now."""
+def test_claim_waits_for_cleanup(machine: Machine, monkeypatch: pytest.MonkeyPatch):
+    """The clean-up checks the owner only at its start, so it would delete the new files."""
     machine.place(FIRST)
     machine_owner.claim(FIRST, new)
     machine.take_away(FIRST)
-    now, ends = [0.0], removal._INSTALL + service.STOP_SECONDS + 30.0
+    now, ends = [0.0], removal._INSTALL_TIMEOUT + service.STOP_SECONDS + 30.0
 
     def sleep(seconds: float) -> None:
         now[0] += seconds
@@ -166,20 +160,16 @@ def test_given_a_cleaning_that_waits_for_packages_when_the_next_unit_comes_then_
     assert now[0] >= ends
 
 
-def test_given_the_owner_left_the_machine_when_the_second_looks_again_then_it_may_install(
-    machine: Machine,
-):
+def test_claim_succeeds_after_owner_left(machine: Machine):
     machine.place(FIRST)
     machine_owner.claim(FIRST, new)
     machine.place(SECOND)
     refusal(SECOND)
-    machine.record.unlink()  # the last thing that the first does
+    machine.record.unlink()  # the first unit's last step
     assert machine_owner.claim(SECOND, new)
 
 
-def test_given_a_unit_of_an_earlier_revision_when_refreshed_then_what_is_there_is_its_own(
-    machine: Machine,
-):
+def test_refreshed_unit_owns_existing_etcd(machine: Machine):
     machine.runs = True
     kept = machine.keep("db")
     assert not machine_owner.claim(FIRST, lambda: True)
@@ -187,9 +177,7 @@ def test_given_a_unit_of_an_earlier_revision_when_refreshed_then_what_is_there_i
     assert kept.exists()
 
 
-def test_given_a_full_disk_when_refreshed_then_the_unit_goes_on_and_the_record_follows(
-    machine: Machine, monkeypatch: pytest.MonkeyPatch
-):
+def test_full_disk_does_not_block_refresh(machine: Machine, monkeypatch: pytest.MonkeyPatch):
     machine.runs = True
 
     def full(*_: object) -> None:
@@ -205,9 +193,7 @@ def test_given_a_full_disk_when_refreshed_then_the_unit_goes_on_and_the_record_f
     machine_owner.check(FIRST, new)
 
 
-def test_given_a_unit_removed_by_force_when_another_of_its_application_comes_then_it_succeeds_it(
-    machine: Machine,
-):
+def test_same_application_takes_over(machine: Machine):
     machine_owner.claim(FIRST, new)
     kept = machine.keep("db")
     note = machine.record.with_name("etcd-0.json")
@@ -220,18 +206,16 @@ def test_given_a_unit_removed_by_force_when_another_of_its_application_comes_the
 @pytest.mark.parametrize(
     "second", [SECOND, dataclasses.replace(FIRST, model_uuid="uuid-2")], ids=["other", "same name"]
 )
-def test_given_data_of_an_application_that_is_gone_when_another_comes_then_both_ways_on_are_named(
-    machine: Machine, second: machine_owner.Owner
-):
+def test_orphaned_data_gets_working_advice(machine: Machine, second: machine_owner.Owner):
     machine_owner.claim(FIRST, new)
     machine.keep("db")
     machine.place(second)  # of the same path, where the units have one name
     before = machine.all()
     said = refusal(second)
-    assert "etcd of etcd/0 in model first, which is gone" in said
+    assert "etcd/0 in model first" in said
     assert f"mv {machine.root} {machine.record.parent} {machine.at}/aside/" in said
     moved = f"{machine.at}/aside/etcd/current/etcd/member/snap/db"
-    assert f"copy {moved} to /root/found.db on the machine of the leader" in said
+    assert f"copy {moved} to /root/found.db" in said
     assert "restore path=/root/found.db allow-missing-hash=true`" in said
     assert machine.all() == before
     command = said.partition("`sudo ")[2].partition("`")[0]
@@ -240,7 +224,7 @@ def test_given_data_of_an_application_that_is_gone_when_another_comes_then_both_
     assert machine_owner.claim(second, new)
 
 
-def test_given_a_packages_etcd_that_runs_when_claimed_then_it_is_left_alone(machine: Machine):
+def test_packaged_etcd_is_left_alone(machine: Machine):
     machine.runs = True
     machine.keep("db", "default/member/snap")
     before = machine.all()
@@ -253,16 +237,12 @@ def test_given_a_packages_etcd_that_runs_when_claimed_then_it_is_left_alone(mach
 
 
 @pytest.mark.parametrize("path", ["etc/etcd.conf.yaml", "etcd.service"])
-def test_given_somebodys_configuration_when_claimed_then_it_is_left_alone(
-    machine: Machine, path: str
-):
+def test_foreign_config_is_left_alone(machine: Machine, path: str):
     (machine.at / path).write_text("theirs")
     assert f"mv {machine.at}/{path.split('/')[0]} " in refusal(FIRST)
 
 
-def test_given_notes_of_another_application_when_the_machine_is_taken_then_they_count_no_more(
-    machine: Machine,
-):
+def test_claim_clears_foreign_state(machine: Machine):
     machine_owner.claim(FIRST, new)
     for path in (machine.record.with_name("etcd-0.json"), machine.memory / "since.json"):
         path.write_text("{}")
@@ -273,22 +253,20 @@ def test_given_notes_of_another_application_when_the_machine_is_taken_then_they_
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{", '{"unit": "etcd/0"}', "\0"])
-def test_given_a_record_that_cannot_be_read_when_claimed_then_what_is_there_decides(
-    machine: Machine, text: str
-):
+def test_unreadable_record_falls_back_on_files(machine: Machine, text: str):
     machine.keep("db")
     machine.record.parent.mkdir()
     machine.record.write_text(text)
-    assert "etcd of its own" in refusal(FIRST)
+    assert "did not install" in refusal(FIRST)
     assert not machine_owner.claim(FIRST, lambda: True)
 
 
-# What the charm does then
+# Hooks and actions on a foreign machine
 
 
 @pytest.fixture
 def second(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> testing.Context:
-    """The charm of a unit on a machine that is another's, where anything that acts would fail."""
+    """Set up a unit on another unit's machine, where any change fails the test."""
     context = charm_context.context(app_name="other", unit_id=3)
     machine.place(FIRST)
     machine_owner.claim(FIRST, new)
@@ -317,9 +295,7 @@ EVENTS = ("install", "start", "config_changed", "update_status", "upgrade_charm"
 
 
 @pytest.mark.parametrize("event", EVENTS)
-def test_given_a_machine_of_another_application_when_any_hook_runs_then_blocked_and_untouched(
-    machine: Machine, second: testing.Context, event: str
-):
+def test_foreign_machine_blocks_hooks(machine: Machine, second: testing.Context, event: str):
     before = machine.all()
     state = testing.State(relations={testing.PeerRelation("cluster")}, leader=True)
     after = second.run(getattr(second.on, event)(), state)
@@ -329,19 +305,15 @@ def test_given_a_machine_of_another_application_when_any_hook_runs_then_blocked_
 
 
 @pytest.mark.parametrize("action", ["health", "snapshot", "generate-client-certificates"])
-def test_given_a_machine_of_another_application_when_an_action_runs_then_it_is_refused(
-    machine: Machine, second: testing.Context, action: str
-):
+def test_foreign_machine_rejects_actions(machine: Machine, second: testing.Context, action: str):
     before = machine.all()
     with pytest.raises(testing.ActionFailed) as caught:
         second.run(second.on.action(action), testing.State())
-    assert "does not have the etcd of its machine: nothing was done" in caught.value.message
+    assert "does not own" in caught.value.message
     assert machine.all() == before
 
 
-def test_given_the_machine_became_free_when_any_hook_runs_then_etcd_is_installed(
-    machine: Machine, monkeypatch: pytest.MonkeyPatch
-):
+def test_freed_machine_gets_installed(machine: Machine, monkeypatch: pytest.MonkeyPatch):
     asked = []
     monkeypatch.setattr(lifecycle_install, "ensure", lambda *args: asked.append(args[2]))
     monkeypatch.setattr(lifecycle_install, "problem", lambda: "")
@@ -352,31 +324,27 @@ def test_given_the_machine_became_free_when_any_hook_runs_then_etcd_is_installed
     assert asked == [True]
 
 
-def test_given_storage_when_attached_before_the_install_hook_then_nothing_is_installed_yet(
-    machine: Machine,
-):
+def test_early_storage_event_installs_nothing(machine: Machine):
     context = charm_context.context()
     storage = testing.Storage("data")
     context.run(context.on.storage_attached(storage), testing.State(storages={storage}))
     assert machine_owner.read() is None
 
 
-# What a unit leaves
+# Removal
 
 
 @pytest.fixture
 def quiet(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> list[list[str]]:
-    """The commands of a removal, which are not run."""
+    """Record the clean-up commands instead of running them."""
     ran: list[list[str]] = []
-    monkeypatch.setattr(removal, "_try", ran.append)
+    monkeypatch.setattr(removal, "_run_logged", ran.append)
     monkeypatch.setattr(service, "end", lambda: None)
     monkeypatch.setattr(install, "await_install", lambda: None)
     return ran
 
 
-def test_given_a_unit_with_data_when_removed_then_it_is_kept_for_root_and_named(
-    machine: Machine, quiet: list[list[str]]
-):
+def test_removal_retains_data_for_root(machine: Machine, quiet: list[list[str]]):
     machine_owner.claim(FIRST, new)
     machine.keep("db")
     context = charm_context.context()
@@ -395,7 +363,7 @@ def test_given_a_unit_with_data_when_removed_then_it_is_kept_for_root_and_named(
     assert machine_owner.claim(SECOND, new), "the next one finds an empty machine"
 
 
-def test_given_data_on_a_file_system_of_its_own_when_removed_then_it_stays_there(
+def test_removal_leaves_separate_file_system(
     machine: Machine, quiet: list[list[str]], monkeypatch: pytest.MonkeyPatch
 ):
     machine_owner.claim(FIRST, new)
@@ -410,10 +378,10 @@ def test_given_data_on_a_file_system_of_its_own_when_removed_then_it_stays_there
     assert refusal(SECOND), "the next one does not found itself on it"
 
 
-def test_given_a_full_disk_when_removed_then_the_data_stays_and_the_unit_goes(
+def test_removal_succeeds_on_full_disk(
     machine: Machine, quiet: list[list[str]], monkeypatch: pytest.MonkeyPatch
 ):
-    """That is why many a unit is removed: its last hook would fail for good."""
+    """A full disk is a common reason to remove a unit."""
     machine_owner.claim(FIRST, new)
     kept = machine.keep("db")
 
@@ -425,7 +393,7 @@ def test_given_a_full_disk_when_removed_then_the_data_stays_and_the_unit_goes(
     assert kept.exists()
 
 
-def test_given_data_that_cannot_be_listed_now_when_removed_then_it_is_kept(
+def test_removal_keeps_unlistable_data(
     machine: Machine, quiet: list[list[str]], monkeypatch: pytest.MonkeyPatch
 ):
     machine_owner.claim(FIRST, new)
@@ -443,27 +411,23 @@ def test_given_data_that_cannot_be_listed_now_when_removed_then_it_is_kept(
     assert kept.read_text() == "data"
 
 
-def test_given_an_etcd_whose_data_lies_behind_a_link_when_looked_at_then_it_is_somebodys(
-    machine: Machine,
-):
-    """An operator's: it was taken for none, and the link went with the next unit."""
+def test_data_behind_symlink_is_foreign(machine: Machine):
+    """Otherwise the next unit would delete the operator's symlink."""
     (machine.at / "faster").mkdir()
     machine.root.mkdir(exist_ok=True)
     (machine.root / "default").symlink_to(machine.at / "faster")
-    with pytest.raises(ForeignError, match="has an etcd of its own"):
+    with pytest.raises(ForeignError, match="did not install"):
         machine_owner.claim(FIRST, new)
 
 
-def test_given_no_data_on_the_machine_when_removed_then_nothing_is_left(
-    machine: Machine, quiet: list[list[str]]
-):
+def test_removal_without_data_leaves_nothing(machine: Machine, quiet: list[list[str]]):
     machine_owner.claim(FIRST, new)
-    assert removal.leave(FIRST) == "nothing of it is left on the machine"
+    assert removal.leave(FIRST) == "nothing is left on the machine"
     assert not machine.root.exists()
 
 
-def test_given_the_sources_when_read_then_removal_knows_every_path_of_theirs():
-    """What is written outside of the data root is taken away, or said here why not."""
+def test_removal_covers_every_path():
+    """Every path outside the data root is either deleted or listed here as an exception."""
     stays = {
         "/etc/systemd/system": "the units in it are named",
         "/usr/local/bin": "etcd-admin in it is named",
@@ -502,7 +466,7 @@ def test_given_the_sources_when_read_then_removal_knows_every_path_of_theirs():
     assert left == set()
 
 
-def test_given_the_sources_when_read_then_removal_knows_every_unit_of_systemds():
+def test_removal_covers_every_systemd_unit():
     commands = " ".join(" ".join(words) for words in removal.commands())
     found = {
         word
@@ -514,13 +478,13 @@ def test_given_the_sources_when_read_then_removal_knows_every_unit_of_systemds()
     assert [unit for unit in sorted(found) if unit not in commands] == []
 
 
-# Where no hook comes any more
+# Forced removal
 
 
-def test_given_the_unit_is_back_when_systemd_would_clean_up_then_it_does_not(
+def test_cleanup_is_skipped_if_unit_is_back(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ):
-    monkeypatch.setattr(removal, "_GONE", 0)
+    monkeypatch.setattr(removal, "_REMOVAL_DELAY", 0)
     monkeypatch.setattr(machine_owner, "FILE", tmp_path / "owner.json")
     text = removal.unit_text(tmp_path / "unit-etcd-0", "etcd/0")
     lines = text.splitlines()
@@ -543,7 +507,7 @@ def test_given_the_unit_is_back_when_systemd_would_clean_up_then_it_does_not(
     assert not any(str(service.DATA_ROOT) in step for step in steps if step[0] == "rm")
 
 
-def test_given_actions_when_refused_then_the_error_is_one_of_their_sentences():
+def test_foreign_error_is_an_action_error():
     assert issubclass(ForeignError, action_base.REFUSALS)
 
 

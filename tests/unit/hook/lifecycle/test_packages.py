@@ -1,4 +1,4 @@
-"""When a unit installs its packages, and what it says meanwhile."""
+"""Tests for the installation of packages, and the status that reports it."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from relations.peer.relation import Peers
 
 
 class Machine:
-    """What `etcd.install` does: packages that go in, are there, or could not be installed."""
+    """Fakes `etcd.release.install`: an installation is running, complete or failed."""
 
     def __init__(self) -> None:
         self.busy = False
@@ -78,7 +78,7 @@ def context() -> testing.Context:
     return charm_context.context()
 
 
-def test_given_a_new_machine_when_installed_then_the_hook_does_not_wait_for_packages(
+def test_install_runs_in_background(
     context: testing.Context, machine: Machine, before: testing.State
 ):
     after = context.run(context.on.install(), before)
@@ -87,7 +87,7 @@ def test_given_a_new_machine_when_installed_then_the_hook_does_not_wait_for_pack
     assert after.unit_status == testing.MaintenanceStatus("Installing etcd")
 
 
-def test_given_authorities_that_juju_does_not_find_when_installed_then_the_packages_go_in(
+def test_missing_ca_secret_does_not_stop_install(
     context: testing.Context, machine: Machine, before: testing.State, monkeypatch
 ):
     """No later hook would install them."""
@@ -100,7 +100,7 @@ def test_given_authorities_that_juju_does_not_find_when_installed_then_the_packa
     assert machine.busy
 
 
-def test_given_packages_that_are_there_when_started_then_the_version_is_told(
+def test_start_sets_workload_version(
     context: testing.Context, machine: Machine, before: testing.State
 ):
     after = context.run(context.on.start(), before)
@@ -108,10 +108,10 @@ def test_given_packages_that_are_there_when_started_then_the_version_is_told(
     assert after.workload_version == "3.5.16"
 
 
-def test_given_a_systemd_that_did_not_answer_when_installed_then_the_start_puts_services_in(
+def test_start_installs_missing_services(
     context: testing.Context, machine: Machine, before: testing.State, monkeypatch
 ):
-    """It starts itself anew where its package is upgraded, as on a machine that is new."""
+    """systemd restarts when its package is upgraded, which is common on a new machine."""
     answers = False
     there: list[object] = []
 
@@ -130,32 +130,32 @@ def test_given_a_systemd_that_did_not_answer_when_installed_then_the_start_puts_
     assert len(there) == 2
 
 
-def test_given_an_installation_cut_off_by_a_reboot_when_started_then_it_is_done_again(
+def test_interrupted_install_is_repeated(
     context: testing.Context, machine: Machine, before: testing.State
 ):
-    machine.problem = "the installation of etcd was interrupted: it is tried again"
+    machine.problem = "the installation of etcd was interrupted. The charm will retry"
     after = context.run(context.on.start(), before)
     assert machine.installed == 1
     assert after.workload_version == "3.5.16"
 
 
-def test_given_an_apt_that_waits_for_another_when_started_then_no_second_one_is_begun(
+def test_running_install_is_not_duplicated(
     context: testing.Context, machine: Machine, before: testing.State, monkeypatch
 ):
-    """A new machine upgrades itself for longer than a hook waits."""
+    """Package upgrades on a new machine can take longer than a hook waits."""
 
     def missing() -> tuple[int, int, int]:
         raise errors.ToolError("etcd is not installed")
 
     monkeypatch.setattr(service, "version", missing)
     machine.busy = True
-    machine.problem = "the installation of etcd was interrupted: it is tried again"
+    machine.problem = "the installation of etcd was interrupted. The charm will retry"
     after = context.run(context.on.start(), before)
     assert not machine.installed
     assert not isinstance(after.unit_status, testing.BlockedStatus)
 
 
-def test_given_packages_that_could_not_be_installed_when_another_hook_runs_then_it_says_so(
+def test_failed_install_blocks_unit(
     context: testing.Context, machine: Machine, before: testing.State
 ):
     machine.problem = "apt cannot install etcd-server"
@@ -164,10 +164,10 @@ def test_given_packages_that_could_not_be_installed_when_another_hook_runs_then_
     assert after.unit_status == testing.BlockedStatus("apt cannot install etcd-server")
 
 
-def test_given_packages_that_just_failed_when_the_charm_is_woken_then_apt_waits_for_the_next_tick(
+def test_recent_failure_is_not_retried_at_once(
     context: testing.Context, machine: Machine, before: testing.State
 ):
-    """Each try takes minutes where no archive answers, and a wake comes each minute."""
+    """Without a package archive each attempt takes minutes, but a reconcile runs every minute."""
     machine.problem = "apt cannot install rclone"
     machine.lately = True
     for event in (context.on.update_status(), context.on.start()):
@@ -180,7 +180,7 @@ def test_given_packages_that_just_failed_when_the_charm_is_woken_then_apt_waits_
 
 
 @pytest.mark.parametrize("there", [True, False])
-def test_given_no_rclone_when_the_cluster_has_worse_to_tell_then_the_status_tells_that(
+def test_cluster_problem_outranks_packages(
     context: testing.Context, machine: Machine, before: testing.State, monkeypatch, there: bool
 ):
     machine.problem = "apt cannot install rclone"
@@ -188,13 +188,13 @@ def test_given_no_rclone_when_the_cluster_has_worse_to_tell_then_the_status_tell
     monkeypatch.setattr(service, "installed", lambda: there)
     monkeypatch.setattr(Peers, "related", True)
     monkeypatch.setattr(
-        charm.EtcdCharm, "_reconcile", lambda self, _: setattr(self, "_shown", lost)
+        charm.EtcdCharm, "_reconcile", lambda self, _: setattr(self, "_status", lost)
     )
     after = context.run(context.on.config_changed(), before)
     assert after.unit_status == testing.BlockedStatus(lost.sentence if there else machine.problem)
 
 
-def test_given_etcd_as_it_was_when_a_release_is_refused_then_a_tick_goes_on_saying_so(
+def test_rejected_release_stays_in_status(
     context: testing.Context, machine: Machine, before: testing.State, monkeypatch
 ):
     refused = "the etcd resource is not a release"
@@ -206,7 +206,7 @@ def test_given_etcd_as_it_was_when_a_release_is_refused_then_a_tick_goes_on_sayi
     assert not fast_path.FILE.exists()
 
 
-def test_given_a_release_that_is_refused_when_refreshed_then_the_charms_services_are_renewed(
+def test_refresh_updates_services_on_failure(
     context: testing.Context, machine: Machine, before: testing.State, monkeypatch
 ):
     renewed: list[object] = []
@@ -216,7 +216,7 @@ def test_given_a_release_that_is_refused_when_refreshed_then_the_charms_services
     assert len(renewed) == 1
 
 
-def test_given_a_new_release_when_refreshed_then_it_is_installed(
+def test_refresh_installs_new_release(
     context: testing.Context, machine: Machine, before: testing.State
 ):
     context.run(context.on.upgrade_charm(), before)
@@ -224,7 +224,7 @@ def test_given_a_new_release_when_refreshed_then_it_is_installed(
 
 
 @pytest.mark.parametrize("event", ["install", "upgrade_charm"])
-def test_given_a_release_that_juju_cannot_fetch_now_when_installed_then_no_other_takes_its_place(
+def test_unavailable_resource_is_not_replaced(
     context: testing.Context, machine: Machine, monkeypatch: pytest.MonkeyPatch, event: str
 ):
     def fetch(*_: object) -> pathlib.Path:
@@ -233,11 +233,11 @@ def test_given_a_release_that_juju_cannot_fetch_now_when_installed_then_no_other
     monkeypatch.setattr(ops.Resources, "fetch", fetch)
     after = context.run(getattr(context.on, event)(), testing.State())
     assert not machine.busy and not machine.installed
-    why = "the etcd resource cannot be had from Juju (failed after retrying: timeout)"
-    assert after.unit_status == testing.BlockedStatus(f"{why}: it is tried again")
+    why = "the etcd resource cannot be downloaded from Juju (failed after retrying: timeout)"
+    assert after.unit_status == testing.BlockedStatus(f"{why}. The charm will retry")
 
 
-def test_given_no_release_that_was_ever_attached_when_installed_then_the_distributions(
+def test_no_resource_installs_distro_package(
     context: testing.Context, machine: Machine, monkeypatch: pytest.MonkeyPatch
 ):
     def fetch(*_: object) -> pathlib.Path:
@@ -248,22 +248,20 @@ def test_given_no_release_that_was_ever_attached_when_installed_then_the_distrib
     assert machine.installed == 1
 
 
-def test_given_other_units_on_the_machine_when_installed_then_within_the_hook(
+def test_shared_machine_installs_in_hook(
     context: testing.Context, machine: Machine, before: testing.State, monkeypatch
 ):
-    monkeypatch.setattr(lifecycle_install, "_alone", lambda _: False)
+    monkeypatch.setattr(lifecycle_install, "_is_only_unit", lambda _: False)
     context.run(context.on.install(), before)
     assert machine.installed == 1 and not machine.busy
 
 
 @pytest.mark.parametrize(("others", "alone"), [((), True), (("unit-nrpe-0",), False)])
-def test_given_agents_on_a_machine_when_counted_then_ours_alone_is_alone(
-    tmp_path: pathlib.Path, others: tuple[str, ...], alone: bool
-):
+def test_only_unit_is_detected(tmp_path: pathlib.Path, others: tuple[str, ...], alone: bool):
     for name in ("unit-etcd-0", *others, "machine-0"):
         (tmp_path / name / "charm").mkdir(parents=True)
     unit = types.SimpleNamespace(charm_dir=tmp_path / "unit-etcd-0" / "charm")
-    assert lifecycle_install._alone(unit) is alone
+    assert lifecycle_install._is_only_unit(unit) is alone
 
 
 def test_workload_version_follows_upgrade_and_rollback(context, machine, tmp_path, monkeypatch):

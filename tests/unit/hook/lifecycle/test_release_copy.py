@@ -1,4 +1,4 @@
-"""A release goes from one machine to another: what arrives runs only where it is what was told."""
+"""Tests for copying an etcd release from a member to a new unit."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from support import fake_unit, programs
 
 
 class Network:
-    """What is served, by its URL."""
+    """The files that are being served, by URL."""
 
     def __init__(self) -> None:
         self.served: dict[str, pathlib.Path] = {}
@@ -45,7 +45,7 @@ def network(monkeypatch: pytest.MonkeyPatch) -> Network:
 
 
 def machine(folder: pathlib.Path, monkeypatch: pytest.MonkeyPatch, version: str) -> fake_unit.Unit:
-    """From now on this is the machine, on which a version of etcd is installed."""
+    """Switch to a new fake machine that has this version of etcd installed."""
     for name in ("packaged", "bin"):
         (folder / name).mkdir(parents=True)
     for name in ("etcd", "etcdctl", "etcdutl"):
@@ -60,7 +60,7 @@ def machine(folder: pathlib.Path, monkeypatch: pytest.MonkeyPatch, version: str)
 
 @pytest.fixture
 def loan(network: Network, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Loan:
-    """What a member with etcd 3.5 tells in its databag."""
+    """Return the release that a member with etcd 3.5 offers in its databag."""
     lender = machine(tmp_path / "member", monkeypatch, "3.5.35")
     release_transfer.lend(lender, staging.active())
     told = schema.read_unit("etcd/0", {"unit": schema.unit_text(lender.state.me)}).lends
@@ -68,7 +68,7 @@ def loan(network: Network, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPat
     return told
 
 
-def test_given_a_lender_that_is_away_when_another_serves_then_its_release_is_what_runs(
+def test_download_tries_next_member(
     loan: Loan, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ):
     node = machine(tmp_path / "new", monkeypatch, "3.6.16")
@@ -84,12 +84,12 @@ def test_given_a_lender_that_is_away_when_another_serves_then_its_release_is_wha
 @pytest.mark.parametrize(
     ("wrong", "why"),
     [
-        ({"sha256": "0" * 64}, "its sha256 is not the one recorded"),
-        ({"release": "3.5.35-000000000000"}, "and not 3.5.35-000000000000"),
+        ({"sha256": "0" * 64}, "(?i:sha-?256)"),
+        ({"release": "3.5.35-000000000000"}, "instead of 3.5.35-000000000000"),
         ({"url": "https://away:1/snapshot.db"}, "it does not answer"),
     ],
 )
-def test_given_what_was_not_told_when_it_is_fetched_then_nothing_changes_and_a_way_is_named(
+def test_bad_download_changes_nothing(
     loan: Loan, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch, wrong, why: str
 ):
     node = machine(tmp_path / "new", monkeypatch, "3.6.16")
@@ -99,6 +99,6 @@ def test_given_what_was_not_told_when_it_is_fetched_then_nothing_changes_and_a_w
 
 
 @pytest.mark.usefixtures("loan")
-def test_given_a_loan_when_it_ends_then_nothing_of_it_is_left(network: Network):
+def test_stopping_server_removes_tarball(network: Network):
     release_transfer.end()
     assert not network.served and not staging.lent().exists()

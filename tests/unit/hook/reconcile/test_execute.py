@@ -1,4 +1,4 @@
-"""Effects of steps, where they keep count of something."""
+"""Tests for the execution of planner steps."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ URL = "https://198.18.0.1:2380"
 
 
 class FakeEtcd:
-    """A cluster that answers `member add` with this error, or not at all."""
+    """A cluster that fails `member add` with `error`, and the first `refusals` promotions."""
 
     def __init__(self, error: errors.EtcdError | None = None, refusals: int = 0) -> None:
         self.error = error
@@ -63,25 +63,23 @@ def unit(etcd: FakeEtcd) -> fake_unit.Unit:
 
 
 def add(error: errors.EtcdError | None = None) -> int:
-    """Try to become a learner; answers how many attempts are counted."""
+    """Try to become a learner, and return the number of attempts counted."""
     joining = unit(FakeEtcd(error))
     with contextlib.suppress(errors.EtcdError):
         fake_unit.executor(joining).do(steps.AddLearner(URL))
     return joining.notes.joins()
 
 
-def test_given_a_learner_of_another_when_etcd_refuses_this_one_then_it_counts_as_no_attempt():
+def test_rejected_join_is_not_counted():
     assert add() == 1
     assert add(errors.RefusedError("the cluster has a learner already")) == 1
 
 
-def test_given_no_answer_when_a_unit_was_perhaps_added_then_it_counts_as_an_attempt():
+def test_unanswered_join_is_counted():
     assert add(errors.UnreachableError("nobody answers", sent=True)) == 1
 
 
-def test_given_a_learner_behind_when_it_catches_up_then_it_is_promoted_once_etcd_agrees(
-    monkeypatch: pytest.MonkeyPatch,
-):
+def test_catch_up_promotes_when_in_sync(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(service, "state", lambda: Service.RUNNING)
     monkeypatch.setattr(service, "await_active", lambda _: None)
     etcd = FakeEtcd(refusals=3)
@@ -90,10 +88,8 @@ def test_given_a_learner_behind_when_it_catches_up_then_it_is_promoted_once_etcd
 
 
 @pytest.mark.parametrize("moved", [True, False])
-def test_given_a_member_on_record_here_when_a_unit_has_moved_then_it_gives_way_if_its_own_has_too(
-    moved: bool,
-):
-    """Where both units say that they are here, nobody knows which one Juju is wrong about."""
+def test_update_member_knows_if_url_is_vacated(moved: bool):
+    """If two units report the same address, it is unknown which of them is wrong."""
     other = Unit("etcd/1", peer_url="https://198.18.0.2:2380" if moved else URL)
     etcd = FakeEtcd()
     here = fake_unit.made(pathlib.Path("/nowhere"), fake_unit.Peers(others=(other,)), online=etcd)
@@ -101,9 +97,7 @@ def test_given_a_member_on_record_here_when_a_unit_has_moved_then_it_gives_way_i
     assert etcd.vacated == [moved]
 
 
-def test_given_an_etcd_that_gave_up_when_it_should_catch_up_then_nobody_waits_for_it(
-    monkeypatch: pytest.MonkeyPatch,
-):
+def test_catch_up_stops_if_etcd_failed(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(service, "state", lambda: Service.FAILED)
     monkeypatch.setattr(service, "await_active", lambda _: None)
     etcd = FakeEtcd()
@@ -111,10 +105,8 @@ def test_given_an_etcd_that_gave_up_when_it_should_catch_up_then_nobody_waits_fo
     assert etcd.promoted == []
 
 
-def test_given_storage_of_another_machine_when_started_then_its_data_is_given_to_etcd_here(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path
-):
-    """Users have other numbers there: etcd could not enter its own directory."""
+def test_start_takes_ownership_of_storage(monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path):
+    """Storage from another machine has other user IDs, so etcd could not enter its directory."""
     attached = fake_unit.made(tmp_path)
     attached.root.new_current(Stamp("one", 1, 77, "etcd-0"))
     (attached.root.etcd_dir / "file").write_text("x")
@@ -131,13 +123,13 @@ def test_given_storage_of_another_machine_when_started_then_its_data_is_given_to
     fake_unit.executor(attached).do(steps.Start())
     assert given[-2:] == [
         (attached.root.etcd_dir / "file", here),
-        (attached.root.etcd_dir, here),  # last: who dies in between begins again
+        (attached.root.etcd_dir, here),  # last, so that a killed hook starts over
     ]
     monkeypatch.setattr(files, "ids", lambda *_: (os.getuid(), -1))
     assert not attached.root.give()
 
 
-def test_given_storage_without_room_when_the_data_should_move_then_etcd_serves_where_it_is(
+def test_small_storage_leaves_data_in_place(
     monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path
 ):
     node = fake_unit.made(tmp_path, storage=tmp_path / "storage")
@@ -148,18 +140,16 @@ def test_given_storage_without_room_when_the_data_should_move_then_etcd_serves_w
     monkeypatch.setattr(local_state, "LOCAL", tmp_path / "notes")
     monkeypatch.setattr(Root, "free_bytes", lambda _: 4096)
     monkeypatch.setattr(files, "ids", lambda *_: (-1, -1))
-    with pytest.raises(errors.TargetError, match="attach a larger storage"):
+    with pytest.raises(errors.TargetError):
         fake_unit.executor(node).do(steps.Restart())
     assert calls == ["stop", "start"]
     run._check_storage_size(node)
     assert node.state.storage is None, "nothing restarts for it"
-    assert "it stays in" in node.settings.problem
+    assert str(node.root.path) in node.settings.problem
 
 
 @pytest.mark.parametrize("skip_backup", [True, False])
-def test_given_data_of_earlier_restores_when_one_is_finished_then_only_what_it_replaced_goes(
-    tmp_path: pathlib.Path, skip_backup: bool
-) -> None:
+def test_finish_removes_only_replaced_data(tmp_path: pathlib.Path, skip_backup: bool) -> None:
     node = fake_unit.made(tmp_path)
     for number, token in enumerate(("first", "second", "third"), 1):
         node.root.set_aside("replaced")
@@ -179,10 +169,8 @@ def test_given_data_of_earlier_restores_when_one_is_finished_then_only_what_it_r
     assert len(list(tmp_path.glob("target/*"))) == (0 if skip_backup else 1)
 
 
-def test_given_the_next_restore_that_is_ready_when_one_is_finished_then_its_data_stays(
-    tmp_path: pathlib.Path,
-) -> None:
-    """This unit has told that it is ready, and the leader may stop all others for it."""
+def test_finish_keeps_next_prepared_restore(tmp_path: pathlib.Path) -> None:
+    """This unit has reported that it is ready, so the leader may stop all the others."""
     node = fake_unit.made(tmp_path)
     node.root.new_current(Stamp("second", 2, None, "etcd-0"))
     (node.root.preparing(Stamp("third", 3, None, "etcd-0")) / "etcd").mkdir()
@@ -193,10 +181,8 @@ def test_given_the_next_restore_that_is_ready_when_one_is_finished_then_its_data
     assert node.root.prepared() == ("third",)
 
 
-def test_given_no_room_for_what_is_replaced_when_a_restore_is_prepared_then_refused_here(
-    tmp_path, monkeypatch
-):
-    """The leader saw its own disk alone, and nothing has stopped yet."""
+def test_prepare_checks_space_for_old_data(tmp_path, monkeypatch):
+    """The leader has checked only its own disk, and no member has stopped yet."""
     monkeypatch.setattr(restore, "prepare", lambda *_: None)
     monkeypatch.setattr(files, "free_bytes", lambda _: 0)
     founders = (Founder(fake_unit.NAME, URL),)

@@ -1,4 +1,4 @@
-"""A tick ends at once when all looks as it did, and looks at everything when anything does not."""
+"""Tests for ending `update-status` early when nothing has changed."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ MESSAGE = "Healthy with 3 known peers"
 
 
 class Unit:
-    """A unit with nothing left to do, whose etcd answers what `etcd` holds."""
+    """An idle unit. Observing it returns or raises the value of `etcd`."""
 
     def __init__(self, folder: pathlib.Path) -> None:
         self.etcd: Etcd | Exception = ETCD
@@ -63,11 +63,11 @@ def unit(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Unit:
     return made
 
 
-def test_given_nothing_changed_when_looked_at_then_it_says_the_same(unit):
+def test_unchanged_unit_keeps_status(unit):
     assert fast_path.still() == MESSAGE
 
 
-def test_given_writes_only_when_looked_at_then_it_says_the_same(unit):
+def test_writes_do_not_count_as_change(unit):
     moved = tuple(dataclasses.replace(member, raft_index=1000) for member in MEMBERS)
     unit.etcd = dataclasses.replace(ETCD, members=moved)
     assert fast_path.still() == MESSAGE
@@ -89,31 +89,31 @@ def test_given_writes_only_when_looked_at_then_it_says_the_same(unit):
     ],
     ids=str,
 )
-def test_given_anything_else_changed_when_looked_at_then_it_says_nothing(unit, change):
+def test_cluster_change_needs_reconcile(unit, change):
     unit.etcd = dataclasses.replace(ETCD, **change)
     assert fast_path.still() == ""
 
 
-def test_given_etcd_does_not_answer_when_looked_at_then_it_says_nothing(unit):
+def test_unreachable_etcd_needs_reconcile(unit):
     unit.etcd = errors.UnreachableError("nobody answers")
     assert fast_path.still() == ""
 
 
-def test_given_other_data_when_looked_at_then_it_says_nothing(unit):
+def test_new_data_needs_reconcile(unit):
     kept = unit.node.root.prepared_dir / "token"
     kept.mkdir()
     (kept / "stamp.json").touch()
     assert fast_path.still() == ""
 
 
-def test_given_another_package_of_etcd_when_looked_at_then_it_says_nothing(unit, monkeypatch):
+def test_new_package_needs_reconcile(unit, monkeypatch):
     monkeypatch.setattr(apt, "unpacks", lambda: False)
     (staging.PACKAGED / "etcd").touch()
     assert fast_path.still() == ""
 
 
-def test_given_an_archive_that_falls_behind_when_looked_at_then_it_says_nothing(unit, monkeypatch):
-    """The status said active for up to an hour."""
+def test_lagging_archive_needs_reconcile(unit, monkeypatch):
+    """Otherwise the status would stay active for up to an hour."""
     now = time.time()
     behind = archiver_status.Status(at=now, interval=10.0, waiting_since=now - 900)
     monkeypatch.setattr(archiver_status.Status, "read", lambda *_: behind)
@@ -121,9 +121,7 @@ def test_given_an_archive_that_falls_behind_when_looked_at_then_it_says_nothing(
 
 
 @pytest.mark.parametrize("seconds", [fast_path.VALID + 1, -1])
-def test_given_a_look_of_another_time_when_looked_at_then_it_says_nothing(
-    unit, monkeypatch, seconds
-):
+def test_expired_record_needs_reconcile(unit, monkeypatch, seconds):
     then = time.time() + seconds
     monkeypatch.setattr(time, "time", lambda: then)
     assert fast_path.still() == ""
@@ -134,13 +132,11 @@ def test_given_a_look_of_another_time_when_looked_at_then_it_says_nothing(
     [
         (-1000, 2000, 900, MESSAGE),
         (-1000, 2000, 1100, ""),
-        (-8000, 2000, 900, MESSAGE),  # due before: whoever has to renew it was asked
-        (-8000, 2000, 1100, ""),  # and has not: another takes its place
+        (-8000, 2000, 900, MESSAGE),  # already due, so renewal was requested
+        (-8000, 2000, 1100, ""),  # still not renewed, so the fallback is due
     ],
 )
-def test_given_a_short_certificate_when_a_third_of_it_is_left_then_all_is_looked_at(
-    unit, monkeypatch, began, ends, later, said
-):
+def test_due_certificate_needs_reconcile(unit, monkeypatch, began, ends, later, said):
     now = time.time()
     unit.certificates = [certificate.Facts("", "", (), now + began, now + ends, "", "", "")]
     fast_path.remember(unit.node, MESSAGE)
@@ -149,25 +145,25 @@ def test_given_a_short_certificate_when_a_third_of_it_is_left_then_all_is_looked
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", "{}", '{"place": {"root": 1}}', "7"])
-def test_given_a_note_that_is_none_when_looked_at_then_it_says_nothing(unit, text):
+def test_malformed_record_needs_reconcile(unit, text):
     fast_path.FILE.write_text(text)
     assert fast_path.still() == ""
 
 
-def test_given_backups_that_fail_when_looked_at_then_it_says_nothing(unit, monkeypatch):
+def test_failing_backups_need_reconcile(unit, monkeypatch):
     status = keeper_files.Status(role="worker", interval=30, error="no room", failures=3)
     monkeypatch.setattr(keeper_files.Status, "read", lambda: status)
     assert fast_path.still() == ""
 
 
-def test_given_data_that_is_to_move_when_remembered_then_it_is_not(unit):
+def test_pending_move_is_not_idle(unit):
     fast_path.forget()
     unit.node.state.storage = pathlib.Path("/data")
     fast_path.remember(unit.node, MESSAGE)
     assert not fast_path.FILE.exists()
 
 
-def test_given_nothing_changed_when_juju_ticks_then_juju_is_asked_for_nothing(unit, monkeypatch):
+def test_idle_update_status_ends_early(unit, monkeypatch):
     monkeypatch.setattr(install, "install_problem", lambda: "is not asked for")
     context = charm_context.context()
     after = context.run(context.on.update_status(), testing.State())
@@ -175,7 +171,7 @@ def test_given_nothing_changed_when_juju_ticks_then_juju_is_asked_for_nothing(un
     assert json.loads(fast_path.FILE.read_text())["message"] == MESSAGE
 
 
-def test_given_another_event_when_it_comes_then_what_was_seen_is_forgotten(unit, monkeypatch):
+def test_other_event_invalidates_record(unit, monkeypatch):
     monkeypatch.setattr(install, "install_problem", lambda: "")
     context = charm_context.context()
     context.run(context.on.config_changed(), testing.State())

@@ -1,4 +1,4 @@
-"""What a look hands to policy, and what it tells the other units."""
+"""Tests for the planner's view, and for the state that a unit publishes."""
 
 from __future__ import annotations
 
@@ -48,19 +48,15 @@ def answered(monkeypatch: pytest.MonkeyPatch, members: tuple[Member, ...] | None
     monkeypatch.setattr(observe, "look", lambda *_, **__: seen)
 
 
-def test_given_a_unit_that_told_of_no_quorum_when_one_answers_then_its_word_holds_for_the_hook(
-    unit, monkeypatch
-):
+def test_view_keeps_state_from_hook_start(unit, monkeypatch):
     answered(monkeypatch, MEMBERS)
     seen = [build_view(unit) for _ in range(2)]
     assert [each.said_unanswered for each in seen] == [True, True]
     assert not unit.peers.told.unanswered, "what the others read when the hook has ended"
 
 
-def test_given_alarms_that_come_at_the_second_asking_when_looked_then_a_corrupt_member_is_one(
-    monkeypatch,
-):
-    """Else it counts towards the quorum, and another one may restart."""
+def test_late_alarm_marks_member_corrupt(monkeypatch):
+    """Otherwise it would count towards quorum, and another member could restart."""
     client = types.SimpleNamespace(
         endpoints=(),
         observe=lambda _: responses.Membership(MEMBERS, 7, 1),
@@ -76,9 +72,7 @@ def test_given_alarms_that_come_at_the_second_asking_when_looked_then_a_corrupt_
     assert member.corrupt
 
 
-def test_given_silence_for_a_minute_when_looked_then_the_unit_tells_that_it_asks_in_vain(
-    unit, monkeypatch
-):
+def test_quorum_loss_is_published_after_a_minute(unit, monkeypatch):
     answered(monkeypatch, None)
     unit.notes.remember((queries.silent_key(RECORD),), time.time() - 59)
     build_view(unit)
@@ -89,10 +83,8 @@ def test_given_silence_for_a_minute_when_looked_then_the_unit_tells_that_it_asks
 
 
 @pytest.mark.parametrize("ahead", [86400.0, -86400.0])
-def test_given_a_clock_that_is_set_after_the_boot_when_looked_then_only_what_has_passed_counts(
-    unit, monkeypatch, ahead
-):
-    """Else all units call the cluster dead while it comes up, and found anew from one of them."""
+def test_clock_jump_does_not_advance_timers(unit, monkeypatch, ahead):
+    """Otherwise the units would report a starting cluster as dead, and begin a recovery."""
     answered(monkeypatch, None)
     real = time.time
     unit.notes.remember((queries.silent_key(RECORD),), real() - 30)
@@ -104,10 +96,8 @@ def test_given_a_clock_that_is_set_after_the_boot_when_looked_then_only_what_has
     )
 
 
-def test_given_data_that_could_not_be_examined_when_looked_again_then_it_is_examined_again(
-    unit, monkeypatch, tmp_path
-):
-    """Neither whole nor broken: etcd's own word is told, and nothing is done to the data."""
+def test_failed_data_check_is_not_cached(unit, monkeypatch, tmp_path):
+    """The data counts as neither intact nor damaged, so it is left alone."""
     monkeypatch.setattr(local_state, "EXAMINED", tmp_path / "examined")
     corrupt = Failure(FailureKind.CORRUPT, "its database is corrupt")
 
@@ -116,30 +106,26 @@ def test_given_data_that_could_not_be_examined_when_looked_again_then_it_is_exam
 
     monkeypatch.setattr(exit_reason, "why_failed", lambda: corrupt)
     monkeypatch.setattr(integrity, "confirms", hindered)
-    found = observe._failure(unit, Etcd(Service.FAILED, MEMBERS))
+    found = observe._diagnose_failure(unit, Etcd(Service.FAILED, MEMBERS))
     assert found is not None and not found.data_broken and found.sentence.endswith("no memory")
     monkeypatch.setattr(integrity, "confirms", lambda *_: True)
-    assert observe._failure(unit, Etcd(Service.FAILED, MEMBERS)) == corrupt
+    assert observe._diagnose_failure(unit, Etcd(Service.FAILED, MEMBERS)) == corrupt
 
 
-def test_given_data_that_an_earlier_revision_called_broken_when_looked_again_then_it_is_examined(
-    unit, monkeypatch, tmp_path
-):
-    """It may have lacked the memory to read it, and notes outlive a refresh."""
+def test_old_data_check_cache_is_ignored(unit, monkeypatch, tmp_path):
+    """An earlier revision may only have lacked the memory to read the data."""
     corrupt = Failure(FailureKind.CORRUPT, "its database is corrupt")
     monkeypatch.setattr(local_state, "EXAMINED", tmp_path / local_state.EXAMINED.name)
     looked = f"{corrupt} {[member.id for member in MEMBERS]} {integrity.mark(unit.root.etcd_dir)}"
     (tmp_path / "examined").write_text(f"{looked}\nbroken")
     monkeypatch.setattr(exit_reason, "why_failed", lambda: corrupt)
     monkeypatch.setattr(integrity, "confirms", lambda *_: False)
-    found = observe._failure(unit, Etcd(Service.FAILED, MEMBERS))
+    found = observe._diagnose_failure(unit, Etcd(Service.FAILED, MEMBERS))
     assert found is not None and not found.data_broken
 
 
 @pytest.mark.parametrize("source", [generation.Source.PREVIOUS, generation.Source.NEW])
-def test_given_data_that_a_restore_put_aside_when_it_is_taken_back_then_told_as_ready(
-    unit, monkeypatch, source
-):
+def test_retained_data_is_ready_for_rollback(unit, monkeypatch, source):
     answered(monkeypatch, None)
     record = Generation(3, "one", source, FOUNDERS)
     unit.peers.record = record
@@ -153,11 +139,9 @@ def test_given_data_that_a_restore_put_aside_when_it_is_taken_back_then_told_as_
     ("holder", "restarts", "looks"),
     [("etcd/1", 7, False), ("etcd/0", None, False), ("etcd/0", 6, False), ("etcd/0", 7, True)],
 )
-def test_given_a_turn_when_etcd_ran_on_in_it_then_nobody_looks_whom_it_dials(
-    unit, holder, restarts, looks
-):
+def test_peer_check_follows_only_real_restart(unit, holder, restarts, looks):
     unit.peers.granted = Turn(holder, 7)
     if restarts:
         unit.notes.note(restarted=restarts)
     fake_unit.executor(unit).do(steps.EndTurn())
-    assert publish._restarted(unit) is looks
+    assert publish._restarted_under_lock(unit) is looks

@@ -1,4 +1,4 @@
-"""How a hook drives the loop on its machine."""
+"""Tests for the driver of the planner loop."""
 
 from __future__ import annotations
 

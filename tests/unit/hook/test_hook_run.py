@@ -1,8 +1,9 @@
-"""What a leader's records come to in a hook that takes long."""
+"""Tests for `hook.run`: leadership during slow hooks, observability and retries."""
 
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import pathlib
 import threading
 import types
@@ -36,9 +37,8 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def leader(monkeypatch: pytest.MonkeyPatch) -> Iterator[charm.EtcdCharm]:
-    """A unit that Juju says to lead, whenever it asks."""
+    """Yield the charm of the Juju leader."""
     monkeypatch.setattr(admin_command, "ensure", lambda *_: False)
-    monkeypatch.setattr(goal_state, "goal_state", lambda: {"etcd/0": "active"})
     monkeypatch.setattr(Place, "of", lambda _: None)
     state = testing.State(relations=[testing.PeerRelation("cluster")], leader=True)
     context = charm_context.context()
@@ -49,7 +49,7 @@ def leader(monkeypatch: pytest.MonkeyPatch) -> Iterator[charm.EtcdCharm]:
 
 @pytest.fixture
 def wait(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
-    """Takes longer than Juju's word on the lead holds."""
+    """Return a function that takes longer than Juju guarantees leadership for."""
     now, asked = [100.0], threading.Event()
     monkeypatch.setattr(leadership, "HELD", 0.03)
     monkeypatch.setattr(goal_state, "is_leader", lambda: asked.set() or True)
@@ -64,16 +64,15 @@ def wait(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
     return passes
 
 
-def node(peers: Any, **state: Any) -> fake_unit.Unit:
+def node(peers: Any) -> fake_unit.Unit:
     """Return a unit that has data."""
     root = types.SimpleNamespace(stamp=lambda: "stamp")
-    return fake_unit.made(pathlib.Path("/nowhere"), peers, root=root, ready=True, **state)
+    made = fake_unit.made(pathlib.Path("/nowhere"), root=root, ready=True)
+    return dataclasses.replace(made, peers=peers)
 
 
-def test_given_a_remote_that_does_not_answer_when_a_record_was_written_then_it_is_kept(
-    wait, leader, monkeypatch
-):
-    """Else each hook of the leader fails until the remote is back, and no record is written."""
+def test_slow_remote_keeps_leadership(wait, leader, monkeypatch):
+    """Otherwise every hook of the leader would fail until the remote was back."""
     backups: Any = types.SimpleNamespace(ensure=wait)
     assert leader.peers.set_turn(Turn("etcd/0", 1))
     assert run._configure_tools(node(leader.peers), backups) is None
@@ -82,9 +81,7 @@ def test_given_a_remote_that_does_not_answer_when_a_record_was_written_then_it_i
 
 @pytest.mark.parametrize("founded", [False, True])
 @pytest.mark.parametrize("served", [False, True])
-def test_given_a_unit_that_waits_when_agents_are_told_then_nobody_alerts_of_it(
-    leader, monkeypatch, tmp_path, founded, served
-):
+def test_cos_waits_for_cluster_and_keeper(leader, monkeypatch, tmp_path, founded, served):
     config = tmp_path / "keeper.json"
     monkeypatch.setattr(keeper_files, "CONFIG", config)
     if served:
@@ -100,10 +97,8 @@ def test_given_a_unit_that_waits_when_agents_are_told_then_nobody_alerts_of_it(
     assert told == ([(1, b"CA", served)] if founded else [])
 
 
-def test_given_a_cluster_that_takes_long_to_be_looked_at_when_it_is_acted_on_then_it_leads_on(
-    wait, leader, monkeypatch
-):
-    """Where that takes long each time, no hook could found or recover it."""
+def test_slow_reconcile_keeps_leadership(wait, leader, monkeypatch):
+    """Otherwise a cluster that is slow to observe could never be bootstrapped or recovered."""
     keyring = types.SimpleNamespace(ensure=lambda: Trust(True))
     monkeypatch.setattr(run, "_build_keyring", lambda *_: keyring)
     monkeypatch.setattr(install, "await_packages", lambda: True)
@@ -121,10 +116,8 @@ def test_given_a_cluster_that_takes_long_to_be_looked_at_when_it_is_acted_on_the
 
 
 @pytest.mark.parametrize("passing", [True, False])
-def test_given_backups_amiss_when_a_tick_ends_then_it_looks_again_only_for_what_may_pass(
-    monkeypatch: pytest.MonkeyPatch, passing: bool
-):
-    """A remote with wrong credentials ran a full hook each minute."""
+def test_only_transient_problem_schedules_retry(monkeypatch: pytest.MonkeyPatch, passing: bool):
+    """Wrong credentials must not cause a full reconcile every minute."""
     woken: list[float] = []
     keyring = types.SimpleNamespace(is_fresh=lambda: True, heed=lambda: Trust(True))
     healthy = plan.Plan((), plan.State.HEALTHY, "Healthy")

@@ -1,4 +1,4 @@
-"""Which of several sentences a unit shows, and the reason that it tells."""
+"""Tests for the choice of the unit status and its reason key."""
 
 from __future__ import annotations
 
@@ -41,14 +41,12 @@ OPTIONS = Problem("etcd cannot start with it", reason="configuration")
         (WELL, TRUST, OPTIONS, "configuration", "blocked", "etcd cannot start with it"),
     ],
 )
-def test_given_several_things_to_say_when_shown_then_the_gravest_goes_first(
-    plan, trust, problem, reason, status, sentence
-):
+def test_most_serious_problem_wins(plan, trust, problem, reason, status, sentence):
     assert unit_status.of(plan, trust, problem, "") == Shown(reason, status, sentence)
     assert reason in reasons.REASONS
 
 
-def test_given_a_reason_when_told_then_it_is_read_and_another_units_file_is_left_alone():
+def test_reason_is_saved_unless_machine_foreign():
     unit_status.of(LOST, TRUST, None, "").tell()
     assert keeper_files.reason() == "quorum-lost"
     unit_status.fault(ForeignError("another's")).tell()
@@ -65,10 +63,8 @@ def test_given_a_reason_when_told_then_it_is_read_and_another_units_file_is_left
         errors.DataError("the storage of this unit is not mounted at /mnt, and nothing was done"),
     ],
 )
-def test_given_a_disk_that_is_not_there_now_when_its_sentence_is_looked_up_then_it_is_the_machines(
-    error,
-):
-    """Of the rows of docs/reference/statuses.md that fit, people take the closest."""
+def test_disk_errors_match_documented_status(error):
+    """A reader of the status reference picks the most specific pattern that matches."""
     found = unit_status.fault(error)
     rows = [(key, each) for key, reason in reasons.REASONS.items() for each in reason.says]
     fit = [row for row in rows if fnmatch.fnmatch(found.sentence, row[1].replace("…", "*"))]

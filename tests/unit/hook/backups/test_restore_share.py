@@ -1,4 +1,4 @@
-"""A file of a restore is served after all that could refuse, and no longer than it is needed."""
+"""Tests for serving a restore's file to the other units, and for when that stops."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ RECORD = Generation(
 
 @pytest.fixture
 def served(monkeypatch):
-    """What is served: one file at a time."""
+    """Fake the file server, which serves one file at a time."""
     held = types.SimpleNamespace(share=None)
     monkeypatch.setattr(
         peer_transfer.Share, "start", lambda self, _seconds: setattr(held, "share", self)
@@ -46,23 +46,21 @@ def served(monkeypatch):
 
 
 def node(tmp_path, monkeypatch, proposal=None, committed=None, unit="etcd/0", began=0.0):
-    """A unit with these records, as the leader has them."""
+    """Return a unit that sees these generation records."""
     clocks = {backups_restore.queries.confirm_key(committed): began} if committed and began else {}
     monkeypatch.setattr(Notes, "since", lambda _: clocks)
     peers = fake_unit.Peers(unit, committed, proposal, address="fd00::1", bind="fd00::2")
     return fake_unit.made(tmp_path, peers)
 
 
-def test_given_a_proposal_of_a_file_when_served_then_at_the_url_that_it_names(
-    served, tmp_path, monkeypatch
-):
+def test_file_is_served_at_proposed_url(served, tmp_path, monkeypatch):
     backups_restore.serve(node(tmp_path, monkeypatch), RECORD)
     assert served.share.url == DETAIL.url
     assert served.share.bind == "fd00::2"
     assert str(served.share.file) == "/root/file.db"
 
 
-def test_given_a_proposal_of_a_backup_when_served_then_nothing_is(served, tmp_path, monkeypatch):
+def test_remote_backup_is_not_served(served, tmp_path, monkeypatch):
     backup = dataclasses.replace(RECORD, detail=Detail(source="remote"))
     backups_restore.serve(node(tmp_path, monkeypatch), backup)
     assert served.share is None
@@ -80,7 +78,7 @@ CONFIRMED = dataclasses.replace(RECORD, confirmed=True)
         ({"committed": RECORD}, True),
         ({}, False),  # withdrawn
         ({"committed": CONFIRMED}, False),
-        ({"committed": RECORD, "began": LONG_AGO}, False),  # it is given up
+        ({"committed": RECORD, "began": LONG_AGO}, False),  # timed out
         (
             {"committed": dataclasses.replace(RECORD, detail=Detail())},
             False,
@@ -89,17 +87,13 @@ CONFIRMED = dataclasses.replace(RECORD, confirmed=True)
         ({"proposal": RECORD, "committed": CONFIRMED}, True),  # the next one
     ],
 )
-def test_given_a_served_file_when_its_restore_moves_on_then_it_is_served_as_long_as_needed(
-    served, tmp_path, monkeypatch, records, kept
-):
+def test_file_is_served_only_while_needed(served, tmp_path, monkeypatch, records, kept):
     served.share = "some file"
     backups_restore.end_share(node(tmp_path, monkeypatch, **records))
     assert (served.share is not None) is kept
 
 
-def test_given_a_second_restore_when_refused_then_the_file_of_the_first_is_still_served(
-    served, monkeypatch
-):
+def test_rejected_restore_keeps_first_share(served, monkeypatch):
     served.share = "of the first"
 
     def refuse(*_, **__):

@@ -1,4 +1,4 @@
-"""Which backups a unit restores with the etcd that it has."""
+"""Tests for the selection of backups and remotes."""
 
 from __future__ import annotations
 
@@ -30,10 +30,10 @@ def taken(version: str, storage: str = "") -> types.SimpleNamespace:
     return types.SimpleNamespace(id="it", etcd_version=version, storage_version=storage)
 
 
-def test_given_a_backup_of_an_upgrade_that_went_back_when_chosen_then_it_can_be_restored():
-    """etcd 3.6 beside members of 3.5 writes what 3.5 reads, and no version of the store."""
-    backup_manager._refuse_newer(taken("3.6.16"), (3, 5, 35))
-    backup_manager._refuse_newer(taken("3.5.35"), (3, 5, 16))
+def test_backup_from_mixed_cluster_is_accepted():
+    """etcd 3.6 in a cluster with 3.5 members writes the 3.5 format, without a storage version."""
+    backup_manager._check_version(taken("3.6.16"), (3, 5, 35))
+    backup_manager._check_version(taken("3.5.35"), (3, 5, 16))
 
 
 @pytest.mark.parametrize(
@@ -45,17 +45,13 @@ def test_given_a_backup_of_an_upgrade_that_went_back_when_chosen_then_it_can_be_
         (taken("3.6.16"), (3, 4, 30)),
     ],
 )
-def test_given_a_backup_that_the_installed_etcd_cannot_read_when_chosen_then_refused(
-    manifest, installed
-):
-    with pytest.raises(operations.BackupError, match="is installed: nothing was changed"):
-        backup_manager._refuse_newer(manifest, installed)
+def test_backup_from_newer_etcd_is_rejected(manifest, installed):
+    with pytest.raises(operations.BackupError, match="attach etcd"):
+        backup_manager._check_version(manifest, installed)
 
 
 @pytest.mark.parametrize("token", [None, "t"])
-def test_given_a_backup_of_a_later_etcd_when_the_deployment_is_empty_then_no_stop_is_asked_for(
-    tmp_path, monkeypatch, token
-):
+def test_empty_cluster_can_skip_versions(tmp_path, monkeypatch, token):
     store = memory_store.Store()
     memory_store.add(store, 1, 10, etcd_version="3.7.3", storage_version="3.7.0")
     monkeypatch.setattr(Backups, "remote", lambda _: store)
@@ -66,10 +62,8 @@ def test_given_a_backup_of_a_later_etcd_when_the_deployment_is_empty_then_no_sto
     assert ("3.6" in str(refused.value)) is (token is not None)
 
 
-def test_given_an_archive_that_cannot_be_used_when_all_is_lost_then_the_backup_alone_is_taken(
-    tmp_path, monkeypatch
-):
-    """Nobody asked for it, and nobody may be there to ask for less."""
+def test_failed_replay_falls_back_on_backup(tmp_path, monkeypatch):
+    """The recovery is automatic, so there may be no operator to choose the backup alone."""
     keys, store = Keys().renewed(1.0), memory_store.Store()
     proven = memory_store.add(store, 1, 10, keys)
     since = archive.Segment(7, 11, 20, 1.0, 2.0, "0" * 32).sealed(keys, 2.0)
@@ -77,7 +71,7 @@ def test_given_an_archive_that_cannot_be_used_when_all_is_lost_then_the_backup_a
     monkeypatch.setattr(Backups, "remote", lambda _: store)
     peers = fake_unit.Peers(told=Unit("etcd/0"), keys=keys)
     mine = Backups(fake_unit.made(tmp_path, peers), selection.OFF, "here")
-    found = mine._newest(mine._listing(), proven)
+    found = mine._latest_source(mine._listing(), proven)
     assert (found.source, found.revision) == ("moment", 20)
 
     def damaged(*_: object, **__: object) -> None:
@@ -88,14 +82,12 @@ def test_given_an_archive_that_cannot_be_used_when_all_is_lost_then_the_backup_a
         fetch.fetch(fetch.from_detail(found), tmp_path / "fetched", store)
     failure = Failure("x", str(refused.value))
     peers.told = dataclasses.replace(peers.me(), failure=failure)
-    found = mine._newest(mine._listing(), proven)
+    found = mine._latest_source(mine._listing(), proven)
     assert (found.source, found.revision) == ("remote", 10)
 
 
-def test_given_changes_laid_beside_ours_when_all_is_lost_then_what_we_archived_comes_back(
-    tmp_path, monkeypatch
-):
-    """They lead further, and nobody may be there to choose."""
+def test_recovery_ignores_unsigned_segments(tmp_path, monkeypatch):
+    """The unsigned segments reach a higher revision, but are not this application's."""
     keys, store = Keys().renewed(1.0), memory_store.Store()
     proven = memory_store.add(store, 1, 10, keys)
     ours = archive.Segment(7, 11, 20, 1.0, 2.0, "0" * 32).sealed(keys, 2.0)
@@ -104,13 +96,11 @@ def test_given_changes_laid_beside_ours_when_all_is_lost_then_what_we_archived_c
     monkeypatch.setattr(Backups, "remote", lambda _: store)
     peers = fake_unit.Peers(told=Unit("etcd/0"), keys=keys)
     mine = Backups(fake_unit.made(tmp_path, peers), selection.OFF, "here")
-    assert mine._newest(mine._listing(), proven).segments == archive.digest([ours])
+    assert mine._latest_source(mine._listing(), proven).segments == archive.digest([ours])
 
 
-def test_given_manifests_that_cannot_be_read_when_all_is_lost_then_no_empty_cluster_is_founded(
-    tmp_path, monkeypatch
-):
-    """A wrong password of a crypt remote shows all names, and gives no manifest."""
+def test_unreadable_manifest_blocks_bootstrap(tmp_path, monkeypatch):
+    """With the wrong password, a crypt remote lists all names but returns no manifest."""
     store = memory_store.Store()
     monkeypatch.setattr(Backups, "remote", lambda _: store)
     wanted = Settings(recover_total_loss=True, cluster_name="here")
@@ -122,9 +112,7 @@ def test_given_manifests_that_cannot_be_read_when_all_is_lost_then_no_empty_clus
     assert detail is None and f"the manifest of {made.id} cannot be read" in held
 
 
-def test_given_a_newer_manifest_that_cannot_be_read_when_all_is_lost_then_no_older_one_is_taken(
-    tmp_path, monkeypatch
-):
+def test_unreadable_newer_manifest_blocks_recovery(tmp_path, monkeypatch):
     keys, store = Keys().renewed(1.0), memory_store.Store()
     monkeypatch.setattr(Backups, "remote", lambda _: store)
     wanted = Settings(recover_total_loss=True, cluster_name="here")
@@ -137,10 +125,8 @@ def test_given_a_newer_manifest_that_cannot_be_read_when_all_is_lost_then_no_old
         assert (detail is None) is unread and (made.id in held) is unread
 
 
-def test_given_a_restore_without_a_proven_backup_since_when_all_is_lost_then_it_stays_restored(
-    tmp_path, monkeypatch
-):
-    """The newest proven backup has what the operator had undone."""
+def test_recovery_repeats_last_restore(tmp_path, monkeypatch):
+    """The newest verified backup contains the changes that the operator undid."""
     keys, store = Keys().renewed(1.0), memory_store.Store()
     monkeypatch.setattr(Backups, "remote", lambda _: store)
     wanted = Settings(recover_total_loss=True, cluster_name="here")
@@ -160,10 +146,8 @@ def test_given_a_restore_without_a_proven_backup_since_when_all_is_lost_then_it_
     assert detail is None and f"{good.id} that was restored last is gone" in held
 
 
-def test_given_a_recovery_after_a_restore_when_all_is_lost_then_what_was_undone_stays_undone(
-    tmp_path, monkeypatch
-):
-    """The record of a recovery, or of a return to older data, does not say what was restored."""
+def test_recovery_remembers_earlier_restore(tmp_path, monkeypatch):
+    """The record of a recovery or a rollback does not say which backup was restored."""
     keys, store = Keys().renewed(1.0), memory_store.Store()
     monkeypatch.setattr(Backups, "remote", lambda _: store)
     good = memory_store.add(store, 2, 10, keys)
@@ -181,9 +165,7 @@ def test_given_a_recovery_after_a_restore_when_all_is_lost_then_what_was_undone_
 
 
 @pytest.mark.parametrize("founded", [True, False])
-def test_given_backups_that_need_a_decision_when_there_was_a_cluster_then_no_empty_one_is_offered(
-    tmp_path, monkeypatch, founded
-):
+def test_empty_cluster_is_offered_only_at_first(tmp_path, monkeypatch, founded):
     store = memory_store.Store()
     memory_store.add(store, 1, 10)
     monkeypatch.setattr(Backups, "remote", lambda _: store)
@@ -192,15 +174,13 @@ def test_given_backups_that_need_a_decision_when_there_was_a_cluster_then_no_emp
     wanted = Settings(recover_total_loss=True, cluster_name="here")
     node = fake_unit.made(tmp_path, peers, settings=wanted)
     _, held = Backups(node, selection.OFF, "here").origin()
-    assert "run `juju run etcd/leader restore backup-id=latest`" in held
-    assert ("set another cluster-name" in held) is not founded
+    assert "`juju run etcd/leader restore backup-id=latest`" in held
+    assert ("cluster-name" in held) is not founded
 
 
 @pytest.mark.parametrize("copied", [True, False])
-def test_given_a_remote_that_fails_when_a_backup_is_restored_then_the_copy_is_taken_where_it_is(
-    tmp_path, monkeypatch, copied
-):
-    """A copy that never had it would say that there is no such backup."""
+def test_secondary_is_used_if_it_has_backup(tmp_path, monkeypatch, copied):
+    """A secondary remote without the backup would hide the primary's real error."""
     first, copy, other = memory_store.Store(), memory_store.Store(), memory_store.Store()
     made = memory_store.add(copy if copied else other, 1, 10)
 
@@ -217,12 +197,10 @@ def test_given_a_remote_that_fails_when_a_backup_is_restored_then_the_copy_is_ta
     assert mine.holding(detail)[0] is (copy if copied else first)
 
 
-def test_given_a_secret_that_cannot_be_read_for_a_moment_when_the_keeper_is_told_then_copies_go_on(
-    tmp_path, monkeypatch
-):
+def test_unreadable_secret_keeps_secondary(tmp_path, monkeypatch):
     told: list[object] = []
     monkeypatch.setattr(fencing, "tell", lambda _: False)
-    monkeypatch.setattr(Backups, "_config", lambda _: None)
+    monkeypatch.setattr(Backups, "_keeper_config", lambda _: None)
     monkeypatch.setattr(systemd_unit, "ensure", lambda *given: told.append(given[-1]))
     monkeypatch.setattr(keeper_files, "COPY", tmp_path / "remote-copy.json")
     before = remote_settings.from_config("far:etcd", "[far]\ntype = sftp\n")
@@ -245,14 +223,14 @@ def test_given_a_secret_that_cannot_be_read_for_a_moment_when_the_keeper_is_told
     ],
     ids=["wrong", "unread", "refused", "silent"],
 )
-def test_given_a_remote_that_cannot_be_used_when_told_then_backups_go_on_and_time_is_no_event(
+def test_unusable_remote_keeps_previous(
     tmp_path, monkeypatch, path: str, config: str, said: str, again: bool
 ):
-    """A hook each minute finds a wrong remote as it was; one in which backups end loses writes."""
+    """Backups continue, and only a transient error is retried every minute."""
     told: list[object] = []
     monkeypatch.setattr(fencing, "tell", lambda _: False)
     monkeypatch.setattr(backup_manager, "CHECKED", tmp_path / "checked")
-    monkeypatch.setattr(Backups, "_config", lambda _: None)
+    monkeypatch.setattr(Backups, "_keeper_config", lambda _: None)
     monkeypatch.setattr(systemd_unit, "ensure", lambda *given: told.append(given[2]))
     monkeypatch.setattr(keeper_files, "REMOTE", tmp_path / "remote.json")
     before = remote_settings.from_config("vault:etcd", "[vault]\ntype = sftp\n")

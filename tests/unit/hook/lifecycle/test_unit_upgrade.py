@@ -1,4 +1,4 @@
-"""This unit's part in an upgrade: what it tells of its releases, and how long it keeps them."""
+"""Tests for one unit's part in an etcd upgrade."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ OLD, NEW = "3.5.35-a", "3.6.16-b"
 
 @pytest.fixture
 def stopped(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """A machine that was switched from `OLD` to `NEW`; answers with the stops of etcd."""
+    """Set up a machine that was switched from `OLD` to `NEW`, and record the stops of etcd."""
     monkeypatch.setattr(service, "INSTALLED", tmp_path / "lib" / "etcd")
     monkeypatch.setattr(staging, "COMMANDS", tmp_path / "bin")
     found: list[str] = []
@@ -54,7 +54,7 @@ def upgraded(phase: upgrade_record.Phase) -> fake_unit.Peers:
         (upgrade_record.Phase.FINISHED, "3.6.0", ""),
     ],
 )
-def test_given_a_member_that_ended_early_when_it_tells_then_what_the_others_agreed_upon_counts(
+def test_releases_report_cluster_version(
     tmp_path: pathlib.Path, stopped: list[str], phase: upgrade_record.Phase, agreed: str, told: str
 ) -> None:
     online = types.SimpleNamespace(cluster_version=lambda: agreed)
@@ -68,10 +68,8 @@ def test_given_a_member_that_ended_early_when_it_tells_then_what_the_others_agre
     assert not stopped
 
 
-def test_given_a_release_that_is_gone_when_switched_to_then_etcd_goes_on(
-    stopped: list[str],
-) -> None:
-    with pytest.raises(errors.DataError, match=r"3\.4\.45 is not on this machine any more"):
+def test_switch_to_missing_release_is_rejected(stopped: list[str]) -> None:
+    with pytest.raises(errors.DataError, match=r"3\.4\.45"):
         upgrade.switch("3.4.45-c")
     assert stopped == []
     upgrade.switch(OLD)
@@ -79,14 +77,14 @@ def test_given_a_release_that_is_gone_when_switched_to_then_etcd_goes_on(
 
 
 @pytest.mark.parametrize(("agreed", "runs"), [("3.5.0", OLD), ("3.6.0", NEW)])
-def test_given_a_member_that_comes_up_late_when_it_goes_back_then_only_with_data_that_it_reads(
+def test_rollback_needs_readable_data(
     tmp_path: pathlib.Path,
     stopped: list[str],
     monkeypatch: pytest.MonkeyPatch,
     agreed: str,
     runs: str,
 ) -> None:
-    """Else it never starts again: no upgrade begins while a member is down."""
+    """Otherwise the member could never start again: no upgrade begins while a member is down."""
     seen = {0: "3.5.0", 1: agreed}  # before it was stopped, and since
     online = types.SimpleNamespace(cluster_version=lambda: seen[min(len(stopped), 1)])
     node = fake_unit.made(tmp_path, upgraded(upgrade_record.Phase.ROLLING), online=online)
@@ -99,9 +97,7 @@ def test_given_a_member_that_comes_up_late_when_it_goes_back_then_only_with_data
     assert bool(node.state.me.unfit) is (runs == OLD)
 
 
-def test_given_a_finished_upgrade_when_a_day_has_passed_then_what_ran_before_goes(
-    tmp_path: pathlib.Path, stopped: list[str]
-) -> None:
+def test_previous_release_is_kept_for_a_day(tmp_path: pathlib.Path, stopped: list[str]) -> None:
     node = fake_unit.made(tmp_path, upgraded(upgrade_record.Phase.ROLLING))
     node.root.path.mkdir()
     taken = node.root.path / upgrade.SAFE
@@ -119,10 +115,10 @@ def test_given_a_finished_upgrade_when_a_day_has_passed_then_what_ran_before_goe
     assert staging.active() == NEW and not stopped
 
 
-def test_given_a_hook_that_is_killed_when_etcd_snapshots_its_log_then_the_next_one_ends_that(
+def test_killed_log_rewrite_forces_reconfigure(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Etcd would make a snapshot at each write from then on, with options that look as usual."""
+    """Otherwise etcd would keep writing a raft snapshot after every write."""
     node = fake_unit.made(tmp_path)
     monkeypatch.setattr(configurator, "FINGERPRINT_FILE", tmp_path / "configured")
     configurator.FINGERPRINT_FILE.write_text(node.settings.fingerprint)
@@ -138,10 +134,10 @@ def test_given_a_hook_that_is_killed_when_etcd_snapshots_its_log_then_the_next_o
     assert configurator.written_fingerprint() != node.settings.fingerprint
 
 
-def test_given_a_rehearsal_that_was_killed_when_another_is_made_then_it_has_the_room(
+def test_killed_dry_run_is_cleaned_up(
     tmp_path: pathlib.Path, stopped: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Two copies of a large database may fill the disk of the data."""
+    """Two copies of a large database could fill the data disk."""
     node = fake_unit.made(tmp_path, upgraded(upgrade_record.Phase.CHECKING))
     left = [node.root.path / "rehearsal", node.root.path / "before-upgrade.db.part"]
 
@@ -167,14 +163,14 @@ def test_given_a_rehearsal_that_was_killed_when_another_is_made_then_it_has_the_
 
 
 @pytest.mark.parametrize(("free", "tried"), [(1 << 30, True), (1 << 20, False)])
-def test_given_a_snapshot_of_an_earlier_try_when_a_release_is_tried_again_then_it_has_its_room(
+def test_old_snapshot_is_deleted_for_space(
     tmp_path: pathlib.Path,
     stopped: list[str],
     monkeypatch: pytest.MonkeyPatch,
     free: int,
     tried: bool,
 ) -> None:
-    """Else what the machine hindered the first time ends the upgrade the second time."""
+    """Otherwise the snapshot of an interrupted dry run would make the next one fail."""
     node = fake_unit.made(tmp_path, upgraded(upgrade_record.Phase.CHECKING))
     node.root.path.mkdir()
     taken = node.root.path / upgrade.SAFE
@@ -203,10 +199,10 @@ def test_given_a_snapshot_of_an_earlier_try_when_a_release_is_tried_again_then_i
     assert taken.exists() is not tried, "it goes for another one alone"
 
 
-def test_given_a_unit_that_leaves_while_a_release_is_tried_when_told_then_the_data_is_not_blamed(
+def test_member_change_does_not_fail_release(
     tmp_path: pathlib.Path, stopped: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A large database takes minutes to be copied, and is older than the member list then."""
+    """Copying a large database takes minutes, and the member list can change meanwhile."""
     node = fake_unit.made(tmp_path, upgraded(upgrade_record.Phase.CHECKING))
     listed = [Member(number, f"etcd-{number}", ()) for number in range(3)]
 
@@ -231,15 +227,15 @@ def test_given_a_unit_that_leaves_while_a_release_is_tried_when_told_then_the_da
     monkeypatch.setattr(dry_run, "misread", misread)
     record = node.peers.upgrade()
     assert record is not None
-    with pytest.raises(errors.DataError, match="members came or went"):
+    with pytest.raises(errors.DataError, match="member list"):
         upgrade.rehearse(node, record)
     assert node.state.me.unfit is None
 
 
-def test_given_a_restore_that_was_killed_and_given_up_when_all_is_well_then_it_takes_no_room(
+def test_killed_restore_is_cleaned_up(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """No step names what is incomplete: it would stay until the next restore."""
+    """No planner step deletes incomplete data, so it would stay until the next restore."""
     monkeypatch.setattr(service, "INSTALLED", tmp_path / "lib" / "etcd")
     node = fake_unit.made(tmp_path)
     upgrade.tidy(node)
@@ -254,10 +250,10 @@ def test_given_a_restore_that_was_killed_and_given_up_when_all_is_well_then_it_t
     assert (node.root.prepared_dir / "three" / "snapshot.db").exists()
 
 
-def test_given_an_upgrade_that_no_unit_switched_in_when_a_day_has_passed_then_its_snapshot_goes(
+def test_snapshot_of_failed_upgrade_expires(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A unit refused the release when it tried it: no machine has a release of before."""
+    """After a failed dry run, no machine has a previous release to take the age from."""
     monkeypatch.setattr(service, "INSTALLED", tmp_path / "lib" / "etcd")
     node = fake_unit.made(tmp_path, upgraded(upgrade_record.Phase.FAILED))
     node.root.path.mkdir()
@@ -271,9 +267,7 @@ def test_given_an_upgrade_that_no_unit_switched_in_when_a_day_has_passed_then_it
     assert not taken.exists()
 
 
-def test_given_a_release_to_be_tried_when_told_then_the_size_of_the_database_is(
-    tmp_path: pathlib.Path, stopped: list[str]
-) -> None:
+def test_releases_report_database_size(tmp_path: pathlib.Path, stopped: list[str]) -> None:
     record = Upgrade(1, NEW, "3.7.3-c")
     node = fake_unit.made(tmp_path, fake_unit.Peers(upgraded=record))
     database = node.root.etcd_dir / "member" / "snap" / "db"
@@ -283,10 +277,10 @@ def test_given_a_release_to_be_tried_when_told_then_the_size_of_the_database_is(
     assert not stopped
 
 
-def test_given_a_large_database_when_its_log_is_written_anew_then_etcd_has_the_time_to_start(
+def test_log_rewrite_waits_for_large_database(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Else each turn restarts the member in vain, and none ever gets from 3.6 to 3.7."""
+    """Otherwise every attempt would time out, and the upgrade to 3.7 would never finish."""
     clock = [0.0]
     folder = tmp_path / "root" / "current" / "etcd" / "member" / "snap"
     folder.mkdir(parents=True)

@@ -1,4 +1,4 @@
-"""How a unit reaches the members: with what they believe now."""
+"""Tests for the per-hook context and the state kept on the machine."""
 
 from __future__ import annotations
 
@@ -46,9 +46,7 @@ def put(made: Node, token: str, *, closed: bool) -> None:
         ("", False, False, "founder"),
     ],
 )
-def test_given_a_restore_when_members_are_reached_then_with_what_they_believe(
-    tmp_path, token, closed, confirmed, believed
-):
+def test_admin_certificate_follows_restore(tmp_path, token, closed, confirmed, believed):
     made = unit(tmp_path, dataclasses.replace(RESTORED, confirmed=confirmed))
     if token:
         put(made, token, closed=closed)
@@ -56,10 +54,8 @@ def test_given_a_restore_when_members_are_reached_then_with_what_they_believe(
     assert made.tls().cert.parent.name == "client", "what clients, the keeper and others show"
 
 
-def test_given_a_note_that_cannot_be_read_now_when_storage_is_away_then_no_other_disk_is_used(
-    tmp_path, monkeypatch
-):
-    """Else a unit whose disk is mounted late after a reboot looks as if it had no data."""
+def test_unreadable_mount_record_raises(tmp_path, monkeypatch):
+    """Otherwise a unit whose disk is mounted late would appear to have no data."""
     monkeypatch.setattr(local_state, "LOCAL", tmp_path / "notes")
     monkeypatch.setattr(local_state.files, "is_mount", lambda _: True)
     place = tmp_path / "storage"
@@ -74,10 +70,8 @@ def test_given_a_note_that_cannot_be_read_now_when_storage_is_away_then_no_other
         Notes("etcd/0").storage(place)
 
 
-def test_given_storage_that_is_lost_when_hooks_follow_then_only_the_first_waits_for_it(
-    tmp_path, monkeypatch
-):
-    """Each holds up all other charms of the machine, and the removal of this unit."""
+def test_only_first_hook_waits_for_storage(tmp_path, monkeypatch):
+    """Each wait blocks the other charms on the machine, and the removal of this unit."""
     monkeypatch.setattr(local_state, "LOCAL", tmp_path / "notes")
     monkeypatch.setattr(local_state, "MISSED", tmp_path / "missed")
     slept: list[float] = []
@@ -93,10 +87,8 @@ def test_given_storage_that_is_lost_when_hooks_follow_then_only_the_first_waits_
     assert waited == [0, local_state.MOUNT_WAIT, 0, 0, local_state.MOUNT_WAIT]
 
 
-def test_given_a_plain_directory_whose_data_was_just_set_aside_when_looked_then_it_is_used_on(
-    tmp_path, monkeypatch
-):
-    """What a killed hook was about to put in its place lies there, and so does the way back."""
+def test_directory_with_retained_data_is_used(tmp_path, monkeypatch):
+    """A killed hook may have left both the new data and the data for a rollback there."""
     monkeypatch.setattr(local_state, "LOCAL", tmp_path / "notes")
     monkeypatch.setattr(local_state.files, "is_mount", lambda _: False)
     root = Root(tmp_path / "storage", owner=None)
@@ -107,10 +99,8 @@ def test_given_a_plain_directory_whose_data_was_just_set_aside_when_looked_then_
     assert Notes("etcd/0").storage(root.path) == root.path
 
 
-def test_given_notes_that_cannot_be_read_now_when_one_is_added_then_the_others_stay(
-    tmp_path, monkeypatch
-):
-    """A unit that forgets what it began founds again on an empty disk, without its votes."""
+def test_unreadable_counters_are_not_overwritten(tmp_path, monkeypatch):
+    """A unit that forgets its last start could bootstrap again on an empty disk."""
     monkeypatch.setattr(local_state, "LOCAL", tmp_path / "notes")
     noted = Notes("etcd/0")
     assert noted.numbers() == {}
@@ -126,14 +116,12 @@ def test_given_notes_that_cannot_be_read_now_when_one_is_added_then_the_others_s
     assert noted.numbers() == {"begun": 2}
 
 
-def test_given_no_record_when_members_are_reached_then_as_a_client(tmp_path):
+def test_admin_certificate_without_generation(tmp_path):
     assert unit(tmp_path, None).tls_now() == unit(tmp_path, None).tls()
 
 
 @pytest.mark.parametrize("closed", [True, False])
-def test_given_a_person_on_the_unit_when_etcd_is_reached_then_by_what_lies_in_its_data(
-    tmp_path, monkeypatch, closed
-):
+def test_etcd_admin_certificate_follows_data(tmp_path, monkeypatch, closed):
     monkeypatch.setattr(service, "UNIT_FILE", tmp_path / "etcd.service")
     made = unit(tmp_path, None)
     put(made, "two", closed=closed)
@@ -143,9 +131,7 @@ def test_given_a_person_on_the_unit_when_etcd_is_reached_then_by_what_lies_in_it
 
 
 @pytest.mark.parametrize("adopted", [False, True])
-def test_given_a_hook_that_dies_beside_restored_data_when_the_next_comes_then_it_may_still_start(
-    tmp_path, monkeypatch, adopted
-):
+def test_killed_adopt_can_start_again(tmp_path, monkeypatch, adopted):
     monkeypatch.setattr(local_state, "LOCAL", tmp_path / "notes")
     made = unit(tmp_path, RESTORED)
     made.root.preparing(Stamp("two", 2, None, "etcd-0"))

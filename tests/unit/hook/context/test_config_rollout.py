@@ -1,4 +1,4 @@
-"""Options on their way to etcd: nothing is put in place that it is not known to start with."""
+"""Tests for applying options: etcd gets only a configuration that it can start with."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ class Application:
         return found
 
     def add(self, unit: str) -> None:
-        """A unit that runs etcd with the configuration of now."""
+        """Add a unit that runs etcd with the current options."""
         self.told[unit] = Unit(unit)
         with self.hook(unit) as made:
             made.root.new_current(Stamp("one", 1, None, made.member))
@@ -65,12 +65,12 @@ class Application:
             self.run(made)
 
     def run(self, made: Node) -> None:
-        """What a restart in its turn comes to."""
+        """Simulate the unit's rolling restart."""
         made.state.update_me(options=configurator.written_fingerprint())
 
     @contextlib.contextmanager
     def hook(self, unit: str):
-        """A hook of a unit, on its own machine; what it says is told when it ends."""
+        """Yield a unit for one hook on its own machine, and publish its state afterwards."""
         at = self.folder / unit.replace("/", "-")
         for name in ("CONFIG", "CLOSED_CONFIG", "LISTENING"):
             self.monkeypatch.setattr(etcd_config, name, at / "etc" / name.lower())
@@ -90,11 +90,11 @@ class Application:
         self.told[unit] = made.state.me
 
     def text(self, unit: str) -> str:
-        """What the next start of etcd reads on a unit."""
+        """Return a unit's configuration file."""
         return (self.folder / unit.replace("/", "-") / "etc" / "config").read_text()
 
     def all_agree(self) -> None:
-        """A hook of the leader while all is well."""
+        """Run a hook of the leader in a healthy cluster."""
         with self.hook("etcd/0") as made:
             config_rollout.agree(made, healthy=True)
 
@@ -111,9 +111,7 @@ def application(tmp_path, monkeypatch) -> Application:
     return made
 
 
-def test_given_options_that_etcd_refuses_when_told_then_its_next_start_reads_those_of_before(
-    application,
-):
+def test_rejected_options_keep_previous_config(application):
     before = application.text("etcd/1")
     application.raw["peer-port"] = 2390
     application.problems["etcd/1"] = TAKEN
@@ -126,7 +124,7 @@ def test_given_options_that_etcd_refuses_when_told_then_its_next_start_reads_tho
     assert application.told["etcd/1"].refused is not None
 
 
-def test_given_a_refusal_when_others_hear_of_it_then_they_go_back_and_try_nothing(application):
+def test_rejection_reverts_other_units(application):
     before = {unit: application.text(unit) for unit in application.told}
     application.raw["peer-port"] = 2390
     with application.hook("etcd/0") as made:  # it was the first, and etcd could start there
@@ -144,9 +142,7 @@ def test_given_a_refusal_when_others_hear_of_it_then_they_go_back_and_try_nothin
     assert application.tried == []
 
 
-def test_given_a_refusal_when_its_unit_goes_then_it_stays_known_until_the_option_changes(
-    application,
-):
+def test_rejection_outlives_its_unit(application):
     application.raw["peer-port"] = 2390
     application.problems["etcd/1"] = TAKEN
     with application.hook("etcd/1") as made:
@@ -199,9 +195,7 @@ def test_number_without_unit_never_becomes_the_agreed_value(application):
             assert "archive-retention" in made.settings.problem
 
 
-def test_given_a_refusal_when_a_unit_is_added_then_it_starts_with_what_the_others_have(
-    application,
-):
+def test_new_unit_uses_previous_options(application):
     application.raw["max-txn-ops"] = 500
     application.problems["etcd/1"] = "it is too much"
     with application.hook("etcd/1") as made:
@@ -211,9 +205,7 @@ def test_given_a_refusal_when_a_unit_is_added_then_it_starts_with_what_the_other
     assert application.tried == ["etcd-1"]
 
 
-def test_given_an_etcd_that_would_pass_over_an_option_when_told_then_it_is_refused(
-    application, monkeypatch
-):
+def test_option_unknown_to_etcd_is_rejected(application, monkeypatch):
     monkeypatch.setattr(service, "version", lambda: (3, 4, 23))
     application.raw["tls-min-version"] = "TLS1.3"
     with application.hook("etcd/1") as made:
@@ -225,9 +217,7 @@ def test_given_an_etcd_that_would_pass_over_an_option_when_told_then_it_is_refus
 
 
 @pytest.mark.parametrize(("size", "refused"), [(100 << 20, True), (99 << 20, False)])
-def test_given_a_database_when_its_quota_is_lowered_below_it_then_writers_are_not_shut_out(
-    application, size, refused
-):
+def test_quota_below_database_size_is_rejected(application, size, refused):
     before = application.text("etcd/1")
     application.raw["quota-backend-bytes"] = 100 << 20
     with application.hook("etcd/1") as made:
@@ -237,12 +227,12 @@ def test_given_a_database_when_its_quota_is_lowered_below_it_then_writers_are_no
         os.truncate(database, size)
         config_rollout.put_in_place(made, options_only=False)
         assert made.settings.quota_bytes == (8 << 30 if refused else 100 << 20)
-        assert ("nobody could write" in made.settings.problem) is refused
+        assert ("defragmented" in made.settings.problem) is refused
     assert (application.text("etcd/1") == before) is refused
 
 
-def test_given_a_quota_that_was_refused_when_the_database_is_smaller_then_all_take_it(application):
-    """Nobody set it again after a defragmentation."""
+def test_rejected_quota_applies_after_shrink(application):
+    """The operator need not set the option again after a defragmentation."""
     application.raw["quota-backend-bytes"] = 100 << 20
     with application.hook("etcd/1") as made:
         database = made.root.etcd_dir / "member" / "snap" / "db"
@@ -264,9 +254,7 @@ def test_given_a_quota_that_was_refused_when_the_database_is_smaller_then_all_ta
             assert f"quota-backend-bytes: {quota}" in application.text(unit)
 
 
-def test_given_a_full_database_when_other_options_or_a_larger_quota_come_then_they_are_taken(
-    application,
-):
+def test_full_database_allows_other_changes(application):
     application.raw["quota-backend-bytes"] = 100 << 20
     with application.hook("etcd/1") as made:
         config_rollout.put_in_place(made, options_only=False)
@@ -281,9 +269,7 @@ def test_given_a_full_database_when_other_options_or_a_larger_quota_come_then_th
             assert made.settings.problem == ""
 
 
-def test_given_no_options_of_before_when_etcd_refuses_then_nothing_is_written(
-    tmp_path, monkeypatch
-):
+def test_first_rejected_options_write_nothing(tmp_path, monkeypatch):
     first = Application(tmp_path, monkeypatch)
     first.raw["max-txn-ops"] = 500
     first.problems["etcd/0"] = "it is too much"
@@ -295,9 +281,7 @@ def test_given_no_options_of_before_when_etcd_refuses_then_nothing_is_written(
     assert not etcd_config.CONFIG.exists()
 
 
-def test_given_a_value_out_of_range_when_read_then_what_was_configured_before_stays_in_use(
-    application,
-):
+def test_invalid_value_keeps_previous_options(application):
     application.raw |= {"port": 70000, "backup-interval": "2h"}
     with application.hook("etcd/2") as made:
         config_rollout.put_in_place(made, options_only=False)
@@ -307,9 +291,7 @@ def test_given_a_value_out_of_range_when_read_then_what_was_configured_before_st
     assert json.loads(application.state[config_rollout.AGREED])["port"] == 2379
 
 
-def test_given_a_unit_that_can_try_nothing_now_when_told_then_it_says_so_and_tries_again(
-    application,
-):
+def test_failed_check_is_retried(application):
     before = application.text("etcd/1")
     application.raw["max-txn-ops"] = 500
     application.problems["etcd/1"] = errors.DataError("the disk is full")
@@ -327,10 +309,8 @@ def test_given_a_unit_that_can_try_nothing_now_when_told_then_it_says_so_and_tri
     assert "max-txn-ops: 500" in application.text("etcd/1")
 
 
-def test_given_a_port_that_cannot_be_tried_now_when_told_then_peers_hear_of_the_one_in_use(
-    application,
-):
-    """Its record in etcd moved there in its turn, and its etcd stayed where it was."""
+def test_unchecked_port_is_not_published(application):
+    """Otherwise the member's peer URL would change while etcd still listens on the old port."""
     application.raw["peer-port"] = 2390
     application.problems["etcd/1"] = errors.DataError("the disk is full")
     with application.hook("etcd/1") as made:
@@ -356,9 +336,7 @@ def test_given_a_port_that_cannot_be_tried_now_when_told_then_peers_hear_of_the_
         ("1", "1h", "revision", False),
     ],
 )
-def test_given_a_duration_that_is_written_anew_when_told_then_no_member_has_to_restart(
-    application, before, now, mode, same
-):
+def test_equal_duration_causes_no_restart(application, before, now, mode, same):
     application.raw |= {"auto-compaction-mode": mode, "auto-compaction-retention": before}
     for unit in ("etcd/0", "etcd/1", "etcd/2"):
         with application.hook(unit) as made:
@@ -374,7 +352,7 @@ def test_given_a_duration_that_is_written_anew_when_told_then_no_member_has_to_r
     assert (application.text("etcd/1") == text) is (same or mode == "revision")
 
 
-def test_given_a_tried_configuration_when_a_hook_comes_then_it_is_not_tried_again(application):
+def test_valid_config_is_checked_once(application):
     application.raw["max-txn-ops"] = 500
     for _ in range(2):
         with application.hook("etcd/1") as made:
@@ -392,9 +370,7 @@ def test_given_a_tried_configuration_when_a_hook_comes_then_it_is_not_tried_agai
         (FailureKind.CORRUPT, False),
     ],
 )
-def test_given_an_etcd_that_fails_in_its_turn_when_judged_then_it_has_the_options_of_before(
-    application, monkeypatch, kind, back
-):
+def test_failed_restart_reverts_options(application, monkeypatch, kind, back):
     before = application.text("etcd/1")
     restarted = []
     failure = exit_reason.Failure(kind, "something is wrong")
@@ -409,14 +385,12 @@ def test_given_an_etcd_that_fails_in_its_turn_when_judged_then_it_has_the_option
     assert restarted == ([5.0] if back else [])
     assert (application.told["etcd/1"].refused is not None) is back
     with application.hook("etcd/1") as made:
-        config_rollout.try_again(made)  # its trial goes well, and each restart would fail
+        config_rollout.try_again(made)  # The check passes, but every restart would fail.
     assert (application.told["etcd/1"].refused is not None) is back
 
 
-def test_given_an_etcd_that_fails_with_what_all_agreed_on_when_judged_then_others_are_not_blocked(
-    application, monkeypatch
-):
-    """Each unit's hooks ended with `nothing was changed`, and nothing took that back."""
+def test_failure_of_agreed_options_blocks_nobody(application, monkeypatch):
+    """A rejection of the agreed options would block every unit permanently."""
     for value in (500, 128):  # it was the only one that had taken another value
         application.raw["max-txn-ops"] = value
         with application.hook("etcd/1") as made:
@@ -433,9 +407,7 @@ def test_given_an_etcd_that_fails_with_what_all_agreed_on_when_judged_then_other
             assert made.settings.problem == ""
 
 
-def test_given_an_etcd_that_fails_with_the_options_it_had_when_judged_then_they_are_not_blamed(
-    application, monkeypatch
-):
+def test_unchanged_options_are_not_blamed(application, monkeypatch):
     monkeypatch.setattr(service, "state", lambda: Service.FAILED)
     monkeypatch.setattr(
         exit_reason, "why_failed", lambda: exit_reason.Failure(FailureKind.OTHER, "x")
@@ -446,9 +418,7 @@ def test_given_an_etcd_that_fails_with_the_options_it_had_when_judged_then_they_
 
 
 @pytest.mark.parametrize("amiss", ["unhealthy", "behind", "stale"])
-def test_given_a_unit_that_has_other_options_when_all_is_looked_at_then_they_are_not_agreed_on(
-    application, amiss
-):
+def test_options_are_agreed_only_when_all_match(application, amiss):
     application.raw["max-txn-ops"] = 500
     for unit in ("etcd/0", "etcd/1", "etcd/2"):
         if amiss == "behind" and unit == "etcd/2":
@@ -462,9 +432,7 @@ def test_given_a_unit_that_has_other_options_when_all_is_looked_at_then_they_are
     assert json.loads(application.state[config_rollout.AGREED])["max-txn-ops"] == 128
 
 
-def test_given_another_port_when_configured_then_etcd_is_asked_where_it_listens_until_it_restarts(
-    application,
-):
+def test_urls_keep_old_port_until_restart(application):
     service_started = 'listen-client-urls: "https://198.18.0.1:2379,https://127.0.0.1:2379"\n'
     application.raw["port"] = 2399
     with application.hook("etcd/1") as made:
@@ -494,9 +462,7 @@ def test_given_another_port_when_configured_then_etcd_is_asked_where_it_listens_
         "x" * (2 << 20),
     ],
 )
-def test_given_what_etcds_user_may_write_when_asked_where_it_listens_then_only_a_place_counts(
-    application, text
-):
+def test_malformed_listener_file_is_ignored(application, text):
     with application.hook("etcd/1"):
         etcd_config.LISTENING.write_text(text)
         assert etcd_config.client_port() == 2379, "the file of root's says so"
