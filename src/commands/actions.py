@@ -23,7 +23,8 @@ from commands.action_base import Port, RefusedError
 from hook.backups import restore as backups_restore
 from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import Place
-from hook.reconcile import driver, fast_path
+from hook.reconcile import fast_path
+from hook.reconcile.observe import Observer
 
 if TYPE_CHECKING:
     import ops
@@ -163,8 +164,8 @@ class Actions(action_base.Actions):
 
         self.refuse_without_lead(action, params)
         node = self._charm.node()
-        node.ready = True  # else nobody would be asked
-        view = driver.look(node, leader=True)
+        node.state.ready = True  # Otherwise the observer does not contact etcd.
+        view = Observer(node, self._charm.backups(node)).build_view(leader=True)
         if not params.get("confirm"):
             return operations.check_release(view).as_results()
         node.peers.set_upgrade(operations.other_release(view, action))

@@ -11,20 +11,21 @@ from typing import TYPE_CHECKING, Any
 import ops
 
 import errors
-from cluster.model.generation import Detail, Generation
 from commands import action_base
 from commands.action_base import Port, RefusedError
 from etcd.offline import snapshot
 from etcd.storage import bbolt
 from hook.backups import restore
-from hook.backups.restore import VerifiedFile
-from hook.context.unit import Node
 from hook.lifecycle import admin_command, install
 from hook.reconcile import fast_path
 
 if TYPE_CHECKING:
     import pathlib
     from collections.abc import Generator, Mapping
+
+    from cluster.model.generation import Detail, Generation
+    from hook.backups.restore import VerifiedFile
+    from hook.context.unit import Node
 
 
 log = logging.getLogger(__name__)

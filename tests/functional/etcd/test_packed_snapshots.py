@@ -160,11 +160,11 @@ def test_quota_check_agrees_with_etcd(cluster, node, online, tmp_path):
     size = snapshot.database_size(path)
     with pytest.raises(errors.NoSpaceError):
         restored(cluster, node, path, quota_bytes=size).put("key", "value")
-    node.settings = Settings(quota_bytes=size)
+    node.state.settings = Settings(quota_bytes=size)
     with pytest.raises(QuotaError), backups_restore.verified_file(node, str(path)):
         pass
     node.root.discard("two")
-    node.settings = Settings(quota_bytes=size + (2 << 20))
+    node.state.settings = Settings(quota_bytes=size + (2 << 20))
     restored(cluster, node, path, quota_bytes=node.settings.quota_bytes).put("key", "value")
 
 

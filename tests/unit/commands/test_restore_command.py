@@ -155,7 +155,7 @@ def test_prepare_checks_quota_unless_all_data_is_lost(charm, monkeypatch, has_da
     """A point in time can be larger than the backup that it starts from."""
     run(charm, {"revision": 7})
     node, proposal, restored = charm.node(), charm.peers.proposal(), []
-    node.settings = Settings(quota_bytes=MIB)
+    node.state.settings = Settings(quota_bytes=MIB)
     node.peers.told = dataclasses.replace(node.peers.told, token="one" if has_data else None)
     monkeypatch.setattr(backups_restore, "_source", lambda *_: fetch.File(str(charm.file)))
     monkeypatch.setattr(snapshot, "restore", lambda *_, **__: restored.append(True))

@@ -13,6 +13,7 @@ import ssl
 import subprocess
 import threading
 import time
+import types
 from typing import TYPE_CHECKING
 
 import pytest
@@ -20,7 +21,7 @@ import pytest
 import errors
 from cluster.model import generation, rotation_record, view
 from cluster.model.generation import Founder, Generation
-from cluster.model.view import Disk, Etcd, Fenced, Member
+from cluster.model.view import Fenced, Member
 from etcd.datadir import stamp
 from etcd.datadir.root import Root
 from etcd.datadir.stamp import Fence, Stamp
@@ -459,7 +460,7 @@ class Node:
 
     def sees(self, *members: tuple[str, str]) -> None:
         found = tuple(Member(n, name, (url,)) for n, (name, url) in enumerate(members))
-        self.seen = (Etcd(members=found), Disk())
+        self.state = types.SimpleNamespace(members=found)
 
 
 def test_given_a_smaller_cluster_when_told_then_former_members_are_remembered(
@@ -476,7 +477,7 @@ def test_given_a_smaller_cluster_when_told_then_former_members_are_remembered(
     assert known.former == {"https://c:2380": "etcd/2"}
     node.sees(("etcd-0", "https://a:2380"))
     fencing.tell(node)
-    node.seen = None  # no quorum answers: what it said last stays
+    node.state.members = None  # no quorum answers: what it said last stays
     assert not fencing.tell(node)
     known = Known.read()
     assert known is not None

@@ -14,7 +14,7 @@ import pytest
 from ops import testing
 
 from cluster.model.rotation_record import Stage
-from cluster.model.view import Disk, Etcd, Member
+from cluster.model.view import Member
 from etcd.server import service
 from hook.certificates import db_clients
 from hook.context import deployment
@@ -58,8 +58,9 @@ class Unit:
         with self._juju.hook(state) as charm:
             node = types.SimpleNamespace(
                 peers=Peers(charm),
-                me=types.SimpleNamespace(started=started),
-                seen=(Etcd(members=self.members), Disk()),
+                state=types.SimpleNamespace(
+                    me=types.SimpleNamespace(started=started), members=self.members
+                ),
                 tls=lambda: types.SimpleNamespace(ca=self._ca),
                 certificates=types.SimpleNamespace(
                     load=lambda _: types.SimpleNamespace(sans=self.sans)

@@ -44,7 +44,7 @@ class Application:
         if self.members is not None:
             seen = tuple(Member(n, name, (), ()) for n, name in enumerate(self.members))
         node = types.SimpleNamespace(
-            seen=(types.SimpleNamespace(members=seen), None), peers=self, wake_in=self.wake_in
+            state=types.SimpleNamespace(members=seen), peers=self, wake_in=self.wake_in
         )
         self.waits = certificate_manager.revoke(node)  # type: ignore[arg-type]
         return set(revocation.of_all(self._revoked))
