@@ -8,9 +8,7 @@ import shutil
 from typing import TYPE_CHECKING
 
 from backup.catalog import compression
-from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
-from backup.catalog.signing import Keys
 from backup.pitr import archive, rebuild
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
@@ -20,11 +18,16 @@ from cluster.model.generation import Detail
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from backup.catalog.manifest import Manifest
+    from backup.catalog.signing import Keys
+
 
 _MARGIN = 64 << 20  # bytes to leave free on the disk
 _FILE = "snapshot.db"
-UNMADE = "that moment cannot be made"
-"""Begins why a backup and what was archived since are of no use together."""
+
+
+class ReplayError(RemoteError):
+    """The archived changes cannot be replayed onto the backup."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -269,7 +272,7 @@ def _make(
     except RemoteError as error:
         if error.kind is not error_map.Kind.CORRUPT:
             raise
-        raise RemoteError(error.kind, f"{UNMADE}: {error}") from error
+        raise ReplayError(error.kind, f"cannot replay the archived changes: {error}") from error
     found = compression.digest(fetched.path)
     return Fetched(fetched.path, found.size, found.sha256, fetched.manifest)
 

@@ -7,11 +7,12 @@ from typing import TYPE_CHECKING, Any
 
 from cluster.analysis import queries
 from cluster.model import generation
-from cluster.model.generation import Generation
 from cluster.model.view import Disk, Etcd, Failure, KnownVoters, Member, Releases, Unit
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
+
+    from cluster.model.generation import Generation
 
 _NO_RELEASES = Releases()
 
@@ -91,10 +92,12 @@ def describe_unit(
         "borrows": me.borrows if disk.token is None else "",
         "lends": me.lends if known.releases.lent else None,
     }
+    failure = me.failure and _failure(me.failure, etcd, proposal, committed)
     of_etcd = {
         "peer_url": known.peer_url or me.peer_url,
         "client_url": known.client_url or me.client_url,
-        "failure": me.failure and _failure(me.failure, etcd, proposal, committed),
+        "failure": failure,
+        "replay_failed": me.replay_failed and failure is not None,
         "member_id": etcd.local_id,
         "started": etcd.local_id is not None,
         "heard": committed.token if committed else "",

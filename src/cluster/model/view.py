@@ -7,11 +7,14 @@ from __future__ import annotations
 
 import dataclasses
 import enum
+from typing import TYPE_CHECKING
 
-from cluster.model.generation import Detail, Generation
 from cluster.model.overlap import Overlap
-from cluster.model.rotation_record import Rotation
-from cluster.model.upgrade_record import Upgrade
+
+if TYPE_CHECKING:
+    from cluster.model.generation import Detail, Generation
+    from cluster.model.rotation_record import Rotation
+    from cluster.model.upgrade_record import Upgrade
 
 
 @dataclasses.dataclass(frozen=True, order=True)
@@ -156,6 +159,7 @@ class Unit:
         shows: marks of those that signed what it shows.
         fault: what is wrong with its running member.
         hung_restarts: how often its hung etcd was restarted within the last hour.
+        replay_failed: `failure` arose because archived changes could not be replayed.
     """
 
     name: str
@@ -194,6 +198,7 @@ class Unit:
     shows: tuple[str, ...] = ()
     fault: Fault = Fault.NONE
     hung_restarts: int = 0
+    replay_failed: bool = False
 
 
 @dataclasses.dataclass(frozen=True)

@@ -339,12 +339,11 @@ class Backups:
         if again := total_loss.restored(record, listing, proven, self._folder):
             return again
         detail = self._detail(listing, proven, listing.high)
-        # It would fail again and again, and nobody may be there.
-        told = (unit.failure for unit in self._node.peers.units() if unit.failure)
-        unmade = any(fetch.UNMADE in failure.reason for failure in told)
+        # A replay that has failed would fail on every retry, so recover the backup alone.
+        failed = any(unit.failure and unit.replay_failed for unit in self._node.peers.units())
         # If the newest backup is of another cluster, an operator has deliberately restored an
         # earlier state since, so the later changes must not be replayed.
-        if not unmade and listing.manifests[0].cluster_id == proven.cluster_id:
+        if not failed and listing.manifests[0].cluster_id == proven.cluster_id:
             recorded = archive.Archive(self.remote(), self._folder, self.copy(), self._keys)
             found = recorded.read(proven.cluster_id)
             detail = total_loss.with_changes(detail, found, self._keys)

@@ -56,6 +56,10 @@ _LARGEST_REQUEST = 1536 << 10  # bytes; etcd rejects a write that would cross it
 _GIB = 1 << 30
 
 
+class ReplayFailedError(errors.EtcdError):
+    """A point in time cannot be prepared, because its archived changes cannot be replayed."""
+
+
 class QuotaError(errors.TargetError):
     """The restored database would be too large for `quota-backend-bytes`."""
 
@@ -546,6 +550,8 @@ def _open_snapshot(node: Node, proposal: Generation, backups: Backups | None) ->
         if _has_current_data(node):
             check_quota(node, snapshot.database_size(path))
         yield Source(path, bump)
+    except fetch.ReplayError as error:
+        raise ReplayFailedError(str(error)) from error
     except (RemoteError, operations.BackupError) as error:
         raise errors.EtcdError(str(error)) from error
     finally:

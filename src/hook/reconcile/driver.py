@@ -125,7 +125,8 @@ class Reconciler:
             if node.root.disk().token is None:
                 self._executor.record_started(last_started)  # Undo: no data was started.
             if token := loop.founding(step):
-                node.state.update_me(failure=Failure(token, str(error)))
+                replay = isinstance(error, restore.ReplayFailedError)
+                node.state.update_me(failure=Failure(token, str(error)), replay_failed=replay)
             return str(error) or type(error).__name__
         boundary("after", step)
         return ""

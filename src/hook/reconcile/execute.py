@@ -333,7 +333,7 @@ class Executor:
 
     @do.register
     def _(self, step: steps.Fail) -> None:
-        self._node.state.update_me(failure=Failure(step.token, step.reason))
+        self._node.state.update_me(failure=Failure(step.token, step.reason), replay_failed=False)
 
     @do.register
     def _(self, step: steps.Wake) -> None:

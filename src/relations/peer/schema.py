@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import errors
 from cluster.model.generation import Generation
 from cluster.model.upgrade_record import Upgrade
-from cluster.model.view import Turn, Unit
+from cluster.model.view import Failure, Turn, Unit
 from machine import codec, untrusted
 from machine.untrusted import OutsideError
 
@@ -18,6 +18,8 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
 GOALS = 4 << 20  # bytes: of some ten thousand units
+_REPLAY_FAILED = "that moment cannot be made"
+"""Earlier revisions have no `replay_failed`. They write and look for this text in the reason."""
 
 
 class PeerError(errors.Error):
@@ -45,7 +47,14 @@ def strings(text: str, where: str) -> dict[str, str]:
 
 def unit_text(unit: Unit) -> str:
     """What a unit says of itself, without what it has nothing to say about."""
+    if unit.failure and unit.replay_failed:
+        unit = _with_reason(unit, unit.failure, f"{_REPLAY_FAILED}: {unit.failure.reason}")
     return _UNIT.to_json(unit)
+
+
+def _with_reason(unit: Unit, failure: Failure, reason: str) -> Unit:
+    failure = dataclasses.replace(failure, reason=reason)
+    return dataclasses.replace(unit, failure=failure, replay_failed=True)
 
 
 def read_unit(name: str, bag: Mapping[str, str]) -> Unit:
@@ -69,7 +78,10 @@ def read_unit(name: str, bag: Mapping[str, str]) -> Unit:
 @functools.lru_cache
 def _read_unit(name: str, text: str) -> Unit:
     """A hook asks a dozen times what all units say."""
-    return _UNIT.read_json(text, _LARGEST, depth=4, name=name)
+    unit = _UNIT.read_json(text, _LARGEST, depth=4, name=name)
+    if (failure := unit.failure) and _REPLAY_FAILED in failure.reason:
+        return _with_reason(unit, failure, failure.reason.removeprefix(f"{_REPLAY_FAILED}: "))
+    return unit
 
 
 def record_text(record: Generation) -> str:

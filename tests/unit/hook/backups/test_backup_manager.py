@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import json
 import types
 
 import pytest
@@ -14,15 +15,15 @@ from backup.pitr import archive, rebuild
 from backup.remote import error_map, rclone, selection
 from backup.remote import settings as remote_settings
 from backup.remote.error_map import RemoteError
-from backup.restore import fetch
 from cluster.model import generation
 from cluster.model.generation import Detail, Generation
 from cluster.model.view import Failure, Unit
-from hook.backups import fencing
+from hook.backups import fencing, restore
 from hook.backups import manager as backup_manager
 from hook.backups.manager import Backups
 from hook.context.settings import Settings
 from keeper import systemd_unit
+from relations.peer import schema
 from support import fake_unit, memory_store
 
 
@@ -78,12 +79,31 @@ def test_failed_replay_falls_back_on_backup(tmp_path, monkeypatch):
         raise RemoteError(error_map.Kind.CORRUPT, "revisions 11 to 20 are bad")
 
     monkeypatch.setattr(rebuild, "rebuild", damaged)
-    with pytest.raises(RemoteError) as refused:
-        fetch.fetch(fetch.from_detail(found), tmp_path / "fetched", store)
-    failure = Failure("x", str(refused.value))
-    peers.told = dataclasses.replace(peers.me(), failure=failure)
+    founder = generation.Founder("etcd/0", "https://198.18.0.1:2380")
+    proposal = Generation(1, "x", generation.Source.BACKUP, (founder,), found)
+    with pytest.raises(restore.ReplayFailedError) as caught:
+        restore.prepare(mine._node, proposal, founder, mine)
+    peers.told = Unit("etcd/0", failure=Failure("x", str(caught.value)))
+    assert mine._latest_source(mine._listing(), proven).revision == 20, "the wording is ignored"
+    peers.told = dataclasses.replace(peers.told, replay_failed=True)
     found = mine._latest_source(mine._listing(), proven)
     assert (found.source, found.revision) == ("remote", 10)
+
+
+def test_replay_failure_of_old_unit_is_read():
+    text = json.dumps({"failure": ["x", "that moment cannot be made: a gap"]})
+    unit = schema.read_unit("etcd/1", {"unit": text})
+    assert (unit.failure, unit.replay_failed) == (Failure("x", "a gap"), True)
+
+
+@pytest.mark.parametrize("replay", [True, False])
+def test_old_leader_can_read_replay_failure(replay):
+    """It needs a list of exactly two strings, and searches the second for a fixed text."""
+    unit = Unit("etcd/1", failure=Failure("x", "a gap"), replay_failed=replay)
+    text = schema.unit_text(unit)
+    _, reason = json.loads(text)["failure"]
+    assert ("that moment cannot be made" in reason) is replay
+    assert schema.read_unit("etcd/1", {"unit": text}) == unit
 
 
 def test_recovery_ignores_unsigned_segments(tmp_path, monkeypatch):

@@ -80,6 +80,15 @@ def test_failed_bootstrap_step_is_published(hook, message):
     assert hook.node.peers.told.last_started == hook.node.notes.numbers()["begun"] == 0
 
 
+@pytest.mark.parametrize("kind", [restore.ReplayFailedError, errors.DataError])
+def test_replay_failure_is_flagged(hook, kind):
+    def fail(_: object) -> None:
+        raise kind("why")
+
+    hook.run(Plan((steps.Adopt(TOKEN),), planner.State.HEALTHY, ""), fail)
+    assert hook.node.peers.told.replay_failed is (kind is restore.ReplayFailedError)
+
+
 def test_boundary_surrounds_each_step(hook, monkeypatch):
     seen: list[str] = []
     monkeypatch.setattr(driver, "boundary", lambda when, _: seen.append(when))
