@@ -136,7 +136,7 @@ def test_given_no_room_for_a_copy_when_a_release_is_tried_then_nobody_switches(
     cluster.shell("etcd/1", f"fallocate --length $(({free} - 200))M /var/lib/etcd/filler")
     try:
         cluster.run("upgrade", confirm=True)
-        cluster.says(cluster.leader(), "etcd/1: trying it on a copy of the data needs")
+        cluster.says(cluster.leader(), "etcd/1: the dry run needs")
     finally:
         cluster.shell("etcd/1", "rm /var/lib/etcd/filler")
 
@@ -150,5 +150,5 @@ def test_given_voters_that_the_database_has_as_learners_when_3_6_is_tried_then_n
     upgrade(cluster)
     stage(cluster, tmp_path, "3.6")
     cluster.run("upgrade", confirm=True)
-    cluster.says(cluster.leader(), "as a learner, where etcd's member list has not")
+    cluster.says(cluster.leader(), "as a learner. First attach")
     assert releases.versions(cluster) == {"3.5.34"}

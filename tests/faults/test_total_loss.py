@@ -73,7 +73,7 @@ def test_given_a_new_application_told_the_name_when_related_then_it_asks_before_
     new = deploy("new", UNITS, cluster_name="first", recover_total_loss=True)
     says(new, "not founded")
     bucket.use(new.juju, address, new.app)
-    says(new, "none of them proven by this one", "blocked")
+    says(new, "none verified", "blocked")
     answer = new.run("restore", backup_id="proven").results["message"]
     assert "was not sealed by this application" in answer
     new.wait_healthy(UNITS)

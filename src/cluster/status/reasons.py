@@ -7,7 +7,10 @@ in the result of `health`.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
 
 
 @dataclasses.dataclass(frozen=True)
@@ -308,7 +311,7 @@ REASONS: Mapping[str, Reason] = {
             "Waiting for … S3 credentials…",
             "… names no bucket: …",
             "What … gives cannot be used: …",
-            "the keeper and etcd-admin were not told …",
+            "Cannot update the configuration of etcd-keeper and etcd-admin: …",
         ),
         "Backups are not as they should be. While another application's answer is awaited, the "
         "status is waiting.",
@@ -326,7 +329,11 @@ REASONS: Mapping[str, Reason] = {
     ),
     "machine": Reason(
         "blocked",
-        ("the etcd of this machine belongs to …", "… does not have the etcd of its machine…"),
+        (
+            "This machine's etcd belongs to …",
+            "This machine already has an etcd …",
+            "… does not own its machine's etcd…",
+        ),
         "The machine has an etcd that is not this unit's.",
         "It touches nothing there.",
         "`juju add-unit etcd`, and then `juju remove-unit UNIT`.",
@@ -335,8 +342,8 @@ REASONS: Mapping[str, Reason] = {
         "blocked",
         (
             "… cannot be read now…",
-            "the storage of this unit is not mounted at …",
-            "etcd was stopped, as its data is on …, which Juju detaches: …",
+            "This unit's storage is not mounted at …",
+            "Stopped etcd because Juju is detaching its storage, …",
             "…",
         ),
         "A tool of the machine, or its disk, refused what the hook needed.",

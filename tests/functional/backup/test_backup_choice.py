@@ -95,14 +95,14 @@ def test_given_a_changed_remote_that_fails_when_members_change_then_the_keeper_l
     unit.endpoints = (*unit.endpoints, "https://198.18.0.2:2379")
     problem = unit.settle(fails)
     assert problem is not None and not problem.waiting
-    assert problem.sentence.startswith("Backups still go where they went before: ")
+    assert problem.sentence.startswith("Backups still go to the previous remote")
     assert unit.remote == works.settings and unit.chosen == fails.settings
     assert unit.config.endpoints == unit.endpoints
 
 
 def test_given_a_first_remote_that_fails_when_chosen_then_it_is_said_and_not_used(unit, fails):
     problem = unit.settle(fails)
-    assert problem is not None and problem.sentence.startswith("Backups are not taken: ")
+    assert problem is not None and problem.sentence.startswith("Backups are not running: ")
     assert unit.remote is None and unit.config.endpoints == unit.endpoints
 
 
@@ -111,7 +111,7 @@ def test_given_a_remote_in_use_that_fails_after_a_reboot_when_checked_then_it_st
 ):
     unit.remote = fails.settings
     problem = unit.settle(fails)
-    assert problem is not None and problem.sentence.startswith("Backups are not taken: ")
+    assert problem is not None and problem.sentence.startswith("Backups are not running: ")
     assert unit.remote == fails.settings
 
 
@@ -134,7 +134,7 @@ def test_given_a_secret_that_cannot_be_read_for_a_moment_when_looked_at_then_bac
 def test_given_two_places_when_looked_at_then_backups_go_where_they_went_before(unit, works):
     unit.settle(works)
     wrong = Choice(selection.State.WRONG, sentence="Two places for backups")
-    words = "Two places for backups; backups still go where they went before"
+    words = "Two places for backups. Backups still go to the previous remote"
     assert unit.settle(wrong) == Problem(words)
     assert unit.remote == works.settings
 

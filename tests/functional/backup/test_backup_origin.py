@@ -103,7 +103,7 @@ def test_given_a_proof_that_others_wrote_when_recovery_is_allowed_then_it_asks(
     made = publish(ready, tmp_path, proven=True, keys=keys)
     detail, held = origin(ready, recover=True)
     assert detail is None
-    assert "none of them proven by this one" in held and "restore backup-id=latest" in held
+    assert "none verified" in held and "restore backup-id=latest" in held
     monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 5, 16))
     node = fake_unit.made(tmp_path, PEERS)
     chosen, by_hand = Backups(node, ready, "old").chosen("proven")
@@ -138,7 +138,7 @@ def test_given_no_proven_backup_when_recovery_is_allowed_then_it_asks(ready, tmp
     publish(ready, tmp_path, proven=False)
     detail, held = origin(ready, recover=True)
     assert detail is None
-    assert "none of them proven" in held
+    assert "none verified" in held
 
 
 def test_given_an_empty_folder_when_asked_then_an_empty_cluster_is_founded(ready):
@@ -169,7 +169,7 @@ LOST = Choice(selection.State.READY, remote_settings.from_config("gone:x", "[gon
 def test_given_a_remote_that_fails_when_recovery_is_allowed_then_nothing_is_founded():
     detail, held = origin(LOST, recover=True)
     assert detail is None
-    assert "cannot be seen" in held
+    assert "cannot check" in held
 
 
 def test_given_a_disk_that_is_not_mounted_when_recovery_is_allowed_then_nothing_is_founded(
@@ -215,7 +215,7 @@ def test_given_copies_when_recovery_is_allowed_then_used_only_where_the_first_re
     assert (detail.id, held) == (made.id, "")
     for first, copy in ((LOST, ready), (empty, LOST)):  # a newer one may lie there
         detail, held = origin(first, recover=True, copy=copy)
-        assert detail is None and "cannot be seen" in held
+        assert detail is None and "cannot check" in held
     detail, held = origin(ready, recover=True, copy=LOST)
     assert (detail.id, held) == (made.id, "")
 

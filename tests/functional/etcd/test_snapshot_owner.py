@@ -61,7 +61,7 @@ def test_given_a_persons_home_when_a_snapshot_is_taken_then_it_is_theirs_and_who
 def test_given_a_way_through_a_persons_link_when_a_snapshot_is_taken_then_refused(node, home):
     assert other_user.run(*other_user.LINK, home.parent / "roots", home / "link") == ""
     for target in (home / "link", home / "link" / "below"):
-        with pytest.raises(errors.TargetError, match="nothing was kept there"):
+        with pytest.raises(errors.TargetError, match="No snapshot was saved"):
             restore.take(node, str(target))
 
 

@@ -137,7 +137,7 @@ def test_given_certificates_taken_back_when_no_other_comes_then_they_serve_and_i
     with cluster.writing(tmp_path) as load:
         cluster.juju.run("authority/0", "revoke")
         said = waits(cluster, "active", "Healthy with 3", "another certificate from authority")
-        assert all("etcd serves with the one that it has, until 20" in s for s in said.values())
+        assert all("is valid until 20" in s for s in said.values())
         assert not any("remove-relation" in s for s in said.values())
         before = len(load.writes)
         eventually(lambda: len(load.writes) > before + 100)

@@ -114,7 +114,7 @@ def test_given_a_changed_remote_that_does_not_answer_when_checked_then_the_one_b
     before = cluster.juju.config("etcd")["rclone-config"]
     bucket.use(cluster.juju, store, port=9)
     try:
-        blocked(cluster, "Backups still go where they went before: ")
+        blocked(cluster, "Backups still go to the previous remote")
         for unit in cluster.units():
             told = cluster.shell(unit, "cat /etc/etcd/remote.json")
             assert f"{store}:{bucket.PORT}" in told

@@ -140,7 +140,7 @@ def test_given_a_client_certificate_when_revoked_then_every_member_refuses_it_an
     text = cluster.run("list-client-certificates", format="json").results["certificates"]
     states = {each["common-name"]: each["state"] for each in json.loads(text)}
     assert (states["leaver"], states["stays"]) == ("revoked", "believed")
-    assert "nothing was revoked" in cluster.refusal(
+    assert "Nothing was revoked" in cluster.refusal(
         "revoke-client-certificate", common_name="leaver"
     )
 

@@ -90,7 +90,7 @@ def test_given_a_restore_of_a_file_when_confirmed_then_it_is_served_no_more(clus
     cluster.run("restore", leader, path=taken)
     assert cluster.shell(leader, "systemctl is-active etcd-share").strip() == "active"
     refused = cluster.refusal("restore", leader, path=taken)
-    assert "a restore is under way already" in refused
+    assert "a restore is already in progress" in refused
     assert cluster.shell(leader, "systemctl is-active etcd-share").strip() == "active"
     eventually(lambda: restored(cluster), timeout=120)
     cluster.wait_healthy(UNITS)

@@ -207,7 +207,7 @@ def test_given_an_etcd_run_by_hand_when_deployed_beside_it_then_it_runs_on_and_t
     on(juju, machine, "systemctl start etcd.service && ETCDCTL_API=3 etcdctl put by hand")
     before = on(juju, machine, "systemctl show -P MainPID etcd")
     application = deploy(juju, etcd_charm, "beside", machine)
-    said = blocked(application, "etcd of its own")
+    said = blocked(application, "that the charm did not install")
     print(said)
     assert on(juju, machine, "ETCDCTL_API=3 etcdctl get by --print-value-only") == "hand"
     assert on(juju, machine, "systemctl show -P MainPID etcd") == before
@@ -215,7 +215,7 @@ def test_given_an_etcd_run_by_hand_when_deployed_beside_it_then_it_runs_on_and_t
     assert on(juju, machine, "ETCDCTL_API=3 etcdctl get by --print-value-only") == "hand"
     assert on(juju, machine, "systemctl show -P MainPID etcd") == before
     application = deploy(juju, etcd_charm, "following", machine)
-    said = blocked(application, "etcd of its own")
+    said = blocked(application, "that the charm did not install")
     on(juju, machine, said.partition("`sudo sh -c '")[2].partition("'`")[0])
     juju.config("following", {"heartbeat-interval": 150})
     application.wait_healthy(1)

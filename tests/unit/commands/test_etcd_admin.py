@@ -186,7 +186,7 @@ def test_given_a_place_of_before_or_a_broken_one_when_read_then_used_or_one_sent
     if told is not None:
         assert Place.read(tmp_path / "admin.json").member == told
         return
-    with pytest.raises(errors.EtcdError, match="cannot be read: wait until"):
+    with pytest.raises(errors.EtcdError, match="as root"):
         Place.read(tmp_path / "admin.json")
 
 

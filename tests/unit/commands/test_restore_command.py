@@ -144,7 +144,7 @@ def test_backup_over_quota_is_rejected(charm, params):
 )
 def test_file_over_quota_is_rejected(charm, content, quota):
     charm.file.write_bytes(content)
-    charm.node().settings = Settings(quota_bytes=quota)
+    charm.node().state.settings = Settings(quota_bytes=quota)
     with pytest.raises(QuotaError):
         run(charm, {})
     assert charm.peers.proposal() is None and not charm.node().fetched.exists()

@@ -60,7 +60,7 @@ def test_reason_is_saved_unless_machine_foreign():
     "error",
     [
         errors.UnreadError("/var/lib/etcd-charm/etcd-0.json cannot be read now: I/O error"),
-        errors.DataError("the storage of this unit is not mounted at /mnt, and nothing was done"),
+        errors.DataError("This unit's storage is not mounted at /mnt. Nothing was changed"),
     ],
 )
 def test_disk_errors_match_documented_status(error):

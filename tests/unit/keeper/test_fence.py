@@ -440,13 +440,12 @@ class Node:
     """What `fencing.tell` reads of a unit."""
 
     member, unit, peer_url = "etcd-0", "etcd/0", "https://a:2380"
-    seen = None
 
     def __init__(self, at: pathlib.Path) -> None:
         self.root = Root(at)
         self.peers = self
         self.others: tuple[view.Unit, ...] = ()
-        self.unheard: set[str] = set()
+        self.state = types.SimpleNamespace(members=None, unreachable=set())
 
     def units(self) -> tuple[view.Unit, ...]:
         return (view.Unit("etcd/0", peer_url="https://a:2380"), *self.others)
@@ -460,7 +459,7 @@ class Node:
 
     def sees(self, *members: tuple[str, str]) -> None:
         found = tuple(Member(n, name, (url,)) for n, (name, url) in enumerate(members))
-        self.state = types.SimpleNamespace(members=found)
+        self.state.members = found
 
 
 def test_given_a_smaller_cluster_when_told_then_former_members_are_remembered(
@@ -539,7 +538,7 @@ def test_given_an_old_member_that_serves_when_looked_for_then_named_until_it_sto
     old.close()
     peers.remove(old)
     assert fencing.beside(node) == ()
-    assert node.unheard == {old.url}, "a dead machine is asked once in a hook"
+    assert node.state.unreachable == {old.url}, "a dead machine is asked once in a hook"
 
 
 def test_given_no_certificate_when_looked_for_then_nobody_is_found(tmp_path, monkeypatch):

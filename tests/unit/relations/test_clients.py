@@ -79,10 +79,10 @@ def test_given_certificates_that_were_handed_out_when_asked_then_known_and_taken
 @pytest.mark.parametrize(
     ("serial", "name", "words"),
     [
-        ("", "", "give serial or common-name; nothing was revoked"),
-        ("ab", "operator", "give serial or common-name"),
-        ("ab", "", "no client certificate with the serial 'ab' is believed"),
-        ("", "nobody", "the common name 'nobody' is believed; nothing was revoked"),
+        ("", "", "serial or common-name"),
+        ("ab", "operator", "serial or common-name"),
+        ("ab", "", "the serial 'ab'"),
+        ("", "nobody", "the common name 'nobody'"),
     ],
 )
 def test_given_none_to_take_back_when_asked_then_one_sentence(people, serial, name, words):
@@ -155,7 +155,8 @@ def test_given_a_name_that_juju_read_as_none_when_asked_for_then_how_to_give_it_
     with pytest.raises(client_archive.BundleError) as refused:
         operator_clients.hand_out(node, name, 7, "rsa")
     assert str(refused.value) == (
-        f"Juju read common-name as {told}, not as a text; nothing was made: run `juju run etcd/3 "
+        f"Juju read common-name as {told}, not as a string. No certificate was issued. "
+        "Run `juju run etcd/3 "
         "generate-client-certificates 'common-name=\"NAME\"' validity-days=7 key-type=rsa`"
     )
 

@@ -437,7 +437,7 @@ def test_given_a_certificate_in_use_when_a_wrong_one_comes_then_blocked_and_it_g
     found = unit.ensure(kind)
     assert (found.ready, found.wrong) == (True, True)
     assert found.message.endswith(": mend easyrsa")  # no word of taking the good one away
-    assert ("etcd serves with the one that it has, until 20" in found.message) == bool(before)
+    assert ("is valid until 20" in found.message) == bool(before)
     assert served is not None
     assert unit.disk.holds("server", *served[:2])
 
@@ -588,7 +588,7 @@ def test_given_an_authority_that_renews_nothing_when_its_certificate_ends_then_o
     for _ in range(3):
         found = unit.ensure("answer")
         assert (found.ready, found.wrong) == (True, True)
-        assert "UTC, and no other has come: mend easyrsa" in found.message
+        assert "UTC, and no replacement has arrived: mend easyrsa" in found.message
         assert unit.facts("server").signer == cluster().client.fingerprint
 
 
@@ -617,7 +617,7 @@ def test_given_an_authority_that_ends_before_its_certificate_when_it_does_then_o
     assert unit.ensure("nothing", says=says) == Trust(True)
     facts = unit.facts("server")
     assert facts.signer == short.fingerprint
-    for seconds, words in ((-600, "its authority ends 20"), (600, "authority 'easyrsa' expired")):
+    for seconds, words in ((-600, "its CA expires at 20"), (600, "authority 'easyrsa' expired")):
         now = facts.chain_ends + seconds
         monkeypatch.setattr(certificate_manager.time, "time", lambda now=now: now)
         found = unit.ensure("nothing", says=says)

@@ -291,7 +291,7 @@ def test_given_an_authority_whose_clock_is_ahead_when_it_signs_then_shown_once_t
     units.settle()
     assert {disk.load("server").fingerprint for disk in units.disks.values()} == before
     assert all(each.ready and not each.wrong for each in said)
-    assert "Etcd shows the new certificate once it is valid" in units.round()[0].message
+    assert "is not valid until" in units.round()[0].message
     units.now += 3600
     units.round()
     assert not {disk.load("server").fingerprint for disk in units.disks.values()} & before
