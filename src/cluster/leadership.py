@@ -1,45 +1,46 @@
-"""Whether a unit leads for the whole of a hook: only such a one writes the leader's records."""
+"""Tracks whether a unit has been the Juju leader for the whole of a hook."""
 
 from __future__ import annotations
 
 HELD = 30.0
-"""Seconds that a unit leads for certain once Juju has said that it does (`is-leader`)."""
+"""Seconds for which Juju guarantees leadership after `is-leader` returns true."""
 
 
 class Lead:
-    """What Juju has said of the lead since before the leader's records were read.
+    """The results of the `is-leader` checks in one hook, starting before any record is read.
 
-    Between two answers more than `HELD` seconds apart another unit may have led, and written: what
-    was read then is old, and what is written from it would undo the other's.
+    If two checks are more than `LEASE` seconds apart, another unit may have been the leader in
+    between and written records. This hook's copies would be out of date, and writing from them
+    would undo the other unit's changes. The hook therefore stops acting as the leader.
     """
 
     def __init__(self) -> None:
-        self._heard: float | None = None
-        self._leads = True
+        self._checked_at: float | None = None
+        self._is_leader = True
 
     @property
     def heard_of(self) -> bool:
-        """Whether Juju was asked at all."""
-        return self._heard is not None
+        """Whether any check has been recorded."""
+        return self._checked_at is not None
 
     def known(self, now: float) -> bool | None:
-        """What needs no new answer yet; None where Juju is to be asked.
+        """Return whether the unit is the leader, or None if Juju must be asked again.
 
         Args:
-            now: seconds of a clock that nobody sets.
+            now: monotonic time in seconds.
         """
-        if self._heard is None:
+        if self._checked_at is None:
             return None
-        return None if self._leads and now > self._heard + HELD / 3 else self._leads
+        return None if self._is_leader and now > self._checked_at + HELD / 3 else self._is_leader
 
     def heard(self, said: bool, at: float) -> bool:
-        """Whether the unit leads, and has without a break since the first answer.
+        """Record a check, and return whether the unit has led without a gap since the first check.
 
         Args:
-            said: what Juju has answered now.
-            at: when it was asked, seconds of the same clock.
+            said: the result of `is-leader`.
+            at: monotonic time of the request, in seconds.
         """
-        unbroken = self._heard is None or at <= self._heard + HELD
-        self._leads = self._leads and said and unbroken
-        self._heard = at
-        return self._leads
+        unbroken = self._checked_at is None or at <= self._checked_at + HELD
+        self._is_leader = self._is_leader and said and unbroken
+        self._checked_at = at
+        return self._is_leader

@@ -1,7 +1,7 @@
-"""The loop of a hook: look, plan and act until nothing is left to do.
+"""The reconcile loop of one hook: observe, plan and act until nothing is left to do.
 
-It does nothing by itself. `run` yields what is to be looked at, done or shown, and is sent what
-came of it: a hook drives it with a real machine, and the histories of the tests with a small one.
+The loop does no I/O. `run` is a generator that yields requests and is sent their results. A hook
+drives it against the real machine, and the tests drive the same loop against a simulated cluster.
 """
 
 from __future__ import annotations
@@ -19,29 +19,29 @@ if TYPE_CHECKING:
 
 
 ROUNDS = 12
-"""Times that one hook looks, plans and acts."""
+"""How many times one hook may observe, plan and act."""
 STAY = 300.0
-"""Seconds that one hook of a leaving unit waits; Juju lets actions in between two."""
+"""Seconds that one hook of a departing unit waits. Juju runs actions only between hooks."""
 LEAD = 10.0
-"""The same for Juju's leader, which can write records only between two."""
+"""The same for the Juju leader. It is shorter, because records are stored only between hooks."""
 RETRY = 5.0
-"""Seconds until what failed is tried again."""
+"""Seconds until a failed step is retried."""
 RECORD = 60.0
-"""Seconds for which a hook acts on the record that it has read: it never gets a newer one."""
+"""Seconds for which a hook may start data from the generation record that it read."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Look:
-    """Everything is to be looked at; sent a `views.View`."""
+    """Request to observe everything. The driver sends back a `View`."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Planned:
-    """What is planned now; sent nothing.
+    """Notification of a new plan. The driver updates its timers.
 
     Attributes:
-        plan: its clocks go on, all others are forgotten.
-        now: the wall clock at which they begin that do not run yet, seconds.
+        plan: the plan. Timers that it does not list are dropped.
+        now: the wall-clock start time for new timers, in seconds.
     """
 
     plan: Plan
@@ -50,50 +50,56 @@ class Planned:
 
 @dataclasses.dataclass(frozen=True)
 class Time:
-    """How late it is; sent seconds of a clock that nobody sets."""
+    """Request for the time. The driver sends back monotonic seconds."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Say:
-    """The sentence is to be shown at once: this hook takes long; sent nothing."""
+    """Request to show a status at once, because this hook may run for a long time."""
 
     message: str
 
 
 @dataclasses.dataclass(frozen=True)
 class Do:
-    """A step is to be done; sent "", or one sentence that says why it could not be."""
+    """Request to execute a step. The driver sends back "" or an error message."""
 
     step: steps.Step
 
 
 @dataclasses.dataclass(frozen=True)
 class Again:
-    """Another hook is to come; sent nothing.
+    """Request to schedule another hook.
 
     Attributes:
-        seconds: in so many, or later while hooks are long and nothing moves.
-        exactly: no later.
+        seconds: the delay. It grows while hooks are slow and nothing changes.
+        exactly: do not extend the delay.
     """
 
     seconds: float
     exactly: bool = False
 
 
-_FOLLOWED = (steps.RecordUpgrade, steps.Lower, steps.Rehearse, steps.Rotate, steps.Grant)
-"""Steps whose unit looks again soon after the hook that they end: its own turn may be next."""
-_LOOK, _TIME = Look(), Time()
+_FOLLOW_UP_STEPS = (
+    steps.RecordUpgrade,
+    steps.EnableDowngrade,
+    steps.DryRun,
+    steps.Rotate,
+    steps.Grant,
+)
+"""Steps after which the unit schedules another hook soon, because it may have to act next."""
+_OBSERVE, _READ_CLOCK = Look(), Time()
 Request = Look | Planned | Time | Say | Do | Again
 
 
 @dataclasses.dataclass(frozen=True)
 class Ended:
-    """What a hook came to.
+    """The result of one hook's loop.
 
     Attributes:
-        plan: the last one, with the steps that are left.
-        stays: the unit is being removed, and the others cannot spare it yet. The hook has to fail,
-            so that Juju removes nothing and runs it again.
+        plan: the last plan, with any steps that remain.
+        stays: the unit is being removed, but the cluster still needs its member. The hook must
+            fail, so that Juju removes nothing and runs the hook again.
     """
 
     plan: Plan
@@ -107,109 +113,114 @@ def run(
     read_at: float,
     decide: Callable[[View], Plan] | None = None,
 ) -> Generator[Request, Any, Ended]:
-    """One hook, to be driven by `send`; answers what it came to.
+    """Run the loop for one hook. Drive the generator with `send`.
 
-    It ends where nothing is left to do, or where what was written waits for the hook's end.
+    It returns when nothing is left to do, or when a databag write needs the hook to end.
 
     Args:
-        leaves: this is a hook of the unit's removal: when it ends well, the removal goes on.
-        leader: this unit is Juju's leader.
-        read_at: when it read Juju's records, by the clock of `Time`.
-        decide: what plans, `plans.plan` by default.
+        leaves: this hook is part of the unit's removal, which continues if the hook succeeds.
+        leader: this unit is the Juju leader.
+        read_at: when the hook read Juju's records, in the monotonic seconds of `ReadClock`.
+        decide: the planner; `plan` by default.
     """
-    plan = yield from _round(decide, leader)
-    until, rounds, said = (yield _TIME) + (LEAD if leader else STAY), 0, ""
-    moves = 0  # rounds: a leaving unit that gets on is not cut short, however slow its machine is
-    while ((yield _TIME) < until or 0 < moves < ROUNDS) if leaves else rounds < ROUNDS:
+    plan = yield from _observe_and_plan(decide, leader)
+    until, rounds, shown = (yield _READ_CLOCK) + (LEAD if leader else STAY), 0, ""
+    # Consecutive rounds that made progress. These may exceed a departing unit's time limit, so
+    # that it can leave even on a slow machine.
+    progress = 0
+    while ((yield _READ_CLOCK) < until or 0 < progress < ROUNDS) if leaves else rounds < ROUNDS:
         rounds += 1
-        if leaves and said != plan.message:
-            said = plan.message
-            yield Say(said)
-        seen: float = yield _TIME
+        if leaves and shown != plan.message:
+            shown = plan.message
+            yield Say(shown)
+        observed_at: float = yield _READ_CLOCK
         if not plan.steps:
             break
-        if seen > read_at + RECORD and _begins(plan):
+        if observed_at > read_at + RECORD and _starts_data(plan):
             yield Again(RETRY, exactly=True)
             break
-        done, failed = yield from _steps(plan, seen, decide, leader)
-        acted = not failed and any(not isinstance(step, steps.Wake) for step in done)
-        moves = moves + 1 if acted else 0
-        if failed:
-            plan = dataclasses.replace(plan, message=failed)
+        done, error = yield from _execute_steps(plan, observed_at, decide, leader)
+        acted = not error and any(not isinstance(step, steps.Wake) for step in done)
+        progress = progress + 1 if acted else 0
+        if error:
+            plan = dataclasses.replace(plan, message=error)
             yield Again(RETRY)
             if not leaves:
                 break
         if any(step.ends_hook for step in done):
-            if _follows_up(plan):
+            if _needs_follow_up(plan):
                 yield Again(RETRY, exactly=True)
             break
         if any(isinstance(step, steps.Wake) for step in done) and not leaves:
             break
-        plan = yield from _round(decide, leader)
+        plan = yield from _observe_and_plan(decide, leader)
     else:
         yield Again(RETRY)
     stays = leaves and bool(plan.steps)
-    if stays:  # a failed hook writes nothing, a look between two does
+    if stays:  # A failed hook writes nothing, so schedule an extra hook that can.
         yield Again(RETRY, exactly=True)
     return Ended(plan, stays)
 
 
-def _round(decide: Callable[[View], Plan] | None, leader: bool) -> Generator[Request, Any, Plan]:
-    view: View = yield _LOOK
-    if leader and not view.leader:  # not all the while: the next hook may
+def _observe_and_plan(
+    decide: Callable[[View], Plan] | None, leader: bool
+) -> Generator[Request, Any, Plan]:
+    view: View = yield _OBSERVE
+    if leader and not view.leader:  # Leadership lapsed during this hook; the next may hold it.
         yield Again(RETRY)
     plan = (decide or planner.plan)(view)
     yield Planned(plan, view.now)
     return plan
 
 
-def _steps(
+def _execute_steps(
     plan: Plan,
-    seen: float,
+    observed_at: float,
     decide: Callable[[View], Plan] | None,
     leader: bool,
 ) -> Generator[Request, Any, tuple[list[steps.Step], str]]:
-    """Do the steps while what was seen for them is fresh: the rest is planned anew.
+    """Execute the plan's steps until one fails or the view becomes too old.
 
-    A `Wake` that follows a step which took long still ends the hook.
+    A `ScheduleReconcile` runs even after a slow step, so that it still ends the hook.
 
     Returns:
-        The steps that were done, and why the next one could not be.
+        The completed steps, and the error message of the step that failed, or "".
     """
     done: list[steps.Step] = []
     for step in plan.steps:
-        if (yield _TIME) - seen > planner.VALID and not isinstance(step, steps.Wake):
+        if (yield _READ_CLOCK) - observed_at > planner.VALID and not isinstance(step, steps.Wake):
             break
-        if step.final and step not in (yield from _round(decide, leader)).steps:
+        if step.final and step not in (yield from _observe_and_plan(decide, leader)).steps:
             break
-        failed: str = yield Do(step)
-        if failed:
-            return done, failed
+        error: str = yield Do(step)
+        if error:
+            return done, error
         done.append(step)
     return done, ""
 
 
-def _begins(plan: Plan) -> bool:
-    """Whether the plan brings data to life that the record names."""
+def _starts_data(plan: Plan) -> bool:
+    """Return whether the plan activates data that the generation record names."""
     return any(step.by_record for step in plan.steps)
 
 
-def _follows_up(plan: Plan) -> bool:
-    """Whether a unit has to act on what it wrote itself in its next hook.
+def _needs_follow_up(plan: Plan) -> bool:
+    """Return whether the unit must schedule a hook to act on a record that it wrote itself.
 
-    Nothing else would bring one. Nothing is left to do after the confirmation of a first
-    generation.
+    Juju sends a unit no event for its own write. Confirming a new, empty cluster needs no
+    follow-up.
     """
-    if any(isinstance(step, _FOLLOWED) for step in plan.steps):
+    if any(isinstance(step, _FOLLOW_UP_STEPS) for step in plan.steps):
         return True
     committed = [step.generation for step in plan.steps if isinstance(step, steps.Commit)]
     return any(not g.confirmed or g.source is not generation.Source.NEW for g in committed)
 
 
 def founding(step: steps.Step) -> str:
-    """The token of the founding that this step belongs to, "" for none.
+    """Return the token of the generation that the step prepares or activates, or "".
 
-    A unit tells of such a step when it cannot do it: the leader decides by that.
+    If such a step fails, the unit publishes the failure so that the leader can cancel or roll
+    back.
     """
     match step:
         case steps.Prepare(proposal=record) | steps.Bootstrap(generation=record):

@@ -1,7 +1,7 @@
-"""The one place that decides: `plan(view) -> Plan`.
+"""The planner: `plan(view)` returns this unit's next steps and its status.
 
-Each rule is a small function from the view to steps, or None when it has nothing to say. The
-first one that speaks, and whose steps pass the guard on quorum, is the plan.
+A rule is a function from a view to steps, or to None if it does not apply. Rules are tried in the
+order listed here. The plan is the result of the first rule whose steps keep quorum.
 """
 
 from __future__ import annotations
@@ -34,12 +34,12 @@ if TYPE_CHECKING:
 
 State = messages.State
 QUICK, SLOW = 2.0, 15.0
-"""Seconds between two looks at something that no Juju event will announce."""
+"""Polling intervals, in seconds, for changes that trigger no Juju event."""
 
 VALID = 20.0
-"""Seconds after a look in which a step may begin: what a machine that stood still saw is over."""
+"""Seconds after an observation within which a step may start. The machine may have paused."""
 
-_SLOW = (
+_SLOW_POLL_STATES = (
     State.DEGRADED,
     State.AWAITING_DECISION,
     State.QUORUM_LOST,
@@ -58,15 +58,15 @@ _SLOW = (
 
 @dataclasses.dataclass(frozen=True)
 class Plan:
-    """What to do now, in order, and what to say meanwhile.
+    """The steps to execute now, and the status to show meanwhile.
 
     Attributes:
-        steps: to be done in this order; after them the caller observes and plans again, unless
-            one of them `ends_hook` or is a `Wake`.
-        state: the name of the situation.
-        message: one sentence for `juju status`.
-        clocks: keys of all situations whose beginning the caller remembers (`View.since`): it
-            keeps the times of these keys, starts those it does not know, forgets all others.
+        steps: executed in order. The caller then observes and plans again, unless a step has
+            `ends_hook` set or is a `ScheduleReconcile`.
+        state: the status reason.
+        message: the message for `juju status`.
+        timers: keys of the timers that should be running. The caller keeps these in `View.timers`,
+            starts those that are new, and drops all others.
     """
 
     steps: Steps
@@ -76,11 +76,11 @@ class Plan:
 
     @property
     def status(self) -> str:
-        """Juju's word for the state: active, waiting, maintenance or blocked."""
+        """The Juju status: active, waiting, maintenance or blocked."""
         return self.state.status
 
 
-# Decisions of the Juju leader about the record: they end the hook.
+# The Juju leader's changes to the shared records. Each ends the hook.
 RECORD: tuple[Rule, ...] = (
     restore.withdraw,
     restore.commit,
@@ -113,14 +113,14 @@ LOCAL: tuple[Rule, ...] = (
     local_member.start,
     restore.discard,
 )
-# The Juju leader's part in etcd's membership.
+# The Juju leader's changes to etcd's membership.
 MEMBERSHIP: tuple[Rule, ...] = (
     leave.remove_gone,
     join.remove_stuck,
     alarms.compare,
     rollout.cancel,
 )
-# This unit's part in it.
+# This unit's own member.
 OWN: tuple[Rule, ...] = (
     stalls.restart_hung,
     alarms.disarm,
@@ -132,49 +132,53 @@ OWN: tuple[Rule, ...] = (
     rolling_restart.restart,
     local_member.start_again,
     stalls.yield_leadership,
-    # Last: these fail for as long as there is no room.
+    # These come last, because they keep failing while the disk is full.
     restore.finish,
     release_transfer.lend,
 )
 
 
 def plan(view: View) -> Plan:
-    """Decide this unit's next steps."""
+    """Return this unit's next steps and status."""
     steps, keys = decide(view), clocks(view)
     state, message = messages.describe(view)
-    if not steps and not view.dying and _waits(view, state):
-        steps = _look_again(view, state)
+    if not steps and not view.dying and _needs_polling(view, state):
+        steps = _schedule_poll(view, state)
     return Plan(steps, state, message, keys)
 
 
-def _waits(view: View, state: State) -> bool:
-    """Whether this unit waits for something that no event announces."""
-    quiet = state in (State.DEGRADED, State.UPGRADING) and (told_of_it(view) or _is_stuck(view))
+def _needs_polling(view: View, state: State) -> bool:
+    """Return whether this unit waits for something that triggers no Juju event."""
+    quiet = state in (State.DEGRADED, State.UPGRADING) and (
+        told_of_it(view) or _only_awaits_departures(view)
+    )
     if state is not State.HEALTHY and not quiet:
         return True
     return rolling_restart.awaited(view) or rollout.awaited(view) or rotation.awaited(view)
 
 
-def _look_again(view: View, state: State) -> Steps:
-    """A wake-up for what no event announces.
+def _schedule_poll(view: View, state: State) -> Steps:
+    """Return a step that schedules the next reconcile, if one is needed.
 
-    Before the first record, databags hold all that counts, and only the leader has a bound. So
-    they do while others get ready for a restore: each look more would delay what they tell.
+    Before the first generation, all progress arrives through databags, and only the leader has a
+    timeout. While a restore is being prepared, polling is slow, because each extra hook delays the
+    relation events that report progress.
     """
     proposal = view.proposal
     if view.generation is None and proposal is None:
         return (steps.Wake(SLOW),) if view.leader else ()
-    told = proposal is not None and proposal.source is generation.Source.BACKUP
+    preparing = proposal is not None and proposal.source is generation.Source.BACKUP
     if state is State.UPGRADING and rolling_restart.is_anothers(view):
-        return (steps.Wake(SLOW),)  # it tells when it has restarted
-    seconds = SLOW if told or state in _SLOW else QUICK
+        return (steps.Wake(SLOW),)  # The lock holder triggers an event when it has restarted.
+    seconds = SLOW if preparing or state in _SLOW_POLL_STATES else QUICK
     return (steps.Wake(seconds, rollout.settles_in(view)),)
 
 
 def told_of_it(view: View) -> bool:
-    """Whether nothing is amiss but units that are still to come: they tell when they have.
+    """Return whether this non-leader only waits for new units to join.
 
-    Juju's leader looks after them meanwhile.
+    It need not poll: a new unit triggers a relation event, and the Juju leader watches the
+    timeouts.
     """
     members, own = view.etcd.members, queries.mine(view)
     if view.leader or members is None or own is None or own.id != view.etcd.local_id:
@@ -188,10 +192,10 @@ def told_of_it(view: View) -> bool:
     return settled and not own.learner and not view.etcd.alarms and bool(view.etcd.leader)
 
 
-def _is_stuck(view: View) -> bool:
-    """Whether nothing is amiss but units that Juju removes and whose members do not answer.
+def _only_awaits_departures(view: View) -> bool:
+    """Return whether the only problem is departing units whose members do not respond.
 
-    Their machines have to come back, or they have to be removed by force: either is an event.
+    Their machines must return, or they must be removed by force. Both trigger a Juju event.
     """
     leaving = [u for u in view.units if not u.alive and u.name != view.me]
     silent = [m for u in leaving if (m := queries.member_of(view, u)) and not m.healthy]
@@ -199,7 +203,7 @@ def _is_stuck(view: View) -> bool:
 
 
 def decide(view: View) -> Steps:
-    """The steps of the first rule that has any and keeps quorum, () when none has."""
+    """Return the steps of the first rule that applies and keeps quorum, or () if none does."""
     for rule in _rules(view):
         steps = rule(view)
         if steps and queries.keeps_quorum(view, steps):
@@ -216,7 +220,7 @@ def _rules(view: View) -> tuple[Rule, ...]:
 
 
 def clocks(view: View) -> tuple[str, ...]:
-    """Keys of the situations that hold now and have a bound, see `Plan.clocks`."""
+    """Return the keys of the timers that should be running; see `Plan.timers`."""
     keys: list[str] = []
     generation = view.generation
     if generation is None and queries.published(view):

@@ -1,1 +1,1 @@
-"""Juju and etcd small enough to be played by the million: histories, and what they must expose."""
+"""A simulated Juju model and etcd cluster, and a checker that runs the planner against them."""

@@ -1,9 +1,10 @@
-"""Seeded bugs: mistakes that a planner could well have, each of which some history must expose."""
+"""Seeded bugs: plausible mistakes in the planner, each of which some history must expose."""
 
 from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 from typing import TYPE_CHECKING, Any
 from unittest import mock
 
@@ -35,15 +36,10 @@ def _never(_: View) -> None:
     return None
 
 
-@contextlib.contextmanager
-def _without(rule: Any, instead: Any = _never) -> Iterator[None]:
-    """Replace one rule in the lists that `plan` goes through."""
-    names = ("RECORD", "LOCAL", "MEMBERSHIP", "OWN")
-    with contextlib.ExitStack() as stack:
-        for name in names:
-            rules = tuple(instead if r is rule else r for r in getattr(planner, name))
-            stack.enter_context(mock.patch.object(planner, name, rules))
-        yield
+def _without(rule: Any, instead: Any = _never) -> Any:
+    """Replace one of the planner's rules."""
+    swapped = functools.cache(lambda rules: tuple(instead if r is rule else r for r in rules))
+    return _patch(_RULES, lambda view: swapped(_RULES(view)))
 
 
 def _me(view: View, **values: object) -> View:
@@ -51,11 +47,11 @@ def _me(view: View, **values: object) -> View:
     return dataclasses.replace(view, units=units)
 
 
-def _forgetful(view: View) -> Plan:
+def _forget_last_started(view: View) -> Plan:
     return planner.plan(_me(view, last_started=0))
 
 
-def _selfish(view: View) -> Plan:
+def _bootstrap_alone(view: View) -> Plan:
     plan = planner.plan(view)
     own = tuple(
         steps.Bootstrap(
@@ -71,8 +67,8 @@ def _selfish(view: View) -> Plan:
     return dataclasses.replace(plan, steps=own)
 
 
-def _modest(view: View) -> Plan:
-    """Compares the disks the wrong way round."""
+def _prefer_oldest_disk(view: View) -> Plan:
+    """Plan as if the oldest disk were the newest."""
     units = tuple(
         dataclasses.replace(u, facts=u.facts and DiskFacts(1, -u.facts.index, 0))
         for u in view.units
@@ -85,7 +81,7 @@ def _modest(view: View) -> Plan:
 
 @contextlib.contextmanager
 def _impatient() -> Iterator[None]:
-    """Takes silence for Juju's word, and a silent unit's disk for an empty one."""
+    """Treat unreachable units as removed, and their disks as empty."""
     facts_of = queries.facts_of
 
     def lost(view: View) -> bool:
@@ -94,7 +90,7 @@ def _impatient() -> Iterator[None]:
     def facts(view: View, unit: Unit) -> DiskFacts:
         return facts_of(view, unit) or DiskFacts(0, 0, 0)
 
-    with _patch(quorum_loss, "lost_by_juju", lost), _patch(queries, "facts_of", facts):
+    with _patch(quorum_loss.lost_by_juju, lost), _patch(queries.facts_of, facts):
         yield
 
 
@@ -119,7 +115,7 @@ def _commit_early(view: View) -> tuple[steps.Step, ...] | None:
 
 
 def _finish_early(view: View) -> tuple[steps.Step, ...] | None:
-    """Drops the replaced data when the new is there, not when it was seen healthy."""
+    """Delete the replaced data as soon as the new data is in place."""
     generation = view.generation
     if generation is None or view.disk.token != generation.token:
         return None
@@ -141,33 +137,32 @@ def _no(*_: object) -> bool:
 
 @contextlib.contextmanager
 def _hurried_down() -> Iterator[None]:
-    """Nobody looks how a store is written, neither before the way down nor on it."""
+    """Skip the checks of the storage version before and during a downgrade."""
     with (
-        _patch(rollout, "_is_lowered", lambda *_: True),
-        _patch(rollout, "_is_raised", lambda *_: False),
+        _patch(rollout._is_storage_downgraded, lambda *_: True),
+        _patch(rollout._is_storage_upgraded_again, lambda *_: False),
     ):
         yield
 
 
-def _patch(target: Any, name: str, value: Any) -> Any:
-    return mock.patch.object(target, name, value)
+def _patch(target: Any, value: Any) -> Any:
+    """Replace a function or class in the module that defines it."""
+    return mock.patch(f"{target.__module__}.{target.__name__}", value)
 
 
 @contextlib.contextmanager
-def _both(*names: str) -> Iterator[None]:
-    with contextlib.ExitStack() as stack:
-        for name in names:
-            stack.enter_context(_patch(queries, name, _no))
+def _without_lock_checks() -> Iterator[None]:
+    with _patch(queries.turn_of_another, _no), _patch(queries.somebody_leaves, _no):
         yield
 
 
 @contextlib.contextmanager
-def _unseen(bug: contextlib.AbstractContextManager[Any]) -> Iterator[None]:
-    """A bug that the look just before a restart mostly hides: without that look.
+def _without_recheck(bug: contextlib.AbstractContextManager[Any]) -> Iterator[None]:
+    """Apply a bug, and disable the second check before a restart, which would mostly hide it.
 
-    With the same befalls, thousands of histories expose nothing where only the look is missing.
+    With the same events, thousands of histories find nothing if only that check is disabled.
     """
-    with _patch(steps.Restart, "final", False), bug:
+    with mock.patch.object(steps.Restart, "final", False), bug:
         yield
 
 
@@ -176,19 +171,19 @@ def _back_to(old: Generation) -> tuple[str, int]:
 
 
 def _replaced_once(view: View) -> str:
-    """Goes back to what a record replaced, whoever has that still."""
+    """Roll back to the replaced data whether or not a unit still has it."""
     return view.generation.detail.previous_token if view.generation else ""
 
 
 @contextlib.contextmanager
 def _unserved() -> Iterator[None]:
-    """Goes back to a restore that served nobody: without the look for its data, which hides it."""
-    with _patch(restore, "_way_back", _back_to), _patch(restore, "replaced", _replaced_once):
+    """Roll back to an unconfirmed restore. The check for its data would hide this bug."""
+    with _patch(restore._rollback_target, _back_to), _patch(restore.replaced, _replaced_once):
         yield
 
 
 def _leave_anyway(view: View) -> tuple[steps.Step, ...] | None:
-    """A leaving unit that no quorum can spare, or answers, just stops."""
+    """Stop a leaving unit's etcd instead of waiting."""
     left = leave.leave(view) or ()
     running_now = view.etcd.service is Service.RUNNING
     kept = any(isinstance(step, steps.Wake) for step in left)
@@ -196,7 +191,7 @@ def _leave_anyway(view: View) -> tuple[steps.Step, ...] | None:
 
 
 def _lost_by_silence(view: View) -> bool:
-    """Takes a unit that has not heard of this generation for one that has nothing of it."""
+    """Assume that a unit has no data if it has not reported the current generation."""
     generation = view.generation
     if generation is None or view.etcd.members is not None or view.proposal is not None:
         return False
@@ -205,7 +200,7 @@ def _lost_by_silence(view: View) -> bool:
 
 
 def _lost_at_once(view: View) -> bool:
-    """Takes the word of a unit that joins just now for its last one."""
+    """Trust a joining unit's earlier report that it has no data."""
     asked = tuple(dataclasses.replace(u, unanswered=True) for u in view.units)
     since = () if view.generation is None else ((queries.silent_key(view.generation), -1e9),)
     confirming = tuple(pair for pair in view.since if pair[0].startswith("confirm"))
@@ -213,18 +208,18 @@ def _lost_at_once(view: View) -> bool:
 
 
 def _from_snapshot(*, snapshot: int = 0, **_: object) -> int:
-    """Lets a store begin above what is restored, whatever clients were told since."""
+    """Choose the first revision from the snapshot alone."""
     return snapshot + revision_bump.MARGIN
 
 
 def _unrecorded(*, record: object = None, **known: Any) -> int:
-    """Asks the cluster, the disks and the backups, but not the record, where stores began."""
+    """Choose the first revision without the generation record."""
     del record
     return _BEGIN(**known)
 
 
 def _undo_forgetfully(view: View) -> tuple[steps.Step, ...] | None:
-    """Takes a restore back, and with it the mark of where its store began."""
+    """Roll back without keeping the failed store's first revision."""
     undone = restore.roll_back(view)
     for step in undone or ():
         if isinstance(step, steps.Commit):
@@ -238,15 +233,15 @@ def _unmarked(detail: Detail) -> Detail:
 
 
 def _confirm_by_sight(view: View) -> tuple[steps.Step, ...] | None:
-    """Neither believes another unit that saw a quorum, nor goes back from what it saw."""
+    """Confirm only if the leader itself sees a quorum."""
     generation = view.generation
     seen = view.etcd.members is not None
     survivor = generation is not None and generation.source is generation_model.Source.SURVIVOR
     return restore.confirm(view) if seen or survivor else None
 
 
-class _World(simulator.World):
-    """Its hooks ask Juju once for its units, and etcd anew in each round."""
+class _CachedUnits(simulator.World):
+    """A world whose hooks read Juju's units once, but etcd's members in every round."""
 
     def __init__(self, *args: Any, **values: Any):
         super().__init__(*args, **values)
@@ -254,7 +249,7 @@ class _World(simulator.World):
 
 
 class _Unfenced(simulator.World):
-    """Its keepers let data run that a later generation has replaced."""
+    """A world whose keepers do not fence old generations."""
 
     def __init__(self, *args: Any, **values: Any):
         super().__init__(*args, **values)
@@ -262,7 +257,7 @@ class _Unfenced(simulator.World):
 
 
 class _Eager(simulator.World):
-    """Its hooks act on a record that they have written, and that Juju has not stored yet."""
+    """A world whose hooks act on their own record before Juju has stored it."""
 
     def do_Commit(self, machine: Any, hook: simulator.Hook, step: steps.Commit) -> None:  # noqa: N802
         super().do_Commit(machine, hook, step)
@@ -271,18 +266,18 @@ class _Eager(simulator.World):
 
 @contextlib.contextmanager
 def _eager() -> Iterator[None]:
-    with _patch(steps.Commit, "ends_hook", False), _patch(simulator, "World", _Eager):
+    with mock.patch.object(steps.Commit, "ends_hook", False), _patch(simulator.World, _Eager):
         yield
 
 
-def _goes(plan: Plan, stays: bool = False) -> loop.Ended:
-    """The hook of a unit that the others cannot spare ends as well as any."""
+def _never_stay(plan: Plan, stays: bool = False) -> loop.Ended:
+    """End the hook successfully although the cluster still needs the leaving unit."""
     del stays
     return _ENDED(plan)
 
 
 class _Hasty(simulator.World):
-    """What is attached to its machines is what etcd's next start runs."""
+    """A world in which etcd runs the attached release at its next start."""
 
     def __init__(self, *args: Any, **values: Any):
         super().__init__(*args, **values)
@@ -290,14 +285,14 @@ class _Hasty(simulator.World):
 
 
 class _LateLeader(simulator.World):
-    """Its hooks lead as soon as Juju elects their units, with the records that they have read."""
+    """A world whose hooks act as the leader with records that they read before the election."""
 
     def leads(self, hook: simulator.Hook) -> bool:
         return self.leader == hook.unit
 
 
 class _LateWriter(simulator.World):
-    """Its hooks write what they have planned, however long they stood still since."""
+    """A world whose hooks write their records however long they were paused."""
 
     def wrote_in_time(self, hook: simulator.Hook) -> bool:
         return True
@@ -308,20 +303,20 @@ def _none(*_: object) -> int:
 
 
 def _silent_holders(view: View) -> list[Unit]:
-    """Awaits only those that have told of data, and not who may have joined since."""
-    return [u for u in bootstrap._holders(view) if queries.facts_of(view, u) is None]
+    """Wait only for units that reported data, not for those that may have joined since."""
+    return [u for u in bootstrap._units_with_data(view) if queries.facts_of(view, u) is None]
 
 
 def _taken_for_done(stage: Stage) -> Any:
-    """Goes on from a stage of a rotation before every unit has told that it is done there."""
+    """Treat this stage of a rotation as finished on every unit."""
     done = rotation._is_done
     return _patch(
-        rotation, "_is_done", lambda unit, record: record.stage is stage or done(unit, record)
+        rotation._is_done, lambda unit, record: record.stage is stage or done(unit, record)
     )
 
 
-def _told_alone(view: View, record: Rotation) -> list[str]:
-    """Takes a unit that has told nothing of its authorities yet for one that has them all."""
+def _pending_among_reported(view: View, record: Rotation) -> list[str]:
+    """Ignore units that have not reported their trusted CAs."""
     told = [unit for unit in view.units if unit.believes]
     return [unit.name for unit in told if not rotation._is_done(unit, record)]
 
@@ -329,14 +324,14 @@ def _told_alone(view: View, record: Rotation) -> list[str]:
 _ROTATIONS = ("rotate", "rotate", "add", "silence", "heal", "leader", "wait", "wait")
 
 FOCUS = {
-    "drops an authority whose certificates are shown": _ROTATIONS,
-    "shows certificates before all believe them": _ROTATIONS,
-    "rotates past a unit that has yet to tell": _ROTATIONS,
-    "lets a machine that stays behind serve": ("abandon", "wait", "come_back", "come_back"),
-    "lets a leaving unit take the quorum along": ("remove", "add", "kill", "heal", "revive"),
-    "asks Juju once and etcd often": ("add", "add", "pause", "heal"),
-    "forgets where stores before began": ("restore", "wipe", "wipe", "wait", "break"),
-    "forgets where a store began that was taken back": (
+    "drops a CA whose certificates are in use": _ROTATIONS,
+    "presents certificates before all trust them": _ROTATIONS,
+    "rotates past a unit that has not reported": _ROTATIONS,
+    "does not fence old generations": ("abandon", "wait", "come_back", "come_back"),
+    "lets a leaving unit break quorum": ("remove", "add", "kill", "heal", "revive"),
+    "caches the unit list but not the member list": ("add", "add", "pause", "heal"),
+    "ignores the first revision of earlier stores": ("restore", "wipe", "wipe", "wait", "break"),
+    "forgets the first revision in a rollback": (
         "restore",
         "restore",
         "pause",
@@ -345,17 +340,31 @@ FOCUS = {
         "wait",
         "wait",
     ),
-    "calls lost what just joins": ("wipe", "kill", "revive", "remove", "leader"),
-    "removes the member of who has yet to tell": ("kill", "force_remove", "attach", "wait"),
-    "takes silence for loss": ("force_remove", "kill", "add", "restore", "wait", "revive"),
-    "trusts its own eyes alone": ("restore", "isolate", "pause", "cut", "heal", "wait"),
+    "reports total loss while a unit joins": ("wipe", "kill", "revive", "remove", "leader"),
+    "ignores units that have published nothing": ("kill", "force_remove", "attach", "wait"),
+    "takes an outdated report for data loss": (
+        "force_remove",
+        "kill",
+        "add",
+        "restore",
+        "wait",
+        "revive",
+    ),
+    "ignores other units' reports of quorum": (
+        "restore",
+        "isolate",
+        "pause",
+        "cut",
+        "heal",
+        "wait",
+    ),
     "stops a corrupt voter before removing it": ("alarm", "alarm", "kill", "wipe", "heal"),
-    "recovers although the majority is only silent": ("cut", "kill", "revive", "wait"),
-    "recovers from the worst disk": ("cut", "heal", "force_remove", "kill", "wait", "add"),
-    "restarts without its turn": ("stale", "stale", "heal", "leader"),
+    "recovers although the majority is only unreachable": ("cut", "kill", "revive", "wait"),
+    "recovers from the oldest disk": ("cut", "heal", "force_remove", "kill", "wait", "add"),
+    "restarts without the lock": ("stale", "stale", "heal", "leader"),
     "leaves while another restarts": ("stale", "remove", "kill", "add"),
-    "lets the old cluster serve beside the new": ("cut", "isolate", "split", "recover", "heal"),
-    "goes back to a restore that never served": (
+    "lets the old cluster serve alongside the new": ("cut", "isolate", "split", "recover", "heal"),
+    "rolls back to an unconfirmed restore": (
         "restore",
         "add",
         "add",
@@ -363,30 +372,38 @@ FOCUS = {
         "cut",
         "wait",
     ),
-    "goes back to what nobody has": ("wipe", "wipe", "wipe", "restore", "cut", "wait", "wait"),
+    "rolls back to data that no unit has": (
+        "wipe",
+        "wipe",
+        "wipe",
+        "restore",
+        "cut",
+        "wait",
+        "wait",
+    ),
     "leaves when its hook has waited long enough": ("remove", "kill", "add", "wait"),
-    "leads with records of before": ("restore", "pause", "leader", "heal", "wait"),
-    "writes late what it planned": ("restore", "stand", "heal", "leader", "wait"),
-    "restarts on an old look": ("stale", "stale", "leader", "heal", "wait"),
+    "acts as leader on outdated records": ("restore", "pause", "leader", "heal", "wait"),
+    "writes after leadership lapsed": ("restore", "stand", "heal", "leader", "wait"),
+    "restarts on an old view": ("stale", "stale", "leader", "heal", "wait"),
     "never removes a stuck learner": ("add", "add", "kill", "force_remove"),
     "starts the new release at a reboot": check.UPGRADES,
-    "switches the next one at once": check.UPGRADES,
-    "never takes a release back": check.UPGRADES,
+    "upgrades the next unit without waiting": check.UPGRADES,
+    "never rolls a release back": check.UPGRADES,
     "skips a minor version": check.UPGRADES,
     "joins in a downgrade": ("downgrade", "add", "wipe", "wait"),
-    "joins with whatever is attached": ("release", "add", "wait"),
-    "never lends its release": ("release", "add", "wait"),
+    "joins with any attached release": ("release", "add", "wait"),
+    "never serves its release": ("release", "add", "wait"),
     "leaves a downgrade enabled": ("downgrade", "restore", "wait"),
-    "goes back to what cannot read the data": check.UPGRADES,
-    "goes down before the data is written for it": ("downgrade", "wait", "leader", "heal"),
+    "rolls back to a release that cannot read the data": check.UPGRADES,
+    "downgrades before the data is converted": ("downgrade", "wait", "leader", "heal"),
 }
-"""What befalls the world of a bug that shows rarely when everything does."""
+"""The events to use for bugs that the default events rarely expose."""
 
 BUGS: dict[str, tuple[Callable[[], Any], Any]] = {
-    "founds again on a wiped disk": (contextlib.nullcontext, _forgetful),
-    "founds for itself alone": (contextlib.nullcontext, _selfish),
-    "recovers from the worst disk": (contextlib.nullcontext, _modest),
-    "recovers although the majority is only silent": (
+    "bootstraps again on a wiped disk": (contextlib.nullcontext, _forget_last_started),
+    "bootstraps as the only member": (contextlib.nullcontext, _bootstrap_alone),
+    "recovers from the oldest disk": (contextlib.nullcontext, _prefer_oldest_disk),
+    "recovers although the majority is only unreachable": (
         _impatient,
         planner.plan,
     ),
@@ -398,8 +415,11 @@ BUGS: dict[str, tuple[Callable[[], Any], Any]] = {
         lambda: _without(local_member.mend, _stop_first),
         planner.plan,
     ),
-    "adds without listing first": (lambda: _without(join.join, _add_blindly), planner.plan),
-    "drops what it replaced before the new is healthy": (
+    "adds a learner without listing the members": (
+        lambda: _without(join.join, _add_blindly),
+        planner.plan,
+    ),
+    "deletes old data before confirmation": (
         lambda: _without(restore.finish, _finish_early),
         planner.plan,
     ),
@@ -412,178 +432,178 @@ BUGS: dict[str, tuple[Callable[[], Any], Any]] = {
         planner.plan,
     ),
     "never lets clients in": (lambda: _without(restore.open_), planner.plan),
-    "restarts without its turn": (
-        lambda: _unseen(_patch(queries, "has_turn", _always)),
+    "restarts without the lock": (
+        lambda: _without_recheck(_patch(queries.has_turn, _always)),
         planner.plan,
     ),
     "leaves while another restarts": (
-        lambda: _unseen(_both("turn_of_another", "somebody_leaves")),
+        lambda: _without_recheck(_without_lock_checks()),
         planner.plan,
     ),
-    "forgets the guard on quorum": (
-        lambda: _patch(queries, "may_restart", _always),
+    "restarts without checking quorum": (
+        lambda: _patch(queries.may_restart, _always),
         planner.plan,
     ),
-    "lets the old cluster serve beside the new": (
-        lambda: _patch(quorum_loss, "may_serve_beside", _no),
+    "lets the old cluster serve alongside the new": (
+        lambda: _patch(quorum_loss.may_serve_beside, _no),
         planner.plan,
     ),
-    "goes back to a restore that never served": (_unserved, planner.plan),
-    "goes back to what nobody has": (
-        lambda: _patch(restore, "replaced", _replaced_once),
+    "rolls back to an unconfirmed restore": (_unserved, planner.plan),
+    "rolls back to data that no unit has": (
+        lambda: _patch(restore.replaced, _replaced_once),
         planner.plan,
     ),
-    "leads with records of before": (
-        lambda: _patch(simulator, "World", _LateLeader),
+    "acts as leader on outdated records": (
+        lambda: _patch(simulator.World, _LateLeader),
         planner.plan,
     ),
-    "writes late what it planned": (
-        lambda: _patch(simulator, "World", _LateWriter),
+    "writes after leadership lapsed": (
+        lambda: _patch(simulator.World, _LateWriter),
         planner.plan,
     ),
     "acts before its record is stored": (_eager, planner.plan),
     "leaves when its hook has waited long enough": (
-        lambda: _patch(loop, "Ended", _goes),
+        lambda: _patch(loop.Ended, _never_stay),
         planner.plan,
     ),
-    "restarts on an old look": (
-        lambda: _patch(steps.Restart, "final", False),
+    "restarts on an old view": (
+        lambda: mock.patch.object(steps.Restart, "final", False),
         planner.plan,
     ),
-    "lets a leaving unit take the quorum along": (
-        lambda: _patch(planner, "_rules", lambda v: (_leave_anyway,) if v.dying else _RULES(v)),
+    "lets a leaving unit break quorum": (
+        lambda: _patch(planner._rules, lambda v: (_leave_anyway,) if v.dying else _RULES(v)),
         planner.plan,
     ),
-    "asks Juju once and etcd often": (
-        lambda: _patch(simulator, "World", _World),
+    "caches the unit list but not the member list": (
+        lambda: _patch(simulator.World, _CachedUnits),
         planner.plan,
     ),
-    "lets a machine that stays behind serve": (
-        lambda: _patch(simulator, "World", _Unfenced),
+    "does not fence old generations": (
+        lambda: _patch(simulator.World, _Unfenced),
         planner.plan,
     ),
     "counts revisions from the snapshot only": (
-        lambda: _patch(revision_bump, "begin", _from_snapshot),
+        lambda: _patch(revision_bump.begin, _from_snapshot),
         planner.plan,
     ),
-    "forgets where stores before began": (
-        lambda: _patch(revision_bump, "begin", _unrecorded),
+    "ignores the first revision of earlier stores": (
+        lambda: _patch(revision_bump.begin, _unrecorded),
         planner.plan,
     ),
-    "forgets where a store began that was taken back": (
+    "forgets the first revision in a rollback": (
         lambda: _without(restore.roll_back, _undo_forgetfully),
         planner.plan,
     ),
-    "calls lost what just joins": (
-        lambda: _patch(quorum_loss, "all_lost", _lost_at_once),
+    "reports total loss while a unit joins": (
+        lambda: _patch(quorum_loss.all_lost, _lost_at_once),
         planner.plan,
     ),
-    "removes the member of who has yet to tell": (
-        lambda: _patch(queries, "untold", lambda _: ()),
+    "ignores units that have published nothing": (
+        lambda: _patch(queries.untold, lambda _: ()),
         planner.plan,
     ),
-    "takes silence for loss": (
-        lambda: _patch(quorum_loss, "all_lost", _lost_by_silence),
+    "takes an outdated report for data loss": (
+        lambda: _patch(quorum_loss.all_lost, _lost_by_silence),
         planner.plan,
     ),
-    "trusts its own eyes alone": (
+    "ignores other units' reports of quorum": (
         lambda: _without(restore.confirm, _confirm_by_sight),
         planner.plan,
     ),
     "acts on a record that it read long ago": (
-        lambda: _patch(loop, "RECORD", float("inf")),
+        lambda: _patch(loop._starts_data, _no),
         planner.plan,
     ),
     "counts those that left among the voters": (
-        lambda: _patch(quorum_loss, "_may_have_left", _none),
+        lambda: _patch(quorum_loss._may_have_left, _none),
         planner.plan,
     ),
-    "takes what joined unheard for empty": (
-        lambda: _patch(bootstrap, "_silent", _silent_holders),
+    "ignores a unit that may have joined": (
+        lambda: _patch(bootstrap._units_with_unknown_data, _silent_holders),
         planner.plan,
     ),
     "starts the new release at a reboot": (
-        lambda: _patch(simulator, "World", _Hasty),
+        lambda: _patch(simulator.World, _Hasty),
         planner.plan,
     ),
-    "switches the next one at once": (
-        lambda: _patch(rollout, "_settled", preflight.all_well),
+    "upgrades the next unit without waiting": (
+        lambda: _patch(rollout._settled, preflight.all_well),
         planner.plan,
     ),
-    "never takes a release back": (lambda: _without(rollout.go_back), planner.plan),
-    "skips a minor version": (lambda: _patch(preflight, "_no_way", lambda _: ""), planner.plan),
-    "goes down before the data is written for it": (_hurried_down, planner.plan),
-    "goes back to what cannot read the data": (
-        lambda: _patch(rollout, "_may_return", lambda view: bool(queries.me(view).before)),
+    "never rolls a release back": (lambda: _without(rollout.go_back), planner.plan),
+    "skips a minor version": (lambda: _patch(preflight._path_problem, lambda _: ""), planner.plan),
+    "downgrades before the data is converted": (_hurried_down, planner.plan),
+    "rolls back to a release that cannot read the data": (
+        lambda: _patch(rollout._can_roll_back, lambda view: bool(queries.me(view).before)),
         planner.plan,
     ),
-    "founds with whatever is attached": (
-        lambda: _patch(direct_switch, "is_left_out", _no),
+    "bootstraps with any attached release": (
+        lambda: _patch(direct_switch.is_left_out, _no),
         planner.plan,
     ),
-    "restores with what each machine has": (
-        lambda: _patch(direct_switch, "_begins_anew", _no),
+    "restores with mixed releases": (
+        lambda: _patch(direct_switch._only_backups_remain, _no),
         planner.plan,
     ),
     "never patches a member that fails": (lambda: _without(direct_switch.patch), planner.plan),
-    "joins in a downgrade": (lambda: _patch(rollout, "admits_nobody", _no), planner.plan),
-    "joins with whatever is attached": (
-        lambda: _patch(release_transfer, "fits", _always),
+    "joins in a downgrade": (lambda: _patch(rollout.admits_nobody, _no), planner.plan),
+    "joins with any attached release": (
+        lambda: _patch(release_transfer.fits, _always),
         planner.plan,
     ),
-    "never lends its release": (lambda: _without(release_transfer.lend), planner.plan),
+    "never serves its release": (lambda: _without(release_transfer.lend), planner.plan),
     "leaves a downgrade enabled": (lambda: _without(rollout.cancel), planner.plan),
-    "drops an authority whose certificates are shown": (
+    "drops a CA whose certificates are in use": (
         lambda: _taken_for_done(Stage.SHOW),
         planner.plan,
     ),
-    "shows certificates before all believe them": (
+    "presents certificates before all trust them": (
         lambda: _taken_for_done(Stage.TRUST),
         planner.plan,
     ),
-    "rotates past a unit that has yet to tell": (
-        lambda: _patch(rotation, "late", _told_alone),
+    "rotates past a unit that has not reported": (
+        lambda: _patch(rotation.late, _pending_among_reported),
         planner.plan,
     ),
     "never promotes": (lambda: _without(join.promote), planner.plan),
-    "never removes the gone": (lambda: _without(leave.remove_gone), planner.plan),
+    "never removes orphaned members": (lambda: _without(leave.remove_gone), planner.plan),
     "never removes a stuck learner": (lambda: _without(join.remove_stuck), planner.plan),
-    "never makes room for its own return": (lambda: _without(join.make_room), planner.plan),
+    "never removes its previous member": (lambda: _without(join.make_room), planner.plan),
     "never withdraws a proposal": (lambda: _without(restore.withdraw), planner.plan),
 }
 
 
 FIRST = {
-    "asks Juju once and etcd often": 1700,
-    "calls lost what just joins": 1200,
-    "goes back to a restore that never served": 4400,
-    "goes back to what cannot read the data": 500,
-    "leads with records of before": 9500,
+    "caches the unit list but not the member list": 1700,
+    "reports total loss while a unit joins": 1200,
+    "rolls back to an unconfirmed restore": 4400,
+    "rolls back to a release that cannot read the data": 500,
+    "acts as leader on outdated records": 9500,
     "leaves while another restarts": 400,
-    "lets a machine that stays behind serve": 400,
-    "lets the old cluster serve beside the new": 300,
-    "recovers from the worst disk": 5700,
-    "removes the member of who has yet to tell": 2200,
-    "restarts on an old look": 500,
-    "rotates past a unit that has yet to tell": 500,
-    "trusts its own eyes alone": 900,
-    "writes late what it planned": 5300,
+    "does not fence old generations": 400,
+    "lets the old cluster serve alongside the new": 300,
+    "recovers from the oldest disk": 5700,
+    "ignores units that have published nothing": 2200,
+    "restarts on an old view": 500,
+    "rotates past a unit that has not reported": 500,
+    "ignores other units' reports of quorum": 900,
+    "writes after leadership lapsed": 5300,
 }
-"""Where the histories begin of a bug that few of them expose."""
+"""The first seed to try for bugs that few histories expose."""
 
 WRITTEN = {
     "never patches a member that fails",
-    "founds with whatever is attached",
-    "restores with what each machine has",
+    "bootstraps with any attached release",
+    "restores with mixed releases",
     "acts on a record that it read long ago",
     "counts those that left among the voters",
-    "takes what joined unheard for empty",
+    "ignores a unit that may have joined",
 }
-"""Bugs that one random history in 100,000 exposes: a history that is written down does."""
+"""Bugs that about one random history in 100,000 exposes. Each has a written history."""
 
 
 def caught(name: str, limit: int, first: int | None = None) -> tuple[int, str]:
-    """The first history that exposes the bug, and what it broke; (-1, "") when none does."""
+    """Return the first seed that exposes the bug and its violation, or (-1, "")."""
     context, decide = BUGS[name]
     begin = FIRST.get(name, 0) if first is None else first
     with context():

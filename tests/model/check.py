@@ -1,4 +1,4 @@
-"""A plain model checker: random histories of faults and Juju's doings, hooks interleaved.
+"""A model checker that plays random histories of faults and operations, with interleaved hooks.
 
 python -m model.check --histories 100000
 """
@@ -10,6 +10,7 @@ import collections
 import dataclasses
 import multiprocessing
 import random
+import re
 import sys
 import time
 from typing import TYPE_CHECKING
@@ -26,13 +27,18 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 LASTING = 30
-"""Rounds, of 20 s, that faults last when it is asked whether a generation came to a decision."""
+"""Rounds of 20 s within which a generation must be confirmed or rolled back despite faults."""
 ROUNDS = 150
-"""Bound on the rounds of hooks, one for each unit, from the last fault to health."""
+"""Rounds of one hook on each unit within which the cluster must heal after the last fault."""
+ADVICE = {
+    "recover": re.compile(r"`juju run \S+ recover\b"),
+    "restore": re.compile(r"`juju run \S+ restore\b|[Rr]estore again"),
+}
+"""How the simulated operator recognises the action that a blocked status suggests."""
 
 
 class History:
-    """One random history: a world, what is done to it, and the judgement at its end."""
+    """One random history: a world, a script of events, and the checks at its end."""
 
     def __init__(
         self,
@@ -55,10 +61,10 @@ class History:
         self.script = script or [r.choice(verbs or VERBS) for _ in range(r.randrange(3, 14))]
 
     def run(self) -> int:
-        """Play it; the number of hooks it took.
+        """Play the history and return the number of hooks that ran.
 
         Raises:
-            simulator.Violation: a promise was broken.
+            simulator.Violation: an invariant was violated.
         """
         world, r = self.world, self.random
         if r.random() < 0.6:
@@ -122,7 +128,7 @@ class History:
             self.world.force_remove(machine.name)
 
     def op_abandon(self) -> None:
-        """Several machines are out of reach, and Juju is told to forget their units."""
+        """Force-remove units whose machines are unreachable but keep running."""
         for _ in range(self.random.randrange(1, 3)):
             machine = self.pick()
             if machine and len(self.world.machines) > 1:
@@ -130,7 +136,7 @@ class History:
                 self.world.force_remove(machine.name)
 
     def op_come_back(self) -> None:
-        """A machine whose unit was removed by force stayed, and is reached again."""
+        """Reconnect the machine of a force-removed unit."""
         gone = [m for m in self.world.gone if m.up and m.current and m.cut]
         if gone:
             machine = self.random.choice(gone)
@@ -158,7 +164,7 @@ class History:
         world = self.world
         world.tokens += 1
         number = (world.generation.number if world.generation else 0) + 1
-        # The action runs on the leader as a hook of its own: what it had open is over by then.
+        # The action runs on the leader as its own hook, so any running hook has ended.
         world.crash(world.leader)
         world.proposal = Generation(
             number,
@@ -170,10 +176,10 @@ class History:
         )
 
     def op_recover(self) -> None:
-        """An operator founds anew from the best disk that Juju's leader knows of, as it is told.
+        """Run `recover` for the newest disk that the Juju leader knows of.
 
-        The leader may be the one that is cut off, beside a majority that serves: `recover` asks
-        no more than whether the cluster answers the leader.
+        The leader may be cut off from a majority that is still serving, because `recover` only
+        checks whether the cluster responds to the leader.
         """
         world, leader = self.world, self.world.machines.get(self.world.leader)
         if leader is None or not leader.up or leader.mute or leader.paused:
@@ -203,7 +209,7 @@ class History:
             machine.stale = True
 
     def op_rotate(self) -> None:
-        """An operator runs `rotate-ca`, or an authority has become old."""
+        """Start a CA rotation, as `rotate-ca` or an expiring CA does."""
         world, domain = self.world, self.random.choice(rotation_record.DOMAINS)
         if world.generation is None or world.leader not in world.machines:
             return
@@ -221,13 +227,13 @@ class History:
             self.world.log(f"OP address of {machine.name}")
 
     def op_release(self) -> None:
-        """Another release is attached: some are no good, and some are too far away."""
+        """Attach another release, which may be faulty or too many versions ahead."""
         r, record = self.random, self.world.generation
         if record is not None and record.confirmed:
             self.attach(r.choice((0, 0, 1, 1, 2)), r.choice(("", "", "tried", "started", "soon")))
 
     def op_downgrade(self) -> None:
-        """The operator wants the minor version before, and the action finds every gate open."""
+        """Attach the previous minor version, and start a downgrade if all checks pass."""
         world, record = self.world, self.world.generation
         machine = world.machines.get(world.leader)
         if record is None or not record.confirmed or machine is None:
@@ -246,12 +252,12 @@ class History:
             world.log(f"OPERATOR downgrade {world.upgrade}")
 
     def attach_good(self) -> None:
-        """The operator has found a release that is good, after others."""
+        """Attach a working release if any release was attached before."""
         if self.world.faulty:
             self.attach(0, "")
 
     def attach(self, minors: int, fault: str) -> None:
-        """Have all machines stage a release so many minor versions above the lowest that runs."""
+        """Stage on all machines a release this many minor versions above the running one."""
         world = self.world
         ran = [versions.minor_of(m.releases.active) for m in world.machines.values() if m.current]
         token = world.generation.token if world.generation else ""
@@ -273,7 +279,7 @@ class History:
             if machine.current is None and active == release:
                 machine.may_run = release
 
-    # What fate does.
+    # Faults.
 
     def fault(self, text: str) -> None:
         self.world.epoch += 1
@@ -320,7 +326,7 @@ class History:
             machine.cut = True
 
     def op_split(self) -> None:
-        """The network falls into two halves, of which Juju reaches both or one."""
+        """Partition the network in two. Juju reaches one side or both."""
         world, mute = self.world, self.random.random() < 0.5
         sides = {m.name: self.random.randrange(2) for m in world.machines.values()}
         away = ", ".join(name for name, side in sides.items() if side)
@@ -332,7 +338,7 @@ class History:
             world.elect()
 
     def op_isolate(self) -> None:
-        """Neither the others nor Juju reach it; it goes on."""
+        """Cut a machine off from the others and from Juju. It keeps running."""
         machine = self.pick()
         if machine:
             self.fault(f"isolate {machine.name}")
@@ -341,7 +347,7 @@ class History:
                 self.world.elect()
 
     def op_silence(self) -> None:
-        """Juju's agent does not run on a machine, and etcd does."""
+        """Stop the Juju agent on a machine. etcd keeps running."""
         machine = self.pick()
         if machine:
             self.fault(f"no hooks on {machine.name}")
@@ -350,7 +356,7 @@ class History:
                 self.world.elect()
 
     def op_pause(self) -> None:
-        """It stands still, and goes on later where it was, in the middle of a hook or not."""
+        """Pause a machine, possibly in the middle of a hook."""
         machine = self.pick()
         if machine:
             self.fault(f"pause {machine.name}")
@@ -359,7 +365,7 @@ class History:
                 self.world.elect()
 
     def op_stand(self) -> None:
-        """The leader's hook stands still between its writing of a record and its end."""
+        """Pause the leader's hook after it writes a record and before it ends."""
         world, leader = self.world, self.world.leader
         for _ in range(60):
             machine = world.machines.get(leader)
@@ -385,9 +391,9 @@ class History:
             machine.side = 0
 
     def op_wipe(self) -> None:
-        """The data is lost, at any moment; what the machine notes elsewhere of it stays.
+        """Destroy a machine's etcd data, but not the charm's local state.
 
-        With that other disk Juju's agent would be lost as well, and the unit with it.
+        Losing the disk with the local state would also lose the Juju agent, and so the unit.
         """
         machine = self.pick(live=False)
         if machine is None:
@@ -440,7 +446,7 @@ class History:
             machine.current.returned = True
 
     def op_attach(self) -> None:
-        """The storage of a unit that is gone goes to a new one."""
+        """Give the storage of a removed unit to a new unit."""
         world = self.world
         old = next((m for m in world.gone if m.current and not (m.up and m.running)), None)
         if old is None or len(world.machines) >= 5:
@@ -467,18 +473,19 @@ class History:
     def op_wait(self) -> None:
         self.world.now += self.random.choice((60, 400, 1000))
 
-    # The end.
+    # Final checks.
 
     def decided(self) -> None:
-        """Faults last, and time goes by: a new generation is confirmed or taken back all the same.
+        """Check that a new generation is confirmed or rolled back even while the faults last.
 
-        Wherever machines that reach each other and Juju hold a quorum of either. But where no
-        machine has data to go back to, it waits for a silent unit that may, and names that one.
+        This is required if machines that reach each other and Juju hold a quorum of either
+        generation. The exception is when no machine has data to roll back to: the units may then
+        wait for an unreachable unit, but their status must name it.
         """
         world = self.world
         world.log("FAULTS LAST")
         for machine in world.machines.values():
-            machine.stands = False  # no hook stands still for good
+            machine.stands = False  # no hook pauses forever
         world.elect()  # Juju's lease goes to a machine that it reaches
         for _ in range(LASTING):
             world.tick()
@@ -507,7 +514,7 @@ class History:
                     raise simulator.Violation("neither confirmed nor taken back")
 
     def names_silent(self, together: list[simulator.Machine]) -> bool:
-        """Whether none has begun, and each is blocked with the name of a unit that is away."""
+        """Return whether no unit has started, and each is blocked and names an absent unit."""
         world = self.world
         away = [m.name for m in world.machines.values() if m.mute or m.paused or not m.up]
         said = [planner.plan(world.last[m.name].view) for m in together]
@@ -517,7 +524,7 @@ class History:
         )
 
     def converge(self) -> None:
-        """No more faults: all units run hooks in turn; the operator does what a status says."""
+        """End all faults and require a healthy cluster. The operator follows the statuses."""
         world = self.world
         self.fault("no more faults")
         world.flaky = False
@@ -540,7 +547,7 @@ class History:
             raise simulator.Violation(f"did not converge: {'; '.join(said)}")
 
     def heals(self) -> bool:
-        """Run hooks until all is well; fewer while all units merely wait, as real ones do."""
+        """Run hooks until the cluster is healthy. Idle units poll less often, as real ones do."""
         world, pause = self.world, 0
         for round_ in range(ROUNDS):
             if round_ and round_ % 15 == 0:
@@ -563,7 +570,7 @@ class History:
         return False
 
     def obey(self) -> None:
-        """The operator runs what a blocked status names."""
+        """Act as an operator who runs the commands that blocked statuses suggest."""
         world = self.world
         for machine in list(world.machines.values()):
             plan = world.ended.get(machine.name)
@@ -575,10 +582,10 @@ class History:
                 world.run(machine)
         said = [plan.message for plan in world.ended.values()]
         said += [bag.failure.reason for bag in world.bags.values() if bag.failure]
-        if any("attach a release" in sentence for sentence in said):
+        if any("Attach a release" in message for message in said):
             self.attach(0, "")
         blocked = [p.message for p in world.ended.values() if p.status == "blocked"]
-        commands = {verb for verb in ("recover", "restore") for m in blocked if verb in m}
+        commands = {verb for verb, advice in ADVICE.items() if any(map(advice.search, blocked))}
         token = world.generation.token if world.generation else None
         holders = [
             m
@@ -619,7 +626,7 @@ class History:
 
 
 def quick(view: View) -> Plan:
-    """`plan` without the words, which only the end of a history reads."""
+    """Return the plan without a status message, which only the end of a history needs."""
     return Plan(planner.decide(view), planner.State.DEGRADED, "", planner.clocks(view))
 
 
@@ -627,13 +634,13 @@ VERBS = sorted(
     {name[3:] for name in dir(History) if name.startswith("op_")}
     - {"release", "downgrade", "hang", "diverge"}
 )
-"""What can happen to a world: the names of the `op_` methods."""
+"""The default events of a history: the names of the `op_` methods."""
 UPGRADES = (
     *("release", "release", "downgrade", "kill", "revive", "reboot_all", "wait", "wait"),
     *("leader", "heal", "stale", "isolate", "add", "wipe", "remove"),
     *("restore", "force_remove", "pause", "break"),
 )
-"""What befalls worlds in which releases of etcd come and go."""
+"""Events for histories in which etcd releases are attached."""
 MEMBER_FAULTS = (
     *("hang", "hang", "hang", "diverge", "stale", "kill", "revive", "leader", "heal"),
     *("add", "remove", "wait", "silence", "cut", "rotate"),
@@ -646,7 +653,7 @@ def play(
     decide: Callable[[View], Plan] = planner.plan,
     verbs: tuple[str, ...] = (),
 ) -> str:
-    """Play one history: "" when all promises held, otherwise what was broken."""
+    """Play one history. Return the violation, or "" if there is none."""
     history = History(seed, decide, verbs=verbs)
     try:
         history.run()
@@ -656,7 +663,7 @@ def play(
 
 
 def verbs_of(seed: int) -> tuple[str, ...]:
-    """What befalls a history unless somebody chooses: every fifth one is about releases."""
+    """Return the default events for a seed. Some histories focus on upgrades or member faults."""
     if seed % 20 == 1:
         return MEMBER_FAULTS
     return UPGRADES if seed % 5 == 0 else ()
@@ -671,7 +678,7 @@ def _play(job: tuple[int, tuple[str, ...]]) -> tuple[int, str]:
 
 
 def main() -> int:
-    """Play many histories and print what broke."""
+    """Play many histories and print the violations."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--histories", type=int, default=100_000)
     parser.add_argument("--first", type=int, default=0, help="first seed")

@@ -1,7 +1,7 @@
-"""Histories that are written down: one line for each thing that happens, in the order it does.
+"""Histories written as text, with one event on each line.
 
-A history that once found a bug is kept this way, in `histories/`: it does not change with the
-random ones, and can be read. Its head names the seeded bug that it exposes.
+A history that has found a bug is kept in `histories/`, where it is readable and does not depend on
+random seeds. Its header names the seeded bug that it exposes.
 """
 
 from __future__ import annotations
@@ -18,20 +18,20 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 FOLDER = pathlib.Path(__file__).parent / "histories"
-PATIENCE = 80
-"""Times that a hook goes on until it has done the step that a line names."""
+MAX_ADVANCES = 80
+"""How often `step` advances a hook before it gives up."""
 
 
 class DocumentError(Exception):
-    """The file is not a history, or what it tells cannot happen; the text has the line."""
+    """The file is not a valid history, or an event in it cannot happen."""
 
 
 class Document:
-    """A history that is read line by line: `VERB ARGUMENT...`, `#` begins a comment.
+    """A written history. Each line is `VERB ARGUMENT...`, and `#` starts a comment.
 
     Attributes:
-        lines: verb and arguments of each.
-        exposes: the seeded bug whose world it breaks in.
+        lines: the verb and arguments of each line.
+        exposes: the name of the seeded bug that makes this history fail.
     """
 
     def __init__(self, text: str):
@@ -43,15 +43,15 @@ class Document:
 
     @classmethod
     def read(cls, path: pathlib.Path) -> Document:
-        """The history in a file."""
+        """Read a history from a file."""
         return cls(path.read_text())
 
     def play(self, decide: Callable[[View], Plan] = plan.plan) -> list[str]:
-        """What happened, line by line.
+        """Play the history and return its trace.
 
         Raises:
-            simulator.Violation: a promise was broken.
-            DocumentError: the file is wrong.
+            simulator.Violation: an invariant was violated.
+            DocumentError: the file is not valid.
         """
         player = _Player(decide)
         for number, line in enumerate(self.lines, 1):
@@ -84,12 +84,12 @@ class _Player:
     # The world.
 
     def do_units(self, count: str) -> None:
-        """Begin, with so many units."""
+        """Start a new world with this many units."""
         self.history = check.History(0, self.decide, script=["wait"], trace=True, units=int(count))
         self.world.policy, self.world.flaky = Policy(), False
 
     def do_allow(self, option: str) -> None:
-        """An option is set: recover-quorum-loss or recover-total-loss."""
+        """Turn on recover-quorum-loss or recover-total-loss."""
         values = {option.replace("-", "_"): True}
         self.world.policy = Policy(**values)  # type: ignore[arg-type]
 
@@ -100,25 +100,25 @@ class _Player:
     # Hooks.
 
     def do_hooks(self, rounds: str = "1") -> None:
-        """Every unit runs a whole hook, so many times, six seconds apart."""
+        """Run this many rounds of one hook on every unit, six seconds apart."""
         self.history.settle(int(rounds))
 
     def do_hook(self, *units: str) -> None:
-        """Units run their hooks to the end."""
+        """Run each unit's hook to its end, and let etcd advance after each."""
         for unit in units:
             self.world.full_hook(unit)
             self.world.tick()
 
     def do_go_on(self, *units: str) -> None:
-        """Units run their hooks to the end before anything else moves."""
+        """Run each unit's hook to its end, without letting etcd advance."""
         for unit in units:
             self.world.full_hook(unit)
 
     def do_step(self, unit: str, name: str) -> None:
-        """A hook goes on until it has done the step, and no further."""
+        """Run the unit's hook until it has executed this step."""
         trace = self.world.trace
         assert trace is not None
-        for _ in range(PATIENCE):
+        for _ in range(MAX_ADVANCES):
             seen = len(trace)
             going = self.world.advance(unit)
             if any(f" {unit} {name}(" in line for line in trace[seen:]):
@@ -128,7 +128,7 @@ class _Player:
         raise DocumentError(f"{unit} does not come to {name}: {trace[-6:]}")
 
     def do_looks(self, unit: str) -> None:
-        """A hook begins, and has looked once."""
+        """Start a hook and stop after its first observation."""
         self.world.advance(unit)
         self.world.advance(unit)
 
@@ -138,7 +138,7 @@ class _Player:
     # Juju and its operator.
 
     def do_lead(self, unit: str) -> None:
-        """Juju's lease of another leader runs out, and the unit gets it."""
+        """Let the current leader's lease expire, and make this unit the Juju leader."""
         if self.world.leader != unit:
             self.machine(unit)
             self.world.now = max(self.world.now, self.world.leased)
@@ -158,10 +158,10 @@ class _Player:
         self.history.op_restore()
 
     def do_attach(self, minors: str, fault: str = "") -> None:
-        """A release so many minor versions above what runs, which may fail: `tried`, `soon`."""
+        """Attach a release this many minor versions ahead, with an optional fault."""
         self.history.attach(int(minors), fault)
 
-    # What fate does.
+    # Faults.
 
     def do_kill(self, *units: str) -> None:
         for unit in units:
@@ -172,12 +172,12 @@ class _Player:
             self.history.revive(self.machine(unit))
 
     def do_cut(self, *units: str) -> None:
-        """The others do not reach it; Juju does."""
+        """Cut the units off from each other, but not from Juju."""
         for unit in units:
             self.machine(unit).cut = True
 
     def do_isolate(self, *units: str) -> None:
-        """Neither the others nor Juju reach it."""
+        """Cut the units off from each other and from Juju."""
         for unit in units:
             self.machine(unit).cut = self.machine(unit).mute = True
 
@@ -186,7 +186,7 @@ class _Player:
             self.machine(unit).paused = True
 
     def do_stand(self, unit: str) -> None:
-        """Its hook stands still, and all else goes on."""
+        """Pause the unit's hook while everything else continues."""
         self.machine(unit).stands = True
 
     def do_wipe(self, unit: str) -> None:
@@ -195,13 +195,13 @@ class _Player:
         machine.running, machine.failed = False, machine.running
 
     def do_come_back(self) -> None:
-        """Machines whose units were removed by force are reached again, and hear nothing."""
+        """Reconnect the machines of force-removed units, which do not learn of their removal."""
         for machine in self.world.gone:
             machine.cut = machine.mute = machine.paused = False
             machine.stays = True
 
     def do_recover(self, unit: str) -> None:
-        """The operator orders to found anew from the disk of the unit."""
+        """Run the `recover` action for this unit's disk."""
         self.world.recover = unit
         self.do_hook(self.world.leader)
         self.world.recover = None
@@ -209,21 +209,21 @@ class _Player:
     def do_heal(self) -> None:
         self.history.op_heal()
 
-    # The end.
+    # Final checks.
 
     def do_converge(self) -> None:
-        """No more faults: one healthy cluster follows."""
+        """End all faults and require a healthy cluster."""
         self.history.converge()
 
     def do_healthy(self) -> None:
-        """All is well already, without any help."""
+        """Require that the cluster is already healthy, without an operator's help."""
         self.world.decide = self.decide
         self.do_hooks()
         if not self.history.healthy():
             raise simulator.Violation("not healthy")
 
     def do_expect(self, *words: str) -> None:
-        """What units last planned contains the words somewhere."""
+        """Require that some unit's last status contains these words."""
         plans_ = [f"{n}: {p.message}" for n, p in self.world.ended.items()]
         if not any(" ".join(words) in text for text in plans_):
             raise DocumentError(f"it is: {'; '.join(plans_)}")

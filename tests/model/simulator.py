@@ -1,14 +1,16 @@
-"""A Juju model and an etcd cluster small enough to be run by the million.
+"""A simulated Juju model and etcd cluster, fast enough for a million histories.
 
-`World` holds both truths: what Juju and its databags say, and what etcd's members, logs and
-disks are. Units run hooks, each a generator that stops between any two steps, so that hooks of
-several units truly interleave and any of them can be killed at any point. etcd refuses here what
-the real one refuses; what must never happen raises `Violation`.
+`World` holds what Juju and its databags say, and the real state of etcd's members, logs and disks.
+Each hook is a generator that yields between steps, so hooks of several units interleave and any of
+them can be killed at any point. The simulated etcd rejects what the real one rejects. A broken
+invariant raises `Violation`.
 
-A log is one number per cluster, since all that policy can break is whether a quorum still holds
-every acknowledged entry; what is in the log besides is the membership. Each entry is a revision of
-the store, counted from the one that it began with: clients remember those.
+A raft log is modelled as an index and a member list, because policy can only affect whether a
+quorum still holds every acknowledged entry. Each entry is also one revision of the store, counted
+from the store's first revision.
 """
+
+# ruff: noqa: N802 - each `do_` method is named after its step class
 
 from __future__ import annotations
 
@@ -27,7 +29,7 @@ from cluster.analysis import queries, quorum_loss, revision_bump, unit_report
 from cluster.analysis.unit_report import Known
 from cluster.leadership import Lead
 from cluster.model import generation, overlap, rotation_record, steps, upgrade_record, versions
-from cluster.model.generation import Detail, Founder, Generation
+from cluster.model.generation import Detail, Founder, Generation, LocalFile
 from cluster.model.rotation_record import Rotation, Stage
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import (
@@ -62,17 +64,17 @@ RUNNING, STOPPED, FAILED, ABSENT = (
 )
 
 
-FILE = Detail(path="b1", revision=50)
-"""A snapshot that somebody took of another cluster, which any operator may restore again."""
+FILE = LocalFile(path="b1", revision=50)
+"""A snapshot of another cluster, which the operator can restore at any time."""
 UNFENCED = Fenced()
 OVERLAP = overlap.Overlap(60.0)
-"""How long clients have to learn a new authority."""
+"""How long clients have to start trusting a new CA."""
 WAIT = 5.0
-"""Seconds from one look of a leaving unit to the next."""
+"""Seconds between two observations of a leaving unit."""
 RELEASE = "3.6.16-a"
-"""What all machines begin with."""
+"""The release that all machines start with."""
 SOON = 5.0
-"""Seconds after which a release dies that runs for a moment only."""
+"""Seconds after which a release with the fault `soon` crashes."""
 BACKUP_EVERY = 16
 """Entries between two backups of a confirmed generation."""
 
@@ -85,10 +87,10 @@ _MOVING = (
     steps.Discard,
     steps.Finish,
 )
-"""Steps that put data somewhere else, or away."""
+"""Steps that move or delete data."""
 
 
-# Of more than 30 attributes Python reads each from a dictionary, unless they are slots.
+# Slots are faster: without them Python keeps more than 30 attributes in a dictionary.
 _changing = dataclasses.dataclass(slots=True, eq=False, repr=False)
 
 
@@ -97,11 +99,11 @@ def _new(factory: Callable[[], Any]) -> Any:
 
 
 class Violation(AssertionError):
-    """A promise was broken."""
+    """An invariant was violated."""
 
 
 class Refused(Exception):
-    """etcd said no."""
+    """etcd or the machine rejected a step."""
 
 
 class Record:
@@ -121,7 +123,7 @@ class Record:
 
 
 class Data:
-    """One data directory: who it is, how far its log goes, the membership at that point."""
+    """One data directory: its member, its log index, and the member list at that index."""
 
     __slots__ = (
         "base",
@@ -145,11 +147,11 @@ class Data:
         self.members = members
         self.content = content
         self.name = ""
-        self.base = 0  # revision of the store that its log goes on from
+        self.base = 0  # the store's revision at log index 0
         self.made_by = ""  # the release that ran on it first
-        self.store: tuple[int, ...] = ()  # the first minor version that reads it
-        self.closed = False  # no client reaches it
-        self.returned = False  # its disk came back after its unit had told of it as lost
+        self.store: tuple[int, ...] = ()  # the oldest minor version that can read it
+        self.closed = False  # client access is blocked
+        self.returned = False  # its disk returned after its unit had reported it lost
         self.fenced = UNFENCED
 
     def copy(self) -> Data:
@@ -159,7 +161,7 @@ class Data:
 
     @property
     def revision(self) -> int:
-        """Of its store."""
+        """The revision of its store."""
         return self.base + self.index
 
     def record(self) -> Record | None:
@@ -168,9 +170,9 @@ class Data:
 
 @dataclasses.dataclass(frozen=True)
 class Authority:
-    """One of the cluster's own, as `tls.authority` has it, without its keys."""
+    """One of the cluster's own CAs, as in `tls.ca` but without keys."""
 
-    signs: str  # what members show
+    signs: str  # the CA whose certificates members present
     believed: frozenset[str]
     for_clients: str
     rotation: Rotation | None = None
@@ -209,7 +211,7 @@ class Machine:
     url: str
     up: bool = True
     cut: bool = False
-    side: int = 0  # of a network that is split: it reaches those of its own
+    side: int = 0  # its side of a network partition
     installed: bool = False
     alive: bool = True
     enabled: bool = False
@@ -235,25 +237,25 @@ class Machine:
     diverged: bool = False  # its data is wrong, and no alarm says so
     caught_up_at: float = 0.0
     skew: float = 0.0
-    mute: bool = False  # Juju does not reach it: no hook runs, and what it told stays
-    serves: int = 0  # number of the generation by which its etcd was started last
-    stays: bool = False  # its unit is gone, and Juju cannot tell the machine so
-    paused: bool = False  # it stands still, in the middle of whatever it did
-    stands: bool = False  # its hook does, and all else goes on
-    between: bool = False  # the next hook of its removal is a look that the charm asked for
+    mute: bool = False  # unreachable for Juju: no hook runs, and its databag stays
+    serves: int = 0  # the generation number that its etcd last started with
+    stays: bool = False  # its unit was removed, and the machine has not learned that
+    paused: bool = False  # the whole machine is paused
+    stands: bool = False  # only its hook is paused
+    between: bool = False  # its next hook is one that the charm scheduled during its removal
     releases: Releases = _new(lambda: Releases(RELEASE, RELEASE))
-    ran: str = RELEASE  # what its etcd ran last
+    ran: str = RELEASE  # the release that its etcd last ran
     may_run: str = ""  # the release that a step has switched to
-    loan: Loan | None = None  # what it serves
-    began: float = 0.0  # when its etcd did
+    loan: Loan | None = None  # the release that it serves
+    began: float = 0.0  # when its etcd started
     dies_at: float = 0.0  # 0 for an etcd that does not die by itself
-    trusts: frozenset[str] = frozenset()  # authorities, on its disk
-    believes: frozenset[str] = frozenset()  # those that its etcd read at its start
-    shows: frozenset[str] = frozenset()  # those that signed its certificates
-    authorities: dict[str, Authority] = _new(dict)  # what those are made of
+    trusts: frozenset[str] = frozenset()  # the trusted CAs on its disk
+    believes: frozenset[str] = frozenset()  # the CAs that its etcd loaded at start-up
+    shows: frozenset[str] = frozenset()  # the CAs that signed its certificates
+    authorities: dict[str, Authority] = _new(dict)  # the CA records that those come from
 
     def may_begin(self, record: Generation) -> bool:
-        """Whether the record still lets it start what it prepared."""
+        """Return whether the record still lets this machine start its prepared data."""
         named = Founder(self.name, self.url) in record.founders
         return named and self.last_started < record.number
 
@@ -262,17 +264,17 @@ class Machine:
 
     @property
     def connected(self) -> bool:
-        """Whether its etcd reaches those of others."""
+        """Whether its etcd can reach other machines."""
         return self.up and not self.cut and not self.paused
 
 
 @_changing
 class World:
-    """The whole: see the module's docstring."""
+    """The whole simulation; see the module's docstring."""
 
     seed: dataclasses.InitVar[int | random.Random] = 0
     units: dataclasses.InitVar[int] = 3
-    planned: int = 0  # units that Juju plans before the founding; 0 for those that there are
+    planned: int = 0  # units that Juju plans before the bootstrap; 0 for those that exist
     decide: Callable[[View], Plan] = plan.plan
     policy: Policy = _new(Policy)
     chance: random.Random = dataclasses.field(init=False)
@@ -280,7 +282,7 @@ class World:
     machines: dict[str, Machine] = _new(dict)
     gone: list[Machine] = _new(list)
     leader: str = ""
-    leased: float = 0.0  # until when Juju's leader leads, whatever comes
+    leased: float = 0.0  # when the Juju leader's lease ends
     count: int = 0
     tokens: int = 0
     ids: int = 100
@@ -296,9 +298,9 @@ class World:
     changed_at: float = -100.0
     epoch: int = 0
     hooks: dict[str, Iterator[None]] = _new(dict)
-    last: dict[str, Hook] = _new(dict)  # each unit's newest
+    last: dict[str, Hook] = _new(dict)  # each unit's latest hook
     hook_count: int = 0
-    acts: int = 0  # steps that were tried, wake-ups apart
+    acts: int = 0  # attempted steps, except for scheduled reconciles
     ended: dict[str, Plan] = _new(dict)
     trace: list[str] | None = None
     backup: Detail = FILE
@@ -308,17 +310,17 @@ class World:
     led: dict[str, int] = _new(dict)  # token to the member that raft leadership was moved to
     alarms: dict[str, set[int]] = _new(dict)  # token to members with a CORRUPT alarm, 0: unnamed
     opened: set[str] = _new(set)
-    strict: bool = True  # etcd before 3.5.30 and 3.6.11: one member down, and none is added
+    strict: bool = True  # as before etcd 3.5.30 and 3.6.11: no add while a member is down
     fences: bool = True
-    juju_once: bool = False  # a seeded bug: hooks ask Juju once, and etcd anew in each round
+    juju_once: bool = False  # a seeded bug: hooks read Juju's units only once
     upgrade: Upgrade | None = None
-    faulty: dict[str, str] = _new(dict)  # release to how it fails on data of another one
+    faulty: dict[str, str] = _new(dict)  # release to how it fails on existing data
     versions: dict[str, tuple[int, ...]] = _new(dict)  # token to the cluster's version
-    lowered: dict[str, tuple[int, ...]] = _new(dict)  # token to what its cluster goes down to
-    activates: bool = False  # a seeded bug: what is attached is what the next start runs
+    lowered: dict[str, tuple[int, ...]] = _new(dict)  # token to its downgrade target
+    activates: bool = False  # a seeded bug: the next start runs the attached release
     authorities: dict[str, Authority] = _new(dict)
     member_faults: bool = False  # a member has hung or diverged in this history
-    rotated: bool = False  # before the first rotation all believe all
+    rotated: bool = False  # before the first rotation, all members trust each other
 
     def __post_init__(self, seed: int | random.Random, units: int) -> None:
         self.chance = seed if isinstance(seed, random.Random) else random.Random(seed)
@@ -347,7 +349,7 @@ class World:
         self.machines[name].alive = False
 
     def force_remove(self, name: str) -> None:
-        """Juju forgets the unit; the machine may go on where nobody sees it."""
+        """Remove the unit from Juju. Its machine may keep running, unreachable."""
         machine = self.machines.pop(name)
         self.hooks.pop(name, None)
         self.bags.pop(name, None)
@@ -376,7 +378,7 @@ class World:
         return a is b or (a.connected and b.connected and a.side == b.side)
 
     def peers(self, of: Machine, token: str) -> list[Machine]:
-        """Machines that `of` reaches and that run a member of the cluster `token`."""
+        """Return the machines that `of` reaches and that run a member of the cluster `token`."""
         if not of.connected:
             data = of.current
             return [of] if of.running and data and data.token == token and not of.paused else []
@@ -388,13 +390,13 @@ class World:
         return [m for m in found if m is of or self.talk(of, m)] if self.rotated else found
 
     def talk(self, a: Machine, b: Machine) -> bool:
-        """Whether each believes what the other shows: who is shown anything else hangs up."""
+        """Return whether each machine trusts the certificates that the other presents."""
         known = a.believes if a.running else a.trusts
         others = b.believes if b.running else b.trusts
         return a is b or (a.shows <= others and b.shows <= known)
 
     def check_trust(self) -> None:
-        """No step of ours makes members of one cluster strangers."""
+        """Check that all running members of a cluster trust each other."""
         if not self.rotated:
             return
         running = [m for m in self.machines.values() if m.running and m.current]
@@ -404,11 +406,11 @@ class World:
                 raise Violation(f"{a.name} and {b.name} do not believe each other's certificates")
 
     def quorum(self, of: Machine, token: str) -> tuple[Data, list[Machine]] | None:
-        """The most advanced log and the voters behind it, when they are a quorum."""
+        """Return the newest log and the reachable voters, or None if they are not a quorum."""
         return self.quorum_of(self.peers(of, token), token)
 
     def quorum_of(self, machines: list[Machine], token: str) -> tuple[Data, list[Machine]] | None:
-        """The same, of machines that reach each other and run members of the cluster `token`."""
+        """Return `quorum` for machines that reach each other and run the cluster `token`."""
         if not machines:
             return None
         best, present = _newest(machines), machines
@@ -449,9 +451,9 @@ class World:
         self.check_one_cluster()
 
     def check_revisions(self, data: Data, index: int) -> None:
-        """No watcher is fooled: no revision comes twice, nor one below what clients were told.
+        """Check that no revision is used twice, or is below one that clients have seen.
 
-        A first generation counts from when it was confirmed: before that nobody was told of it.
+        A first generation counts only once it is confirmed, because no client knows it before.
         """
         record = self.generation
         first = data.base == 0 and data.token not in self.served
@@ -469,17 +471,17 @@ class World:
             self.back_up(revision, record)
 
     def back_up(self, revision: int, record: Generation) -> None:
-        """A backup of the schedule's: its manifest knows what the record does."""
+        """Take a scheduled backup, whose manifest records the highest known revision."""
         if record.confirmed:
             known = max(revision_bump.high(record), revision, self.known())
-            self.backup = Detail(path=f"b{revision}", revision=revision, high=known)
+            self.backup = LocalFile(path=f"b{revision}", revision=revision, high=known)
 
     def known(self) -> int:
         """The highest revision that the backups' manifests know of."""
         return self.backup.high
 
     def restorable(self) -> Detail:
-        """What an operator restores, as `restore.proposed` has it: a backup, or the old file."""
+        """Return what an operator restores: alternately the newest backup and the old file."""
         detail = self.backup if self.tokens % 2 else FILE
         machine = self.machines[self.leader]
         _, found = self.answer(machine, self.generation)
@@ -496,7 +498,7 @@ class World:
         return dataclasses.replace(detail, high=high)
 
     def run(self, machine: Machine) -> None:
-        """The process starts: what etcd checks by itself at that point."""
+        """Start the etcd process, with the checks that etcd makes at start-up."""
         machine.running, machine.failed, machine.stale = True, False, False
         machine.enabled, machine.hung = True, False
         machine.believes = machine.trusts
@@ -519,7 +521,7 @@ class World:
             machine.broken = "removed"
 
     def check_release(self, machine: Machine, data: Data) -> None:
-        """Etcd starts with what ran before, or with what a step in its turn has switched to."""
+        """Check that etcd starts with its previous release, or with one that a step selected."""
         release = machine.releases.active
         if release not in (machine.ran, machine.may_run):
             raise Violation(f"{machine.name} starts {release} out of its turn")
@@ -534,7 +536,7 @@ class World:
         machine.ran, machine.may_run = release, ""
 
     def die(self) -> None:
-        """Etcd ends where its release runs for a moment only."""
+        """Crash the members whose release fails shortly after it starts."""
         for machine in self.machines.values() if self.faulty else ():
             if machine.running and 0 < machine.dies_at <= self.now:
                 machine.running, machine.failed = False, True
@@ -551,7 +553,7 @@ class World:
             if _by_id(_newest(machines).members).keys() <= there:
                 lowest = min(minors)
                 if minors == {self.lowered.get(token)}:
-                    del self.lowered[token]  # all are down
+                    del self.lowered[token]  # all members have downgraded
                 if token not in self.lowered:
                     self.versions[token] = max(lowest, self.versions.get(token, lowest))
                 for machine in machines:
@@ -559,7 +561,7 @@ class World:
                         machine.current.store = self.versions.get(token, ())
 
     def tick(self) -> None:
-        """What etcd does by itself: learn, publish names, catch up, notice a removal."""
+        """Advance etcd by itself: replicate, publish names, catch up, notice a removal."""
         self.die()
         self.raise_version()
         for machine in list(self.machines.values()):
@@ -593,9 +595,9 @@ class World:
         self.fence()
 
     def fence(self) -> None:
-        """What the keepers do: data that was replaced stops, or whose unit is gone.
+        """Act as the keepers: stop an etcd whose data was replaced or whose unit is gone.
 
-        A machine asks only those that it reaches.
+        A keeper only sees the machines that it can reach.
         """
         everywhere = (*self.machines.values(), *self.gone)
         running = [m for m in everywhere if m.running and m.current and m.connected]
@@ -621,12 +623,12 @@ class World:
                 raise Violation(f"two clusters that reach each other: {sorted(tokens)}")
 
     def replaces(self, one: Machine, other: Machine) -> bool:
-        """As `tls.served` has it: a later number, and not the same data by it."""
+        """Return whether `one` serves a newer generation than `other`, with different data."""
         a, b = one.current, other.current
         return bool(a and b) and one.serves > other.serves and a.token != b.token
 
     def check_one_cluster(self) -> None:
-        """No two clusters of this application serve at once: units of Juju, by token."""
+        """Check that the application's units never serve two clusters at once."""
         serving: set[str] = set()
         for machine in self.machines.values():
             data = machine.current
@@ -638,16 +640,16 @@ class World:
             raise Violation(f"two clusters: {sorted(serving)}")
 
     def leads(self, hook: Hook) -> bool:
-        """As `Peers.leads` has it."""
+        """Return whether the hook has been the leader throughout, as the peer relation does."""
         known = hook.lead.known(self.now)
         return hook.lead.heard(self.ask_lead(hook.unit), self.now) if known is None else known
 
     def wrote_in_time(self, hook: Hook) -> bool:
-        """As `Peers.check_lead` has it."""
+        """Return whether the hook is still the leader when it writes."""
         return self.leads(hook)
 
     def ask_lead(self, unit: str) -> bool:
-        """As Juju answers: who is told so leads for a while, whatever comes."""
+        """Answer `is-leader`. A true answer guarantees the lease for a while."""
         if self.leader == unit:
             self.leased = self.now + leadership.HELD
         return self.leader == unit
@@ -671,7 +673,7 @@ class World:
                 unit = hook.bags.get(name) or _unit(name)
             units.append(unit if alive else _dying(unit))
         hook.prepared = disk.prepared
-        return View(  # in the order of its fields: by their names it takes thrice as long
+        return View(  # Positional arguments are three times as fast as keywords here.
             machine.name,
             leads,
             now,
@@ -707,7 +709,7 @@ class World:
         disk: Disk,
         releases: Releases,
     ) -> None:
-        """Bring what the unit tells of itself up to date."""
+        """Update the record that the unit publishes about itself."""
         generation = hook.generation
         if etcd.members is not None:
             others = [bag for name, bag in hook.bags.items() if name in hook.names]
@@ -737,7 +739,7 @@ class World:
         return len(machine.hung_restarts) - bisect.bisect(machine.hung_restarts, self.now - 3600)
 
     def releases(self, machine: Machine) -> Releases:
-        """What the machine has, with the version that its data has."""
+        """Return the machine's releases, with the cluster version of its data."""
         version = self.versions.get(machine.current.token) if machine.current else None
         here = machine.releases
         if version is None:
@@ -761,7 +763,7 @@ class World:
         )
 
     def beside(self, machine: Machine, generation: Generation | None) -> tuple[str, ...]:
-        """Old members that the leader's machine reaches, and that serve still."""
+        """Return the old members that are still serving and that this machine can reach."""
         if generation is None or generation.confirmed:
             return ()
         return tuple(
@@ -782,7 +784,7 @@ class World:
     def answer(
         self, machine: Machine, generation: Generation | None
     ) -> tuple[list[Machine], tuple[Data, list[Machine]] | None]:
-        """Members that let the charm of `machine` in, and the quorum that answers it."""
+        """Return the members that accept the machine's client, and the quorum that responds."""
         if generation is None:
             return [], None
         near, closed = self.peers(machine, generation.token), generation.closed
@@ -880,19 +882,19 @@ class World:
             hook.me = _having_done(bag, started, max(bag.turn_done, machine.turn_done))
         hook.said_unanswered = bag.unanswered
         if self.rotated:
-            yield  # what it has read of the authorities may be old by now
+            yield  # The CA records that the hook read may be outdated by now.
         self.keep_certificates(machine, hook)
         machine.installed = True
         ended = yield from self.drive(machine, hook)
         yield
         if ended.stays:
-            return  # it fails: nothing is flushed, and Juju runs it again
+            return  # The hook fails: nothing is flushed, and Juju runs it again.
         if hook.leaves and ended.plan.steps:
             self.check_leaver(machine)
         self.flush(machine, hook)
 
     def keep_certificates(self, machine: Machine, hook: Hook) -> None:
-        """As `hook.certificates` has it: etcd reads its own anew, and those it believes once."""
+        """Update the certificates on disk. etcd loads its trusted CAs only at start-up."""
         if machine.authorities is not hook.authorities:
             machine.authorities, own = hook.authorities, hook.authorities.values()
             machine.trusts = frozenset().union(*(a.believed for a in own))
@@ -901,7 +903,7 @@ class World:
         self.check_trust()
 
     def drive(self, machine: Machine, hook: Hook) -> Generator[None, None, loop.Ended]:
-        """Give the loop what it asks for; others go on between any two steps."""
+        """Drive the real loop. Other hooks may run between any two requests."""
         run = loop.run(
             leaves=hook.leaves,
             leader=self.leads(hook),
@@ -933,16 +935,16 @@ class World:
                     answer = yield from self.do(machine, hook, request.step)
 
     def note(self, machine: Machine, hook: Hook, plan: Plan, now: float) -> None:
-        """Keep the clocks of a plan."""
+        """Store the plan and update its timers."""
         since, machine.since = machine.since, {}
         for key in plan.clocks:
             machine.since[key] = min(since.get(key, now), now)
         self.ended[machine.name] = plan
         if hook.leaves and not plan.steps and queries.alive(hook.view):
-            self.check_leaver(machine)  # what comes later nobody can know
+            self.check_leaver(machine)  # The unit cannot know about later faults.
 
     def do(self, machine: Machine, hook: Hook, step: steps.Step) -> Generator[None, None, str]:
-        """Do one step, and say why it could not be done."""
+        """Execute one step, and return an error message or ""."""
         if self.trace is not None:
             self.log(f"{machine.name} {step!r}")
         begun = machine.last_started
@@ -987,7 +989,7 @@ class World:
         if machine.name in self.bags:
             self.older[machine.name] = self.bags[machine.name]
         self.bags[machine.name] = hook.me
-        if hook.leaves:  # Juju takes the unit away, and the machine with all that runs on it
+        if hook.leaves:  # Juju removes the unit and its machine.
             machine.running = False
             self.machines.pop(machine.name)
             self.bags.pop(machine.name, None)
@@ -998,7 +1000,7 @@ class World:
                 self.elect()
 
     def check_loss(self, view: View) -> None:
-        """Nobody is told that the data is lost, and what to restore, while a unit has it."""
+        """Check that no unit reports total loss while some unit has the data."""
         generation = self.generation
         if generation is None or not quorum_loss.all_lost(view):
             return
@@ -1013,7 +1015,7 @@ class World:
             raise Violation(f"{view.me} calls lost what {there[0]} has")
 
     def check_leaver(self, leaver: Machine) -> None:
-        """A disk that goes away for good takes no quorum with it from the units that stay."""
+        """Check that the remaining units can form a quorum without the leaving unit's disk."""
         generation, data = self.generation, leaver.current
         if generation is None or data is None or data.token != generation.token:
             return
@@ -1026,7 +1028,7 @@ class World:
             raise Violation(f"{leaver.name} took the quorum with it")
 
     def could_serve(self, disks: list[Data]) -> bool:
-        """Whether these disks would be a quorum if all their machines ran and met."""
+        """Return whether these disks would have quorum if all ran and were connected."""
         if not disks:
             return False
         newest = max(disks, key=lambda d: d.index)
@@ -1034,7 +1036,7 @@ class World:
         return len(voters & {d.member for d in disks}) >= queries.quorum(len(voters))
 
     def check_ready(self, hook: Hook, new: Generation) -> None:
-        """No cluster stops for a restore that some founder has not told to be ready for."""
+        """Check that a restore is committed only after every founder has reported it prepared."""
         if new.confirmed or new == self.generation or new.source is not generation.Source.BACKUP:
             return
         for founder in new.founders:
@@ -1045,7 +1047,7 @@ class World:
                 raise Violation(f"committed before {founder.unit} was ready")
 
     def check_onward(self, hook: Hook) -> None:
-        """What was confirmed stays the record until a later one replaces it."""
+        """Check that only a later generation replaces a confirmed one."""
         new, old = hook.writes.get("generation"), self.generation
         if not isinstance(new, Generation) or old is None or not old.confirmed:
             return
@@ -1053,19 +1055,19 @@ class World:
             raise Violation(f"record {new.number} replaced the confirmed one {old.number}")
 
     def check_kept(self, hook: Hook) -> None:
-        """What clients could write to is never taken back, and nobody goes back to nothing."""
+        """Check that a rollback loses no client writes, and returns to data that exists."""
         new, old = hook.writes.get("generation"), self.generation
         back = isinstance(new, Generation) and (
             new.source is generation.Source.PREVIOUS and not new.confirmed
         )
-        # Two leaders in turn may write the same record.
+        # Two successive leaders may write the same record.
         if back and old is not None and new != old and old.token in self.opened:
             raise Violation("went back from a cluster that clients could write to")
         if back and new != old and not self.has(new.token, (*hook.bags.values(), hook.me)):
             raise Violation("went back to data that no unit has")
 
     def has(self, token: str, told: Iterable[Unit]) -> bool:
-        """Whether a unit has data with this token, or told so."""
+        """Return whether a unit has data with this token, or has reported that it does."""
         machines = self.machines.values()
         there = any(token in m.kept or (m.current and m.current.token == token) for m in machines)
         return there or any(token in (unit.token, unit.kept) for unit in told)
@@ -1096,7 +1098,7 @@ class World:
                     raise Violation(f"{machine.name}: {step!r} cost the quorum")
 
     def copies(self) -> dict[str, int]:
-        """How far the newest copy of each cluster's data goes, wherever it lies."""
+        """Return the highest log index of each cluster, over all copies of its data."""
         newest: dict[str, int] = {}
         for m in (*self.machines.values(), *self.gone):
             kept = [data for datas in m.kept.values() for data in datas]
@@ -1117,7 +1119,7 @@ class World:
         if token == f"t{self.tokens + 1}":
             self.tokens += 1
 
-    def do_Propose(self, machine: Machine, hook: Hook, step: steps.Propose) -> None:  # noqa: N802
+    def do_Propose(self, machine: Machine, hook: Hook, step: steps.Propose) -> None:
         hook.writes["proposal"] = step.proposal
         if step.proposal is None:
             return
@@ -1126,7 +1128,7 @@ class World:
             self.check_survivor(step.proposal)
 
     def check_survivor(self, proposal: Generation) -> None:
-        """Recovery that nobody asked for: the best disk, and never beside a living majority."""
+        """Check that an automatic recovery uses the newest disk, and that no quorum remains."""
         if self.generation is None:
             return
         token = self.generation.token
@@ -1137,7 +1139,7 @@ class World:
         here = [m.current for m in self.machines.values() if m.current and m.alive]
         best = max((d.index for d in here if d.token == token), default=0)
         if chosen is None or chosen.token != token:
-            return  # lost between the look and the proposal: preparing it will fail
+            return  # The data was lost after the observation, so preparing it will fail.
         if chosen.index < best:
             raise Violation("recovery from a disk that is not the best")
         newest = max(datas, key=lambda d: d.index)
@@ -1150,7 +1152,7 @@ class World:
         if any(self.quorum(m, token) for m in self.machines.values()):
             raise Violation("recovery beside a quorum that runs")
 
-    def do_Commit(self, machine: Machine, hook: Hook, step: steps.Commit) -> None:  # noqa: N802
+    def do_Commit(self, machine: Machine, hook: Hook, step: steps.Commit) -> None:
         generation = step.generation
         self.token_used(generation.token)
         self.check_ready(hook, generation)
@@ -1158,16 +1160,16 @@ class World:
         if hook.proposal is not None and hook.proposal.token == generation.token:
             hook.writes["proposal"] = None
 
-    def do_Grant(self, machine: Machine, hook: Hook, step: steps.Grant) -> None:  # noqa: N802
+    def do_Grant(self, machine: Machine, hook: Hook, step: steps.Grant) -> None:
         hook.writes["turn"] = Turn(step.unit, step.number)
 
-    def do_Rotate(self, machine: Machine, hook: Hook, step: steps.Rotate) -> None:  # noqa: N802
+    def do_Rotate(self, machine: Machine, hook: Hook, step: steps.Rotate) -> None:
         after = self.authorities[step.domain].rotated(
             step.domain, step.done, self.now + machine.skew, step.again
         )
         hook.writes["authorities"] = {**self.authorities, step.domain: after}
 
-    def do_Fail(self, machine: Machine, hook: Hook, step: steps.Fail) -> None:  # noqa: N802
+    def do_Fail(self, machine: Machine, hook: Hook, step: steps.Fail) -> None:
         hook.me = dataclasses.replace(hook.me, failure=Failure(step.token, step.reason))
 
     def founding_records(self, g: Generation) -> tuple[Record, ...]:
@@ -1175,7 +1177,7 @@ class World:
             Record(member_id(f.peer_url, g.token), f.member, f.peer_url, False) for f in g.founders
         )
 
-    def do_Prepare(self, machine: Machine, hook: Hook, step: steps.Prepare) -> None:  # noqa: N802
+    def do_Prepare(self, machine: Machine, hook: Hook, step: steps.Prepare) -> None:
         g = step.proposal
         if machine.unable:
             machine.unable = False
@@ -1197,7 +1199,7 @@ class World:
         if old in self.lowered and g.token not in self.recorded:  # a snapshot carries it
             self.lowered[g.token] = self.lowered[old]
 
-    def do_Discard(self, machine: Machine, hook: Hook, step: steps.Discard) -> None:  # noqa: N802
+    def do_Discard(self, machine: Machine, hook: Hook, step: steps.Discard) -> None:
         g = self.generation
         wanted = g and g.token == step.token and g.founder(machine.name) and not g.confirmed
         wanted = wanted and g.source is not generation.Source.PREVIOUS  # that starts from kept
@@ -1205,10 +1207,10 @@ class World:
             raise Violation("discarded what the committed generation starts from")
         machine.prepared.pop(step.token, None)
 
-    def do_Stop(self, machine: Machine, hook: Hook, step: steps.Stop) -> None:  # noqa: N802
+    def do_Stop(self, machine: Machine, hook: Hook, step: steps.Stop) -> None:
         machine.running = machine.failed = machine.enabled = False
 
-    def do_SetAside(self, machine: Machine, hook: Hook, step: steps.SetAside) -> None:  # noqa: N802
+    def do_SetAside(self, machine: Machine, hook: Hook, step: steps.SetAside) -> None:
         if machine.running:
             raise Violation("data moved under a running etcd")
         if machine.current is not None:
@@ -1216,14 +1218,14 @@ class World:
         machine.current, machine.broken = None, ""
         machine.corrupt = machine.diverged = False
 
-    def do_Adopt(self, machine: Machine, hook: Hook, step: steps.Adopt) -> None:  # noqa: N802
+    def do_Adopt(self, machine: Machine, hook: Hook, step: steps.Adopt) -> None:
         if machine.current is not None:
             raise Refused("adoption over data")
         if step.token not in machine.prepared:
             raise Refused("not prepared")
         machine.current = machine.prepared.pop(step.token)
 
-    def do_PutBack(self, machine: Machine, hook: Hook, step: steps.PutBack) -> None:  # noqa: N802
+    def do_PutBack(self, machine: Machine, hook: Hook, step: steps.PutBack) -> None:
         if machine.current is not None:
             raise Refused("put back over data")
         if step.token not in machine.kept:
@@ -1235,12 +1237,12 @@ class World:
             del machine.kept[step.token]
 
     def committed(self, token: str) -> Generation:
-        """The record as flushed: only such a one lets etcd start."""
+        """Return the committed generation, after checking that Juju has stored this token."""
         if self.generation is None or token not in self.recorded:
             raise Violation("etcd started on a record that was never flushed")
         return self.generation
 
-    def do_Bootstrap(self, machine: Machine, hook: Hook, step: steps.Bootstrap) -> None:  # noqa: N802
+    def do_Bootstrap(self, machine: Machine, hook: Hook, step: steps.Bootstrap) -> None:
         g = step.generation
         self.committed(g.token)
         if not g.founder(machine.name) or machine.current is not None:
@@ -1258,7 +1260,7 @@ class World:
         self.run(machine)
         self.check_one_cluster()
 
-    def do_Start(self, machine: Machine, hook: Hook, step: steps.Start) -> None:  # noqa: N802
+    def do_Start(self, machine: Machine, hook: Hook, step: steps.Start) -> None:
         if machine.current is None:
             raise Refused("start without data")
         g = self.committed(machine.current.token)
@@ -1270,7 +1272,7 @@ class World:
         self.run(machine)
         self.check_one_cluster()
 
-    def do_Restart(self, machine: Machine, hook: Hook, step: steps.Restart) -> None:  # noqa: N802
+    def do_Restart(self, machine: Machine, hook: Hook, step: steps.Restart) -> None:
         machine.running = False
         if step.hung:
             machine.hung_restarts.append(self.now)
@@ -1294,40 +1296,42 @@ class World:
         machine.releases = dataclasses.replace(old, active=release, before=old.active)
         machine.may_run = release
 
-    def do_Switch(self, machine: Machine, hook: Hook, step: steps.Switch) -> None:  # noqa: N802
+    def do_Switch(self, machine: Machine, hook: Hook, step: steps.Switch) -> None:
         if machine.running:
             raise Violation("switched beside a running etcd")
         self.switch(machine, step.release)
 
-    def do_AskFor(self, machine: Machine, hook: Hook, step: steps.AskFor) -> None:  # noqa: N802
+    def do_RequestRelease(self, machine: Machine, hook: Hook, step: steps.RequestRelease) -> None:
         hook.me = dataclasses.replace(hook.me, borrows=step.release)
 
-    def do_Lend(self, machine: Machine, hook: Hook, step: steps.Lend) -> None:  # noqa: N802
+    def do_ServeRelease(self, machine: Machine, hook: Hook, step: steps.ServeRelease) -> None:
         machine.releases = dataclasses.replace(machine.releases, lent=True)
         machine.loan = Loan(step.release, machine.url, 1, str(self.acts))
         hook.me = dataclasses.replace(hook.me, lends=machine.loan)
 
-    def do_EndLoan(self, machine: Machine, hook: Hook, step: steps.EndLoan) -> None:  # noqa: N802
+    def do_StopServingRelease(
+        self, machine: Machine, hook: Hook, step: steps.StopServingRelease
+    ) -> None:
         machine.end_loan()
 
-    def do_Borrow(self, machine: Machine, hook: Hook, step: steps.Borrow) -> None:  # noqa: N802
+    def do_FetchRelease(self, machine: Machine, hook: Hook, step: steps.FetchRelease) -> None:
         if not any(
             m.loan in step.loans and self.reach(m, machine) for m in self.machines.values()
         ):
             raise Refused("nobody serves it")
         self.do_Switch(machine, hook, steps.Switch(step.loans[0].release))
 
-    def do_SwitchBack(self, machine: Machine, hook: Hook, step: steps.SwitchBack) -> None:  # noqa: N802
+    def do_SwitchBack(self, machine: Machine, hook: Hook, step: steps.SwitchBack) -> None:
         hook.me = dataclasses.replace(hook.me, unfit=Failure(str(step.number), step.reason), fit=0)
         self.switch(machine, step.release)
         self.run(machine)
 
-    def do_RecordUpgrade(  # noqa: N802
-        self, machine: Machine, hook: Hook, step: steps.RecordUpgrade
-    ) -> None:
+    def do_RecordUpgrade(self, machine: Machine, hook: Hook, step: steps.RecordUpgrade) -> None:
         hook.writes["upgrade"] = step.record
 
-    def do_Lower(self, machine: Machine, hook: Hook, step: steps.Lower) -> None:  # noqa: N802
+    def do_EnableDowngrade(
+        self, machine: Machine, hook: Hook, step: steps.EnableDowngrade
+    ) -> None:
         token = machine.current.token if machine.current else ""
         self.commit(machine, token)
         to = self.lowered[token] = self.versions[token] = versions.minor_of(step.version)
@@ -1335,22 +1339,22 @@ class World:
             if other.current and self.chance.random() < 0.7:  # the others take longer
                 other.current.store = to
 
-    def do_CancelLower(  # noqa: N802
-        self, machine: Machine, hook: Hook, step: steps.CancelLower
+    def do_CancelDowngrade(
+        self, machine: Machine, hook: Hook, step: steps.CancelDowngrade
     ) -> None:
         self.lowered.pop(self.change(machine)[0], None)
 
-    def do_Rehearse(self, machine: Machine, hook: Hook, step: steps.Rehearse) -> None:  # noqa: N802
+    def do_DryRun(self, machine: Machine, hook: Hook, step: steps.DryRun) -> None:
         number = step.record.number
         if self.faulty.get(step.record.to) == "tried":
             hook.me = dataclasses.replace(hook.me, unfit=Failure(str(number), "it panics"))
         else:
             hook.me = dataclasses.replace(hook.me, fit=number, unfit=None)
 
-    def do_EndTurn(self, machine: Machine, hook: Hook, step: steps.EndTurn) -> None:  # noqa: N802
+    def do_ReleaseLock(self, machine: Machine, hook: Hook, step: steps.ReleaseLock) -> None:
         machine.turn_done = hook.turn.number
 
-    def do_Join(self, machine: Machine, hook: Hook, step: steps.Join) -> None:  # noqa: N802
+    def do_Join(self, machine: Machine, hook: Hook, step: steps.Join) -> None:
         token = step.generation.token
         found = self.quorum(machine, token)
         if found is None:
@@ -1375,7 +1379,7 @@ class World:
         self.run(machine)
 
     def check_joiner(self, machine: Machine, hook: Hook) -> None:
-        """A unit begins with the lowest minor version that it saw, and nothing that failed."""
+        """Check that a unit joins with the lowest running minor version, and no failed release."""
         release = machine.releases.active
         saw = [m.version for m in hook.view.etcd.members or () if m.version]
         if versions.minor_of(release) != min(map(versions.minor_of, saw)):
@@ -1385,7 +1389,7 @@ class World:
         if failed and told and release not in told:
             raise Violation(f"{machine.name} joins with {release}, which was taken back")
 
-    def do_CatchUp(self, machine: Machine, hook: Hook, step: steps.CatchUp) -> None:  # noqa: N802
+    def do_CatchUp(self, machine: Machine, hook: Hook, step: steps.CatchUp) -> None:
         data = machine.current
         found = self.quorum(machine, data.token) if data is not None else None
         if data is None or found is None or self.now < machine.caught_up_at:
@@ -1409,7 +1413,7 @@ class World:
             raise Refused("unhealthy cluster")
         self.changed_at = self.now
 
-    def do_AddLearner(self, machine: Machine, hook: Hook, step: steps.AddLearner) -> None:  # noqa: N802
+    def do_AddLearner(self, machine: Machine, hook: Hook, step: steps.AddLearner) -> None:
         token, best, present = self.change(machine)
         if token in self.lowered and hook.upgrade == self.upgrade:
             raise Violation(f"{machine.name} is added in a downgrade, which it holds up")
@@ -1426,7 +1430,7 @@ class World:
         machine.joins.append(self.now)
         self.commit(machine, token, (*best.members, Record(self.ids, "", step.peer_url, True)))
 
-    def do_Promote(self, machine: Machine, hook: Hook, step: steps.Promote) -> None:  # noqa: N802
+    def do_Promote(self, machine: Machine, hook: Hook, step: steps.Promote) -> None:
         token, best, _ = self.change(machine)
         record = next((r for r in best.members if r.id == step.member_id), None)
         if record is None or not record.learner:
@@ -1443,9 +1447,7 @@ class World:
                 data.members = m.current.members if m is not at[0] else data.members
         self.changed_at = self.now
 
-    def do_RemoveMember(  # noqa: N802
-        self, machine: Machine, hook: Hook, step: steps.RemoveMember
-    ) -> None:
+    def do_RemoveMember(self, machine: Machine, hook: Hook, step: steps.RemoveMember) -> None:
         token, best, present = self.change(machine)
         record = next((r for r in best.members if r.id == step.member_id), None)
         if record is None:
@@ -1476,9 +1478,7 @@ class World:
             if m.current and m.current.member == record.id:
                 m.running, m.failed, m.broken = False, True, "removed"
 
-    def do_UpdateMember(  # noqa: N802
-        self, machine: Machine, hook: Hook, step: steps.UpdateMember
-    ) -> None:
+    def do_UpdateMember(self, machine: Machine, hook: Hook, step: steps.UpdateMember) -> None:
         token, best, _ = self.change(machine)
         record = next((r for r in best.members if r.id == step.member_id), None)
         if record is None:
@@ -1491,20 +1491,20 @@ class World:
         self.commit(machine, token, tuple(new if r is record else r for r in best.members))
         machine.stale = True
 
-    def do_MoveLeader(self, machine: Machine, hook: Hook, step: steps.MoveLeader) -> None:  # noqa: N802
+    def do_MoveLeader(self, machine: Machine, hook: Hook, step: steps.MoveLeader) -> None:
         token, _, present = self.change(machine)
         if not any(m.current and m.current.member == step.to for m in present):
             raise Refused("the transferee does not answer")
         self.led[token] = step.to
 
-    def do_YieldLeadership(  # noqa: N802
+    def do_YieldLeadership(
         self, machine: Machine, hook: Hook, step: steps.YieldLeadership
     ) -> None:
         if self.chance.random() < 0.5:  # A hung leader may ignore the request.
             with contextlib.suppress(Refused):
                 self.do_MoveLeader(machine, hook, steps.MoveLeader(step.to))
 
-    def do_Open(self, machine: Machine, hook: Hook, step: steps.Open) -> None:  # noqa: N802
+    def do_Open(self, machine: Machine, hook: Hook, step: steps.Open) -> None:
         g = hook.generation
         back = g is not None and g.source is generation.Source.PREVIOUS
         if g is None or not (back or g.number in self.confirmed):
@@ -1516,7 +1516,7 @@ class World:
         machine.current.closed = False
         self.opened.add(g.token)
 
-    def do_Compare(self, machine: Machine, hook: Hook, step: steps.Compare) -> None:  # noqa: N802
+    def do_Compare(self, machine: Machine, hook: Hook, step: steps.Compare) -> None:
         token, best, present = self.change(machine)
         voters = {r.id for r in best.members if not r.learner}
         asked = {m.current.member: m.corrupt for m in present if m.current}
@@ -1526,13 +1526,13 @@ class World:
             raise Refused("undecided")
         self.alarms[token] = self.alarms.get(token, set()) - {0} | wrong
 
-    def do_Disarm(self, machine: Machine, hook: Hook, step: steps.Disarm) -> None:  # noqa: N802
+    def do_Disarm(self, machine: Machine, hook: Hook, step: steps.Disarm) -> None:
         token, best, _ = self.change(machine)
         if step.alarm.member_id in {r.id for r in best.members}:
             raise Violation("disarmed the alarm of a member that is there")
         self.alarms.get(token, set()).discard(step.alarm.member_id)
 
-    def do_Finish(self, machine: Machine, hook: Hook, step: steps.Finish) -> None:  # noqa: N802
+    def do_Finish(self, machine: Machine, hook: Hook, step: steps.Finish) -> None:
         if step.generation.number not in self.confirmed:
             raise Violation("finished before it was confirmed")
         machine.finished = step.generation.number
@@ -1540,7 +1540,7 @@ class World:
             machine.kept.pop(step.generation.detail.previous_token, None)
 
 
-# What is frozen is made once: a history looks at the same again and again.
+# Histories build the same frozen values again and again, so cache them.
 _once = functools.lru_cache(4096)
 _unit, _facts, _releases = _once(Unit), _once(DiskFacts), _once(Releases)
 
@@ -1549,7 +1549,7 @@ def _having_done(unit: Unit, last_started: int, turn_done: int) -> Unit:
     if unit.last_started == last_started and unit.turn_done == turn_done:
         return unit
     changed = {**vars(unit), "last_started": last_started, "turn_done": turn_done}
-    return Unit(*changed.values())  # `dataclasses.replace` asks each field what it is
+    return Unit(*changed.values())  # faster than `dataclasses.replace`
 
 
 @_once
@@ -1569,7 +1569,7 @@ def _by_id(members: tuple[Record, ...]) -> dict[int, Record]:
 
 @functools.lru_cache
 def _voters(members: tuple[Record, ...]) -> tuple[frozenset[int], int]:
-    """Their IDs, and how many of them are a quorum."""
+    """Return the voters' IDs and the size of their quorum."""
     voters = frozenset(r.id for r in members if not r.learner)
     return voters, queries.quorum(len(voters))
 
@@ -1599,7 +1599,7 @@ def _newest(machines: list[Machine]) -> Data:
 
 
 class Hook:
-    """What one hook saw at its start, and what it wants to write."""
+    """What one hook read at its start, and what it will write when it ends."""
 
     __slots__ = (
         "alone",
@@ -1632,7 +1632,7 @@ class Hook:
         self.authorities = world.authorities
         self.bags = dict(world.bags)
         if world.flaky:
-            # Juju's agent hands out the databag of a unit as it was at its last `changed`.
+            # Juju's agent serves a unit's databag as of its last relation-changed event.
             for name, bag in world.older.items():
                 if name in self.bags and world.chance.random() < 0.2:
                     self.bags[name] = bag
@@ -1640,20 +1640,20 @@ class Hook:
         self.writes: dict[str, object] = {}
         self.alone = False  # nothing else happens until it ends
         self.dying = False  # its unit is being removed
-        self.leaves = False  # this hook is its teardown, and no look that the charm asked for
+        self.leaves = False  # this is a removal hook, not one that the charm scheduled
         self.epoch = 0
         self.view: View
-        self.me = _unit(unit)  # what it tells of itself, flushed when it ends
+        self.me = _unit(unit)  # its own record, flushed when the hook ends
         self.said_unanswered = False
-        self.prepared: tuple[str, ...] = ()  # as it saw its disk last
+        self.prepared: tuple[str, ...] = ()  # from its last observation of the disk
         self.unit = unit
 
 
 def rotations(authorities: dict[str, Authority]) -> tuple[Rotation, ...]:
-    """Those that are under way."""
+    """Return the rotations in progress."""
     return tuple(each.rotation for each in authorities.values() if each.rotation)
 
 
 def member_id(url: str, token: str) -> int:
-    """As etcd makes it: from URL and token, so a founder founding twice is the same member."""
+    """Derive a member ID from URL and token, as etcd does. A second bootstrap gets the same ID."""
     return zlib.crc32(f"{url} {token}".encode())

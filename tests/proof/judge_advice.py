@@ -1,4 +1,4 @@
-"""Statuses and refusals: none advises to lose data while a healthy cluster is there."""
+"""Checks that no status or error suggests a destructive command while a healthy cluster exists."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ from proof.judge_verdicts import Bounds, Finding, Verdict
 
 _DESTRUCTIVE = re.compile(
     r"juju run \S+ (recover|restore)\b|remove-unit\b[^`.;]*--force"
-    r"|no unit has the cluster's data|no unit has data left",
+    r"|no unit has the cluster's data|no unit has data left",  # the last is from older revisions
     re.IGNORECASE,
 )
 
 
 def advice(facts: Facts, bounds: Bounds) -> list[Finding]:
-    """Destructive words that were false when they were said, or long after."""
+    """Return destructive advice that was wrong when given, or stayed long after that."""
     found: list[Finding] = []
-    healthy = _healthy(facts, bounds)
-    for at, until, who, text in _said(facts):
+    healthy = _healthy_periods(facts, bounds)
+    for at, until, who, text in _messages(facts):
         if not _DESTRUCTIVE.search(text):
             continue
         why = ""
@@ -29,27 +29,29 @@ def advice(facts: Facts, bounds: Bounds) -> list[Finding]:
             elif min(end, until) - max(begin, at) >= bounds.advice:
                 why = f"it stood until {until:.3f}, and a cluster was healthy since {begin:.3f}"
         if why:
-            sentence = f"{who} advises to lose data: {text}"
-            found.append(Finding(Verdict.ADVICE, sentence, at, (why,)))
+            message = f"{who} advises to lose data: {text}"
+            found.append(Finding(Verdict.ADVICE, message, at, (why,)))
     return found
 
 
-def _said(facts: Facts) -> list[tuple[float, float, str, str]]:
-    """From when to when, who and what: statuses until the next, refusals at once."""
+def _messages(facts: Facts) -> list[tuple[float, float, str, str]]:
+    """Return (start, end, source, text) for each status and each failed action."""
     history = facts.history
     found = [(a.at, a.at, a.unit or a.action, a.text) for a in history.announcements if a.failed]
     units: dict[str, list[tuple[float, str]]] = collections.defaultdict(list)
     for status in history.statuses:
         units[status.unit].append((status.at, status.message))
-    for unit, its in units.items():
-        its.sort()
-        ends = [at for at, _ in its[1:]] + [history.ended]
-        found += [(at, until, unit, text) for (at, text), until in zip(its, ends, strict=True)]
+    for unit, statuses in units.items():
+        statuses.sort()
+        ends = [at for at, _ in statuses[1:]] + [history.ended]
+        found += [
+            (at, until, unit, text) for (at, text), until in zip(statuses, ends, strict=True)
+        ]
     return sorted(found)
 
 
-def _healthy(facts: Facts, bounds: Bounds) -> list[tuple[float, float]]:
-    """Spans in which one cluster acknowledged writes without a pause."""
+def _healthy_periods(facts: Facts, bounds: Bounds) -> list[tuple[float, float]]:
+    """Return the periods in which one cluster acknowledged writes without a pause."""
     spans: list[tuple[float, float]] = []
     for cluster in facts.clusters:
         times = [o.answered or 0 for o in cluster.acks]

@@ -1,4 +1,4 @@
-"""Questions that the rules ask of a `View`, each answered in one place."""
+"""Questions about a `View` that several rules share."""
 
 from __future__ import annotations
 
@@ -11,38 +11,41 @@ from cluster.model.generation import Founder, Generation
 from cluster.model.view import Disk, DiskFacts, KnownVoters, Member, Policy, Service, Unit, View
 
 READ = 20e6
-"""Bytes of its database that etcd reads in a second on a slow disk: all of them at its start."""
+"""Bytes per second that etcd reads from a slow disk. It reads the whole database at start-up."""
 
 SENT = 1e6
-"""Bytes of its database that a member sends to a new one in a second by a slow way."""
+"""Bytes per second at which a database reaches a new member over a slow network."""
 
 CATCH_UP = 5000
-"""Raft entries behind which etcd sends a member its whole database (SnapshotCatchUpEntries)."""
+"""A member this many raft entries behind gets the whole database (`SnapshotCatchUpEntries`)."""
 
 
 def quorum(voters: int) -> int:
-    """How many of `voters` make a quorum."""
+    """Return the size of a quorum of this many voters."""
     return voters // 2 + 1
 
 
 @functools.lru_cache(maxsize=1024)
 def number(unit: str) -> int:
-    """The unit number of `etcd/3`."""
+    """Return the number in a unit name: 3 for `etcd/3`."""
     return int(unit.rpartition("/")[2])
 
 
 def me(view: View) -> Unit:
-    """This unit."""
+    """Return this unit's record."""
     return view.unit(view.me) or Unit(view.me)
 
 
 def alive(view: View) -> tuple[Unit, ...]:
-    """Units that Juju has and does not remove, by unit number."""
+    """Return the units that Juju is not removing, sorted by unit number."""
     return tuple(sorted([u for u in view.units if u.alive], key=lambda u: number(u.name)))
 
 
 def untold(view: View) -> tuple[Unit, ...]:
-    """Living units that have told nothing yet: each may have the storage of one that is gone."""
+    """Return the other live units that have published nothing yet.
+
+    Any of them may have been given the storage of a removed unit.
+    """
     return tuple(
         u
         for u in alive(view)
@@ -51,19 +54,19 @@ def untold(view: View) -> tuple[Unit, ...]:
 
 
 def token_of(view: View, unit: Unit) -> str | None:
-    """Token of the data of `unit`: what it published, for this unit what the disk says."""
+    """Return the token of the unit's data: from the disk for this unit, else from the databag."""
     return view.disk.token if unit.name == view.me else unit.token
 
 
 def committed(view: View, unit: Unit) -> bool:
-    """Whether `unit` holds data of the committed generation."""
+    """Return whether the unit has data of the committed generation."""
     return view.generation is not None and token_of(view, unit) == view.generation.token
 
 
 def is_member_of(member: Member, unit: Unit) -> bool:
-    """Whether `member` is etcd's record of `unit`: it runs as it, or bears its name or address.
+    """Return whether the member belongs to the unit, by member ID, name or peer URL.
 
-    A unit that got another one's storage runs as a member that still has the other's name.
+    A unit with another unit's storage runs as a member that still has the other unit's name.
     """
     if unit.member_id == member.id:
         return True
@@ -73,7 +76,7 @@ def is_member_of(member: Member, unit: Unit) -> bool:
 
 
 def member_of(view: View, unit: Unit) -> Member | None:
-    """The member that belongs to `unit`, None when it has none or no quorum answers."""
+    """Return the unit's member, or None if it has none or no quorum responds."""
     for member in view.etcd.members or ():
         if is_member_of(member, unit):
             return member
@@ -81,7 +84,7 @@ def member_of(view: View, unit: Unit) -> Member | None:
 
 
 def mine(view: View) -> Member | None:
-    """This unit's member: the one that its etcd is, else the one of its data, else of its name."""
+    """Return this unit's member, matched by the running etcd, the stamp or the unit name."""
     members = view.etcd.members
     if members is None:
         return None
@@ -97,7 +100,7 @@ def mine(view: View) -> Member | None:
 
 
 def unit_of(view: View, member: Member) -> Unit | None:
-    """The unit that `member` belongs to, None when Juju has no such unit."""
+    """Return the member's unit, or None if Juju has no such unit."""
     for unit in view.units:
         if is_member_of(member, unit):
             return unit
@@ -105,56 +108,56 @@ def unit_of(view: View, member: Member) -> Unit | None:
 
 
 def heir(view: View, member: Member) -> Unit | None:
-    """The unit that got the storage of another one, and with it the data of `member`."""
+    """Return the unit that received the member's data with another unit's storage, if any."""
     name = generation_model.unit_name(member.name)
     return next((u for u in view.units if stands_for(view, u) == name != u.name), None)
 
 
 def is_gone(view: View, member: Member) -> bool:
-    """Whether the unit of `member` is gone for sure: nobody has its data, or may yet say so."""
+    """Return whether no unit has the member's data, and no new unit may still report it."""
     return unit_of(view, member) is None and not untold(view)
 
 
 def ours(view: View, member: Member) -> bool:
-    """Whether `member` is named as a unit of this application is, and not by somebody's hand."""
+    """Return whether the member is named after a unit of this application, not added by hand."""
     application = view.me.rpartition("/")[0]
     head, _, tail = generation_model.unit_name(member.name).rpartition("/")
     return head == application and tail.isdigit()
 
 
 def has_started(member: Member) -> bool:
-    """Whether etcd ever ran as `member`: it registers its client URLs at its first start."""
+    """Return whether the member has ever run. etcd registers client URLs at the first start."""
     return bool(member.client_urls)
 
 
 def voters(view: View) -> tuple[Member, ...]:
-    """The voting members."""
+    """Return the voting members."""
     return tuple(m for m in view.etcd.members or () if not m.learner)
 
 
 def counts_for_quorum(member: Member) -> bool:
-    """Whether `member` counts towards a quorum now."""
+    """Return whether the member is a healthy voter with good data."""
     return member.healthy and not (member.corrupt or member.diverged or member.learner)
 
 
 def keeps_up(view: View, member: Member) -> bool:
-    """Whether `member` counts towards a quorum, and has what the others have.
+    """Return whether the member counts towards quorum and its raft log is current.
 
-    One that still receives the database acknowledges nothing: nobody could write without another.
+    A member that is still receiving the database acknowledges no writes.
     """
     newest = max(each.raft_index for each in view.etcd.members or (member,))
     return counts_for_quorum(member) and newest - member.raft_index <= CATCH_UP
 
 
 def is_healthy(view: View, name: str) -> bool:
-    """Whether the unit `name` has a member that answers, whatever the unit itself told."""
+    """Return whether the named unit has a healthy member, whatever its databag says."""
     unit = view.unit(name)
     member = member_of(view, unit) if unit is not None else None
     return member is not None and member.healthy
 
 
 def learner(view: View) -> Member | None:
-    """The learner that etcd has now: there can only be one at a time."""
+    """Return the learner or unstarted member, if any. etcd allows one learner at a time."""
     for member in view.etcd.members or ():
         if member.learner or not member.name:
             return member
@@ -162,20 +165,21 @@ def learner(view: View) -> Member | None:
 
 
 def database(view: View) -> int:
-    """Bytes of the largest database of a member that answers."""
+    """Return the largest database size among the responding members, in bytes."""
     return max((m.size for m in view.etcd.members or ()), default=0)
 
 
 def may_stop(view: View, member: Member) -> bool:
-    """Whether a quorum stays while `member` is down."""
+    """Return whether the cluster keeps quorum while the member is down."""
     others = sum(keeps_up(view, m) for m in voters(view) if m.id != member.id)
     return member.learner or others >= quorum(len(voters(view)))
 
 
 def may_restart(view: View, member: Member) -> bool:
-    """Whether `member` may go down for a moment: a quorum stays, or nothing else is possible.
+    """Return whether the member may restart.
 
-    One or two voters have no voter to spare: their restart pauses writes, whoever does it.
+    The cluster must keep quorum. Clusters of one or two voters are the exception: any restart
+    pauses their writes, so they only need the other voter, if any, to be caught up.
     """
     alone = len(voters(view)) == 1
     pair = len(voters(view)) == 2 and all(
@@ -185,7 +189,10 @@ def may_restart(view: View, member: Member) -> bool:
 
 
 def may_remove(view: View, member: Member) -> bool:
-    """Whether a quorum stays when `member` leaves for good (etcd docs, runtime-configuration)."""
+    """Return whether the remaining voters have quorum after the member is removed.
+
+    See "Runtime reconfiguration" in etcd's documentation.
+    """
     if member.learner:
         return True
     others = [m for m in voters(view) if m.id != member.id]
@@ -193,9 +200,10 @@ def may_remove(view: View, member: Member) -> bool:
 
 
 def is_needed(view: View) -> bool:
-    """Whether this unit's data may be part of a quorum that does not answer now.
+    """Return whether this unit's data may be needed to regain quorum.
 
-    That of the committed generation, and that which an unconfirmed one may be taken back to.
+    That applies to data of the committed generation, and to the data that an unconfirmed
+    generation may roll back to.
     """
     generation = view.generation
     if generation is None or view.disk.token is None or view.disk.broken:
@@ -207,10 +215,10 @@ def is_needed(view: View) -> bool:
 
 
 def keeps_quorum(view: View, planned: tuple[steps.Step, ...]) -> bool:
-    """The guard that every plan passes: no step of ours costs the running cluster its quorum.
+    """Return whether the steps leave the running cluster with quorum. Every plan must pass this.
 
-    Steps that the record or Juju orders whatever the cluster says pass: data of an older
-    generation must stop, and so must the etcd of a unit when the last ones are removed.
+    Two kinds of stop always pass: of data from an older generation, and of a unit's etcd when Juju
+    is removing all units.
     """
     if view.etcd.members is None:
         return True
@@ -232,17 +240,18 @@ def keeps_quorum(view: View, planned: tuple[steps.Step, ...]) -> bool:
 def known_voters(
     told: KnownVoters, seen: KnownVoters, unit: str, *, answered: bool
 ) -> KnownVoters:
-    """What `unit` tells the others of the voters: no more than they need, each word is a hook.
+    """Return the voter list that a unit should publish.
 
-    While a quorum answers nobody asks for it, and what was told stays true enough: a voter that
-    came since has told of itself, and counts for those that do not know it if it is left. It is
-    told anew when a voter left, when this unit became one, and when no quorum answers any more.
+    Every change triggers a hook on all other units, so the list changes as rarely as possible. It
+    is needed only without quorum, and a list that lacks a newer voter is good enough, because that
+    voter publishes its own. So the list is updated only when a voter has left, when this unit has
+    become a voter, or when quorum is lost.
 
     Args:
-        told: what it told last.
-        seen: the newest that it saw or remembers.
-        unit: its name.
-        answered: a quorum answers it now.
+        told: the list that the unit published last.
+        seen: the newest list that it has observed.
+        unit: the unit's name.
+        answered: a quorum responds to the unit now.
     """
     if not seen.voters or (seen.voters, seen.token) == (told.voters, told.token):
         return told
@@ -252,29 +261,33 @@ def known_voters(
 
 
 def accounts(view: View, token: str) -> tuple[tuple[str, ...], ...]:
-    """Every account of the last known voters of the cluster `token` that a unit gave."""
+    """Return each distinct voter list that units have published for the cluster `token`."""
     return tuple(sorted({u.voters for u in view.units if u.voters and u.voters_of == token}))
 
 
 def restoring(view: View) -> bool:
-    """Whether units get ready to replace the cluster: who its voters are stays as it is.
+    """Return whether a restore is being prepared.
 
-    What each knows of them decides whether the new cluster may start beside the old one.
+    No voter may be added meanwhile. The published voter lists decide whether the old cluster could
+    keep serving after the new one starts.
     """
     proposal = view.proposal
     return proposal is not None and proposal.source is generation_model.Source.BACKUP
 
 
 def stands_for(view: View, unit: Unit) -> str:
-    """The unit whose member `unit` runs as: another one where it got that one's storage."""
+    """Return the name of the unit whose member data this unit has.
+
+    That is the unit's own name, unless it was given another unit's storage.
+    """
     data = view.disk.member if unit.name == view.me else unit.member
     return generation_model.unit_name(data) if data and committed(view, unit) else unit.name
 
 
 def told(view: View, token: str) -> tuple[tuple[str, ...], ...]:
-    """Every account of the last known voters of the cluster `token`.
+    """Return the published voter lists of the cluster `token`.
 
-    Its founders while there is none, as far as they are known: those of the committed generation.
+    If there are none and it is the committed generation, return its founders as the only list.
     """
     told, generation = accounts(view, token), view.generation
     if told or generation is None or generation.token != token:
@@ -283,19 +296,19 @@ def told(view: View, token: str) -> tuple[tuple[str, ...], ...]:
 
 
 def silent_key(generation: Generation) -> str:
-    """The clock of a committed generation whose cluster does not answer."""
+    """Return the key of the timer that runs while no quorum of the generation responds."""
     return f"silent:{generation.number}"
 
 
 def unanswered(view: View) -> bool:
-    """Whether no quorum has answered for so long that it is not a mere election or restart."""
+    """Return whether quorum has been missing for longer than an election or a restart takes."""
     if view.generation is None or view.etcd.members is not None:
         return False
     return view.waited(silent_key(view.generation)) > view.policy.answer_wait
 
 
 def answered_others(view: View) -> bool:
-    """Whether a quorum of the committed generation answered another unit whose etcd runs."""
+    """Return whether another running unit has seen a quorum of the committed generation."""
     generation = view.generation
     return generation is not None and any(
         u.started and u.voters_of == generation.token for u in view.units if u.name != view.me
@@ -303,7 +316,7 @@ def answered_others(view: View) -> bool:
 
 
 def facts_of(view: View, unit: Unit) -> DiskFacts | None:
-    """What the disk of `unit` holds, None unless it was read while its etcd was stopped."""
+    """Return the position of the unit's data, or None unless it was read with etcd stopped."""
     if unit.name == view.me:
         running = view.etcd.service is Service.RUNNING
         return None if running or view.disk.broken else view.disk.facts
@@ -311,23 +324,23 @@ def facts_of(view: View, unit: Unit) -> DiskFacts | None:
 
 
 def next_number(view: View) -> int:
-    """The number of the next generation."""
+    """Return the number of the next generation."""
     return (view.generation.number if view.generation else 0) + 1
 
 
 def published(view: View) -> tuple[Founder, ...]:
-    """The living units that told their peer URL, as founders."""
+    """Return a `Founder` for each live unit that has published its peer URL."""
     return tuple(Founder(u.name, u.peer_url) for u in alive(view) if u.peer_url is not None)
 
 
-def _founds(generation: Generation, unit: Unit) -> bool:
-    """Whether the record names `unit`, at the address that it has."""
+def _is_founder(generation: Generation, unit: Unit) -> bool:
+    """Return whether the generation names the unit as a founder at its current address."""
     founder = generation.founder(unit.name)
     return founder is not None and founder.peer_url == unit.peer_url
 
 
 def may_hold(view: View, unit: Unit) -> bool:
-    """Whether `unit` has data of the committed generation, or has not said that it has none."""
+    """Return whether the unit has data of the committed generation, or has not ruled that out."""
     generation = view.generation
     if generation is None:
         return False
@@ -338,43 +351,43 @@ def may_hold(view: View, unit: Unit) -> bool:
 
 
 def may_start(view: View, unit: Unit) -> bool:
-    """Whether `unit` may start the committed generation by itself, before it tells of that.
+    """Return whether the unit could start the committed generation before reporting that.
 
-    A founder of an empty cluster needs no data for it, one that lost the data of a restore fetches
-    it anew, and what was kept is put back by whoever has it.
+    A founder of an empty cluster needs no data. A founder that lost its restored data downloads it
+    again. After a rollback, any unit with the retained data puts it back.
     """
     generation = view.generation
     if generation is None or unit.last_started >= generation.number:
         return False
     own = unit.name == view.me
-    # A unit tells of one: it may have this one besides that of a proposal.
+    # A unit publishes only one prepared token, so it may have this one as well as a proposal's.
     ready = ready_for(view.disk, generation) if own else unit.prepared is not None
     if generation.source is generation_model.Source.PREVIOUS:
         return ready
     fetches = generation.source is generation_model.Source.BACKUP and not generation.confirmed
     fetches = fetches and (unit.failure is None or unit.failure.of != generation.token)
     new = generation.source is generation_model.Source.NEW
-    return _founds(generation, unit) and (ready or new or fetches)
+    return _is_founder(generation, unit) and (ready or new or fetches)
 
 
 def ready_for(disk: Disk, record: Generation) -> bool:
-    """Whether `disk` has what `record` would start from beside `current/`."""
+    """Return whether the disk has the prepared or retained data that the generation needs."""
     back = record.source is generation_model.Source.PREVIOUS
     return record.token in (disk.kept if back else disk.prepared)
 
 
 def confirm_key(generation: Generation) -> str:
-    """The clock of an unconfirmed generation."""
+    """Return the key of the timer that runs while the generation is unconfirmed."""
     return f"confirm:{generation.number}"
 
 
 def confirm_bound(generation: Generation, policy: Policy) -> float:
-    """Seconds that a committed generation may take to become healthy."""
+    """Return the seconds that a committed generation may take to become healthy."""
     return policy.confirm_deadline + generation.detail.size / READ
 
 
 def overdue(view: View) -> bool:
-    """Whether the committed generation should have been healthy by now."""
+    """Return whether the committed generation is still unconfirmed after `confirm_timeout`."""
     if view.generation is None or view.generation.confirmed:
         return False
     bound = confirm_bound(view.generation, view.policy)
@@ -382,12 +395,12 @@ def overdue(view: View) -> bool:
 
 
 def moved(member: Member, unit: Unit) -> bool:
-    """Whether etcd still knows `unit` by another peer URL than it has."""
+    """Return whether the unit's peer URL differs from the one registered in etcd."""
     return unit.peer_url is not None and unit.peer_url not in member.peer_urls
 
 
 def wants_turn(view: View, unit: Unit) -> bool:
-    """Whether the running etcd of `unit` has to restart for an address or a configuration."""
+    """Return whether the unit's voter must restart for a new address or configuration."""
     member = member_of(view, unit)
     if member is None or member.learner:
         return False
@@ -400,11 +413,12 @@ def has_turn(view: View) -> bool:
 
 
 def turn_of_another(view: View) -> bool:
-    """Whether another unit may be restarting just now: no time to take a voter out.
+    """Return whether another unit may be restarting now, so that no voter may be removed.
 
-    A unit that leaves sees the turn, and one that has the turn sees who leaves, whichever came
-    first: so the two never meet, and the turn is given back. The leader takes an unused one back
-    in time. A member that is down already counts as such for whoever asks, and holds up nobody.
+    A leaving unit checks the restart lock, and the lock holder checks for leaving units. Whichever
+    comes second sees the other, so they never act together, and the holder releases the lock. The
+    leader revokes an unused lock after a timeout. A holder whose member is already down blocks no
+    one, because the quorum checks already count it as down.
     """
     turn = view.turn
     unit = view.unit(turn.unit)
@@ -415,27 +429,27 @@ def turn_of_another(view: View) -> bool:
 
 
 def turn_key(view: View) -> str:
-    """The clock of a granted turn."""
+    """Return the key of the timer that runs while the restart lock is held."""
     return f"turn:{view.turn.number}"
 
 
 def waits_for_turn(view: View) -> bool:
-    """Whether who joins, or replaces its data, lets the turn of another unit end first.
+    """Return whether a promotion or a data replacement should wait for another unit's restart.
 
-    Not for long: a turn for another release is only used once all are well, which they are not
-    before that, and a unit that runs no hooks ends none. A voter more, or a broken one less, costs
-    no quorum while one restarts.
+    The wait is limited to `Policy.quorum_wait`. During an upgrade the holder restarts only when
+    all members are healthy, which needs this change first, and a holder that runs no hooks never
+    releases the lock. Adding a voter or removing a broken one cannot cost quorum during a restart.
     """
     return turn_of_another(view) and view.waited(turn_key(view)) <= view.policy.answer_wait
 
 
 def somebody_leaves(view: View) -> bool:
-    """Whether a unit is being removed, and may take its voter out at any moment."""
+    """Return whether a unit is being removed, and so may remove its voter at any time."""
     return any(not u.alive for u in view.units)
 
 
 def gave_up(view: View) -> bool:
-    """Whether this unit has said that the committed, unconfirmed generation failed here."""
+    """Return whether this unit has reported a failure of the committed, unconfirmed generation."""
     generation, failure = view.generation, me(view).failure
     return (
         generation is not None

@@ -1,4 +1,4 @@
-"""What is lost, and who could still serve it."""
+"""Decides whether quorum or data is lost, and whether an old cluster could still be serving."""
 
 from __future__ import annotations
 
@@ -9,32 +9,32 @@ from cluster.model.view import Unit, View
 
 
 def may_serve_beside(view: View, token: str, founders: tuple[Founder, ...]) -> bool:
-    """Whether the cluster `token` could still have a quorum when `founders` start another.
+    """Return whether the cluster `token` could keep a quorum while `founders` start a new one.
 
-    Founders that were its voters rule that out by themselves: whoever starts the new data has
-    stopped the old. Only where too few were, others have to stop first.
+    A founder stops its old member before it starts the new data. So if enough founders were voters
+    of the old cluster, both clusters cannot have quorum. Otherwise other units must stop first.
     """
     others = [
         u
         for u in view.units
-        if u.name != view.me and (u.token == token or _may_begin(view, u, token))
+        if u.name != view.me and (u.token == token or _may_have_started(view, u, token))
     ]
-    still = {u.name for u in others} | {
+    on_old_data = {u.name for u in others} | {
         generation_model.unit_name(u.member) for u in others if u.member
     }
     unknown = len(queries.untold(view))
     names = {f.unit for f in founders}
     told = queries.told(view, token) if token else ()
-    still |= {u.name for u in view.units if may_have_joined(view, u, token)}
+    on_old_data |= {u.name for u in view.units if may_have_joined(view, u, token)}
     if token and not told and (unknown or any(u.name not in names for u in others)):
-        return True  # nobody knows its voters: one disk may be a quorum by itself
+        return True  # The voters are unknown, so a single disk may be a quorum.
     for voters in told:
         moved = max(0, queries.quorum(len(names)) - len(names - set(voters)))
         gone = {name for name in voters if view.unit(name) is None}
         learners = len({u.name for u in others} - set(voters) - names)
-        # Learners may have been promoted since its voters were told, and some may have left.
-        for left in range(_may_have_left(gone, still) + 1):
-            serving = len(still & set(voters)) + min(unknown, len(gone) - left)
+        # Since the list was published, learners may have been promoted and voters removed.
+        for left in range(_may_have_left(gone, on_old_data) + 1):
+            serving = len(on_old_data & set(voters)) + min(unknown, len(gone) - left)
             for promoted in range(learners + 1):
                 count = len(voters) - left + promoted
                 need = queries.quorum(count)
@@ -43,24 +43,24 @@ def may_serve_beside(view: View, token: str, founders: tuple[Founder, ...]) -> b
     return False
 
 
-def _may_have_left(gone: set[str], still: set[str]) -> int:
-    """How many of the voters that Juju has no more the others may have removed."""
-    return len(gone - still)
+def _may_have_left(gone: set[str], on_old_data: set[str]) -> int:
+    """Return how many voters without a unit may since have been removed from the cluster."""
+    return len(gone - on_old_data)
 
 
 def may_have_joined(view: View, unit: Unit, token: str) -> bool:
-    """Whether `unit`, which told of no data, may have that of the cluster `token` by now.
+    """Return whether a unit that published no data may since have joined the cluster `token`.
 
-    One that knows of a later record joins no earlier cluster, and one that looked in vain for a
-    quorum joins none before it has taken that word back.
+    It cannot have joined if it knows a later generation, or if it has published that it reaches no
+    quorum: it must clear that flag before it joins.
     """
     record = view.generation
     heard = record is not None and unit.heard == record.token != token
     return unit.name != view.me and unit.token is None and not heard and not unit.unanswered
 
 
-def _may_begin(view: View, unit: Unit, token: str) -> bool:
-    """Whether `unit` may have started the committed generation without having told so yet."""
+def _may_have_started(view: View, unit: Unit, token: str) -> bool:
+    """Return whether the unit may have started the generation `token` without publishing that."""
     generation = view.generation
     return (
         generation is not None
@@ -71,11 +71,11 @@ def _may_begin(view: View, unit: Unit, token: str) -> bool:
 
 
 def lost_by_juju(view: View) -> bool:
-    """Whether Juju itself says that a quorum is gone: the units were removed, not merely silent.
+    """Return whether a majority of the voters' units was removed from Juju.
 
-    A partition changes nothing in what Juju lists, so a cut-off minority never comes to this.
-    Every account of the membership must agree: one that still has a quorum of units wins. A unit
-    that got the storage of a removed one stands for it.
+    A network partition does not change Juju's list of units, so this is never true for a minority
+    that is merely cut off. Every published voter list must have lost its majority. A unit with a
+    removed unit's storage counts in its place.
     """
     if view.generation is None or view.etcd.members is not None:
         return False
@@ -87,18 +87,18 @@ def lost_by_juju(view: View) -> bool:
 
 
 def hopeless(view: View) -> bool:
-    """Whether no quorum is left anywhere, by the word of every unit.
+    """Return whether every unit reports that it cannot reach a quorum.
 
-    Silence is no such word: a machine that is down or cut off may be well, or serve elsewhere.
-    Nor is a word about a disk: a unit without data, or with broken data, may just have joined.
+    A unit that reports nothing does not count: its machine may be healthy and serving elsewhere.
+    Nor does a report of missing or broken data, because that unit may have joined since.
     """
     return queries.unanswered(view) and all(u.unanswered for u in view.units if u.name != view.me)
 
 
 def scattered(view: View) -> bool:
-    """Whether the units that have the cluster's data would be a quorum if they reached each other.
+    """Return whether the units with usable data would have quorum if they could reach each other.
 
-    Mending the network loses nothing then, and a recovery may.
+    If so, fixing the network loses nothing, whereas a recovery may lose writes.
     """
     if view.generation is None:
         return False
@@ -112,23 +112,24 @@ def scattered(view: View) -> bool:
 
 
 def stranded(view: View) -> tuple[Unit, ...]:
-    """Enough units for a quorum, all of which etcd knows by other addresses: none finds another.
+    """Return the units with data if they are enough for quorum but all have new addresses.
 
-    One that stays would do: it is reached by the others, and talks to them on their connections.
+    No member can then find another. One member at its old address would be enough: the others dial
+    it, and it replies over their connections.
     """
     if view.generation is None or view.etcd.members is not None:
         return ()
     left = {
         queries.stands_for(view, u): u for u in queries.alive(view) if queries.committed(view, u)
     }
-    away = all(_away(unit, member) for member, unit in left.items())
+    away = all(_has_new_address(unit, member) for member, unit in left.items())
     accounted = queries.told(view, view.generation.token)
     enough = all(len(set(a) & left.keys()) >= queries.quorum(len(a)) for a in accounted)
     return tuple(left.values()) if away and enough else ()
 
 
-def _away(unit: Unit, member: str) -> bool:
-    """Whether etcd knows the member of `unit` by another address, as far as `unit` was told."""
+def _has_new_address(unit: Unit, member: str) -> bool:
+    """Return whether etcd, as the unit last saw it, has another address for the unit's member."""
     return (
         unit.peer_url != unit.registered_peer_url
         if unit.registered_peer_url
@@ -137,12 +138,12 @@ def _away(unit: Unit, member: str) -> bool:
 
 
 def may_recover(view: View) -> bool:
-    """Whether a survivor may found anew without being asked."""
+    """Return whether the charm may recover from a surviving disk without an operator."""
     return view.policy.recover_quorum_loss or unseen(view)
 
 
 def unseen(view: View) -> bool:
-    """Whether nobody ever saw the first generation healthy, so that no client was told of it."""
+    """Return whether the cluster is new and was never confirmed, so no client knows of it."""
     generation = view.generation
     return (
         generation is not None
@@ -152,10 +153,10 @@ def unseen(view: View) -> bool:
 
 
 def frozen(view: View) -> bool:
-    """Whether data stands still to be compared: nobody starts etcd until a survivor is chosen.
+    """Return whether an automatic recovery is comparing disks, so etcd must stay stopped.
 
-    Not at once: a member that comes back within the bound may make a quorum that no account of
-    the voters knows of yet.
+    This starts only after `Policy.quorum_wait`. A member that returns before then may complete a
+    quorum that is not in any published voter list yet.
     """
     return (
         queries.unanswered(view) and may_recover(view) and not view.proposal and lost_by_juju(view)
@@ -163,12 +164,12 @@ def frozen(view: View) -> bool:
 
 
 def all_lost(view: View) -> bool:
-    """Whether a cluster existed and no unit of the application has its data any more.
+    """Return whether a cluster existed and no unit has its data any more.
 
-    Every unit must have said so itself, and of this generation: one that has not published yet
-    may have got storage with a copy, and one that has not heard of a new founder may hold it.
-    And each must have looked for a quorum in vain: one that joins has told of no data until its
-    hook ends.
+    Every unit must have reported this itself, for the current generation. A unit that has
+    published nothing may have storage with a copy, and a unit that has not seen the generation may
+    hold its data. Every unit must also report that it reaches no quorum, because a joining unit
+    publishes its data only when its hook ends.
     """
     generation = view.generation
     if generation is None or view.proposal is not None or not hopeless(view):

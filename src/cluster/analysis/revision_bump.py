@@ -1,7 +1,7 @@
-"""Where the revisions of a restored store begin: above every one that anybody was ever told.
+"""Chooses the first revision of a restored store, above every revision that clients have seen.
 
-Clients remember revisions. A watcher that goes on at one of a lost store must hear "compacted",
-and not wait for it, or be given another store's events from there.
+Clients remember revisions. A watcher that resumes at a revision of the old store must get a
+"compacted" error. Otherwise it would wait for that revision, or receive events of another store.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ if TYPE_CHECKING:
 
 
 MARGIN = 10**9
-"""Revisions that a lost store may have gone on for, beyond the newest one that is known of it.
+"""How many revisions a lost store may have reached beyond the newest known one.
 
-The number is etcd's own (op-guide/recovery, "Restoring with revision bump"), for a week at 1500
-writes per second; it is 27 hours at 10,000. `LIMIT` leaves room for nine million restores.
+etcd recommends this number (op-guide/recovery, "Restoring with revision bump"). It covers a week
+at 1500 writes per second, or 27 hours at 10,000. `LIMIT` leaves room for nine million restores.
 """
 
 LIMIT = 2**53
-"""Revisions stay below: what reads JSON into a double tells all of these apart (RFC 8259, 6)."""
+"""Revisions stay below this, so JSON readers that use doubles keep them exact (RFC 8259, 6)."""
 
 
 def begin(
@@ -34,29 +34,29 @@ def begin(
     record: Generation | None = None,
     backups: int = 0,
 ) -> int:
-    """The revision that a restored store begins with, and marks compacted.
+    """Return the revision at which a restored store starts and is marked as compacted.
 
     Args:
-        snapshot: revision of what is restored.
-        live: revision of the cluster that is replaced, 0 when it does not answer.
-        disks: what is known of disks.
-        record: the last committed record, which knows where the stores before began.
-        backups: the highest revision that the backups' manifests know of.
+        snapshot: the revision of the restored data.
+        live: the revision of the cluster being replaced, 0 if it does not respond.
+        disks: the known positions of the units' data.
+        record: the last committed generation, which records where earlier stores started.
+        backups: the highest revision in the backups' manifests.
     """
-    told = (facts.revision for facts in disks if facts is not None)
-    return max(snapshot, live, high(record), backups, *told, 0) + MARGIN
+    on_disk = (facts.revision for facts in disks if facts is not None)
+    return max(snapshot, live, high(record), backups, *on_disk, 0) + MARGIN
 
 
 def of_view(view: View, *, backups: int = 0) -> int:
-    """`begin`, where no cluster answers, from what this unit and the others tell."""
+    """Return `first_revision` from the units' disks, for use when the cluster does not respond."""
     disks = (view.disk.facts, *(unit.facts for unit in view.units))
     return begin(disks=disks, record=view.generation, backups=backups)
 
 
 def high(record: Generation | None) -> int:
-    """The highest revision that a record knows of: where its store, or one before it, began.
+    """Return the highest revision at which this generation's store, or an earlier one, started.
 
-    Records of earlier revisions of the charm have no `high`; what they have is counted.
+    Earlier charm revisions wrote `revision` and `bump` instead of `high`.
     """
     if record is None:
         return 0

@@ -1,4 +1,4 @@
-"""What a unit tells the others of itself, and of the voters that it has seen."""
+"""Builds the record that a unit publishes about itself in the peer relation."""
 
 from __future__ import annotations
 
@@ -19,20 +19,19 @@ _NO_RELEASES = Releases()
 
 @dataclasses.dataclass(frozen=True)
 class Known:
-    """What a unit knows of itself beside its etcd and its disk.
+    """What a unit knows about itself, apart from its `Etcd` and `Disk`.
 
     Attributes:
-        voters: those that it last saw agreed by a quorum (`seen`).
-        peer_url: where peers reach it, None to go on with what it told.
-        client_url: where clients reach it, likewise.
-        joins: how many times it was added as a learner within the last hour.
-        options: fingerprint of the options that its running etcd was last started with.
-        cut_off: its etcd cannot dial a member that answers others.
-        waited: seconds since a quorum last answered, 0 while one does.
-        releases: what its machine has of etcd.
-        believes: marks of the authorities in rotation that its etcd believes once it has started
-            with what is on disk.
-        shows: marks of those that signed what it shows.
+        voters: the voters that it last saw; see `observed_voters`.
+        peer_url: its peer URL, None to keep the published one.
+        client_url: its client URL, None to keep the published one.
+        joins: how often it was added as a learner within the last hour.
+        options: fingerprint of the options that its etcd was last started with.
+        cut_off: its etcd cannot dial a member that other members can reach.
+        waited: seconds since a quorum last responded, 0 while one does.
+        releases: the etcd releases on its machine.
+        trusted_cas: short fingerprints of the CAs in rotation that are in its trust files on disk.
+        presented_cas: short fingerprints of the CAs in rotation that signed its certificates.
         hung_restarts: how often its hung etcd was restarted within the last hour.
     """
 
@@ -59,18 +58,19 @@ def describe_unit(
     proposal: Generation | None,
     patience: float,
 ) -> Unit:
-    """This unit's part of the picture, from what it told before and what it has seen now.
+    """Return this unit's record, updated with what it has just observed.
 
-    What failed stays told until it is of no consequence: until a quorum answers.
+    A failure stays in the record until a quorum responds and the failed generation is neither
+    proposed nor committed.
 
     Args:
-        me: what it told, with what steps have changed since.
-        etcd: its etcd, and the cluster through it.
-        disk: its disk.
-        known: what it knows besides.
+        me: the published record, with the changes that steps have made since.
+        etcd: the cluster as seen from this unit.
+        disk: this unit's data root.
+        known: the remaining local facts.
         committed: the committed generation.
-        proposal: the next one.
-        patience: seconds without a quorum that are no news (`Policy.answer_wait`).
+        proposal: the proposed generation.
+        patience: seconds without quorum before that is reported (`Policy.quorum_wait`).
     """
     answered = etcd.members is not None and committed is not None
     told = queries.known_voters(
@@ -81,7 +81,7 @@ def describe_unit(
     of_disk = {
         "token": disk.token,
         "member": disk.member,
-        "prepared": _prepared(disk, proposal) or _prepared(disk, committed),
+        "prepared": _prepared_token(disk, proposal) or _prepared_token(disk, committed),
         "kept": replaced if replaced in disk.kept else "",
         "broken": bool(disk.broken),
         "facts": disk.facts,
@@ -92,7 +92,7 @@ def describe_unit(
         "borrows": me.borrows if disk.token is None else "",
         "lends": me.lends if known.releases.lent else None,
     }
-    failure = me.failure and _failure(me.failure, etcd, proposal, committed)
+    failure = me.failure and _relevant_failure(me.failure, etcd, proposal, committed)
     of_etcd = {
         "peer_url": known.peer_url or me.peer_url,
         "client_url": known.client_url or me.client_url,
@@ -106,7 +106,7 @@ def describe_unit(
         "voters": told.voters,
         "voters_of": told.token,
         "joins": known.joins,
-        "registered_peer_url": (answered and _registered(etcd)) or me.registered_peer_url,
+        "registered_peer_url": (answered and _registered_peer_url(etcd)) or me.registered_peer_url,
         "options": known.options,
         "cut_off": known.cut_off,
         "fault": etcd.fault,
@@ -117,17 +117,17 @@ def describe_unit(
     return me if now == vars(me) else Unit(*now.values())
 
 
-def _prepared(disk: Disk, record: Generation | None) -> str | None:
+def _prepared_token(disk: Disk, record: Generation | None) -> str | None:
     return record.token if record is not None and queries.ready_for(disk, record) else None
 
 
-def _failure(failure: Failure, etcd: Etcd, *records: Generation | None) -> Failure | None:
+def _relevant_failure(failure: Failure, etcd: Etcd, *records: Generation | None) -> Failure | None:
     counts = etcd.members is None or any(r is not None and r.token == failure.of for r in records)
     return failure if counts else None
 
 
-def _registered(etcd: Etcd) -> str:
-    """The peer URL that etcd lists for the local member, "" for none."""
+def _registered_peer_url(etcd: Etcd) -> str:
+    """Return the peer URL that etcd lists for the local member, or ""."""
     for member in etcd.members or ():
         if member.id == etcd.local_id and member.peer_urls:
             return member.peer_urls[0]
@@ -140,9 +140,9 @@ def seen(
     units: Sequence[Unit],
     before: KnownVoters,
 ) -> KnownVoters:
-    """The voters that a quorum agrees upon now, else those of before.
+    """Return the current voters, or `before` if no quorum responds.
 
-    One that has no name yet is known by its address.
+    A member that has no name yet is identified by its peer URL.
     """
     if etcd.members is None or committed is None:
         return before

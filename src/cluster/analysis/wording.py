@@ -1,20 +1,27 @@
-"""Pieces of sentences that operators read, written one way everywhere."""
+"""Fragments that several operator messages share."""
 
 from __future__ import annotations
+
+from collections.abc import Iterable
 
 from cluster.model.view import Member, View
 
 
 def run(view: View, action: str) -> str:
-    """The command that runs `action` with its parameters on Juju's leader, as it is typed."""
+    """Return the command that runs an action on the Juju leader, in backticks."""
     return f"`juju run {view.me.rpartition('/')[0]}/leader {action}`"
 
 
+def force_remove(units: Iterable[str]) -> str:
+    """Return the command that removes these units by force, in backticks."""
+    return f"`juju remove-unit --force {' '.join(units)}`"
+
+
 def listed(names: list[str]) -> str:
-    """The names in a row: `a`, `a and b`, `a, b and c`."""
+    """Join names as `a`, `a and b`, or `a, b and c`."""
     return " and ".join(filter(None, (", ".join(names[:-1]), names[-1])))
 
 
 def name_of(member: Member) -> str:
-    """The name of `member`; etcd learns it only when the member starts."""
+    """Return the member's name, or its ID if it has not started and so has no name yet."""
     return member.name or f"the new member {member.id:x}"

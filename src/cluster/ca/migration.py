@@ -1,18 +1,19 @@
-"""When members may show a certificate of another authority: once whoever verifies them knows it.
+"""Decides when members may present a server certificate from a different external CA.
 
-Etcd reads its certificate at every handshake, so a change costs no restart, but a client that does
-not know the new authority is refused from then on. So every move has the same stages, and the
-leader notes for each authority how far it is:
+etcd reads its certificate on each handshake, so the change needs no restart. But from then on, a
+client that does not trust the new CA cannot connect. The leader therefore tracks each CA through
+four stages:
 
-1. The new certificate is held back. Every unit publishes its authority beside those of before, and
-   tells that it has.
-2. Every unit has. The applications that were told get the time to run their hooks; people who were
-   handed a client certificate with the old authorities get `authority-overlap`.
-3. Clients have learnt it: members show the new certificate.
-4. Nobody shows the old one. Its authority stays published for `authority-overlap`, and goes.
+1. The new certificate is held back. Every unit adds the new CA to the bundle that it publishes,
+   and reports that it has.
+2. All units publish the CA. Related applications get time to run their hooks. People who were
+   issued a client certificate with the old bundle get `authority-overlap`.
+3. Clients trust the CA, and members present the new certificate.
+4. No member presents the old certificate. Its CA stays published for `authority-overlap`, and is
+   then dropped.
 
-The cluster's own authority is in every bundle at any time: a member may always show a certificate
-of that one, which is what it does where the one that it has ends before stage 3.
+The cluster's own CA is always in every bundle. If a member's certificate expires before stage 3,
+the member presents one from the cluster's own CA instead.
 """
 
 from __future__ import annotations
@@ -28,39 +29,39 @@ if TYPE_CHECKING:
 
 
 LEARN = 60.0
-"""Seconds that applications have to read an authority, once every unit has published it."""
+"""Seconds that related applications have to read a CA once every unit has published it."""
 SILENT = 300.0
-"""Seconds after which a unit that has not published an authority may be passed over."""
+"""Seconds after which `finish-rotation` may skip a unit that has not published a CA."""
 MARGIN = 3600.0
-"""Seconds before a certificate's end, at most, at which the next one cannot wait any longer."""
+"""A certificate is replaced this many seconds before it expires, or a tenth of its life."""
 MOST = 32
-"""Authorities that are noted at a time."""
+"""The largest number of CAs that the leader tracks."""
 
 
 class Dated(Protocol):
-    """A certificate's time, Unix seconds."""
+    """A certificate's validity period, in Unix seconds."""
 
     @property
     def not_before(self) -> float:
-        """When it begins."""
+        """The start of the period."""
         ...
 
     @property
     def usable_until(self) -> float:
-        """When clients refuse it."""
+        """The time from which clients reject the certificate."""
         ...
 
 
 @dataclasses.dataclass(frozen=True)
 class Authority:
-    """One that is not the cluster's own; times are the leader's, in Unix seconds.
+    """The leader's stored record of one external CA. Times are Unix seconds by the leader's clock.
 
     Attributes:
-        pem: its certificate.
-        begun: when the leader first heard of it.
-        everywhere: since when every unit publishes it, 0 before.
-        learnt: clients know it: members may show what it signed.
-        idle: since when nobody needs it, 0 while somebody does.
+        pem: the CA certificate.
+        begun: when the leader first saw it.
+        everywhere: since when every unit has published it, 0 before that.
+        learnt: clients trust it, so members may present certificates that it signed.
+        idle: since when no unit has needed it, 0 while one does.
     """
 
     pem: str
@@ -72,12 +73,12 @@ class Authority:
 
 @dataclasses.dataclass(frozen=True)
 class Unit:
-    """One unit that clients can read a bundle from, or soon will.
+    """A unit that publishes a CA bundle to clients, or soon will.
 
     Attributes:
-        name: `etcd/0`.
-        believes: SHA-256 of each authority in the bundle that it publishes.
-        shows: the same of each above the certificate that it serves with, but our own.
+        name: the unit name, such as `etcd/0`.
+        believes: SHA-256 of each CA in the bundle that it publishes.
+        shows: SHA-256 of each external CA in the chain of its server certificate.
     """
 
     name: str
@@ -87,14 +88,14 @@ class Unit:
 
 @dataclasses.dataclass(frozen=True)
 class Scene:
-    """What a move depends on.
+    """The inputs that decide how fast a migration may proceed.
 
     Attributes:
-        units: those that Juju keeps and that have told anything.
-        applications: there are some that were told what to believe.
-        people: when client certificates were handed out that still are believed, Unix seconds.
-        overlap: the operator's word.
-        now: Unix seconds.
+        units: the live units that have published anything.
+        applications: related applications have received a CA bundle.
+        issued_at: when each still trusted client certificate was issued to a person, Unix seconds.
+        overlap: how long clients have to start trusting a new CA.
+        now: the time in Unix seconds.
     """
 
     units: tuple[Unit, ...]
@@ -107,65 +108,65 @@ class Scene:
 def review(
     known: Mapping[str, Authority], needed: Mapping[str, str], scene: Scene
 ) -> dict[str, Authority]:
-    """Leader: how far each authority is now.
+    """Leader: return the updated record of each CA, keyed by SHA-256.
 
     Args:
-        known: as noted before, by SHA-256.
-        needed: PEM of each that signed what a unit shows or was answered with, by SHA-256.
-        scene: see there.
+        known: the stored records.
+        needed: the PEM of each CA that signed a certificate that a unit presents or has received.
+        scene: the current state of units and clients.
     """
     found: dict[str, Authority] = {}
-    for mark in (*needed, *(each for each in known if each not in needed)):
-        begun = known.get(mark) or Authority(needed[mark], int(scene.now))
-        now = _moved_on(mark, begun, needed, scene)
+    for fingerprint in (*needed, *(each for each in known if each not in needed)):
+        begun = known.get(fingerprint) or Authority(needed[fingerprint], int(scene.now))
+        now = _update_ca(fingerprint, begun, needed, scene)
         if now is not None and len(found) < MOST:
-            found[mark] = now
+            found[fingerprint] = now
     return found
 
 
-def _moved_on(
-    mark: str, before: Authority, needed: Collection[str], scene: Scene
+def _update_ca(
+    fingerprint: str, before: Authority, needed: Collection[str], scene: Scene
 ) -> Authority | None:
-    """The same authority a look later, None when nothing is left to keep it for."""
+    """Return the CA's updated record, or None if it can be dropped."""
     now = int(scene.now)
-    # What members show has nothing to wait for: they did so from the founding on.
-    known = before.learnt or any(mark in unit.shows for unit in scene.units)
-    idle = 0 if mark in needed else min(before.idle or now, now)
+    # A CA that members already present needs no wait: they have presented it since the bootstrap.
+    known = before.learnt or any(fingerprint in unit.shows for unit in scene.units)
+    idle = 0 if fingerprint in needed else min(before.idle or now, now)
     if idle and (not known or scene.overlap.is_over(idle, now)):
         return None
     everywhere = min(before.everywhere, now)  # another leader's clock may be ahead
-    if not everywhere and not silent(mark, scene):
+    if not everywhere and not silent(fingerprint, scene):
         everywhere = now
     elif not everywhere and scene.overlap.ended >= before.begun + SILENT:
         everywhere = min(int(scene.overlap.ended), now)
-    learnt = known or bool(everywhere and now >= _learnt_at(everywhere, scene))
+    learnt = known or bool(everywhere and now >= _trusted_at(everywhere, scene))
     return dataclasses.replace(before, everywhere=everywhere, learnt=learnt, idle=idle)
 
 
-def silent(mark: str, scene: Scene) -> list[str]:
-    """The units that do not publish this authority yet."""
-    return [unit.name for unit in scene.units if mark not in unit.believes]
+def silent(fingerprint: str, scene: Scene) -> list[str]:
+    """Return the units that do not publish this CA yet."""
+    return [unit.name for unit in scene.units if fingerprint not in unit.believes]
 
 
-def _handed_before(everywhere: float, scene: Scene) -> int:
-    """How many people may have a bundle without an authority that is published since then."""
+def _count_issued_before(everywhere: float, scene: Scene) -> int:
+    """Return how many client certificates were issued before all units published the CA."""
     return sum(made <= everywhere for made in scene.people)
 
 
-def _learnt_at(everywhere: int, scene: Scene) -> float:
-    """When clients know an authority that every unit publishes since then; Unix seconds."""
+def _trusted_at(everywhere: int, scene: Scene) -> float:
+    """Return when clients will trust a CA published since `everywhere`, in Unix seconds."""
     if everywhere <= scene.overlap.ended:
         return everywhere
-    learns = LEARN if scene.applications else 0.0
-    if _handed_before(everywhere, scene):
-        learns = max(learns, scene.overlap.lasts)
-    return everywhere + learns
+    delay = LEARN if scene.applications else 0.0
+    if _count_issued_before(everywhere, scene):
+        delay = max(delay, scene.overlap.lasts)
+    return everywhere + delay
 
 
 def next_look(known: Mapping[str, Authority], scene: Scene) -> float | None:
-    """Seconds until time alone moves an authority on, None while only news does."""
+    """Return the seconds until a CA's stage ends by time alone, or None if none will."""
     due = [
-        _learnt_at(a.everywhere, scene) for a in known.values() if a.everywhere and not a.learnt
+        _trusted_at(a.everywhere, scene) for a in known.values() if a.everywhere and not a.learnt
     ]
     due += [a.idle + scene.overlap.lasts for a in known.values() if a.idle]
     return max(min(due) - scene.now, 0.0) + 1.0 if due else None
@@ -179,72 +180,72 @@ def may_show(
     *,
     founded: bool,
 ) -> bool:
-    """Whether a unit may show a certificate whose chain ends at `root`, SHA-256.
+    """Return whether a unit may present a certificate whose chain ends at `root`.
 
     Args:
-        root: see above.
-        shown: the authorities above the certificate that it shows now, None where it has none.
-        known: what the leader noted.
-        units: see `Scene`.
-        founded: there is a cluster that may have clients.
+        root: SHA-256 of the root CA.
+        shown: the CAs in the chain of its current certificate, None if it has no certificate.
+        known: the leader's records.
+        units: see `Context.units`.
+        founded: a cluster exists, and so may have clients.
     """
     if not founded or (root in known and known[root].learnt):
         return True
-    if shown is None:  # a unit that joins a cluster which shows them already
+    if shown is None:  # a new unit may present whatever the members already present
         return any(root in unit.shows for unit in units)
     return root in shown
 
 
 def resting(names: Collection[str], until: float, leader: str) -> str:
-    """That authorities stay published which nobody needs.
+    """Return the status note about CAs that are still published but no longer used.
 
     Args:
-        names: theirs.
-        until: when the last one goes, Unix seconds.
-        leader: how `juju run` names the leader.
+        names: the CAs' names.
+        until: when the last of them is dropped, in Unix seconds.
+        leader: the leader's name for `juju run`, such as `etcd/leader`.
     """
-    moment = time.strftime("%Y-%m-%d %H:%M", time.gmtime(until))
+    end = time.strftime("%Y-%m-%d %H:%M", time.gmtime(until))
     return (
-        f"clients are told to believe {', '.join(sorted(names))} until {moment} UTC, though no"
-        f" member needs it: `juju run {leader} finish-rotation` ends that"
+        f"unused CA {', '.join(sorted(names))} stays in the client bundle until {end} UTC. "
+        f"To drop it now, run `juju run {leader} finish-rotation`"
     )
 
 
 def ends(facts: Dated, now: float) -> bool:
-    """Whether a certificate is to be replaced by any that clients believe; `now` Unix seconds."""
+    """Return whether a certificate must be replaced now by any that clients trust."""
     return now >= ends_at(facts)
 
 
 def ends_at(facts: Dated) -> float:
-    """From when on it is, in Unix seconds."""
+    """Return the time from which `is_expiring` is true, in Unix seconds."""
     margin = min(MARGIN, (facts.usable_until - facts.not_before) / 10)
     return facts.usable_until - margin
 
 
 def sentence(root: str, known: Mapping[str, Authority], scene: Scene, leader: str) -> str:
-    """What a certificate is held back for, and what ends it.
+    """Return the status note that says why a new certificate is held back.
 
     Args:
-        root: SHA-256 of the authority that its chain ends at.
-        known: what the leader noted.
-        scene: see there.
-        leader: how `juju run` names the leader.
+        root: SHA-256 of the certificate's root CA.
+        known: the leader's records.
+        scene: the current state of units and clients.
+        leader: the leader's name for `juju run`, such as `etcd/leader`.
     """
-    begun = "Etcd shows the new certificate once"
+    waiting = "New server certificate is waiting for"
     finish = f"`juju run {leader} finish-rotation`"
-    noted = known.get(root)
-    if noted is None:
-        return f"{begun} the leader has noted its authority"
-    if not noted.everywhere:
-        waits = silent(root, scene)
-        told = f"{begun} {', '.join(waits) or 'the leader'} has published its authority"
-        late = waits and scene.now >= noted.begun + SILENT
-        return f"{told}: {finish} passes over units that are gone" if late else told
-    count = _handed_before(noted.everywhere, scene)
-    if not count or noted.everywhere <= scene.overlap.ended:
-        return f"{begun} applications had a minute to learn its authority"
+    record = known.get(root)
+    if record is None:
+        return f"{waiting} the leader to record its CA"
+    if not record.everywhere:
+        units = silent(root, scene)
+        message = f"{waiting} {', '.join(units) or 'the leader'} to publish its CA"
+        late = units and scene.now >= record.begun + SILENT
+        return f"{message}. To skip lost units, run {finish}" if late else message
+    count = _count_issued_before(record.everywhere, scene)
+    if not count or record.everywhere <= scene.overlap.ended:
+        return f"{waiting} related applications to trust its CA (one minute)"
     return (
-        f"{begun} {count} handed out client certificate{'s' if count > 1 else ''} had"
-        f" authority-overlap to be replaced: give people new ones with"
-        f" `juju run {leader} generate-client-certificates`, then run {finish}"
+        f"{waiting} {count} client certificate{'s' if count > 1 else ''} to be reissued, for up "
+        f"to authority-overlap. Run `juju run {leader} generate-client-certificates`, "
+        f"then {finish}"
     )

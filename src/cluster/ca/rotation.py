@@ -1,8 +1,17 @@
-"""Rules of a rotation: an authority of the cluster's own takes over, and no member loses another.
+"""Rules for rotating the cluster's own peer or client CA without breaking any connection.
 
-A member believes what it read at its start, and shows what is on its disk. So each stage waits
-until every unit has told that the one before is done there: one that is down, or yet to come, is
-waited for, and meanwhile everybody believes everybody. The restarts are ordinary turns.
+etcd loads its trusted CAs only at start-up, but reads its own certificate from disk on each
+handshake. A rotation therefore has these stages:
+
+1. TRUST: a rolling restart makes every member trust both CAs.
+2. LEARN, for the client CA only: clients get certificates from the new CA, and have
+   `authority-overlap` to install them. Members still present the old certificates.
+3. SHOW: members present certificates from the new CA. This needs no restart.
+4. FORGET: a second rolling restart makes every member trust only the new CA.
+
+A stage begins only when every unit has reported that it finished the previous stage. A unit that
+is down or still being installed holds up the rotation. That is safe, because in every stage all
+members trust all certificates in use.
 """
 
 from __future__ import annotations
@@ -20,30 +29,30 @@ if TYPE_CHECKING:
 
 Stage = rotation_record.Stage
 FOLLOWS = 30.0
-"""Seconds that related applications have at least to read what a stage brought them."""
+"""The least time in seconds that related applications get to read a stage's changes."""
 AHEAD = 60.0
-"""Seconds that clocks which are right differ by, at most."""
+"""The largest difference in seconds between correctly set clocks."""
 SOON = 60.0
-"""Seconds for which a wake-up is asked for: what is further away waits for Juju's next tick."""
+"""The leader polls if a stage ends within this many seconds. Otherwise `update-status` does."""
 
 
 def under_way(view: View) -> bool:
-    """Whether members restart for an authority, or are about to: no time for other rounds."""
+    """Return whether a rotation is restarting members or soon will. Upgrades must wait for it."""
     return any(record.stage is not Stage.LEARN for record in view.rotations)
 
 
 def in_order(view: View, units: list[Unit]) -> list[Unit]:
-    """Units in the order of their turns: followers before the raft leader, which hands over."""
+    """Sort units so that the raft leader restarts last during a rotation."""
     if not under_way(view):
         return units
     return sorted(units, key=lambda unit: unit.member_id == view.etcd.leader)
 
 
-# Rules of Juju's leader.
+# Rules of the Juju leader.
 
 
 def begin(view: View) -> Steps | None:
-    """Replace an authority long before it ends."""
+    """Start rotating a CA that is approaching its expiry."""
     for domain in view.ending:
         if all(record.domain != domain for record in view.rotations) and is_calm(view):
             return (steps.Rotate(domain),)
@@ -51,20 +60,21 @@ def begin(view: View) -> Steps | None:
 
 
 def advance(view: View) -> Steps | None:
-    """Go on to the next stage once every unit has told that this one is done there.
+    """Move to the next stage once every unit has reported that it finished the current one.
 
-    A stage that has yet to begin, as an earlier leader's clock was ahead, begins again.
+    If a stage's start time is in the future, because an earlier leader's clock was ahead, reset
+    it.
     """
     for record in view.rotations if view.rotations and is_calm(view) else ():
         if record.since > view.now + AHEAD:
             return (steps.Rotate(record.domain, record.stage, again=True),)
-        if not late(view, record) and view.now >= _lasts_until(view, record):
+        if not late(view, record) and view.now >= _earliest_end(view, record):
             return (steps.Rotate(record.domain, record.stage),)
     return None
 
 
 def is_calm(view: View) -> bool:
-    """Whether a quorum answers, every member has its unit, and no restore or upgrade goes on."""
+    """Return whether there is quorum, every member has a unit, and no restore or upgrade runs."""
     generation, members = view.generation, view.etcd.members
     return (
         generation is not None
@@ -77,15 +87,15 @@ def is_calm(view: View) -> bool:
 
 
 def awaited(view: View) -> bool:
-    """Juju's leader: whether a stage ends soon by its time alone, of which no event tells."""
+    """Return whether the leader must poll because a stage is about to end by time alone."""
     return view.leader and any(
-        not late(view, record) and _lasts_until(view, record) < view.now + SOON
+        not late(view, record) and _earliest_end(view, record) < view.now + SOON
         for record in view.rotations
     )
 
 
 def late(view: View, record: Rotation) -> list[str]:
-    """Units that have yet to tell that the stage is done there, those that leave included."""
+    """Return the units that have not finished the current stage, including departing units."""
     return [unit.name for unit in view.units if not _is_done(unit, record)]
 
 
@@ -101,8 +111,8 @@ def _is_done(unit: Unit, record: Rotation) -> bool:
             return record.new in unit.believes and record.old not in unit.believes
 
 
-def _lasts_until(view: View, record: Rotation) -> float:
-    """How long a stage lasts although all units are done with it, Unix seconds."""
+def _earliest_end(view: View, record: Rotation) -> float:
+    """Return the earliest time at which the stage may end, in Unix seconds."""
     if record.domain == rotation_record.PEER or record.stage not in (Stage.LEARN, Stage.SHOW):
         return record.since
     least = record.since + FOLLOWS
@@ -111,27 +121,29 @@ def _lasts_until(view: View, record: Rotation) -> float:
     return max(least, record.since + view.overlap.lasts)
 
 
-# What people are told.
+# Status messages.
 
 
 def doing(view: View) -> list[str]:
-    """What a healthy status adds for each rotation."""
-    return [f"replacing the {r.domain} authority: {_stage(view, r)}" for r in view.rotations]
+    """Return an addition to the healthy status for each rotation in progress."""
+    return [f"rotating the {r.domain} CA: {_describe_stage(view, r)}" for r in view.rotations]
 
 
-def _stage(view: View, record: Rotation) -> str:
+def _describe_stage(view: View, record: Rotation) -> str:
     if record.stage is Stage.LEARN:
-        until = _lasts_until(view, record)
+        until = _earliest_end(view, record)
         if until <= record.since + FOLLOWS:
-            return "related applications get new certificates"
+            return "issuing new certificates to related applications"
         at = datetime.datetime.fromtimestamp(until, datetime.timezone.utc)
-        until_then = f"clients have until {at:%Y-%m-%d %H:%M} UTC to get new certificates"
-        return f"{until_then}; {wording.run(view, 'finish-rotation')} ends that"
+        return (
+            f"clients need new certificates by {at:%Y-%m-%d %H:%M} UTC. "
+            f"To finish earlier, run {wording.run(view, 'finish-rotation')}"
+        )
     total = len(view.units)
     done = total - len(late(view, record))
-    words = {
-        Stage.TRUST: "believe the new one",
-        Stage.SHOW: "show certificates of the new one",
-        Stage.FORGET: "believe the new one alone",
+    progress = {
+        Stage.TRUST: "trust the new CA",
+        Stage.SHOW: "present new certificates",
+        Stage.FORGET: "have dropped the old CA",
     }
-    return f"{done} of {total} units {words[record.stage]}"
+    return f"{done} of {total} units {progress[record.stage]}"

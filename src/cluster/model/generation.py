@@ -1,8 +1,18 @@
-"""Generations: a cluster is a sequence of them, each committed once by the Juju leader.
+"""Generations, and how they keep one application from running two clusters.
 
-The application databag of the `cluster` relation holds at most one committed record
-(`generation`) and at most one proposed one (`proposal`). A unit starts etcd only on data whose
-stamp carries the committed record's token.
+A generation is one start of the cluster from some data: empty, a backup, a surviving disk, or the
+data from before a failed restore. The Juju leader publishes each as a record with an increasing
+number and a random token. The peer relation holds at most one committed record and one proposal.
+Every data directory is stamped with its generation's token, and a unit starts etcd only on data
+whose token matches the committed record.
+
+A machine that Juju cannot reach never sees a new record, so old generations are also fenced. Each
+member's peer certificate names the generation that it serves. The keeper on every machine checks
+the other members' certificates, and stops its own etcd when it finds a newer generation with
+different data, or when its unit is gone. The fence is recorded on disk (`view.Fenced`), and the
+planner does not start fenced data until a still newer record names it.
+
+These records are stored, so their field names are storage keys.
 """
 
 from __future__ import annotations
@@ -10,24 +20,27 @@ from __future__ import annotations
 import dataclasses
 import enum
 import functools
+import re
+from collections.abc import Mapping
+from typing import Any, TypeVar
 
 
 class Source(enum.Enum):
-    """What a generation's first data is made from."""
+    """Where a generation's initial data comes from."""
 
-    NEW = "new"  # nothing: the first cluster of the application
+    NEW = "new"  # no data: the application's first cluster
     BACKUP = "backup"  # a snapshot, restored on every founder
-    SURVIVOR = "survivor"  # the disk of one unit, the only founder
-    PREVIOUS = "previous"  # data kept aside by a replaced generation, put back
+    SURVIVOR = "survivor"  # the disk of one unit, which is the only founder
+    PREVIOUS = "previous"  # the retained data from before a failed restore or recovery
 
 
 @dataclasses.dataclass(frozen=True)
 class Founder:
-    """A unit named by the record as one that starts this generation's data.
+    """An initial member of a generation. All other units join later, as learners.
 
     Attributes:
-        unit: Juju unit name, `etcd/0`.
-        peer_url: where its peers reach it, `https://198.18.0.10:2380`.
+        unit: the unit name, such as `etcd/0`.
+        peer_url: its peer URL, such as `https://198.18.0.10:2380`.
     """
 
     unit: str
@@ -35,39 +48,34 @@ class Founder:
 
     @property
     def member(self) -> str:
-        """The etcd member name, `etcd-0`."""
+        """The etcd member name, such as `etcd-0`."""
         return member_name(self.unit)
 
 
 @dataclasses.dataclass(frozen=True)
 class Detail:
-    """What a generation's data is made from; "" and 0 where there is nothing to say.
+    """What is recorded about any generation's data. Each kind of source has a subclass.
+
+    A value that is unknown or does not apply is 0 or "".
 
     Attributes:
-        source: how units get a snapshot: `file`, `share`, `remote` or `moment` (`backup.fetch`).
-        unit: BACKUP: whose file it is. SURVIVOR: whose disk.
-        path: the file on that unit.
-        url: where that unit serves it to the others.
-        folder: the cluster's folder on the remote.
-        id: of the backup in it.
-        segments: `moment`: tells apart what the backup is rolled forward through, "" for nothing.
-        sha256: of the snapshot, or of the backup that it is made from.
-        size: its bytes, or those of the survivor's database.
-        revision: its revision, or the survivor's.
-        carries: what it brings along besides keys: `authentication`, `alarms`, or both.
-        cluster: hexadecimal ID of the cluster that it was taken from.
-        authentic: `yes` or `no`: whether this application sealed its manifest.
-        high: the revision that BACKUP and SURVIVOR begin with, and PREVIOUS carries on.
-        bump: what revisions of the charm before `high` added to `revision`.
-        previous_token: of the data that clients were served from last, the way back.
-        previous_number: of its generation.
-        number: PREVIOUS: the generation that it returns to.
-        reason: PREVIOUS: why it did, one sentence.
-        ordered: SURVIVOR: `yes` if an operator confirmed the recovery. Only then may a survivor
-            with a damaged write-ahead log be recovered from its database file alone.
+        source: the stored name of the kind of snapshot.
+        size: size of the snapshot or database in bytes.
+        revision: the data's revision before it is restored.
+        high: the revision at which the new store starts. A rollback keeps the failed store's.
+        bump: what earlier charm revisions recorded instead of `high`, relative to `revision`.
+        previous_token: token of the data that last served clients, which is the rollback target.
+        previous_number: number of that data's generation.
     """
 
     source: str = ""
+    size: int = 0
+    revision: int = 0
+    high: int = 0
+    bump: int = 0
+    previous_token: str = ""
+    previous_number: int = 0
+    # Moving to the subclasses:
     unit: str = ""
     path: str = ""
     url: str = ""
@@ -75,34 +83,122 @@ class Detail:
     id: str = ""
     segments: str = ""
     sha256: str = ""
-    size: int = 0
-    revision: int = 0
     carries: str = ""
     cluster: str = ""
     authentic: str = ""
-    high: int = 0
-    bump: int = 0
-    previous_token: str = ""
-    previous_number: int = 0
     number: int = 0
     reason: str = ""
     ordered: str = ""
 
 
-@dataclasses.dataclass(frozen=True)
-class Generation:
-    """One committed or proposed founding of the cluster.
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class Snapshot(Detail):
+    """A snapshot that every founder restores.
 
     Attributes:
-        number: 1 for the first, plus one for each later record.
-        token: `--initial-cluster-token`, random, and the identity of the data: a rollback
-            (`Source.PREVIOUS`) is a new number with an old token.
-        source: what the data is made from.
-        founders: the units that start it together; every other unit joins as a learner.
-        detail: what its data is made from, and what it may go back to.
-        keep: where replaced data is kept: "" for the data root's `kept/`, or a directory.
-        skip_backup: drop the replaced data once this generation is confirmed.
-        confirmed: the leader has seen the generation healthy; before that, it can be rolled back.
+        sha256: digest of the snapshot, or of the backup that it is built from.
+        carries: what it contains besides keys: `authentication`, `alarms`, or both with a comma.
+    """
+
+    sha256: str = ""
+    carries: str = ""
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class LocalFile(Snapshot):
+    """A snapshot file at `path` on `unit`."""
+
+    unit: str = ""
+    path: str = ""
+
+    def shared_at(self, url: str) -> SharedFile:
+        """Return this file as served to the other units at `url`."""
+        return _build(SharedFile, {**vars(self), "url": url})
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class SharedFile(LocalFile):
+    """A snapshot file that its unit serves to the other founders at `url`."""
+
+    source: str = "share"
+    url: str = ""
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RemoteBackup(Snapshot):
+    """A backup on the remote.
+
+    Attributes:
+        folder: the cluster's folder on the remote.
+        id: the backup's ID.
+        cluster: hexadecimal ID of the cluster that it was taken from.
+        authentic: `yes` if this application signed it, `no` if not, "" if that was not recorded.
+    """
+
+    source: str = "remote"
+    folder: str = ""
+    id: str = ""
+    cluster: str = ""
+    authentic: str = ""
+
+    def to_point_in_time(self, **changes: Any) -> PointInTime:
+        """Return a snapshot built from this backup, with these fields changed."""
+        return dataclasses.replace(_build(PointInTime, vars(self)), **changes)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class PointInTime(RemoteBackup):
+    """A backup that is rolled forward or cut back to `revision`.
+
+    Attributes:
+        segments: digest of the archive segments to replay, "" if there are none.
+    """
+
+    source: str = "moment"
+    segments: str = ""
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class Survivor(Detail):
+    """The data on the disk of one surviving unit.
+
+    Attributes:
+        unit: the unit's name.
+        ordered: `yes` if an operator confirmed the recovery. Only then may a survivor with a
+            damaged write-ahead log be recovered from its database file alone.
+    """
+
+    unit: str = ""
+    ordered: str = ""
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class Rollback(Detail):
+    """The retained data of an earlier generation.
+
+    Attributes:
+        number: that generation's number.
+        reason: why the restore or recovery was rolled back.
+    """
+
+    number: int = 0
+    reason: str = ""
+
+
+@dataclasses.dataclass(frozen=True)
+class Generation:
+    """A committed or proposed generation.
+
+    Attributes:
+        number: 1 for the first, and one more for each later record.
+        token: the random `--initial-cluster-token`, which identifies the data. A rollback has a
+            new number but an old token.
+        source: where the data comes from.
+        founders: the units that start it together.
+        detail: how to get the data, and what to roll back to.
+        keep: the directory to move the replaced data to, "" to leave it in `kept/`.
+        skip_backup: delete the replaced data once this generation is confirmed.
+        confirmed: the leader has seen it healthy. Until then it can be rolled back.
     """
 
     number: int
@@ -114,28 +210,80 @@ class Generation:
     skip_backup: bool = False
     confirmed: bool = False
 
+    def __post_init__(self) -> None:
+        """Give a flat `Detail` the type of its source, while callers still build those."""
+        typed = detail_from_json(self.source, detail_to_json(self.detail))
+        if type(typed) is not Detail:
+            object.__setattr__(self, "detail", typed)
+
     def founder(self, unit: str) -> Founder | None:
-        """The founder record of `unit`, or None when it is to join later."""
+        """Return the unit's founder record, or None if it is not a founder."""
         return next((f for f in self.founders if f.unit == unit), None)
 
     @property
     def closed(self) -> bool:
-        """Whether it can still be rolled back to data that was replaced: no client reaches it."""
+        """Whether client access is blocked, because the generation can still be rolled back."""
         return not self.confirmed and self.source in (Source.BACKUP, Source.SURVIVOR)
 
     @property
+    def rollback_reason(self) -> str:
+        """Why this generation returned to earlier data, "" if it is not a rollback."""
+        return self.detail.reason if isinstance(self.detail, Rollback) else ""
+
+    @property
     def initial_cluster(self) -> str:
-        """`--initial-cluster` of the founding: `etcd-0=https://...,etcd-1=https://...`."""
+        """The founders as `--initial-cluster`: `etcd-0=https://...,etcd-1=https://...`."""
         return ",".join(f"{f.member}={f.peer_url}" for f in self.founders)
 
 
+def detail_to_json(detail: Detail) -> dict[str, str]:
+    """Return the stored form of a detail: only the fields that are set, all as strings."""
+    fields = {"source": detail.source, **vars(detail)}
+    return {name: str(value) for name, value in fields.items() if value}
+
+
+def detail_from_json(source: Source, raw: Mapping[str, str]) -> Detail:
+    """Parse the stored form of a detail. Unknown keys are ignored.
+
+    Raises:
+        ValueError: a number is malformed. The message is the field's name.
+    """
+    values: dict[str, str | int] = dict(raw)
+    for name in _NUMBERS & raw.keys():
+        if not re.fullmatch(r"[0-9]{1,20}", raw[name]) or int(raw[name]) >= 1 << 64:
+            raise ValueError(name)
+        values[name] = int(raw[name])
+    return _build(_detail_type(source, raw), values)
+
+
+_NUMBERS = {"size", "revision", "high", "bump", "previous_number", "number"}
+_D = TypeVar("_D", bound=Detail)
+
+
+def _detail_type(source: Source, raw: Mapping[str, str]) -> type[Detail]:
+    if source is Source.SURVIVOR:
+        return Survivor
+    if source is Source.PREVIOUS:
+        return Rollback
+    for kind in (SharedFile, RemoteBackup, PointInTime):
+        if raw.get("source") == kind.source:
+            return kind
+    return LocalFile if "path" in raw else Detail
+
+
+def _build(kind: type[_D], values: Mapping[str, Any]) -> _D:
+    """Return a detail of this kind from those of the values that it has fields for."""
+    names = {field.name for field in dataclasses.fields(kind)} - {"source"}
+    return kind(**{name: values[name] for name in names & values.keys()})
+
+
 def member_name(unit: str) -> str:
-    """The etcd member name of a Juju unit: `etcd/0` is `etcd-0`."""
+    """Return the etcd member name of a unit: `etcd-0` for `etcd/0`."""
     return unit.replace("/", "-")
 
 
 @functools.lru_cache
 def unit_name(member: str) -> str:
-    """The Juju unit of an etcd member name: `my-etcd-0` is `my-etcd/0`."""
+    """Return the unit name of an etcd member: `my-etcd/0` for `my-etcd-0`."""
     application, _, number = member.rpartition("-")
     return f"{application}/{number}"

@@ -1,4 +1,4 @@
-"""How long an authority that was replaced stays believed: clients have to learn the new one."""
+"""How long a replaced CA stays trusted, so that clients have time to switch to the new one."""
 
 from __future__ import annotations
 
@@ -7,19 +7,19 @@ import dataclasses
 
 @dataclasses.dataclass(frozen=True)
 class Overlap:
-    """The operator's word on it.
+    """The operator's settings for the overlap.
 
     Attributes:
-        lasts: the option `authority-overlap`, seconds.
-        ended: when `finish-rotation` last said that it is over, Unix seconds, 0 for never.
+        lasts: the `authority-overlap` option, in seconds.
+        ended: when `finish-rotation` last ran, in Unix seconds; 0 for never.
     """
 
     lasts: float = 86400.0
     ended: float = 0.0
 
     def is_over(self, since: float, now: float) -> bool:
-        """Whether the authority may go that was replaced at `since`, both Unix seconds.
+        """Return whether a CA that was replaced at `since` may be dropped. Times are Unix seconds.
 
-        `finish-rotation` ends what had begun by then, and nothing that begins later.
+        `finish-rotation` ends only the overlaps that had begun when it ran.
         """
         return now >= since + self.lasts or since <= self.ended

@@ -1,7 +1,7 @@
-"""The record of an authority's rotation, which Juju's leader commits before anybody acts on it.
+"""The record of a CA rotation. The Juju leader publishes it before any unit acts on it.
 
-The cluster has two authorities of its own, each a domain: `peer` and `client`. An authority is
-called by its mark, the beginning of its certificate's SHA-256.
+The cluster has a CA of its own for each of two domains, `peer` and `client`. A CA is identified by
+its short fingerprint: the start of its certificate's SHA-256.
 """
 
 from __future__ import annotations
@@ -15,31 +15,31 @@ _MARK = 16  # characters
 
 
 class Stage(enum.Enum):
-    """How far a rotation is."""
+    """The stage of a rotation. The values are stored."""
 
-    TRUST = "trust"  # members restart in turns, to believe the new authority beside the old one
-    LEARN = "learn"  # clients get certificates of the new one, and members show those of the old
-    SHOW = "show"  # members show certificates of the new one, and believe both
-    FORGET = "forget"  # members restart in turns, to believe the new one alone
+    TRUST = "trust"  # members restart one by one to trust both CAs
+    LEARN = "learn"  # clients get certificates from the new CA; members still present the old
+    SHOW = "show"  # members present certificates from the new CA, and trust both
+    FORGET = "forget"  # members restart one by one to trust only the new CA
 
 
 ORDER = {
     PEER: (Stage.TRUST, Stage.SHOW, Stage.FORGET),
     CLIENT: (Stage.TRUST, Stage.LEARN, Stage.SHOW, Stage.FORGET),
 }
-"""The stages of each domain: nobody outside of the cluster knows the peers' authority."""
+"""The stages of each domain. The peer CA needs no LEARN, because only the members use it."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Rotation:
-    """One authority takes over from another.
+    """The replacement of one CA by another.
 
     Attributes:
         domain: `peer` or `client`.
-        old: mark of the authority that goes.
-        new: mark of the one that comes.
-        stage: how far it is.
-        since: when that stage began, Unix seconds.
+        old: short fingerprint of the outgoing CA.
+        new: short fingerprint of the incoming CA.
+        stage: the current stage.
+        since: when that stage began, in Unix seconds.
     """
 
     domain: str
@@ -49,12 +49,12 @@ class Rotation:
     since: float = 0.0
 
     def followed(self, now: float) -> Rotation | None:
-        """The same in its next stage, None where this is the last one."""
+        """Return this rotation in its next stage, or None after the last stage."""
         order = ORDER[self.domain]
         after = order[order.index(self.stage) + 1 :]
         return dataclasses.replace(self, stage=after[0], since=now) if after else None
 
 
 def mark(fingerprint: str) -> str:
-    """What an authority is called, from the SHA-256 of its certificate."""
+    """Return the identifier of a CA, given the SHA-256 of its certificate."""
     return fingerprint[:_MARK]

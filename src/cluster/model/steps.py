@@ -1,7 +1,7 @@
-"""What `plan` may ask for: one small frozen dataclass per effect, named from etcd's vocabulary.
+"""The planner's output: one frozen dataclass for each effect that a hook can execute.
 
-Every step is idempotent: a hook can die before, in or after any of them, and the next one plans
-again from what it then sees.
+Every step is idempotent. A hook can die before, during or after any step, and the next hook plans
+again from what it observes.
 """
 
 from __future__ import annotations
@@ -18,16 +18,16 @@ from cluster.model.view import Alarm, Loan
 
 @dataclasses.dataclass(frozen=True)
 class Step:
-    """Base of all steps.
+    """Base class of all steps.
 
     Attributes:
-        ends_hook: what it wrote into a databag must be flushed before anybody acts on it, so the
-            caller ends the hook here: a record that a crash can still take back is no record.
-        needs_etcd: it cannot be done before etcd is installed.
-        final: nothing takes it back, so that the caller looks at Juju and at etcd once more right
-            before it, and leaves it when it is not planned any more.
-        by_record: it brings data to life that the record names. Juju hands a hook the same record
-            all along, so that the caller leaves this to the next hook once that may be replaced.
+        ends_hook: the hook ends after this step. The step writes to a databag, and Juju stores
+            that only when the hook succeeds, so nothing may act on it earlier.
+        needs_etcd: the step cannot run before etcd is installed.
+        final: the step cannot be undone. The loop observes and plans again just before it, and
+            skips it if it is no longer planned.
+        starts_data: the step activates data that the generation record names. A hook never sees a
+            newer record, so the loop leaves such a step to the next hook once the record is old.
     """
 
     ends_hook: ClassVar[bool] = False
@@ -38,7 +38,7 @@ class Step:
 
 @dataclasses.dataclass(frozen=True)
 class Propose(Step):
-    """Leader: write `proposal`, to be prepared by every founder; None withdraws it."""
+    """Leader: publish a proposal for its founders to prepare. None withdraws it, for `reason`."""
 
     ends_hook: ClassVar[bool] = True
     needs_etcd: ClassVar[bool] = False
@@ -48,7 +48,7 @@ class Propose(Step):
 
 @dataclasses.dataclass(frozen=True)
 class Commit(Step):
-    """Leader: write `generation` (and drop `proposal` when it is the one committed)."""
+    """Leader: publish the generation, and clear the proposal if it has the same token."""
 
     ends_hook: ClassVar[bool] = True
     needs_etcd: ClassVar[bool] = False
@@ -59,7 +59,7 @@ class Commit(Step):
 class Prepare(Step):
     """Build `prepared/<token>/` from the proposal's source. The running cluster is not touched.
 
-    What is built is closed: no client reaches it until `Open`.
+    Client access to the prepared data stays blocked until `Open`.
     """
 
     proposal: Generation
@@ -67,7 +67,7 @@ class Prepare(Step):
 
 @dataclasses.dataclass(frozen=True)
 class Discard(Step):
-    """Remove `prepared/<token>/` of a proposal that was withdrawn."""
+    """Delete `prepared/<token>/` of a withdrawn proposal."""
 
     token: str
 
@@ -77,8 +77,8 @@ class Stop(Step):
     """Stop the local etcd and keep it stopped.
 
     Attributes:
-        last: no other member can take over, because the cluster ends or has lost its quorum.
-            etcd is then killed after a second: without quorum it may never finish shutting down.
+        last: no other member can take over, because the cluster is shutting down or has lost
+            quorum. etcd is then killed after a second, as it may never finish a graceful stop.
     """
 
     last: bool = False
@@ -86,14 +86,14 @@ class Stop(Step):
 
 @dataclasses.dataclass(frozen=True)
 class SetAside(Step):
-    """Rename `current/` to `kept/...`: etcd is stopped first. Nothing is deleted."""
+    """Move `current/` into `kept/`, after etcd has stopped. Nothing is deleted."""
 
     reason: str
 
 
 @dataclasses.dataclass(frozen=True)
 class Adopt(Step):
-    """Rename `prepared/<token>/` to `current/`; there is no `current/`."""
+    """Rename `prepared/<token>/` to `current/`, which must not exist."""
 
     by_record: ClassVar[bool] = True
     token: str
@@ -101,7 +101,7 @@ class Adopt(Step):
 
 @dataclasses.dataclass(frozen=True)
 class PutBack(Step):
-    """Rename the kept data of `token` to `current/`; there is no `current/`."""
+    """Rename the retained data with this token to `current/`, which must not exist."""
 
     by_record: ClassVar[bool] = True
     token: str
@@ -109,7 +109,7 @@ class PutBack(Step):
 
 @dataclasses.dataclass(frozen=True)
 class Bootstrap(Step):
-    """Stamp an empty `current/` and start etcd `new` with the generation's initial cluster."""
+    """Stamp an empty `current/` and start etcd as an initial member of a new cluster."""
 
     by_record: ClassVar[bool] = True
     generation: Generation
@@ -117,7 +117,7 @@ class Bootstrap(Step):
 
 @dataclasses.dataclass(frozen=True)
 class Join(Step):
-    """Stamp an empty `current/` and start etcd `existing` with exactly this initial cluster."""
+    """Stamp an empty `current/` and start etcd as a new member of the existing cluster."""
 
     by_record: ClassVar[bool] = True
     generation: Generation
@@ -126,18 +126,18 @@ class Join(Step):
 
 @dataclasses.dataclass(frozen=True)
 class CatchUp(Step):
-    """Promote this unit's learner as soon as etcd agrees, and wait until it serves, in bounds."""
+    """Promote this unit's learner as soon as etcd allows, and wait briefly until it serves."""
 
     peer_url: str
 
 
 @dataclasses.dataclass(frozen=True)
 class Start(Step):
-    """Start etcd on the `current/` data it has (its WAL says who it is).
+    """Start etcd on the data in `current/`. The member's identity comes from its WAL.
 
     Attributes:
-        compare: let etcd compare its keys with those of its peers before it serves. Not where
-            all founders start the same restored data now, and each would wait for the others.
+        compare: run etcd's initial corruption check against its peers. This is off when all
+            founders start the same restored data, because each would wait for the others.
     """
 
     by_record: ClassVar[bool] = True
@@ -146,12 +146,12 @@ class Start(Step):
 
 @dataclasses.dataclass(frozen=True)
 class Restart(Step):
-    """Restart etcd for what it reads only at its start, leadership moved away first.
+    """Restart etcd to apply what it reads only at start-up.
 
-    Its turn may have passed to another unit since the round's look.
+    The step is `final` because the restart lock may have moved since the last observation.
 
     Attributes:
-        release: what it is to run from then on, "" for what it runs.
+        release: the release to run from now on, "" to keep the current one.
         hung: kill etcd, because a hung process may never finish a graceful stop.
     """
 
@@ -161,27 +161,27 @@ class Restart(Step):
 
 
 @dataclasses.dataclass(frozen=True)
-class EndTurn(Step):
-    """This unit has nothing to restart for any more: the next one may have the turn."""
+class ReleaseLock(Step):
+    """Release the restart lock without a restart."""
 
 
 @dataclasses.dataclass(frozen=True)
 class AddLearner(Step):
-    """`member add --learner` for this unit's peer URL."""
+    """Add this unit's peer URL to the cluster as a learner."""
 
     peer_url: str
 
 
 @dataclasses.dataclass(frozen=True)
 class Promote(Step):
-    """`member promote`, refused by etcd until the learner is in sync."""
+    """Promote a learner to a voter. etcd rejects this until the learner is in sync."""
 
     member_id: int
 
 
 @dataclasses.dataclass(frozen=True)
 class RemoveMember(Step):
-    """`member remove`."""
+    """Remove a member from the cluster."""
 
     final: ClassVar[bool] = True
     member_id: int
@@ -189,7 +189,7 @@ class RemoveMember(Step):
 
 @dataclasses.dataclass(frozen=True)
 class UpdateMember(Step):
-    """`member update`: this member's peer URL changed; the restart comes after."""
+    """Register this member's new peer URL. A restart follows."""
 
     member_id: int
     peer_url: str
@@ -197,7 +197,7 @@ class UpdateMember(Step):
 
 @dataclasses.dataclass(frozen=True)
 class MoveLeader(Step):
-    """Hand raft leadership from this member to another voter."""
+    """Transfer raft leadership from this member to another voter."""
 
     to: int
 
@@ -211,42 +211,42 @@ class YieldLeadership(Step):
 
 @dataclasses.dataclass(frozen=True)
 class Open(Step):
-    """Let clients reach this unit's restored data: etcd starts anew and believes them."""
+    """Let clients reach this unit's restored data: restart etcd to trust the client CAs."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Compare(Step):
-    """Members hold different keys: arm the CORRUPT alarm of those that no majority agrees with."""
+    """Compare the members' hashes, and arm CORRUPT on each that differs from the majority."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Arm(Step):
-    """Raise an alarm: with CORRUPT nobody can write."""
+    """Arm an alarm. A CORRUPT alarm blocks all writes."""
 
     alarm: Alarm
 
 
 @dataclasses.dataclass(frozen=True)
 class Disarm(Step):
-    """`alarm disarm` of one alarm."""
+    """Disarm one alarm."""
 
     alarm: Alarm
 
 
 @dataclasses.dataclass(frozen=True)
 class Finish(Step):
-    """After confirmation: drop or move the replaced data as asked."""
+    """Delete or move the data that a confirmed generation replaced, as the operator requested."""
 
     generation: Generation
 
 
 @dataclasses.dataclass(frozen=True)
 class Wake(Step):
-    """Run the charm again without waiting for Juju's tick.
+    """Run the charm again without waiting for `update-status`.
 
     Attributes:
-        seconds: after so many, or later while hooks are long and nothing moves.
-        within: no later than this.
+        seconds: the delay. It grows while hooks are slow and nothing changes.
+        within: the longest acceptable delay, in seconds.
     """
 
     needs_etcd: ClassVar[bool] = False
@@ -256,7 +256,7 @@ class Wake(Step):
 
 @dataclasses.dataclass(frozen=True)
 class Grant(Step):
-    """Leader: write `turn`: this unit, and no other, may restart etcd now."""
+    """Leader: grant the restart lock to a unit, or to none if `unit` is ""."""
 
     ends_hook: ClassVar[bool] = True
     needs_etcd: ClassVar[bool] = False
@@ -266,12 +266,12 @@ class Grant(Step):
 
 @dataclasses.dataclass(frozen=True)
 class Rotate(Step):
-    """Leader: write that an authority's rotation begins, or goes on.
+    """Leader: start a CA rotation or advance it to the next stage.
 
     Attributes:
         domain: `peer` or `client`.
-        done: the stage that is over, None where the rotation begins.
-        again: that stage is not over, and begins again now.
+        done: the stage that has finished, None to start a rotation.
+        again: restart that stage's timer instead of advancing.
     """
 
     ends_hook: ClassVar[bool] = True
@@ -283,7 +283,7 @@ class Rotate(Step):
 
 @dataclasses.dataclass(frozen=True)
 class Fail(Step):
-    """Publish this unit's `failure` of the proposal or founding with this token."""
+    """Publish that this unit could not prepare or start the generation with this token."""
 
     ends_hook: ClassVar[bool] = True
     needs_etcd: ClassVar[bool] = False
@@ -293,7 +293,7 @@ class Fail(Step):
 
 @dataclasses.dataclass(frozen=True)
 class RecordUpgrade(Step):
-    """Leader: write how far an upgrade is."""
+    """Leader: publish the upgrade record."""
 
     ends_hook: ClassVar[bool] = True
     needs_etcd: ClassVar[bool] = False
@@ -301,21 +301,21 @@ class RecordUpgrade(Step):
 
 
 @dataclasses.dataclass(frozen=True)
-class Lower(Step):
-    """Leader: have etcd write its stores as an earlier minor version reads them, `3.5.0`."""
+class EnableDowngrade(Step):
+    """Leader: have etcd convert its data for an earlier minor version, such as `3.5.0`."""
 
     ends_hook: ClassVar[bool] = True
     version: str
 
 
 @dataclasses.dataclass(frozen=True)
-class CancelLower(Step):
-    """Leader: have etcd write its stores as its own version does again."""
+class CancelDowngrade(Step):
+    """Leader: cancel etcd's downgrade, so that it writes data for its own version again."""
 
 
 @dataclasses.dataclass(frozen=True)
-class Rehearse(Step):
-    """Run the new release on a copy of this unit's data, and tell whether that works."""
+class DryRun(Step):
+    """Run the new release on a copy of this unit's data, and publish the result."""
 
     ends_hook: ClassVar[bool] = True
     record: Upgrade
@@ -323,12 +323,12 @@ class Rehearse(Step):
 
 @dataclasses.dataclass(frozen=True)
 class SwitchBack(Step):
-    """Start this unit's data with the release of before, and tell why.
+    """Start this unit's data with the previous release, and publish why.
 
     Attributes:
-        number: of the upgrade.
-        release: what ran before.
-        reason: why the new one cannot be used here, one sentence.
+        number: the upgrade's number.
+        release: the previous release.
+        reason: why the new release failed on this unit.
     """
 
     number: int
@@ -338,32 +338,43 @@ class SwitchBack(Step):
 
 @dataclasses.dataclass(frozen=True)
 class Switch(Step):
-    """Have etcd's next start run another release: it does not run, and has no data here."""
+    """Select the release for etcd's next start. etcd must not be running."""
 
     release: str
 
 
 @dataclasses.dataclass(frozen=True)
-class AskFor(Step):
-    """Publish that this unit needs a release from the members that run it."""
+class RequestRelease(Step):
+    """Publish that this unit needs the members' release."""
 
     release: str
 
 
 @dataclasses.dataclass(frozen=True)
-class Borrow(Step):
-    """Fetch one release from any of these, and have etcd's next start run it; no data is here."""
+class FetchRelease(Step):
+    """Download a release from any of these offers, and select it for etcd's next start."""
 
     loans: tuple[Loan, ...]
 
 
 @dataclasses.dataclass(frozen=True)
-class Lend(Step):
-    """Serve the release that runs here to the other units, and publish where."""
+class ServeRelease(Step):
+    """Serve this unit's release to the other units, and publish the URL."""
 
     release: str
 
 
 @dataclasses.dataclass(frozen=True)
-class EndLoan(Step):
-    """Serve no release any more."""
+class StopServingRelease(Step):
+    """Stop serving a release to the other units."""
+
+
+# Previous names, until the executor uses the new ones.
+Lower = EnableDowngrade
+CancelLower = CancelDowngrade
+Rehearse = DryRun
+AskFor = RequestRelease
+Borrow = FetchRelease
+Lend = ServeRelease
+EndLoan = StopServingRelease
+EndTurn = ReleaseLock

@@ -1,6 +1,6 @@
-"""The record of an upgrade, which Juju's leader commits before anybody acts on it.
+"""The record of an etcd upgrade. The Juju leader publishes it before any unit acts on it.
 
-A release is called by its version and the digest of its `etcd`: `3.5.16-0123456789ab`.
+A release is named by its version and the digest of its `etcd` binary: `3.5.16-0123456789ab`.
 """
 
 from __future__ import annotations
@@ -12,33 +12,33 @@ from cluster.model import versions
 
 
 class Phase(enum.Enum):
-    """How far an upgrade is."""
+    """The phase of an upgrade. The values are stored in the databag."""
 
-    CHECKING = "checking"  # every unit tries the release on a copy of its data; nobody restarts
-    LOWERING = "lowering"  # etcd writes its stores as the earlier minor version reads them
-    ROLLING = "rolling"  # units switch to it, each in its turn
-    RETURNING = "rolling-back"  # one could not run it: those that switched go back, in turns
+    CHECKING = "checking"  # every unit dry-runs the release on a copy of its data
+    LOWERING = "lowering"  # in a downgrade, etcd converts its data for the older version
+    ROLLING = "rolling"  # units switch to the release one at a time
+    RETURNING = "rolling-back"  # the release failed on a unit, and the others switch back
     FINISHED = "finished"
-    FAILED = "rolled-back"  # all run what they ran before
+    FAILED = "rolled-back"  # all units run their previous release
 
     @property
     def open(self) -> bool:
-        """Whether anything is left to be done."""
+        """Whether the upgrade still has work to do."""
         return self not in (Phase.FINISHED, Phase.FAILED)
 
 
 @dataclasses.dataclass(frozen=True)
 class Upgrade:
-    """One upgrade, or one way down.
+    """One upgrade or downgrade.
 
     Attributes:
-        number: running number, from 1.
-        before: the lowest release that units ran.
-        to: the release that they are to run.
-        phase: how far it is.
-        reason: why it failed, one sentence.
-        paused: no further unit switches until it is resumed.
-        generation: number of the cluster's, which may be replaced meanwhile.
+        number: 1 for the first upgrade, then increasing.
+        before: the lowest release that units ran when it started.
+        to: the target release.
+        phase: its current phase.
+        reason: why it failed.
+        paused: no further unit switches until the operator resumes it.
+        generation: number of the generation that it applies to. A restore ends the upgrade.
     """
 
     number: int
@@ -51,15 +51,15 @@ class Upgrade:
 
     @property
     def down(self) -> bool:
-        """Whether it leads to an earlier minor version."""
+        """Whether the target is an earlier minor version."""
         return versions.minor_of(self.to) < versions.minor_of(self.before)
 
     @property
     def verb(self) -> str:
-        """The action that begins it."""
+        """The name of the action that starts it."""
         return "downgrade" if self.down else "upgrade"
 
 
 def shown(release: str) -> str:
-    """The version as people call it, `3.5.16`."""
+    """Return the version in a release name, such as `3.5.16`."""
     return release.partition("-")[0]

@@ -1,6 +1,7 @@
-"""The frozen picture that policy decides on: what Juju says, what etcd says, what the disk holds.
+"""The planner's input: an immutable picture of Juju, etcd and this unit's disk.
 
-Nothing here does I/O. `observe` builds a `View`; `plan` reads it.
+The hook builds a `View` and `plan` reads it. `Unit` and the records inside it are stored in the
+peer databag, so their field names are storage keys.
 """
 
 from __future__ import annotations
@@ -19,13 +20,13 @@ if TYPE_CHECKING:
 
 @dataclasses.dataclass(frozen=True, order=True)
 class DiskFacts:
-    """How far a data directory got, comparable: a greater one holds more.
+    """The position of a data directory. The greater of two holds the newer data.
 
     Attributes:
         term: last raft term in the log.
         index: last raft index in the log.
-        revision: the key-value store's revision.
-        size: bytes of the database, which say nothing of how far it got.
+        revision: revision of the key-value store.
+        size: database size in bytes. Comparisons ignore it.
     """
 
     term: int
@@ -36,11 +37,11 @@ class DiskFacts:
 
 @dataclasses.dataclass(frozen=True)
 class KnownVoters:
-    """Who votes in a cluster, by one unit's word.
+    """The voters of a cluster, as one unit last saw them.
 
     Attributes:
-        voters: unit names, in order.
-        token: of the cluster, "" for none.
+        voters: sorted unit names.
+        token: the cluster's token, "" if unknown.
     """
 
     voters: tuple[str, ...] = ()
@@ -49,11 +50,11 @@ class KnownVoters:
 
 @dataclasses.dataclass(frozen=True)
 class Failure:
-    """What did not work on a unit.
+    """A failure that a unit reports to its peers.
 
     Attributes:
-        of: token of the proposal or founding, or fingerprint of the options.
-        reason: one sentence.
+        of: what failed: a generation token, an options fingerprint or an upgrade number.
+        reason: a message for the operator.
     """
 
     of: str
@@ -62,11 +63,11 @@ class Failure:
 
 @dataclasses.dataclass(frozen=True)
 class Turn:
-    """Who may restart etcd now.
+    """The restart lock. The Juju leader grants it to one unit at a time.
 
     Attributes:
-        unit: its name, "" for nobody.
-        number: the running number of that grant, 0 before the first.
+        unit: the unit that holds the lock, "" if none does.
+        number: increases with every grant; 0 before the first.
     """
 
     unit: str = ""
@@ -75,11 +76,11 @@ class Turn:
 
 @dataclasses.dataclass(frozen=True)
 class Fenced:
-    """What some data was stopped for.
+    """The newer generation that caused this unit's etcd to be stopped.
 
     Attributes:
-        number: of the later generation, 0 for none.
-        where: the peer URL that serves that one, "" where it is not known.
+        number: the generation's number, 0 if the data is not fenced.
+        where: a peer URL that serves the generation, "" if unknown.
     """
 
     number: int = 0
@@ -88,13 +89,13 @@ class Fenced:
 
 @dataclasses.dataclass(frozen=True)
 class Loan:
-    """A release of etcd that a unit serves to those that join, as a tarball.
+    """An etcd release that a unit serves as a tarball to joining units.
 
     Attributes:
-        release: its name, see `Releases`.
-        url: where, for whoever has a certificate of the peer authority.
-        size: bytes of the tarball.
-        sha256: of the tarball.
+        release: the release name; see `Releases`.
+        url: the download URL. It requires a certificate from the peer CA.
+        size: size of the tarball in bytes.
+        sha256: digest of the tarball.
     """
 
     release: str
@@ -116,47 +117,47 @@ class Fault(enum.Enum):
 
 @dataclasses.dataclass(frozen=True)
 class Unit:
-    """One unit of the application, as Juju and its databag tell.
+    """One unit of the application, as Juju and the unit's databag describe it.
 
     Attributes:
-        name: `etcd/0`.
-        alive: Juju has it and it is not dying.
-        peer_url: published, None until the unit is installed and has its certificates.
-        client_url: published with `peer_url`.
-        token: token of the data in its `current/`, None when it has none.
-        member_id: etcd member ID it runs as, None when etcd is not running there.
-        started: etcd runs there and answered its last observation.
-        prepared: token of the proposal, else of the committed generation, whose data is ready on
-            its disk and was not started yet.
-        kept: token of the data that the committed generation replaced, where its disk keeps that.
-        failure: of a proposal or founding that failed there.
-        facts: what its disk holds, published when the cluster does not answer.
-        stale: its running etcd lacks a configuration or trust change: it wants a restart.
-        last_started: number of the newest generation whose data this unit ever started, 0 for
-            none. It stays when the data is gone: it forbids a second `new` on a wiped disk.
-        voters: unit names of the voters that it last told of (see `queries.known_voters`).
-        voters_of: token of the cluster that has these voters.
-        joins: how many times it was added as a learner within the last hour.
-        member: the member name in the stamp of its data, see `Disk.member`.
-        turn_done: number of the last restart turn that it used (see `View.turn`).
-        registered_peer_url: what etcd listed for it when a quorum last answered it, "" before.
-        heard: token of the committed generation that it knew when it told all this: what it says
-            of an earlier one is no news of this one.
-        broken: etcd cannot use the data of its `current/`.
-        unanswered: no quorum has answered it for longer than `Policy.answer_wait`. Where it has
-            no data, it gets none before it has taken this word back.
-        options: fingerprint of the options that its running etcd was last started with.
-        refused: of options that etcd cannot have there.
-        cut_off: its etcd cannot dial a member that answers others, as far as was looked.
-        release: of etcd that its data was started or prepared with, see `Releases`; "" before.
-        staged: the release that it is offered, "" where it runs that one.
-        before: what it may go back to.
-        fit: number of the last upgrade whose release ran on a copy of its data.
-        unfit: the number of one whose release did not run there, or could not, and why.
-        borrows: the members' release, which it asks them for before it joins; "" for none.
-        lends: what it serves to those that ask.
-        believes: marks of the authorities in rotation that its running etcd believes.
-        shows: marks of those that signed what it shows.
+        name: the unit name, such as `etcd/0`.
+        alive: Juju lists the unit and is not removing it.
+        peer_url: None until the unit is installed and has its certificates.
+        client_url: published together with `peer_url`.
+        token: generation token of the data in its `current/`, None if it has no data.
+        member_id: ID of its running member, None if etcd is not running there.
+        started: its etcd responded to its last check.
+        prepared: token of data that is ready on its disk but not yet started. The proposal's token
+            takes precedence over the committed generation's.
+        kept: token of the data that the committed generation replaced, if the unit retains it.
+        failure: why it could not prepare or start a generation.
+        facts: the position of its data. Published only while the cluster has no quorum.
+        stale: its etcd must restart to pick up a change of configuration or trusted CAs.
+        last_started: number of the newest generation that it has ever started, 0 for none. This
+            outlives the data, so a unit with a wiped disk cannot bootstrap a second time.
+        voters: the voters that it last published; see `queries.voters_to_publish`.
+        voters_of: token of the cluster that `voters` describes.
+        member: the member name in its data's stamp; see `Disk.member`.
+        joins: how often it was added as a learner within the last hour.
+        turn_done: number of the last `RestartLock` that it has released.
+        registered_peer_url: its peer URL in the last member list that it saw, "" before the first.
+        heard: token of the committed generation that it knew when it published this record. If
+            that is an earlier generation, the record says nothing about the current one.
+        broken: etcd cannot use the data in its `current/`.
+        unanswered: it has not reached a quorum for longer than `Policy.quorum_wait`. A unit
+            without data does not join until it has cleared this flag in its databag.
+        options: fingerprint of the options that its etcd was last started with.
+        refused: options that etcd rejected on that unit.
+        cut_off: its etcd cannot dial a member that other members can reach.
+        release: the release that its data was started or prepared with, "" if it has no data.
+        staged: the release that is attached but not yet running there, "" for none.
+        before: the release that it can roll back to.
+        fit: number of the last upgrade whose dry run passed there.
+        unfit: an upgrade whose release failed there, in the dry run or at start.
+        borrows: the release that it is requesting from the members before it joins, "" for none.
+        lends: the release that it serves to other units.
+        believes: short fingerprints of the CAs in rotation that its running etcd trusts.
+        shows: short fingerprints of the CAs in rotation that signed the certificates it presents.
         fault: what is wrong with its running member.
         hung_restarts: how often its hung etcd was restarted within the last hour.
         replay_failed: `failure` arose because archived changes could not be replayed.
@@ -210,29 +211,30 @@ class Alarm:
 
 
 UNNAMED = Alarm(0, "CORRUPT")
-"""What etcd arms when members hold different keys and it does not tell whose are wrong.
+"""The alarm that etcd raises when members' data differs and it cannot tell which is wrong.
 
-Before 3.6 that is so for every follower: the answers that the leader compares name no member.
+Before 3.6 that applies to every follower, because the hash responses carry no member ID.
 """
 
 
 @dataclasses.dataclass(frozen=True)
 class Member:
-    """One member, as etcd's member list and a status probe of its endpoint tell.
+    """One member, from etcd's member list and a status request to its endpoint.
 
     Attributes:
-        id: member ID.
-        name: "" until it has started for the first time.
-        peer_urls: where peers reach it.
-        client_urls: empty until it has started for the first time.
-        learner: a non-voting member.
+        id: the member ID.
+        name: "" until the member has started for the first time.
+        peer_urls: the URLs at which other members reach it.
+        client_urls: empty until the member has started for the first time.
+        learner: it does not vote.
         healthy: it knows a leader and, if it is a voter, served a linearizable read in time.
-        raft_index: last index it knows, 0 when it did not answer.
+        raft_index: its last raft index, 0 if it did not respond.
         corrupt: it has a CORRUPT alarm.
-        version: of the etcd that it runs, `3.5.16`, "" when it did not answer.
-        storage_version: the first minor version that reads its store, `3.6.0`; "" before 3.6.
-        downgrading: it says that a downgrade is enabled; none does before 3.6.
-        size: bytes of its database, 0 when it did not answer; each write may change it.
+        version: its etcd version, such as `3.5.16`; "" if it did not respond.
+        storage_version: the oldest version that can read its data, such as `3.6.0`; "" before 3.6.
+        downgrading: it reports that a downgrade is enabled. Always false before 3.6.
+        size: database size in bytes, 0 if it did not respond. Comparisons ignore it, because any
+            write may change it.
         stalled: it reports its status and knows a leader, but served no read in time.
         diverged: its data differs from that of a majority of the voters.
     """
@@ -254,12 +256,12 @@ class Member:
 
 
 class Service(enum.Enum):
-    """What systemd says of etcd on this unit."""
+    """The state of this unit's etcd service in systemd."""
 
     ABSENT = "absent"  # etcd is not installed yet
     STOPPED = "stopped"
     RUNNING = "running"
-    FAILED = "failed"  # gave up, or keeps restarting
+    FAILED = "failed"  # exited with an error, or keeps restarting
 
 
 @dataclasses.dataclass(frozen=True)
@@ -267,19 +269,21 @@ class Disk:
     """This unit's data root.
 
     Attributes:
-        token: stamp of `current/`, None when there is no current data: a stamp without a
-            write-ahead log beside it is a founding or joining that never came to be.
+        token: generation token in the stamp of `current/`, None if there is no data. A stamp
+            without a write-ahead log is left from an unfinished bootstrap or join, and is not
+            data.
         prepared: tokens under `prepared/`.
         kept: tokens under `kept/`.
-        facts: offline facts of `current/`, None when unread or without data.
-        broken: why etcd cannot use `current/` ("" when nothing is known against it): a corrupt
-            database, a bad WAL, a member that was removed.
-        differs: how many members etcd found to hold other keys than `current/`, where that is
-            why it gave up.
-        finished: number of the newest generation that `Finish` was done for here.
-        member: the member name in the stamp: another unit's when its storage was attached here.
-        fenced: what `current/` was stopped for.
-        closed: no client reaches `current/`, only the cluster's own units do, until `Open`.
+        facts: the position of `current/`, None if it was not read or there is no data.
+        broken: why etcd cannot use `current/`, such as a corrupt database, a damaged WAL or a
+            removed member. "" if no problem is known.
+        differs: if etcd exited because its data differs from its peers', the number of those
+            peers.
+        finished: number of the newest generation for which `Finish` has run on this unit.
+        member: the member name in the stamp. It is another unit's name if that unit's storage was
+            attached here.
+        fenced: the newer generation that stopped etcd on `current/`.
+        closed: client access to `current/` is blocked until `Open`. Only the units can connect.
         wal_damaged: `broken` is due to the write-ahead log, so the database file may be intact.
     """
 
@@ -298,20 +302,20 @@ class Disk:
 
 @dataclasses.dataclass(frozen=True)
 class Etcd:
-    """The cluster as this unit sees it through its client.
+    """The cluster as this unit's client sees it.
 
     Attributes:
-        service: the local service.
-        members: the linearizable member list of the committed generation's cluster, None when
-            no quorum of it answers: what a cluster of another generation says is no answer.
-        cluster_id: from the answer, None without one.
-        leader: raft leader's member ID, None when there is none.
-        local_id: member ID of the local etcd, None when it does not answer.
-        stale: the running local etcd lacks a configuration or trust change.
-        alarms: armed alarms.
-        clock_skewed: the certificates that the others show are not valid by this machine's clock.
-        failure: why the local etcd gave up although its data can be used, "" when it did not.
-        installed: version of the etcd that is installed on this unit, "" where that is unknown.
+        service: the state of the local service.
+        members: the linearizable member list, None if no quorum of the committed generation
+            responds. Responses from another generation's cluster are ignored.
+        cluster_id: None if no quorum responds.
+        leader: member ID of the raft leader, None if there is none.
+        local_id: member ID of the local etcd, None if it does not respond.
+        stale: the local etcd must restart to pick up a change of configuration or trusted CAs.
+        alarms: the armed alarms.
+        clock_skewed: the other members' certificates are not valid by this machine's clock.
+        failure: why the local etcd exited although its data is usable, "" if it did not.
+        installed: the etcd version installed on this unit, "" if unknown.
         fault: what the keeper reports about the local member.
         disputed: the members' revisions differ, and no majority agrees.
     """
@@ -332,23 +336,24 @@ class Etcd:
 
 @dataclasses.dataclass(frozen=True)
 class Policy:
-    """The operator's choices and the bounds, times in seconds.
+    """The operator's choices and the planner's timeouts. Times are in seconds.
 
     Attributes:
-        founding_wait: how long the leader waits for planned units before it founds without them.
-        learner_deadline: how long an unpromoted learner may block the queue, beside receiving the
-            database.
+        bootstrap_wait: how long the leader waits for planned units before it bootstraps without
+            them.
+        learner_deadline: how long a learner may make no progress before it is removed. The time to
+            receive the database is added.
         prepare_deadline: how long units may take to prepare a proposal.
-        prepare_lag: how much longer than the first of them the others may take, or as long again
-            as it took, whichever is more.
-        confirm_deadline: how long a committed restore may take to become healthy, beside reading
-            its database.
-        turn_wait: how long a joining unit lets each one before it in the queue go first.
-        answer_wait: how long no quorum may answer before that counts as an answer.
-        join_limit: how many times an hour one unit may be added as a learner.
-        recover_quorum_loss: found anew from a survivor without being asked.
-        recover_total_loss: found anew from the newest proven backup without being asked.
-        upgrades: releases that take over unasked: `patch`, `minor` for both, or `none`.
+        prepare_lag: how long the other units may take after the first is prepared. If the first
+            unit took longer than this, they get as long as it took.
+        confirm_deadline: how long a committed restore may take to become healthy. The time to read
+            its database is added.
+        queue_wait: how long a joining unit waits for each unit ahead of it in the queue.
+        quorum_wait: how long a quorum may fail to respond before it counts as lost.
+        join_limit: how often one unit may be added as a learner within an hour.
+        recover_quorum_loss: recover from a surviving disk automatically.
+        recover_total_loss: recover from the newest verified backup automatically.
+        upgrades: which upgrades start automatically: `patch`, `minor` (and patch) or `none`.
     """
 
     founding_wait: float = 90.0
@@ -366,15 +371,15 @@ class Policy:
 
 @dataclasses.dataclass(frozen=True)
 class Releases:
-    """Etcd's releases on a machine, each as `3.5.16-0123456789ab`, "" for none.
+    """The etcd releases on a machine. Each is named like `3.5.16-0123456789ab`, or "" for none.
 
     Attributes:
-        active: what etcd's next start runs.
-        offered: what the resource holds, or the distribution's package.
-        before: what ran before `active`, as long as it is kept.
-        data: version of the cluster by this unit's data, `3.5`; looked at in an upgrade only.
-        size: bytes of this unit's database, likewise.
-        lent: one of them is served to other units now.
+        active: the release that etcd runs at its next start.
+        offered: the release in the resource, or else the distribution's package.
+        before: the release that ran before `active`, while it is retained.
+        data: the cluster version in this unit's data, such as `3.5`. Read only during an upgrade.
+        size: this unit's database size in bytes. Read only during an upgrade.
+        served: this unit is serving a release to other units.
     """
 
     active: str = ""
@@ -387,39 +392,40 @@ class Releases:
 
 @dataclasses.dataclass(frozen=True)
 class View:
-    """Everything `plan` may know.
+    """Everything that `plan` may use.
 
     Attributes:
         me: this unit's name.
-        leader: this unit is Juju's leader for the next 30 s.
-        now: wall clock, seconds.
-        since: when this unit first saw each situation that lasts (see `Plan.clocks`), wall clock;
-            kept by the caller between hooks.
-        ready: this unit has everything to start etcd: package, certificates, configuration.
+        leader: this unit is the Juju leader for at least the next 30 s.
+        now: wall-clock time in seconds.
+        ready: this unit has the package, certificates and configuration to start etcd.
         dying: Juju is removing this unit.
-        planned: how many units Juju plans.
-        units: all units of the application that Juju or the relation know, this one included.
-        generation: the committed record.
-        proposal: the proposed next record (a restore being prepared).
+        planned: the number of units that Juju plans.
+        units: all units known to Juju or to the peer relation, including this one.
+        generation: the committed generation.
+        proposal: the next generation, while a restore or recovery is being prepared.
         disk: this unit's data root.
-        etcd: the cluster as seen from here.
-        fresh_token: a random token the plan may use for a new generation (randomness is I/O).
-        recover: an operator's confirmed `recover` order: unit whose disk founds anew, or None.
-        policy: choices and bounds.
-        turn: who may restart etcd now.
-        newest_backup: what a record says of the newest proven backup, with the highest revision
-            that any backup knows of as `high`; None when there is none or nobody looked.
-        held: why no cluster may be founded without its backups, one sentence, "" when nothing
-            speaks against an empty one.
-        beside: members of an earlier generation that still serve and can be reached, looked for
-            while the committed one is not confirmed.
-        said_unanswered: what the other units can read of this one, until its hook has ended, is
-            that no quorum answers it (`Unit.unanswered`).
+        etcd: the cluster as seen from this unit.
+        fresh_token: a random token for a new generation. The planner cannot make one, as it is
+            pure.
+        timers: the wall-clock start time of each running timer; see `Plan.timers`. The caller
+            stores them between hooks.
+        recover: the unit whose data an operator has chosen with `recover`, or None.
+        policy: the operator's choices and the timeouts.
+        restart_lock: which unit may restart etcd now.
+        newest_backup: the newest verified backup, with `high` set to the highest revision that any
+            backup records. None if there is none or the remote was not checked.
+        bootstrap_blocker: why the backups on the remote forbid an empty cluster, "" if they do
+            not.
+        old_members_serving: reachable members of an earlier generation that are still serving.
+            Checked only while the committed generation is unconfirmed.
+        published_no_quorum: `Unit.unanswered` is set in the databag that other units can read. A
+            change made in this hook is visible to them only after the hook ends.
         upgrade: the leader's record of the last upgrade, None before the first.
-        releases: what this unit's machine has of etcd.
-        rotations: authorities of the cluster that are being replaced.
-        ending: domains whose authority is to be replaced, looked at by Juju's leader.
-        overlap: how long clients have to learn a new authority.
+        releases: the etcd releases on this machine.
+        rotations: the CA rotations in progress.
+        expiring_cas: domains whose CA is due for rotation. Only the Juju leader checks this.
+        overlap: how long clients have to start trusting a new CA.
     """
 
     me: str
@@ -449,14 +455,14 @@ class View:
     overlap: Overlap = dataclasses.field(default_factory=Overlap)
 
     def unit(self, name: str) -> Unit | None:
-        """The unit called `name`, None when neither Juju nor the relation knows it."""
+        """Return the unit with this name, or None if it is unknown."""
         for unit in self.units:
             if unit.name == name:
                 return unit
         return None
 
     def waited(self, key: str) -> float:
-        """Seconds since this unit first saw the situation `key`, 0 when it just did."""
+        """Return the seconds since the timer `key` started, or 0 if it is not running."""
         for situation, began in self.since:
             if situation == key:
                 return max(0.0, self.now - began)

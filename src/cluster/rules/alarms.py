@@ -1,4 +1,4 @@
-"""Rules of alarms: whose keys are wrong, and what a removed member leaves behind."""
+"""Rules for CORRUPT alarms, diverged members, and alarms that removed members leave behind."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
     Steps = tuple[steps.Step, ...]
 
-DIVERGED = "it differs from the data of the majority"
+DIVERGED = "it differs from the majority"
 
 
 def mark_diverged(etcd: Etcd, units: Iterable[Unit]) -> Etcd:
@@ -37,7 +37,7 @@ def is_disputed(view: View) -> bool:
 
 
 def compare(view: View) -> Steps | None:
-    """Leader: members hold different keys: find out whose are wrong, where a majority can tell."""
+    """Leader: find the member behind an unattributed CORRUPT alarm, if a majority is healthy."""
     if view_model.UNNAMED not in view.etcd.alarms:
         return None
     voters = queries.voters(view)
@@ -46,9 +46,9 @@ def compare(view: View) -> Steps | None:
 
 
 def disarm(view: View) -> Steps | None:
-    """Disarm the alarms of members that are no more: etcd keeps them, and clients cannot write.
+    """Disarm the alarms of removed members. etcd keeps them, and they block writes.
 
-    Data that an earlier revision of the charm restored bears one until it is confirmed.
+    Data restored by an earlier charm revision has such an alarm on purpose until it is confirmed.
     """
     if not view.etcd.alarms or view.etcd.members is None:
         return None
@@ -60,19 +60,19 @@ def disarm(view: View) -> Steps | None:
 
 
 def tell(view: View) -> Steps:
-    """Start an etcd that gave up because another holds other keys, and let all be compared.
+    """Start an etcd that failed its initial corruption check, and have all members compared.
 
-    It need not be the one that is wrong. Nobody writes until that is known.
+    This member may be the correct one. The alarm blocks writes until the comparison is done.
     """
     arm, start = steps.Arm(view_model.UNNAMED), steps.Start(compare=False)
     return (start, arm) if view.etcd.members is None else (arm, start)
 
 
 def proven(view: View, member: Member) -> str:
-    """Why this unit's keys are known to be wrong, "" when they are not.
+    """Return why this unit's data is known to be wrong, or "" if it is not.
 
-    A CORRUPT alarm is believed when a majority of voters is without it, and a difference when
-    it is one from a majority.
+    A CORRUPT alarm counts only if a majority of voters has none. A difference counts only if it is
+    a difference from a majority.
     """
     if member.diverged:
         return DIVERGED
@@ -81,7 +81,7 @@ def proven(view: View, member: Member) -> str:
     voters = queries.voters(view)
     needed = queries.quorum(len(voters))
     if member.corrupt and sum(not m.corrupt for m in voters) >= needed:
-        return "etcd reports its data corrupt"
+        return "etcd reports the data as corrupt"
     if view.disk.differs >= needed:
-        return "most members hold other keys"
+        return DIVERGED
     return ""

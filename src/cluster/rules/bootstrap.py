@@ -1,4 +1,4 @@
-"""Rules of founding: the first generation, a survivor's, and one from the newest backup."""
+"""Leader rules that create a cluster: empty, from a surviving disk, or from the newest backup."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from cluster.analysis import queries, quorum_loss, revision_bump
 from cluster.model import generation as generation_model
 from cluster.model import steps
-from cluster.model.generation import Detail, Founder, Generation
+from cluster.model.generation import Detail, Founder, Generation, Survivor
 from cluster.model.view import Unit, View
 
 if TYPE_CHECKING:
@@ -16,40 +16,41 @@ if TYPE_CHECKING:
 
 
 RETRY = "retry"
-"""The clock of a failure: what could not be used is not tried again at once."""
+"""Key of the timer that delays the next automatic attempt after a failure."""
 FETCH_AGAIN = 300.0
-"""Seconds until all units fetch a backup again that one of them could not restore."""
+"""Seconds before the units download a backup again after one of them failed to restore it."""
 
 
 def bootstrap(view: View) -> Steps | None:
-    """Leader: commit the first generation when all planned units are there, or at the bound."""
+    """Commit the first generation when all planned units are ready or the wait has timed out."""
     if view.generation is not None or view.proposal is not None or data_without_record(view):
         return None
     founders = queries.published(view)
     complete = len(founders) >= max(view.planned, len(queries.alive(view)))
-    patient = view.waited("founding") <= view.policy.founding_wait
-    if not founders or (not complete and patient):
+    within_wait = view.waited("founding") <= view.policy.founding_wait
+    if not founders or (not complete and within_wait):
         return None
     if view.policy.recover_total_loss and view.newest_backup is not None:
-        return _from_newest(view, view.newest_backup)
+        return _propose_backup(view, view.newest_backup)
     if view.held:
         return None
-    return (steps.Commit(_new(view, founders)),)
+    return (steps.Commit(_empty_generation(view, founders)),)
 
 
 def bootstrap_again(view: View) -> Steps | None:
-    """Leader: replace a first generation that can never start.
+    """Replace a first generation that can never start.
 
-    It was never seen healthy, so nothing is lost; a unit that has yet to tell may have its data.
+    It was never healthy, so nothing is lost. The rule waits for units that have published nothing
+    yet, because one of them may have its data.
     """
     if not never_starts(view) or queries.untold(view):
         return None
     founders = queries.published(view)
-    return (steps.Commit(_new(view, founders)),) if founders else None
+    return (steps.Commit(_empty_generation(view, founders)),) if founders else None
 
 
 def never_starts(view: View) -> bool:
-    """Whether a first generation has too few founders left, and no unit that told has its data."""
+    """Return whether the first generation has too few founders left and no data on any unit."""
     generation = view.generation
     if (
         generation is None
@@ -70,10 +71,11 @@ def never_starts(view: View) -> bool:
 
 
 def survive(view: View) -> Steps | None:
-    """Leader: propose that the unit whose disk holds most founds anew.
+    """Propose a new generation from the data of one surviving unit.
 
-    Asked for by the operator (`View.recover`), or by itself when Juju says that a quorum is gone
-    and every living holder of the data has stopped and told what it holds.
+    The operator can name the unit (`View.recover`). Otherwise the unit with the newest data is
+    used, once a majority of units was removed and all remaining units have stopped and reported
+    their data.
     """
     if view.proposal is not None or view.etcd.members is not None:
         return None
@@ -83,48 +85,49 @@ def survive(view: View) -> Steps | None:
             return None
         return _propose_survivor(view, chosen)
     if view.generation is None:
-        return _reattached(view)
+        return _from_attached_storage(view)
     if not quorum_loss.frozen(view) or awaited(view):
         return None
     return _from_best(view)
 
 
 def recover_all(view: View) -> Steps | None:
-    """Leader: no disk is left: propose the newest proven backup when the operator allows it."""
+    """Propose the newest verified backup if all data is lost and `recover-total-loss` is on."""
     if not view.policy.recover_total_loss or view.newest_backup is None:
         return None
     if not quorum_loss.all_lost(view) or not queries.published(view):
         return None
-    return _from_newest(view, view.newest_backup)
+    return _propose_backup(view, view.newest_backup)
 
 
 def data_without_record(view: View) -> bool:
-    """Whether some unit holds data although this application never committed a generation."""
+    """Return whether a unit has data although this application never committed a generation."""
     return view.generation is None and any(
         queries.token_of(view, u) is not None for u in view.units
     )
 
 
 def awaited(view: View) -> tuple[str, ...]:
-    """What must happen before a survivor is chosen, each as words that follow "waiting for".
+    """Return what must happen before a survivor is chosen, as phrases to follow "waiting for".
 
-    One that comes may bring a disk, and one that leaves may still serve the recorded generation.
+    A new unit may bring a disk with data, and a leaving unit may still serve the current
+    generation.
     """
     coming = [f"{u.name} to be installed" for u in queries.alive(view) if u.peer_url is None]
     leaving = [f"{u.name} to leave" for u in view.units if not u.alive and view.generation]
-    silent = [f"{u.name} to tell what it holds" for u in _silent(view)]
+    silent = [f"{u.name} to report its data" for u in _units_with_unknown_data(view)]
     return (*coming, *leaving, *silent)
 
 
 def best(view: View) -> Unit | None:
-    """The unit whose disk holds most of the cluster's data, None until all of them have told."""
-    facts = {u: queries.facts_of(view, u) for u in _holders(view)}
+    """Return the unit with the newest data, or None until every unit with data has reported."""
+    facts = {u: queries.facts_of(view, u) for u in _units_with_data(view)}
     known = {u: held for u, held in facts.items() if held is not None}
     return max(known, key=lambda u: known[u]) if known and len(known) == len(facts) else None
 
 
-def _holders(view: View) -> list[Unit]:
-    """Units with data of the committed generation; without a record, with any data."""
+def _units_with_data(view: View) -> list[Unit]:
+    """Return the live units with data: of the committed generation, if there is one."""
     return [
         u
         for u in queries.alive(view)
@@ -132,19 +135,19 @@ def _holders(view: View) -> list[Unit]:
     ]
 
 
-def _silent(view: View) -> list[Unit]:
-    """Holders whose disks nobody knows, and those that may have become holders since they told."""
+def _units_with_unknown_data(view: View) -> list[Unit]:
+    """Return the units that have not reported their data's position, or may have joined since."""
     token = view.generation.token if view.generation is not None else ""
     return [
         u
         for u in queries.alive(view)
         if (token and u.peer_url and quorum_loss.may_have_joined(view, u, token))
-        or (u in _holders(view) and queries.facts_of(view, u) is None)
+        or (u in _units_with_data(view) and queries.facts_of(view, u) is None)
     ]
 
 
-def _reattached(view: View) -> Steps | None:
-    """Storage of an earlier deployment: one cluster's data founds, two clusters' is a conflict."""
+def _from_attached_storage(view: View) -> Steps | None:
+    """Recover from the storage of an earlier deployment, if all of it belongs to one cluster."""
     tokens = {queries.token_of(view, u) for u in view.units} - {None}
     complete = len(queries.published(view)) >= max(view.planned, len(queries.alive(view)))
     if len(tokens) != 1 or (not complete and view.waited("founding") <= view.policy.founding_wait):
@@ -153,7 +156,7 @@ def _reattached(view: View) -> Steps | None:
 
 
 def _from_best(view: View) -> Steps | None:
-    """A lesser disk lacks what clients were told: only an operator may choose it."""
+    """Propose the newest disk. An older one lacks writes, so only an operator may choose it."""
     chosen = best(view)
     if chosen is None or (chosen.failure and view.waited(RETRY) <= view.policy.answer_wait):
         return None
@@ -164,10 +167,10 @@ def _propose_survivor(view: View, unit: Unit) -> Steps | None:
     if unit.peer_url is None:
         return None
     facts = queries.facts_of(view, unit)
-    told = view.disk.facts if unit.name == view.me else unit.facts  # its etcd may run by now
-    detail = Detail(
+    reported = view.disk.facts if unit.name == view.me else unit.facts  # its etcd may run by now
+    detail = Survivor(
         unit=unit.name,
-        size=told.size if told is not None else 0,
+        size=reported.size if reported is not None else 0,
         high=revision_bump.of_view(view),
         revision=facts.revision if facts is not None else 0,
         ordered="yes" if view.recover is not None else "",
@@ -185,27 +188,27 @@ def _propose_survivor(view: View, unit: Unit) -> Steps | None:
     )
 
 
-def _new(view: View, founders: tuple[Founder, ...]) -> Generation:
+def _empty_generation(view: View, founders: tuple[Founder, ...]) -> Generation:
     return Generation(
         queries.next_number(view), view.fresh_token, generation_model.Source.NEW, founders
     )
 
 
-def _from_newest(view: View, detail: Detail) -> Steps | None:
-    """Nobody asked for it: what keeps a unit from it, such as a full disk, may last for days."""
+def _propose_backup(view: View, detail: Detail) -> Steps | None:
+    """Propose a backup automatically. After a failure, wait: a full disk can last for days."""
     if any(u.failure for u in view.units) and view.waited(RETRY) <= FETCH_AGAIN:
         return None
     return (steps.Propose(_from_backup(view, detail)),)
 
 
 def _from_backup(view: View, detail: Detail) -> Generation:
-    founded = Generation(
+    proposal = Generation(
         queries.next_number(view),
         view.fresh_token,
         generation_model.Source.BACKUP,
         queries.published(view),
         detail,
     )
-    known = revision_bump.high(founded)  # by the backup and by all that lie beside it
+    known = revision_bump.high(proposal)  # covers this backup and all others on the remote
     detail = dataclasses.replace(detail, high=revision_bump.of_view(view, backups=known))
-    return dataclasses.replace(founded, detail=detail)
+    return dataclasses.replace(proposal, detail=detail)

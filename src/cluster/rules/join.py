@@ -1,4 +1,4 @@
-"""Rules of joining: one learner at a time, listed first, promoted when in sync."""
+"""Rules for adding members: one learner at a time, promoted once it is in sync."""
 
 from __future__ import annotations
 
@@ -15,24 +15,25 @@ if TYPE_CHECKING:
     Steps = tuple[steps.Step, ...]
 
 IN_SYNC = 0.9
-"""A learner may be promoted at this share of the leader's index (etcd, readyPercentThreshold)."""
+"""etcd promotes a learner at this fraction of the leader's index (`readyPercentThreshold`)."""
 
 
 def may_join(view: View) -> bool:
-    """Whether this unit has to come into the running cluster, and etcd can take it now."""
+    """Return whether this unit needs to join and its release allows it to join now."""
     return (
-        _is_out(view)
+        _needs_to_join(view)
         and not rollout.admits_nobody(view)
         and release_transfer.fits(view, view.releases.active)
         and direct_switch.may_join(view, view.releases.active)
     )
 
 
-def _is_out(view: View) -> bool:
-    """Whether this unit has to come into the running cluster through its membership.
+def _needs_to_join(view: View) -> bool:
+    """Return whether this unit has no data and must join the running cluster as a learner.
 
-    Not while the others can read that no quorum answers it: together with that word, data that
-    it told nothing of would count as lost. Its hook ends first.
+    It waits while its databag says that it reaches no quorum. Other units would combine that with
+    its lack of data and could conclude that all data is lost. The hook must end first to clear the
+    flag.
     """
     generation = view.generation
     return (
@@ -48,31 +49,32 @@ def _is_out(view: View) -> bool:
 
 
 def held_up(view: View) -> str:
-    """What releases have to do with it that this unit does not join now, "" for nothing."""
+    """Return a status message if a release problem keeps this unit from joining, otherwise ""."""
     if rollout.admits_nobody(view):
-        return "waiting for the downgrade to end: etcd takes no new member before"
+        return "Waiting for the downgrade to finish before joining"
     own = view.releases.active
     if release_transfer.fits(view, own):
         return "" if direct_switch.may_join(view, own) else direct_switch.cannot_join(view)
     theirs = upgrade_record.shown(release_transfer.wanted(view))
     return (
-        f"fetching etcd {theirs} from the members" if theirs else direct_switch.cannot_join(view)
+        f"Fetching etcd {theirs} from the members" if theirs else direct_switch.cannot_join(view)
     )
 
 
 def borrow(view: View) -> Steps | None:
-    """Get the release to join with; not beside data that may be started again with its own."""
-    if not _is_out(view) or rollout.admits_nobody(view) or direct_switch.has_aside(view):
+    """Get the members' release, unless this unit has data that needs its current release."""
+    if not _needs_to_join(view) or rollout.admits_nobody(view) or direct_switch.has_aside(view):
         return None
     return release_transfer.borrow(view)
 
 
 def make_room(view: View) -> Steps | None:
-    """Remove the member that this unit was before it lost its data.
+    """Remove the member that this unit ran before it lost its data.
 
-    Also in a downgrade, which waits for all members, while this unit waits for its end.
+    This also runs during a downgrade. The downgrade waits for all members while this unit waits
+    for the downgrade, so they would otherwise deadlock.
     """
-    if not _is_out(view):
+    if not _needs_to_join(view):
         return None
     waits = rollout.admits_nobody(view)
     member = queries.mine(view) if waits or may_join(view) else None
@@ -81,15 +83,15 @@ def make_room(view: View) -> Steps | None:
     if exhausted(view) or not queries.may_remove(view, member):
         return None
     if queries.heir(view, member) is not None:
-        return None  # its storage went to another unit, which is this member now
+        return None  # Another unit has its storage and now runs this member.
     return (steps.RemoveMember(member.id),)
 
 
 def join(view: View) -> Steps | None:
-    """Add this unit as a learner, start it with the exact list, and let it catch up.
+    """Add this unit as a learner, start it with the exact member list, and let it catch up.
 
-    Should the list have changed since, etcd refuses to start, and the next look finds this unit
-    in the list and starts it again.
+    If the list has changed meanwhile, etcd does not start. The next plan finds the learner in the
+    list and starts it again.
     """
     if not may_join(view) or view.generation is None:
         return None
@@ -114,7 +116,7 @@ def _start(view: View, generation: Generation, own: Unit) -> Steps:
 
 
 def initial_cluster(view: View, own: Unit) -> str:
-    """`--initial-cluster` of a join: exactly what etcd lists with this unit, by its own name."""
+    """Return `--initial-cluster` for a join: etcd's member list including this unit."""
     name = own.name.replace("/", "-")
     pairs = {(m.name or name, url) for m in view.etcd.members or () for url in m.peer_urls}
     pairs |= {(name, own.peer_url)} if own.peer_url else set()
@@ -122,7 +124,7 @@ def initial_cluster(view: View, own: Unit) -> str:
 
 
 def queue(view: View) -> tuple[str, ...]:
-    """Units that wait to be added, this one always among them, lowest number first."""
+    """Return the units waiting to join, by unit number. This unit is always included."""
     waiting = {
         u.name
         for u in queries.alive(view)
@@ -132,17 +134,17 @@ def queue(view: View) -> tuple[str, ...]:
 
 
 def queue_key(view: View) -> str:
-    """The clock of the queue: it starts anew with each unit that comes to its head."""
+    """Return the key of the queue timer, which restarts whenever a new unit reaches the front."""
     return f"queue:{queue(view)[0]}"
 
 
 def exhausted(view: View) -> bool:
-    """Whether this unit was added so often within the hour that it may harm the cluster."""
+    """Return whether this unit has joined so often within an hour that it may harm the cluster."""
     return queries.me(view).joins >= view.policy.join_limit
 
 
 def promote(view: View) -> Steps | None:
-    """Make this unit's learner a voter once it is in sync; the leader helps a silent charm."""
+    """Promote this unit's learner once it is in sync. The leader does it if the unit does not."""
     member = queries.learner(view)
     if member is None or not in_sync(view, member) or queries.waits_for_turn(view):
         return None
@@ -158,7 +160,7 @@ def promote(view: View) -> Steps | None:
 
 
 def in_sync(view: View, member: Member) -> bool:
-    """Whether etcd is likely to promote `member`: it refuses by itself when it is too early."""
+    """Return whether etcd is likely to accept the promotion. etcd makes the final check."""
     leader = next((m for m in view.etcd.members or () if m.id == view.etcd.leader), None)
     if leader is None or not member.healthy or not queries.has_started(member):
         return False
@@ -166,19 +168,19 @@ def in_sync(view: View, member: Member) -> bool:
 
 
 def sync_key(member: Member) -> str:
-    """The clock of a learner that could be promoted."""
+    """Return the key of the timer that runs while a learner could be promoted."""
     return f"sync:{member.id}"
 
 
 def stuck_key(member: Member) -> str:
-    """The clock of a learner that makes no progress."""
+    """Return the key of the timer that runs while a learner's raft index does not change."""
     return f"learner:{member.id}:{member.raft_index}"
 
 
 def remove_stuck(view: View) -> Steps | None:
-    """Leader: a learner without progress blocks everybody's joining: take it out.
+    """Leader: remove a learner that makes no progress, because it blocks all other joins.
 
-    None is seen of one that still receives the database: it answers nobody before it has all.
+    A learner does not respond while it receives the database, so the transfer time is added.
     """
     member = queries.learner(view)
     if member is None:

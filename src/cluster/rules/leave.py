@@ -1,4 +1,4 @@
-"""Rules of leaving: a dying unit removes itself, the leader removes what is left of the gone."""
+"""Rules for removing members. A departing unit removes its own; the leader removes orphans."""
 
 from __future__ import annotations
 
@@ -16,11 +16,12 @@ _WAIT = steps.Wake(1.0)
 
 
 def leave(view: View) -> Steps | None:
-    """Dying unit: out of the cluster as soon as those who stay are a quorum without it.
+    """Remove this departing unit's member as soon as the others have quorum without it.
 
-    Until then it stays, whatever that takes: what it acknowledged may lie on no disk that stays.
-    And it takes part: the others count on its etcd after a restore, and where one is undone.
-    Where nobody stays, membership and data are kept as they are: storage may bring them back.
+    Until then the unit stays, however long that takes: it may hold the only copy of acknowledged
+    writes. It also keeps its etcd running, because the others depend on it after a restore or a
+    rollback. If all units are leaving, membership and data stay unchanged, so that the storage can
+    be reused.
     """
     stop: Steps = (steps.Stop(last=True),) if view.etcd.service is Service.RUNNING else ()
     if not queries.alive(view):
@@ -28,7 +29,7 @@ def leave(view: View) -> Steps | None:
     if opened := restore.open_(view):
         return opened
     if view.etcd.members is None:
-        if not queries.is_needed(view) or _is_spared(view):
+        if not queries.is_needed(view) or _recovery_can_spare(view):
             return stop
         if not queries.unanswered(view):
             return (_WAIT,)
@@ -44,13 +45,13 @@ def leave(view: View) -> Steps | None:
     if queries.turn_of_another(view):
         return (_WAIT,)
     if not queries.may_remove(view, member):
-        # It may be the leader as long as it stays, and who comes waits for a stuck learner to go.
+        # This unit may stay the Juju leader while it waits, so it must clear the way for joins.
         return remove_gone(view) or join.remove_stuck(view) or (_WAIT,)
     return (*local_member.hand_over(view, member), steps.RemoveMember(member.id))
 
 
 def waits_for(view: View) -> str:
-    """What a dying unit waits for, in words, "" when nothing keeps it."""
+    """Return why this departing unit cannot leave yet and what to do, or "" if it can."""
     member = queries.mine(view)
     if not queries.alive(view):
         return ""
@@ -59,36 +60,37 @@ def waits_for(view: View) -> str:
             return ""
         if quorum_loss.lost_by_juju(view) or quorum_loss.hopeless(view):
             return (
-                "no quorum of members is left, and this unit may have the newest data: "
-                f"{wording.run(view, 'recover')} uses the data of another unit"
+                "quorum is lost and this unit may have the newest data. "
+                f"To use another unit's, run {wording.run(view, 'recover')}"
             )
-        silent = ", ".join(u.name for u in view.units if u.name != view.me and not u.started)
+        stopped = ", ".join(u.name for u in view.units if u.name != view.me and not u.started)
         return (
-            "no quorum of members answers, and one may need the data of this unit: start the "
-            f"machines of {silent or 'the other units'}"
+            "there is no quorum and this unit's data may be needed. "
+            f"Start the machines of {stopped or 'the other units'}"
         )
     if member is None or queries.may_remove(view, member):
         return ""
     others = [m for m in queries.voters(view) if m.id != member.id]
     behind = [m.name for m in others if not queries.keeps_up(view, m)]
-    sick = sorted(m.name for m in others if not queries.counts_for_quorum(m))
-    if behind and not sick:
+    unhealthy = sorted(m.name for m in others if not queries.counts_for_quorum(m))
+    if behind and not unhealthy:
         late = wording.listed(sorted(behind))
-        return f"the other members are no quorum without it: {late} still receives the data"
-    if not sick:
+        return f"quorum needs this member until {late} has caught up"
+    if not unhealthy:
         application = view.me.rpartition("/")[0]
-        return f"the other members are no quorum yet: `juju add-unit {application}` adds one"
+        return f"this is the only voter. Run `juju add-unit {application}`"
     missing = queries.quorum(len(others)) - sum(map(queries.counts_for_quorum, others))
     return (
-        f"the other members are no quorum without it: {missing} of {', '.join(sick)} must be "
-        "healthy again: start its machine; one that is gone for good has to leave Juju first"
+        f"quorum needs this member. Bring back {missing} of {', '.join(unhealthy)}, "
+        "or force-remove units that are gone for good"
     )
 
 
-def _is_spared(view: View) -> bool:
-    """Whether a recovery that begins unasked does without this unit's data, and waits for its end.
+def _recovery_can_spare(view: View) -> bool:
+    """Return whether an automatic recovery is waiting for this unit and does not need its data.
 
-    One that stays holds as much, or no client was ever told of any of it.
+    That is so if a remaining unit has data at least as new, or if the cluster never served
+    clients.
     """
     if not quorum_loss.frozen(view):
         return False
@@ -99,7 +101,7 @@ def _is_spared(view: View) -> bool:
 
 
 def remove_gone(view: View) -> Steps | None:
-    """Leader: remove a member whose unit Juju has no more."""
+    """Leader: remove a member whose unit no longer exists in Juju."""
     for member in view.etcd.members or ():
         if not member.name or not queries.is_gone(view, member):
             continue

@@ -1,4 +1,4 @@
-"""Rules for this unit's own data and service: which data it may start, and when it must not."""
+"""Rules for this unit's own etcd: which data it may start, and when it must stop."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ if TYPE_CHECKING:
 
 
 def replace(view: View) -> Steps | None:
-    """Data of another generation stops and is put aside: only the committed one ever runs."""
+    """Stop etcd and move its data aside if that is not of the committed generation."""
     generation = view.generation
     if generation is None or view.disk.token in (None, generation.token):
         return None
-    if _is_to_prepare(view, generation):
+    if _must_prepare_again(view, generation):
         return (steps.Prepare(generation),)
     return (
         steps.Stop(last=True),
@@ -30,10 +30,11 @@ def replace(view: View) -> Steps | None:
 
 
 def begin(view: View) -> Steps | None:
-    """First start of a generation on this unit, as far as the record names it.
+    """Start the committed generation on this unit for the first time, if the record allows it.
 
-    A unit that began this generation once and finds its disk empty has forgotten its votes: it
-    must never found again (etcd docs, op-guide/failures), and comes back as a learner.
+    A unit that has started this generation before and now has an empty disk has lost its raft
+    votes. It must never bootstrap again (etcd documentation, op-guide/failures), and rejoins as a
+    learner.
     """
     generation = view.generation
     if generation is None or not view.ready or view.disk.token is not None:
@@ -42,7 +43,7 @@ def begin(view: View) -> Steps | None:
         return None
     if generation.source is generation_model.Source.PREVIOUS:
         if generation.token not in view.disk.kept:
-            return None  # what it takes back may still run elsewhere, and no client reaches that
+            return None  # The failed generation may still run elsewhere, closed to clients.
         return (steps.PutBack(generation.token), steps.Start())
     if not founds(view, generation) or _old_may_serve(view, generation):
         return None
@@ -50,15 +51,15 @@ def begin(view: View) -> Steps | None:
         return None if direct_switch.is_left_out(view) else (steps.Bootstrap(generation),)
     if generation.token in view.disk.prepared:
         return (steps.Adopt(generation.token), steps.Start(compare=False))
-    if _is_to_prepare(view, generation) and not direct_switch.is_left_out(view):
+    if _must_prepare_again(view, generation) and not direct_switch.is_left_out(view):
         return (steps.Prepare(generation),)
     if generation.confirmed or _failed(view, generation):
         return None
-    return (steps.Fail(generation.token, "the prepared data is gone from its disk"),)
+    return (steps.Fail(generation.token, "the prepared data is missing from its disk"),)
 
 
 def founds(view: View, generation: Generation) -> bool:
-    """Whether the record lets this unit start as a founder, and etcd has no other opinion."""
+    """Return whether the record names this unit as a founder and etcd's member list agrees."""
     own = queries.me(view)
     founder = generation.founder(view.me)
     if (
@@ -97,7 +98,7 @@ def start(view: View) -> Steps | None:
 
 
 def start_again(view: View) -> Steps | None:
-    """Try an etcd once more that gave up, after everything else that this unit can do."""
+    """Start a failed etcd again. This rule runs late, so that other repairs come first."""
     if view.etcd.service is not Service.FAILED or not _startable(view):
         return None
     if view.disk.differs:
@@ -114,12 +115,12 @@ def _startable(view: View) -> bool:
         and view.disk.token == generation.token
         and view.disk.fenced.number < generation.number
         and not quorum_loss.frozen(view)
-        and not _is_compared(view)
+        and not _is_held_for_recovery(view)
     )
 
 
 def freeze(view: View) -> Steps | None:
-    """Quorum is gone for good: stop, so that what the disks hold can be compared."""
+    """Stop etcd after a permanent loss of quorum, so that the units' disks can be compared."""
     if not quorum_loss.frozen(view) or not queries.committed(view, queries.me(view)):
         return None
     if view.etcd.service is Service.RUNNING:
@@ -128,14 +129,14 @@ def freeze(view: View) -> Steps | None:
 
 
 def halt(view: View) -> Steps | None:
-    """An etcd whose data directory is gone under it must not go on."""
+    """Stop an etcd whose data directory has disappeared."""
     if view.disk.token is None and view.etcd.service is Service.RUNNING:
         return (steps.Stop(),)
     return None
 
 
 def mend(view: View) -> Steps | None:
-    """Put unusable data aside while the rest has quorum; the unit comes back as a learner."""
+    """Move unusable data aside if the others have quorum. The unit then rejoins as a learner."""
     if view.etcd.members is None or not queries.committed(view, queries.me(view)):
         return None
     if queries.gave_up(view):
@@ -157,7 +158,7 @@ def mend(view: View) -> Steps | None:
 
 
 def hand_over(view: View, member: Member) -> Steps:
-    """Move raft leadership away from `member` when it has it and somebody can take it."""
+    """Return a step to transfer raft leadership, if the member has it and another can lead."""
     others = [
         m for m in queries.voters(view) if m.id != member.id and queries.counts_for_quorum(m)
     ]
@@ -166,8 +167,8 @@ def hand_over(view: View, member: Member) -> Steps:
     return (steps.MoveLeader(max(others, key=lambda m: (m.raft_index, -m.id)).id),)
 
 
-def _is_to_prepare(view: View, generation: Generation) -> bool:
-    """Whether a committed restore has to be fetched again before anything stops for it."""
+def _must_prepare_again(view: View, generation: Generation) -> bool:
+    """Return whether this unit must download a committed restore again before it stops etcd."""
     return (
         generation.source is generation_model.Source.BACKUP
         and not generation.confirmed
@@ -178,8 +179,11 @@ def _is_to_prepare(view: View, generation: Generation) -> bool:
     )
 
 
-def _is_compared(view: View) -> bool:
-    """Whether a survivor is proposed: its disk stands still, and so does one that came later."""
+def _is_held_for_recovery(view: View) -> bool:
+    """Return whether a proposed recovery requires this unit's etcd to stay stopped.
+
+    That applies to the survivor, and to every other unit while there is no quorum.
+    """
     proposal = view.proposal
     return (
         proposal is not None

@@ -1,4 +1,20 @@
-"""Rules of replacing a generation by the next: propose, prepare, commit, confirm, roll back."""
+"""The restore protocol: how one generation replaces another, for a restore or a recovery.
+
+1. Propose. The Juju leader publishes the next generation as a proposal.
+2. Prepare. Each founder builds the new data in `prepared/` while the old cluster keeps serving. If
+   a founder fails, leaves or times out, the leader withdraws the proposal and nothing has changed.
+3. Commit. When all founders are prepared, the leader commits the generation and records which data
+   it replaces. Each unit stops etcd, moves its old data to `kept/` and starts the new data, with
+   client access blocked.
+4. Confirm. When the new cluster is healthy, the leader marks the generation as confirmed. Only
+   then do the units let clients in, and delete or move the old data if the operator asked for
+   that.
+5. Roll back, instead of step 4. If a founder fails or no quorum forms in time, the leader commits
+   one more generation with the old token, and the units put the old data back.
+
+No client can reach an unconfirmed generation, so a rollback never loses an acknowledged write. A
+confirmed generation is never rolled back. The units' part of step 3 is in `local_member`.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +24,7 @@ from typing import TYPE_CHECKING
 from cluster.analysis import queries, quorum_loss, revision_bump, wording
 from cluster.model import generation as generation_model
 from cluster.model import steps
-from cluster.model.generation import Detail, Founder, Generation
+from cluster.model.generation import Founder, Generation, Rollback
 from cluster.model.view import Policy, View
 from cluster.upgrade import direct_switch
 
@@ -16,21 +32,21 @@ if TYPE_CHECKING:
     Steps = tuple[steps.Step, ...]
 
 _REPLACING = (generation_model.Source.BACKUP, generation_model.Source.SURVIVOR)
-_SLOW_WAY = 500e3  # bytes per second of a snapshot that a unit may be slowed down to
+_SLOWEST_DOWNLOAD = 500e3  # bytes per second
 
 
 def proposal_key(proposal: Generation) -> str:
-    """The clock of a proposal that is being prepared."""
+    """Return the key of the timer that runs while the proposal is being prepared."""
     return f"proposal:{proposal.token}"
 
 
 def patience(proposal: Generation, policy: Policy) -> float:
-    """Seconds that units may take to get ready: `backup-bandwidth` holds for restores, too."""
-    return policy.prepare_deadline + proposal.detail.size / _SLOW_WAY
+    """Return the seconds that units have to prepare. `backup-bandwidth` limits restores too."""
+    return policy.prepare_deadline + proposal.detail.size / _SLOWEST_DOWNLOAD
 
 
-def _overdue(view: View, proposal: Generation) -> bool:
-    """Whether units took too long: where one is ready, the way is as slow as it was for that."""
+def _prepare_timed_out(view: View, proposal: Generation) -> bool:
+    """Return whether preparation timed out, judging by how long the first founder took."""
     waited, limit = view.waited(proposal_key(proposal)), patience(proposal, view.policy)
     if some_ready(view):
         took = waited - view.waited(ready_key(proposal))
@@ -39,14 +55,14 @@ def _overdue(view: View, proposal: Generation) -> bool:
 
 
 def withdraw(view: View) -> Steps | None:
-    """Leader: give a proposal up that cannot be had: the running cluster was never touched."""
+    """Leader: withdraw a proposal that cannot succeed. The running cluster is unaffected."""
     proposal = view.proposal
     if proposal is None:
         return None
     if proposal.number != queries.next_number(view):
         return (steps.Propose(None, "another generation was committed meanwhile"),)
     if proposal.source is generation_model.Source.SURVIVOR and view.etcd.members is not None:
-        reason = "a quorum of members answers again, so that nothing is to be recovered"
+        reason = "the cluster has quorum again, so no recovery is needed"
         return (steps.Propose(None, reason),)
     for founder in proposal.founders:
         unit = view.unit(founder.unit)
@@ -54,45 +70,44 @@ def withdraw(view: View) -> Steps | None:
             return (steps.Propose(None, f"{unit.name}: {unit.failure.reason}"),)
     if apart := direct_switch.too_far_apart(u for u in view.units if u.prepared == proposal.token):
         return (steps.Propose(None, apart),)
-    left = tuple(f for f in proposal.founders if _stands(view, f))
+    left = tuple(f for f in proposal.founders if _is_still_available(view, f))
     if left != proposal.founders:
         gone = wording.listed([f.unit for f in proposal.founders if f not in left])
-        reason = f"{gone} left Juju or got another address meanwhile: try again"
-        return (_go_on_with(view, proposal, left, reason),)
+        reason = f"{gone} left or changed address. Try again"
+        return (_drop_founders(view, proposal, left, reason),)
     silent = lagging(view)
     if silent:
         left = tuple(f for f in proposal.founders if f.unit not in silent)
         names = ", ".join(silent)
         reason = (
-            f"{names} did not get ready while the others waited: start the machine, or, where it "
-            f"is gone for good, run `juju remove-unit --force {' '.join(silent)}`, and restore "
-            "again"
+            f"{names} did not prepare the data in time. Start the machine, or run "
+            f"{wording.force_remove(silent)} if it is gone for good. Then restore again"
         )
-        return (_go_on_with(view, proposal, left, reason),)
-    if _overdue(view, proposal):
+        return (_drop_founders(view, proposal, left, reason),)
+    if _prepare_timed_out(view, proposal):
         late = ", ".join(f.unit for f in proposal.founders if not prepared(view, f.unit))
-        return (steps.Propose(None, f"{late} did not get ready in time"),)
+        return (steps.Propose(None, f"{late} did not prepare the data in time"),)
     return None
 
 
 def commit(view: View) -> Steps | None:
-    """Leader: commit the proposal once every founder has it ready on its disk."""
+    """Leader: commit the proposal once every founder has prepared its data."""
     proposal = view.proposal
     if proposal is None or not all(prepared(view, f.unit) for f in proposal.founders):
         return None
     if view.generation is not None:
-        token, number = _way_back(view.generation)
+        token, number = _rollback_target(view.generation)
         detail = dataclasses.replace(proposal.detail, previous_token=token, previous_number=number)
         proposal = dataclasses.replace(proposal, detail=detail)
     return (steps.Commit(dataclasses.replace(proposal, confirmed=False)),)
 
 
-def _way_back(old: Generation) -> tuple[str, int]:
-    """Token and number of the data that clients were served from last.
+def _rollback_target(old: Generation) -> tuple[str, int]:
+    """Return the token and number of the last generation that served clients.
 
-    A generation that was never confirmed served nobody, and may never have started: what it
-    replaced is the way back, and what may still serve beside the new one. Where it replaced
-    nothing there is no way back: the new one starts, or the operator restores again.
+    An unconfirmed generation served no clients and may never have started. The data that it
+    replaced is then the rollback target, and may still be running. If it replaced nothing, there
+    is no target.
     """
     if old.closed:
         return old.detail.previous_token, old.detail.previous_number
@@ -100,9 +115,10 @@ def _way_back(old: Generation) -> tuple[str, int]:
 
 
 def replaced(view: View) -> str:
-    """Token of the data that the committed generation replaced, "" where no unit has it any more.
+    """Return the token of the data that the committed generation replaced, if a unit still has it.
 
-    There is nothing to go back to then: the new one starts, or the operator restores again.
+    Otherwise return "". No rollback is possible then: either the new generation starts, or the
+    operator restores again.
     """
     token = view.generation.detail.previous_token if view.generation is not None else ""
     held = {view.disk.token, *view.disk.kept}
@@ -111,11 +127,10 @@ def replaced(view: View) -> str:
 
 
 def roll_back(view: View) -> Steps | None:
-    """Leader: return to the data that a failed generation replaced, as one more generation.
+    """Leader: return to the data that a failed generation replaced, by committing one more.
 
-    No client ever reached one that is not confirmed, so that going back takes nothing from
-    anybody. Where another unit has seen a quorum, `confirm` goes forward instead: a leader that
-    is cut off must not undo a restore that all the others have.
+    If another unit has seen a quorum of the new generation, `confirm` applies instead. A leader
+    that is cut off must not undo a restore that works for all other units.
     """
     generation = view.generation
     if generation is None or generation.confirmed or generation.source not in _REPLACING:
@@ -134,47 +149,45 @@ def roll_back(view: View) -> Steps | None:
         token,
         generation_model.Source.PREVIOUS,
         generation.founders,
-        Detail(
+        Rollback(
             number=generation.detail.previous_number,
             high=revision_bump.high(generation),
-            reason=reason or _too_late(view),
+            reason=reason or _timeout_reason(view),
         ),
     )
     return (steps.Commit(previous),)
 
 
 def may_serve_on(view: View) -> list[str]:
-    """Units that did not tell that they have stopped the data which the generation replaces."""
+    """Return the other units that still report the data that the committed generation replaces."""
     token = view.generation.detail.previous_token if view.generation else ""
     return [u.name for u in view.units if u.name != view.me and token and u.token == token]
 
 
-def _too_late(view: View) -> str:
-    """Why nobody saw the generation healthy: it does not start beside what may serve the old."""
-    coming = [u.name for u in queries.untold(view)]
+def _timeout_reason(view: View) -> str:
+    """Return the reason for a rollback after a timeout, naming any units that caused it."""
+    unreported = [u.name for u in queries.untold(view)]
     staying = may_serve_on(view)
-    if not coming and not staying:
-        return "it did not become healthy in time"
-    why = (
-        f"{', '.join(coming)} did not say what is on disk"
-        if coming
-        else f"{', '.join(staying)} did not stop serving the old data"
-    )
-    them = "it" if len(coming or staying) == 1 else "them"
+    if not unreported and not staying:
+        return "the new cluster did not become healthy in time"
+    names = unreported or staying
+    why = "never came up" if unreported else "did not stop serving the old data"
     return (
-        f"it did not become healthy in time, and {why}: wait for {them}, or run "
-        f"`juju remove-unit --force {' '.join(coming or staying)}`, and try again"
+        f"timed out because {', '.join(names)} {why}. Wait, or run "
+        f"{wording.force_remove(names)}. Then try again"
     )
 
 
 def confirm(view: View) -> Steps | None:
-    """Leader: the generation was seen healthy; from here on there is no way back.
+    """Leader: confirm the generation once it is healthy. After this it cannot be rolled back.
 
-    Every living founder must be a healthy voter. At the deadline a quorum is enough: what is
-    missing by then joins or returns like any member. So is the word of a unit that has seen one,
-    where the leader sees nothing: there is no third way, and either comes within the deadline. A
-    survivor founds alone, and its word is enough at once. Clients are let in by this, so members
-    of an earlier generation that can be reached stop first: they do when they meet the new one.
+    Normally every live founder must be a healthy voter. After the timeout a quorum is enough, and
+    missing members join or return in the usual way. If the leader itself sees no quorum by then,
+    another unit's report of one is enough, so that the timeout always ends in a confirmation or a
+    rollback. For a recovery, which has a single founder, such a report is enough at once.
+
+    Confirmation lets clients in, so it waits until reachable members of earlier generations have
+    stopped. They fence themselves when they see the new generation.
     """
     generation = view.generation
     if generation is None or generation.confirmed:
@@ -186,17 +199,17 @@ def confirm(view: View) -> Steps | None:
     healthy = queries.overdue(view) or _founders_healthy(view, generation)
     seen = view.etcd.members is not None and healthy
     alone = generation.source is generation_model.Source.SURVIVOR
-    told = queries.answered_others(view) and (alone or queries.overdue(view))
-    if not (seen or told):
+    reported = queries.answered_others(view) and (alone or queries.overdue(view))
+    if not (seen or reported):
         return None
     return (steps.Commit(dataclasses.replace(generation, confirmed=True)),)
 
 
 def prepare(view: View) -> Steps | None:
-    """Founder of a proposal: get its data ready beside the running cluster's.
+    """Founder: prepare the proposal's data alongside the running cluster's.
 
-    A survivor's etcd has to stop for that: not while it is one of a quorum, which the leader may
-    be cut off from.
+    A survivor must stop its etcd for this. It refuses if it is part of a quorum, which the leader
+    may be unable to reach.
     """
     proposal = view.proposal
     if proposal is None or not proposal.founder(view.me) or not view.ready:
@@ -208,7 +221,7 @@ def prepare(view: View) -> Steps | None:
         return None
     if proposal.source is generation_model.Source.SURVIVOR:
         if view.etcd.members is not None:
-            return (steps.Fail(proposal.token, "a quorum of members answers it"),)
+            return (steps.Fail(proposal.token, "the cluster has quorum as seen from this unit"),)
         return (steps.Stop(last=True), steps.Prepare(proposal))
     if direct_switch.is_left_out(view):
         return (steps.Fail(proposal.token, direct_switch.cannot_join(view)),)
@@ -216,10 +229,7 @@ def prepare(view: View) -> Steps | None:
 
 
 def give_up(view: View) -> Steps | None:
-    """Founder of an unconfirmed restore: data that proves unusable undoes it for everybody.
-
-    The leader returns to the old data at once, instead of at the deadline.
-    """
+    """Founder: report unusable restored data, so that the leader rolls back at once."""
     generation = view.generation
     if (
         generation is None
@@ -236,7 +246,7 @@ def give_up(view: View) -> Steps | None:
 
 
 def discard(view: View) -> Steps | None:
-    """Remove what was prepared for proposals that did not come to be."""
+    """Delete the data that was prepared for withdrawn proposals."""
     if not view.disk.prepared:
         return None
     wanted = {g.token for g in (view.proposal, view.generation) if g is not None}
@@ -245,9 +255,9 @@ def discard(view: View) -> Steps | None:
 
 
 def open_(view: View) -> Steps | None:
-    """Clients reach restored data from when nothing can take back what they are told.
+    """Allow client access to this unit's restored data once it can no longer be rolled back.
 
-    Each unit opens its own at once: nobody has been served by the cluster before.
+    All units do this at once, without the restart lock, because the cluster has no clients yet.
     """
     generation = view.generation
     if generation is None or generation.closed or not view.disk.closed:
@@ -256,7 +266,7 @@ def open_(view: View) -> Steps | None:
 
 
 def finish(view: View) -> Steps | None:
-    """Once, on each unit of a confirmed restore: the replaced data."""
+    """Delete or move the replaced data, once on each unit, after a restore is confirmed."""
     generation = view.generation
     if (
         generation is None
@@ -269,13 +279,13 @@ def finish(view: View) -> Steps | None:
     return (steps.Finish(generation),)
 
 
-def _stands(view: View, founder: Founder) -> bool:
+def _is_still_available(view: View, founder: Founder) -> bool:
     unit = view.unit(founder.unit)
     return unit is not None and unit.alive and unit.peer_url in (None, founder.peer_url)
 
 
 def prepared(view: View, name: str) -> bool:
-    """Whether the unit `name` has the proposal's data ready."""
+    """Return whether the named unit has prepared the proposal's data."""
     if view.proposal is None:
         return False
     if name == view.me:
@@ -284,15 +294,16 @@ def prepared(view: View, name: str) -> bool:
     return unit is not None and unit.prepared == view.proposal.token
 
 
-def _go_on_with(
+def _drop_founders(
     view: View,
     proposal: Generation,
     left: tuple[Founder, ...],
     reason: str,
 ) -> steps.Propose:
-    """A founder is gone: back to the old cluster, or, where that is dead too, on without it.
+    """Withdraw the proposal after losing a founder, or propose it again with the remaining ones.
 
-    Not while those left out could still serve the old cluster where this unit cannot see it.
+    It is proposed again only if the old cluster has no quorum, and the omitted units could not be
+    serving it out of this unit's sight.
     """
     old = view.generation.token if view.generation is not None else ""
     alone = view.etcd.members is None and not quorum_loss.may_serve_beside(view, old, left)
@@ -303,22 +314,21 @@ def _go_on_with(
 
 
 def some_ready(view: View) -> bool:
-    """Whether a founder of the proposal has its data ready: from here on the others are late."""
+    """Return whether any founder has prepared the proposal's data."""
     return view.proposal is not None and any(
         prepared(view, f.unit) for f in view.proposal.founders
     )
 
 
 def ready_key(proposal: Generation) -> str:
-    """The clock of a proposal that the first founder is ready for."""
+    """Return the key of the timer that starts when the first founder is prepared."""
     return f"ready:{proposal.token}"
 
 
 def lagging(view: View) -> tuple[str, ...]:
-    """Founders taken for dead: not ready long after the first one was, and etcd silent there.
+    """Return the founders presumed dead: unprepared long after the first, with no healthy member.
 
-    One that runs a healthy member fetches more slowly than the others, and is waited for until
-    the deadline.
+    A founder with a healthy member is only downloading slowly, and gets the full timeout.
     """
     proposal = view.proposal
     if proposal is None or not some_ready(view):

@@ -1,4 +1,4 @@
-"""Rules of upkeep: a new address, configuration or release restarts voters one at a time."""
+"""Rules for the restart lock, which makes voters restart one at a time."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ if TYPE_CHECKING:
 
 
 def grant(view: View) -> Steps | None:
-    """Leader: let the next unit restart, when the one before is done and all would stay well.
+    """Leader: grant the restart lock to the next unit, if the last is done and quorum will hold.
 
-    The units cannot agree on this among themselves: each sees the others' databags late.
+    The units cannot agree on this among themselves, because each sees the others' databags late.
     """
     if len(view.etcd.members or ()) < 2:
         return None
     number = view.turn.number
     holder = view.unit(view.turn.unit)
-    waiting = rollout.in_order(view, [u for u in queries.alive(view) if _wants_turn(view, u)])
+    waiting = rollout.in_order(view, [u for u in queries.alive(view) if _wants_lock(view, u)])
     unused = is_unused(view)
     if not waiting and not unused:
         return None
@@ -35,12 +35,12 @@ def grant(view: View) -> Steps | None:
     if unused and view.waited(queries.turn_key(view)) <= bound:
         return None
     if queries.somebody_leaves(view):
-        waiting = [u for u in waiting if u in hung or _is_missed(view, u)]
+        waiting = [u for u in waiting if u in hung or _moved_out_of_reach(view, u)]
     cut_off = [u for u in queries.alive(view) if u.cut_off]
     # A hung member goes first: every other change waits for it to be healthy.
     for candidate in sorted(rotation.in_order(view, waiting), key=lambda u: u not in hung):
         if candidate not in hung and any(u is not candidate for u in cut_off):
-            continue  # its turn is not over: it would be lost with those that dial it
+            continue  # A cut-off member would lose its only connections if another restarted.
         if candidate not in hung and not rollout.may_have_turn(view, candidate):
             continue
         member = queries.member_of(view, candidate)
@@ -52,15 +52,15 @@ def grant(view: View) -> Steps | None:
     return (steps.Grant("", number + 1),) if unused and holder not in waiting else None
 
 
-def _is_missed(view: View, unit: Unit) -> bool:
-    """Whether `unit` has moved out of the others' reach: who leaves may wait until it is back."""
+def _moved_out_of_reach(view: View, unit: Unit) -> bool:
+    """Return whether the unit has moved and is unreachable. A leaving unit may need it back."""
     member = queries.member_of(view, unit)
     if member is None or (member.healthy and unit.name != view.me):
         return False
     return queries.moved(member, unit)
 
 
-def _wants_turn(view: View, unit: Unit) -> bool:
+def _wants_lock(view: View, unit: Unit) -> bool:
     return (
         queries.wants_turn(view, unit)
         or rollout.wants_turn(view, unit)
@@ -69,23 +69,23 @@ def _wants_turn(view: View, unit: Unit) -> bool:
 
 
 def awaited(view: View) -> bool:
-    """Juju's leader: whether a unit wants a turn, which it gets by a bound that no event tells."""
-    return view.leader and any(_wants_turn(view, u) for u in queries.alive(view))
+    """Return whether the leader must poll because a unit wants the lock, which may time out."""
+    return view.leader and any(_wants_lock(view, u) for u in queries.alive(view))
 
 
 def is_unused(view: View) -> bool:
-    """Whether a unit has the turn and has yet to restart: the leader waits, within a bound."""
+    """Return whether a live unit holds the restart lock and has not released it yet."""
     holder = view.unit(view.turn.unit)
     return holder is not None and holder.alive and holder.turn_done < view.turn.number
 
 
 def is_anothers(view: View) -> bool:
-    """Whether another unit has the turn, and has yet to restart."""
+    """Return whether another unit holds the restart lock and has not released it yet."""
     return is_unused(view) and view.turn.unit != view.me
 
 
 def restart(view: View) -> Steps | None:
-    """Restart for what etcd only reads at its start; a moved member is updated first."""
+    """Restart this unit's etcd if it needs to and may. A changed peer URL is registered first."""
     if view.disk.token is None or view.disk.broken or not view.ready:
         return None
     own, member = queries.me(view), queries.mine(view)
@@ -93,34 +93,38 @@ def restart(view: View) -> Steps | None:
         return _restart_without_quorum(view)
     moved = queries.moved(member, own) and not member.learner
     if queries.has_turn(view) and not moved and queries.somebody_leaves(view):
-        return (steps.EndTurn(),)  # each would wait for the other: there will be another turn
+        return (steps.ReleaseLock(),)  # Avoid a deadlock with the leaving unit; retry later.
     release = rollout.due(view)
     if not (moved or view.etcd.stale or release):
-        return (steps.EndTurn(),) if queries.has_turn(view) and _is_idle(view) else None
-    if moved and own.peer_url and _is_unreached(view, member):
+        return (
+            (steps.ReleaseLock(),)
+            if queries.has_turn(view) and _should_release_lock(view)
+            else None
+        )
+    if moved and own.peer_url and _is_isolated_by_move(view, member):
         return (steps.UpdateMember(member.id, own.peer_url),)
     if not member.learner and not queries.has_turn(view) and len(view.etcd.members or ()) > 1:
         return None
     if not queries.may_restart(view, member) or (not moved and queries.somebody_leaves(view)):
         return None
-    if handed := local_member.hand_over(view, member):
-        return handed  # takes seconds: whether all others are well is looked at again after it
+    if transfer := local_member.hand_over(view, member):
+        return transfer  # The transfer takes seconds, so check the others' health again after it.
     update = (steps.UpdateMember(member.id, own.peer_url),) if moved and own.peer_url else ()
     return (*update, steps.Restart(release))
 
 
-def _is_idle(view: View) -> bool:
-    """Whether this unit has no use for its turn, or has waited in vain for all to be well."""
+def _should_release_lock(view: View) -> bool:
+    """Return whether this unit does not need the lock, or has waited too long to use it."""
     late = view.waited(queries.turn_key(view)) > view.policy.answer_wait
-    return late or not _wants_turn(view, queries.me(view))
+    return late or not _wants_lock(view, queries.me(view))
 
 
-def _is_unreached(view: View, member: Member) -> bool:
-    """Whether this unit's etcd runs at its new address and hears nothing from the cluster.
+def _is_isolated_by_move(view: View, member: Member) -> bool:
+    """Return whether this unit's etcd runs at its new address but has no contact with the cluster.
 
-    A raft leader that has moved as well is where this one does not look, and dials the address
-    that etcd has on record: no turn comes before all others are well, and this one is not until
-    that is put right. It takes no part yet, so that nothing is lost by it.
+    This happens when the raft leader has moved too: each dials the other's old address. The lock
+    is granted only when the other members are healthy, so the new URL is registered without it.
+    That is safe, because this member takes no part in the cluster yet.
     """
     etcd = view.etcd
     running = etcd.service is Service.RUNNING and not etcd.stale
@@ -128,7 +132,7 @@ def _is_unreached(view: View, member: Member) -> bool:
 
 
 def _restart_without_quorum(view: View) -> Steps | None:
-    """A stale etcd that knows no leader serves nobody: nothing is lost by a restart."""
+    """Restart without the lock if etcd needs it and has no leader. It serves no clients anyway."""
     if view.etcd.members is not None or view.etcd.leader is not None or not view.etcd.stale:
         return None
     if view.etcd.service is not Service.RUNNING:

@@ -1,4 +1,4 @@
-"""What keeps a cluster that answers from being healthy: what `degraded` says in `juju status`."""
+"""The problems that make a cluster with quorum `degraded`."""
 
 from __future__ import annotations
 
@@ -13,74 +13,70 @@ if TYPE_CHECKING:
 
 
 def found(view: View) -> list[str]:
-    """Each of them, one sentence; none when units, members and voters are the same."""
-    return [*_members(view), *_units(view), *_etcd(view)]
+    """Return a message for each problem. The list is empty if the cluster is healthy."""
+    return [*_member_problems(view), *_unit_problems(view), *_cluster_problems(view)]
 
 
-def _members(view: View) -> Iterator[str]:
+def _member_problems(view: View) -> Iterator[str]:
     members = view.etcd.members or ()
-    foreign = [m for m in members if m.name and queries.unit_of(view, m) is None]
-    for member in foreign:
-        yield _foreign(view, member)
+    orphans = [m for m in members if m.name and queries.unit_of(view, m) is None]
+    for member in orphans:
+        yield _describe_orphan(view, member)
     for member in members:
-        if not member.healthy and not member.learner and member not in foreign:
-            yield stalls.describe_member(view, member) or _silent(view, member)
+        if not member.healthy and not member.learner and member not in orphans:
+            yield stalls.describe_member(view, member) or _describe_unreachable(view, member)
     for member in members:
         if member.diverged:
             name = wording.name_of(member)
-            yield f"the data of {name} differs from the majority's, and its unit will replace it"
+            yield f"{name} has different data from the majority. Its unit will replace it"
         elif member.corrupt:
-            yield f"etcd reports the data of {wording.name_of(member)} as corrupt"
+            yield f"{wording.name_of(member)} has a CORRUPT alarm"
     for member in members:
         if member.learner:
-            yield f"{wording.name_of(member)} catches up as a learner"
+            yield f"{wording.name_of(member)} is catching up as a learner"
 
 
-def _foreign(view: View, member: Member) -> str:
+def _describe_orphan(view: View, member: Member) -> str:
     if not queries.ours(view, member):
-        order = f"member-remove member={member.id:x}"
-        return f"{member.name} is the member of no unit: {wording.run(view, order)} removes it"
-    coming = [u.name for u in queries.untold(view)]
-    if coming:
-        disks = "has told what its disk holds" if len(coming) == 1 else "have told what they hold"
+        command = wording.run(view, f"member-remove member={member.id:x}")
+        return f"{member.name} belongs to no unit. To remove it, run {command}"
+    headline = f"{member.name} has lost its unit"
+    if names := [u.name for u in queries.untold(view)]:
         return (
-            f"{member.name} has no unit any more, and stays until {wording.listed(coming)} "
-            f"{disks}; `juju show-status-log {coming[0]}` says how far {coming[0]} is"
+            f"{headline}. Waiting for {wording.listed(names)}, which may have its disk. "
+            f"See `juju show-status-log {names[0]}`"
         )
     if queries.may_remove(view, member):
-        return f"{member.name} has no unit any more: Juju's leader removes it"
-    return f"{member.name} has no unit any more, and the others cannot spare it yet"
+        return f"{headline}. The charm will remove it"
+    return f"{headline}. Removing it now would cost quorum"
 
 
-def _silent(view: View, member: Member) -> str:
+def _describe_unreachable(view: View, member: Member) -> str:
     unit = queries.unit_of(view, member)
+    headline = f"{wording.name_of(member)} is not responding"
     if unit is None or unit.name == view.me:
-        return f"{wording.name_of(member)} does not answer"
+        return headline
     if not unit.alive:
         return (
-            f"{wording.name_of(member)} does not answer, and {unit.name} cannot leave: start its "
-            f"machine, or run `juju remove-unit --force {unit.name}` if that is gone; no other "
-            "member restarts before"
+            f"{headline}, which blocks its removal and all restarts. Start its machine, or run "
+            f"{wording.force_remove([unit.name])}"
         )
-    if stranded := _stranded(view):
-        restart = f"`juju exec --unit {stranded[0].name} -- systemctl restart etcd`"
-        if unit is stranded[0]:
-            return (
-                f"{wording.name_of(member)} does not answer where it was, and nobody sees whether "
-                f"the others can spare it: {restart} brings it to its new address"
-            )
-        if unit in stranded:
-            return f"{wording.name_of(member)} does not answer where it was, and follows by itself"
-    return (
-        f"{wording.name_of(member)} does not answer: start the machine of {unit.name}, "
-        "or mend the network to it"
-    )
+    stranded = _moved_without_restart(view)
+    if stranded and unit is stranded[0]:
+        return (
+            f"{headline} at its old address. A restart may interrupt quorum. To restart it, run "
+            f"`juju exec --unit {unit.name} -- systemctl restart etcd`"
+        )
+    if unit in stranded:
+        return f"{headline} at its old address. The charm will restart it afterwards"
+    return f"{headline}. Start the machine of {unit.name}, or fix the network"
 
 
-def _stranded(view: View) -> list[Unit]:
-    """Units that have moved together, none of which gets a turn to restart for that.
+def _moved_without_restart(view: View) -> list[Unit]:
+    """Return the units with new addresses whose members cannot restart without risking quorum.
 
-    Etcd still listens where they were: it may take part by connections that it has made itself.
+    Their etcd still listens on the old address. It may still take part in raft over connections
+    that it opened itself, which this unit cannot see.
     """
     pairs = [(m, queries.unit_of(view, m)) for m in queries.voters(view) if not m.healthy]
     return [
@@ -93,46 +89,48 @@ def _stranded(view: View) -> list[Unit]:
     ]
 
 
-def _units(view: View) -> Iterator[str]:
+def _unit_problems(view: View) -> Iterator[str]:
     units = queries.alive(view)
     if cut_off := [u.name for u in units if u.cut_off]:
         yield (
-            f"etcd on {wording.listed(cut_off)} cannot dial other members, and no other one "
-            "restarts meanwhile: look for a proxy, or a firewall in front of their peer ports"
+            f"{wording.listed(cut_off)} cannot dial other members, which blocks restarts. "
+            "Check for a proxy or a firewall on the peer port"
         )
     if missing := [u.name for u in units if queries.member_of(view, u) is None]:
-        is_none = "is not a member" if len(missing) == 1 else "are not members"
-        yield f"{wording.listed(missing)} {is_none} yet"
-    silent, other = _elsewhere(view, [u for u in units if u.name not in missing])
-    if silent:
-        where = wording.listed(silent)
-        yield f"no word yet from {where} that the committed generation runs there"
+        yield f"{wording.listed(missing)} {'has' if len(missing) == 1 else 'have'} not joined yet"
+    unreported, other = _on_other_generation(view, [u for u in units if u.name not in missing])
+    if unreported:
+        verb = "has" if len(unreported) == 1 else "have"
+        yield f"{wording.listed(unreported)} {verb} not reported the current generation yet"
     if other:
-        does = "does not run" if len(other) == 1 else "do not run"
-        yield f"{wording.listed(other)} {does} the committed generation"
+        verb = "is" if len(other) == 1 else "are"
+        yield f"{wording.listed(other)} {verb} not running the current generation"
 
 
-def _elsewhere(view: View, members: list[Unit]) -> tuple[list[str], list[str]]:
-    """The units that told of other data: those that etcd knows to be well here, and the rest."""
+def _on_other_generation(view: View, members: list[Unit]) -> tuple[list[str], list[str]]:
+    """Sort out the units that do not report the committed generation.
+
+    Returns:
+        Those whose member is healthy, so only their databag is out of date; and the rest.
+    """
     here = queries.committed(view, queries.me(view))
-    silent: list[str] = []
+    unreported: list[str] = []
     other: list[str] = []
     for unit in members:
         if queries.committed(view, unit):
             continue
-        well = queries.is_healthy(view, unit.name)
-        if not well or queries.token_of(view, unit) is not None:  # else it is new
-            (silent if well and here else other).append(unit.name)
-    return silent, other
+        healthy = queries.is_healthy(view, unit.name)
+        if not healthy or queries.token_of(view, unit) is not None:  # otherwise it has just joined
+            (unreported if healthy and here else other).append(unit.name)
+    return unreported, other
 
 
-def _etcd(view: View) -> Iterator[str]:
+def _cluster_problems(view: View) -> Iterator[str]:
     if view.etcd.leader is None:
-        yield "no member leads"
+        yield "The cluster has no raft leader"
     names = {m.id: m.name for m in view.etcd.members or ()}
     if full := [names.get(a.member_id, "") for a in view.etcd.alarms if a.kind == "NOSPACE"]:
         first, second, last = (wording.run(view, a) for a in ("compact", "defrag", "alarm-disarm"))
         yield (
-            f"alarm NOSPACE on {', '.join(full)}, whose database is full, and nobody can write: "
-            f"run {first}, then {second}, then {last}"
+            f"NOSPACE on {', '.join(full)} blocks writes. Run {first}, then {second}, then {last}"
         )

@@ -1,4 +1,8 @@
-"""What `juju status` says: a name and one sentence for each situation, read from the view."""
+"""The message for `juju status` in each state of the cluster.
+
+A message puts the important part first, and aims to fit in 120 characters. Every message must also
+be listed in `reasons.REASONS`.
+"""
 
 from __future__ import annotations
 
@@ -7,25 +11,24 @@ import enum
 
 from cluster.analysis import queries, quorum_loss, wording
 from cluster.ca import rotation
-from cluster.model import generation as generation_model
 from cluster.model import versions
 from cluster.model import view as view_model
-from cluster.model.generation import Generation
+from cluster.model.generation import Generation, Source
 from cluster.model.view import Service, View
 from cluster.rules import alarms, bootstrap, join, leave, restore, stalls
 from cluster.status import degraded, reasons
 from cluster.upgrade import direct_switch, rollout
 
 _PASSES = 6
-"""Times that a survivor's database is read or written until a cluster can start from it."""
+"""How many times a recovery reads or writes the survivor's database."""
 
 
 class State(enum.Enum):
-    """A name for each situation of the cluster that `juju status` shows: a key of `reasons`."""
+    """The cluster states that the planner reports. Each value is a key of `reasons.REASONS`."""
 
     INSTALLING = "installing"
     FOUNDING = "founding"
-    AWAITING_DECISION = "held"  # an empty cluster would begin beside the backups of another
+    AWAITING_DECISION = "held"  # backups exist, so an empty cluster needs the operator's consent
     JOINING = "joining"
     HEALTHY = "healthy"
     DEGRADED = "degraded"
@@ -34,21 +37,21 @@ class State(enum.Enum):
     ROLLED_BACK = "rolled-back"
     QUORUM_LOST = "quorum-lost"
     RECOVERING = "recovering"
-    NOT_RECOVERED = "not-recovered"  # the best disk could not be used, and a lesser one never is
+    NOT_RECOVERED = "not-recovered"  # recovery from the newest data failed
     LEAVING = "leaving"
     CORRUPT = "corrupt"
-    DIFFERENT = "different"  # members hold different keys, and etcd does not say whose are wrong
-    CLOCK = "clock"  # the others' certificates are not valid now
-    DOWN = "down"  # etcd gave up, and not because of its data
+    DIFFERENT = "different"  # members hold different data, and it is unknown which is wrong
+    CLOCK = "clock"  # the other members' certificates are not valid by this machine's clock
+    DOWN = "down"  # etcd exits at start-up although its data is usable
     HUNG = "hung"  # etcd serves no reads, and the charm will not restart it
-    FENCED = "fenced"  # a later generation is served, and Juju has not told this unit of it yet
-    STUCK = "stuck"  # a unit was added too often without becoming a voter
-    CONFLICT = "conflict"  # data of several clusters, and no record of which one is ours
+    FENCED = "fenced"  # a newer generation is running, and this unit has not received its record
+    STUCK = "stuck"  # the unit was added too often without becoming a voter
+    CONFLICT = "conflict"  # attached disks hold data of several clusters
     DATA_LOST = "data-lost"  # no unit has the cluster's data any more
 
     @property
     def status(self) -> str:
-        """Juju's word for it: active, waiting, maintenance or blocked."""
+        """The Juju status: active, waiting, maintenance or blocked."""
         return reasons.REASONS[self.value].status
 
 
@@ -56,157 +59,157 @@ Status = tuple[State, str]
 
 
 def aftermath(state: State, withdrawn: str, committed: Generation | None) -> str:
-    """Why the last restore or recovery did not come to be, said until the next one; else "".
+    """Return a status note on why the last restore or recovery failed, or "" if it did not.
 
     Args:
-        state: the situation, whose own sentence may say it already.
-        withdrawn: why the last proposal was given up, "" when it was not.
-        committed: the record in force.
+        state: the current state. Some states already report the failure.
+        withdrawn: why the last proposal was withdrawn, "" if it was not.
+        committed: the committed generation.
     """
     if state is State.NOT_RECOVERED:
         return ""
     if withdrawn:
-        return f"the last restore or recovery was cancelled, nothing was changed: {withdrawn}"
-    if committed is None or committed.source is not generation_model.Source.PREVIOUS:
+        return f"the last restore or recovery was cancelled and changed nothing: {withdrawn}"
+    if committed is None or committed.source is not Source.PREVIOUS:
         return ""
-    return f"the last restore or recovery failed and was undone: {committed.detail.reason}"
+    return f"the last restore or recovery failed and was rolled back: {committed.rollback_reason}"
 
 
 def describe(view: View) -> Status:
-    """The state and its sentence: the first question with an answer gives it."""
-    for question in (
-        _basics,
-        _clock,
-        _fenced,
-        _broken,
-        _replacing,
-        _recovering,
-        _down,
-        _stalled,
-        _no_quorum,
-        _different,
-        _joining,
+    """Return the state and its message, from the first check that applies."""
+    for check in (
+        _check_lifecycle,
+        _check_clock,
+        _check_fenced,
+        _check_data,
+        _check_restore,
+        _check_losses,
+        _check_down,
+        _check_stalled,
+        _check_quorum,
+        _check_consistency,
+        _check_joining,
     ):
-        answer = question(view)
-        if answer is not None:
-            return answer
-    return _cluster(view)
+        if status := check(view):
+            return status
+    return _describe_cluster(view)
 
 
-def _basics(view: View) -> Status | None:
+def _check_lifecycle(view: View) -> Status | None:
+    """Report a unit that is leaving or installing, or a cluster that does not exist yet."""
     if view.dying:
-        waits = leave.waits_for(view)
-        return State.LEAVING, f"leaving the cluster; {waits}" if waits else "leaving the cluster"
+        why = leave.waits_for(view)
+        return State.LEAVING, f"Cannot leave yet: {why}" if why else "Leaving the cluster"
     if not view.ready:
-        return State.INSTALLING, "installing etcd"
+        return State.INSTALLING, "Installing etcd"
     if view.generation is not None or view.proposal is not None:
         return None
     if bootstrap.data_without_record(view):
-        return _unrecorded(view)
+        return _describe_attached_disks(view)
     if view.held:
-        return State.AWAITING_DECISION, f"not founded: {view.held}"
-    there, planned = len(queries.published(view)), max(view.planned, len(queries.alive(view)))
-    return State.FOUNDING, f"waiting for units to found the cluster: {there} of {planned} ready"
+        return State.AWAITING_DECISION, f"Not bootstrapped: {view.held}"
+    ready, planned = len(queries.published(view)), max(view.planned, len(queries.alive(view)))
+    return State.FOUNDING, f"Waiting to bootstrap the cluster: {ready} of {planned} units ready"
 
 
-def _clock(view: View) -> Status | None:
+def _check_clock(view: View) -> Status | None:
     if not view.etcd.clock_skewed or not queries.unanswered(view):
         return None
     now = datetime.datetime.fromtimestamp(view.now, datetime.timezone.utc)
     return State.CLOCK, (
-        "the other members' certificates are not valid by the clock of this machine, which says "
-        f"{now:%Y-%m-%d %H:%M} UTC: set the clock; the data is as it was"
+        f"Peer certificates are not valid at this machine's time, {now:%Y-%m-%d %H:%M} UTC. "
+        "Set the clock. The data is unchanged"
     )
 
 
-def _unrecorded(view: View) -> Status:
+def _describe_attached_disks(view: View) -> Status:
     tokens = {queries.token_of(view, u) for u in view.units} - {None}
     if len(tokens) > 1:
         return State.CONFLICT, (
-            "attached disks hold data of different clusters, nothing was started: "
-            f"run {wording.run(view, 'recover unit=UNIT')} with the unit whose data to use"
+            "Not started: the disks hold data of different clusters. "
+            f"Choose one with {wording.run(view, 'recover unit=UNIT')}"
         )
-    return _choosing(view, "founding the cluster from the attached disks")
+    return _describe_survivor_choice(view, "Recovering from the attached disks")
 
 
-def _choosing(view: View, words: str) -> Status:
-    """How far the choice of the disk to found from has come."""
+def _describe_survivor_choice(view: View, headline: str) -> Status:
+    """Report the progress of choosing the disk to recover from."""
     waiting, best = bootstrap.awaited(view), bootstrap.best(view)
     if waiting:
         return State.RECOVERING, (
-            f"{words}, waiting for {', '.join(waiting)}: where that never happens, "
-            f"{wording.run(view, 'recover')} chooses among the other disks"
+            f"{headline}. Waiting for {', '.join(waiting)}. "
+            f"To stop waiting, run {wording.run(view, 'recover')}"
         )
     if best is not None and best.failure is not None:
-        way = f"{wording.run(view, 'recover unit=UNIT')} with a unit that holds less"
+        command = f"{wording.run(view, 'recover unit=UNIT')} to use older data"
         if not any(u.name != best.name and queries.token_of(view, u) for u in queries.alive(view)):
-            way = wording.run(view, "restore backup-id=latest")
+            command = wording.run(view, "restore backup-id=latest")
         return State.NOT_RECOVERED, (
-            f"{best.name}, whose disk holds most, could not found the cluster: "
-            f"{best.failure.reason}; "
-            f"its data is as it was, and it is tried again each minute: mend that, or run {way}"
+            f"Recovery from the newest data ({best.name}) failed: "
+            f"{best.failure.reason}. The data is unchanged. Retrying every minute. "
+            f"Fix the cause, or run {command}"
         )
-    return State.RECOVERING, words
+    return State.RECOVERING, headline
 
 
-def _broken(view: View) -> Status | None:
+def _check_data(view: View) -> Status | None:
+    """Report that this unit's own data is corrupt or has diverged."""
     member = queries.mine(view)
-    reason = view.disk.broken or ("etcd reports it" if member and member.corrupt else "")
+    reason = view.disk.broken or ("CORRUPT alarm" if member and member.corrupt else "")
     if member is not None and member.diverged:
         reason = alarms.DIVERGED
     if not reason or not queries.committed(view, queries.me(view)):
         return None
+    headline = f"Data is unusable ({reason})"
     if view.etcd.members is None:
         facts = view.disk.facts
         own_database = view.disk.wal_damaged and facts is not None and facts.revision > 0
-        recoverable = own_database or _usable_elsewhere(view)
-        order = "recover" if recoverable else "restore backup-id=latest"
-        way = f"run {wording.run(view, order)}" if quorum_loss.hopeless(view) else _look(view)
-        return State.CORRUPT, f"data unusable ({reason}) and no quorum answers: {way}"
+        recoverable = own_database or _other_unit_has_data(view)
+        action = "recover" if recoverable else "restore backup-id=latest"
+        lost = quorum_loss.hopeless(view)
+        advice = f"Run {wording.run(view, action)}" if lost else _reconnect_advice(view)
+        return State.CORRUPT, _sentences(f"{headline} and there is no quorum", advice)
     if join.exhausted(view) and member is not None and queries.may_remove(view, member):
-        return _stuck(view)
-    proven = member is None or view.disk.broken or alarms.proven(view, member)
-    if proven and (member is None or queries.may_remove(view, member)):
-        return State.CORRUPT, f"data unusable ({reason}): this unit sets it aside and joins anew"
-    late = [m for m in queries.voters(view) if m != member and not queries.keeps_up(view, m)]
-    names = ", ".join(wording.name_of(m) for m in late)
-    wait = f"start the machines of {names}, and wait for them; where they are gone for good, "
+        return _describe_stuck(view)
+    certain = member is None or view.disk.broken or alarms.proven(view, member)
+    if certain and (member is None or queries.may_remove(view, member)):
+        return State.CORRUPT, f"{headline}. This unit will move it aside and rejoin"
+    down = [m for m in queries.voters(view) if m != member and not queries.keeps_up(view, m)]
+    names = ", ".join(wording.name_of(m) for m in down)
+    advice = f"Bring back {names}. If that is impossible, run" if down else "Run"
     return State.CORRUPT, (
-        f"data unusable ({reason}), kept until the other members can spare this one: "
-        f"{wait if late else ''}"
-        f"run {wording.run(view, 'restore backup-id=latest')}"
+        f"{headline}, and the cluster cannot spare this member. "
+        f"{advice} {wording.run(view, 'restore backup-id=latest')}"
     )
 
 
-def _usable_elsewhere(view: View) -> bool:
-    """Whether another unit has data to recover from."""
+def _other_unit_has_data(view: View) -> bool:
     others = (u for u in queries.alive(view) if u.name != view.me)
     return any(queries.committed(view, u) and not u.broken for u in others)
 
 
-def _fenced(view: View) -> Status | None:
+def _check_fenced(view: View) -> Status | None:
     number, where = view.disk.fenced.number, view.disk.fenced.where
     if view.generation is None or number < view.generation.number:
         return None
     if not queries.committed(view, queries.me(view)):
         return None
-    served = f" is served at {where}" if where else " is served"
     return State.FENCED, (
-        f"etcd was stopped here: generation {number}{served}; its data is as it was, and this "
-        "unit joins when Juju tells it of that generation"
+        f"Stopped etcd: newer generation {number} is running{f' at {where}' if where else ''}. "
+        "The data is unchanged. This unit will rejoin"
     )
 
 
-def _down(view: View) -> Status | None:
+def _check_down(view: View) -> Status | None:
     if not view.etcd.failure or not queries.committed(view, queries.me(view)):
         return None
     return State.DOWN, (
-        f"etcd cannot run: {view.etcd.failure}; its data is as it was, "
-        "and it starts again by itself once that is mended"
+        f"etcd cannot run: {view.etcd.failure}. The data is unchanged. "
+        "Fix the cause, and the charm will start it"
     )
 
 
-def _stalled(view: View) -> Status | None:
+def _check_stalled(view: View) -> Status | None:
     """Report this unit's stalled member, so that a stall is not mistaken for a loss of quorum."""
     own = queries.me(view)
     if stalls.needs_operator(view, own):
@@ -216,190 +219,167 @@ def _stalled(view: View) -> Status | None:
     return None
 
 
-def _replacing(view: View) -> Status | None:
+def _check_restore(view: View) -> Status | None:
+    """Report a restore, recovery or rollback in progress."""
     proposal, generation = view.proposal, view.generation
-    if proposal is not None and proposal.source is generation_model.Source.SURVIVOR:
-        return State.RECOVERING, _preparing(view, proposal)
+    if proposal is not None and proposal.source is Source.SURVIVOR:
+        return State.RECOVERING, _describe_survivor_preparation(view, proposal)
     if proposal is not None:
         count = sum(restore.prepared(view, f.unit) for f in proposal.founders)
         total = len(proposal.founders)
-        return State.RESTORING, f"preparing the restore: {count} of {total} units ready"
+        return State.RESTORING, f"Preparing the restore: {count} of {total} units ready"
     if generation is not None and not generation.closed and view.disk.closed:
-        return State.RESTORING, "letting clients reach the restored cluster"
+        return State.RESTORING, "Opening the restored cluster to clients"
     if generation is None or generation.confirmed or queries.overdue(view):
         return None
-    stops = _stopping(view, generation)
-    if generation.source is generation_model.Source.BACKUP:
-        return State.RESTORING, f"starting the restored cluster{stops}"
-    if generation.source is generation_model.Source.SURVIVOR:
+    waiting = _describe_old_members(view, generation)
+    if generation.source is Source.BACKUP:
+        return State.RESTORING, _sentences("Starting the restored cluster", waiting)
+    if generation.source is Source.SURVIVOR:
         unit = generation.founders[0].unit
-        return State.RECOVERING, f"starting the cluster from the data of {unit}{stops}"
-    if generation.source is generation_model.Source.PREVIOUS:
-        reason = generation.detail.reason
-        words = "the restore or recovery failed, returning to the old data"
-        return State.ROLLED_BACK, f"{words}: {reason}"
+        return State.RECOVERING, _sentences(f"Starting from the data of {unit}", waiting)
+    if generation.source is Source.PREVIOUS:
+        reason = generation.rollback_reason
+        return (
+            State.ROLLED_BACK,
+            f"Restore or recovery failed, returning to the old data: {reason}",
+        )
     return None
 
 
-def _stopping(view: View, generation: Generation) -> str:
-    """Whose old data has to stop first: a machine that is gone never says that it did."""
+def _describe_old_members(view: View, generation: Generation) -> str:
+    """Name the old members that must stop first. A lost machine never reports that it has."""
     if view.beside:
-        return f", waiting for {', '.join(view.beside)} to stop"
+        return f"Waiting for {', '.join(view.beside)} to stop"
     names = restore.may_serve_on(view)
-    brief = view.waited(queries.confirm_key(generation)) <= view.policy.answer_wait
-    if not names or brief or view.etcd.members is not None:
+    too_early = view.waited(queries.confirm_key(generation)) <= view.policy.answer_wait
+    if not names or too_early or view.etcd.members is not None:
         return ""
     return (
-        f", waiting for {wording.listed(names)} to stop: where the machines are gone for good, "
-        f"run `juju remove-unit --force {' '.join(names)}`"
+        f"Waiting for {wording.listed(names)} to stop. "
+        f"If gone for good, run {wording.force_remove(names)}"
     )
 
 
-def _preparing(view: View, proposal: Generation) -> str:
-    """Of a survivor: only its disk will do, and only the operator can say that it is gone."""
+def _describe_survivor_preparation(view: View, proposal: Generation) -> str:
+    """Report a recovery being prepared. Only the operator can decide that the survivor is lost."""
     name = proposal.founders[0].unit
-    words = f"preparing the data of {name}"
-    bound = view.policy.prepare_lag + _PASSES * proposal.detail.size / queries.READ
-    if view.waited(restore.proposal_key(proposal)) <= bound:
-        return words
+    timeout = view.policy.prepare_lag + _PASSES * proposal.detail.size / queries.READ
+    if view.waited(restore.proposal_key(proposal)) <= timeout:
+        return f"Preparing the recovery from {name}"
     return (
-        f"{words}, whose disk holds most: start its machine, or, where that is gone for good, run "
-        f"`juju remove-unit --force {name}` to use another disk"
+        f"Recovery is waiting for {name}, which has the newest data. Start its machine. "
+        f"If gone for good, run {wording.force_remove([name])}"
     )
 
 
-def _never_started(view: View) -> Status:
-    """There is no disk to recover from, and the leader founds anew when it knows that."""
-    coming = [u.name for u in queries.untold(view)]
-    if not coming:
-        return State.FOUNDING, "founding the cluster anew: its first founders are gone"
-    return State.FOUNDING, (
-        "too few of the units that were to found the cluster are left, and "
-        f"{wording.listed(coming)} may have the disk of one and has yet to tell: "
-        f"{_without(coming)}"
-    )
-
-
-def _recovering(view: View) -> Status | None:
+def _check_losses(view: View) -> Status | None:
+    """Report that all data, the initial members, or a majority of the units are gone."""
     if quorum_loss.all_lost(view):
-        if view.policy.recover_total_loss and view.newest_backup is not None:
-            return State.RECOVERING, "no unit has data left: restoring the newest proven backup"
-        if view.held:
-            return State.DATA_LOST, f"no unit has the cluster's data any more, and {view.held}"
-        application = view.me.rpartition("/")[0]
-        return State.DATA_LOST, (
-            "no unit has the cluster's data any more: attach the disk that has it, where "
-            "`juju storage` lists one, or "
-            f"run {wording.run(view, 'restore backup-id=latest')}; where there is no backup, "
-            f"`juju remove-application {application}` and a new deployment begin with an empty one"
-        )
+        return _describe_data_loss(view)
+    unreported = _unreported_advice(view)
     if bootstrap.never_starts(view):
-        return _never_started(view)
+        headline = "Too few of the initial members remain"
+        return State.FOUNDING, _sentences(headline, unreported or "Bootstrapping again")
     if not quorum_loss.lost_by_juju(view):
         return None
-    words = "a majority of members was removed"
+    headline = "A majority of members was removed"
     if quorum_loss.may_recover(view):
-        return _choosing(view, words)
-    coming = [u.name for u in queries.untold(view)]
-    if coming:
-        return State.QUORUM_LOST, (
-            f"{words}, and {', '.join(coming)} may have the disk of one and has yet to tell: "
-            f"{_without(coming)}"
-        )
-    return State.QUORUM_LOST, f"{words}: run {wording.run(view, 'recover')}"
+        return _describe_survivor_choice(view, headline)
+    advice = unreported or f"Run {wording.run(view, 'recover')}"
+    return State.QUORUM_LOST, _sentences(headline, advice)
 
 
-def _without(coming: list[str]) -> str:
-    """What to do about units that have told nothing yet: some never come up."""
-    order = f"`juju remove-unit --force {' '.join(coming)}`"
-    return f"wait for {_them(coming)}, or remove {_them(coming)} with {order}"
+def _describe_data_loss(view: View) -> Status:
+    headline = "No unit has the cluster's data"
+    if view.policy.recover_total_loss and view.newest_backup is not None:
+        return State.RECOVERING, f"{headline}. Restoring the newest verified backup"
+    if view.held:
+        return State.DATA_LOST, f"{headline}, and {view.held}"
+    return State.DATA_LOST, (
+        f"{headline}. Attach its disk (see `juju storage`), or run "
+        f"{wording.run(view, 'restore backup-id=latest')}. With neither, redeploy"
+    )
 
 
-def _them(names: list[str]) -> str:
-    return "it" if len(names) == 1 else "them"
+def _unreported_advice(view: View) -> str:
+    """Return advice about new units that may have data but have published nothing, or ""."""
+    names = [u.name for u in queries.untold(view)]
+    if not names:
+        return ""
+    return f"Wait for {wording.listed(names)} to come up, or run {wording.force_remove(names)}"
 
 
-def _no_quorum(view: View) -> Status | None:
+def _reconnect_advice(view: View) -> str:
+    """Return advice about units that this one cannot reach, which may still be healthy."""
+    unreported = {u.name for u in queries.untold(view)}
+    others = [u for u in view.units if u.name != view.me and u.name not in unreported]
+    names = ", ".join(u.name for u in others if not u.started) or ", ".join(u.name for u in others)
+    advice = f"Start the machines of {names}, or fix the network" if names else ""
+    return _sentences(advice, _unreported_advice(view))
+
+
+def _check_quorum(view: View) -> Status | None:
+    """Report that no quorum responds. Suggest `recover` only if no unit can reach one."""
     generation = view.generation
     if generation is None or view.etcd.members is not None:
         return None
     if quorum_loss.unseen(view) and direct_switch.is_left_out(view):
         return State.JOINING, direct_switch.cannot_join(view)
     if quorum_loss.unseen(view) and not queries.overdue(view):
-        return State.FOUNDING, "founding the cluster"
-    if late := _late(view, generation):
-        return late
-    newcomer = queries.me(view).last_started < generation.number and view.disk.token is None
-    # To a newcomer the others may be unknown yet.
-    if newcomer or not queries.unanswered(view) or _reads(view, generation):
-        state = State.JOINING if newcomer else State.DEGRADED
-        return state, "waiting for a quorum of members to answer"
-    moved = quorum_loss.stranded(view)
-    if moved:
-        names = ", ".join(u.name for u in moved)
+        return State.FOUNDING, "Bootstrapping the cluster"
+    if status := _check_overdue_restore(view, generation):
+        return status
+    # A new unit may not know the other members' addresses yet.
+    is_new = queries.me(view).last_started < generation.number and view.disk.token is None
+    if is_new or not queries.unanswered(view) or _may_be_loading(view, generation):
+        return State.JOINING if is_new else State.DEGRADED, "Waiting for quorum"
+    recover = wording.run(view, "recover")
+    if moved := quorum_loss.stranded(view):
         known = ", ".join(u.registered_peer_url for u in moved if u.registered_peer_url)
-        back = f"give the machines {known} back, or " if known else ""
-        return State.QUORUM_LOST, (
-            f"no quorum of members answers, since etcd knows {names} by other addresses: "
-            f"{back}run {wording.run(view, 'recover')}"
-        )
-    if quorum_loss.hopeless(view):
-        if quorum_loss.scattered(view) and (look := _look(view)):
-            way = f"only where neither can be, run {wording.run(view, 'recover')}"
-            return State.QUORUM_LOST, f"no quorum of members answers: {look}; {way}"
-        return State.QUORUM_LOST, (
-            "no quorum of members is left: every unit that may have data looks for one in vain; "
-            f"run {wording.run(view, 'recover')}"
-        )
-    return State.QUORUM_LOST, f"no quorum of members answers: {_look(view)}"
+        advice = f"Give the machines {known} back, or run" if known else "Run"
+        return State.QUORUM_LOST, f"No quorum: all members have new addresses. {advice} {recover}"
+    advice = _reconnect_advice(view)
+    if not quorum_loss.hopeless(view):
+        return State.QUORUM_LOST, _sentences("No quorum", advice)
+    if quorum_loss.scattered(view) and advice:
+        return State.QUORUM_LOST, f"No quorum. {advice}. As a last resort, run {recover}"
+    return State.QUORUM_LOST, f"No quorum, and no unit can reach one. Run {recover}"
 
 
-def _late(view: View, generation: Generation) -> Status | None:
-    """A restored cluster that is late, and stays since there is nothing to go back to."""
-    if generation.source is not generation_model.Source.BACKUP or restore.replaced(view):
+def _check_overdue_restore(view: View, generation: Generation) -> Status | None:
+    """Report a restore that has timed out but has no old data to roll back to."""
+    if generation.source is not Source.BACKUP or restore.replaced(view):
         return None
     if not queries.overdue(view) or not queries.unanswered(view):
         return None
-    token, look = generation.token, _look(view)
-    failed = [
+    token, advice = generation.token, _reconnect_advice(view)
+    failures = [
         f"{u.name}: {u.failure.reason}" for u in view.units if u.failure and u.failure.of == token
     ]
-    why = f" ({'; '.join(failed)})" if failed else ""
-    return State.QUORUM_LOST, (
-        f"the restored cluster has no quorum{why}, and no unit has older data to go back to: "
-        f"{f'{look}; if that does not help, ' if look else ''}restore again"
+    why = f" ({'; '.join(failures)})" if failures else ""
+    return State.QUORUM_LOST, _sentences(
+        f"The restored cluster has no quorum{why} and cannot roll back",
+        advice,
+        "If that fails, restore again" if advice else "Restore again",
     )
 
 
-def _reads(view: View, generation: Generation) -> bool:
-    """Whether etcd may still read its database here, as it does at its start: nothing is lost."""
+def _may_be_loading(view: View, generation: Generation) -> bool:
+    """Return whether this unit's etcd may still be reading its database after a start."""
     facts, etcd = view.disk.facts, view.etcd
     if facts is None or etcd.local_id is not None or etcd.service is not Service.RUNNING:
         return False
-    bound = view.policy.answer_wait + facts.size / queries.READ
-    return view.waited(queries.silent_key(generation)) <= bound
+    timeout = view.policy.answer_wait + facts.size / queries.READ
+    return view.waited(queries.silent_key(generation)) <= timeout
 
 
-def _look(view: View) -> str:
-    """What to do about members that may be well, where nobody here sees them."""
-    coming = [u.name for u in queries.untold(view)]
-    others = [u for u in view.units if u.name != view.me and u.name not in coming]
-    names = ", ".join(u.name for u in others if not u.started) or ", ".join(u.name for u in others)
-    ways = [f"start the machines of {names}, or mend the network between them and this one"]
-    ways = ways if names else []
-    if coming:
-        has = "has" if len(coming) == 1 else "have"
-        ways.append(
-            f"{wording.listed(coming)} {has} yet to tell what is on disk: {_without(coming)}"
-        )
-    return "; ".join(ways)
-
-
-def _different(view: View) -> Status | None:
+def _check_consistency(view: View) -> Status | None:
+    """Report members with different data, while it is unknown which of them is wrong."""
     if alarms.is_disputed(view):
         names = wording.listed([wording.name_of(m) for m in queries.voters(view) if m.healthy])
-        if silent := [wording.name_of(m) for m in queries.voters(view) if not m.healthy]:
-            advice = f"Bring back {wording.listed(silent)} to break the tie"
+        if down := [wording.name_of(m) for m in queries.voters(view) if not m.healthy]:
+            advice = f"Bring back {wording.listed(down)} to break the tie"
         else:
             advice = f"Run {wording.run(view, 'health')}, then remove the unit that is wrong"
         return State.DIFFERENT, f"{names} hold different data, and no majority agrees. {advice}"
@@ -411,59 +391,60 @@ def _different(view: View) -> Status | None:
     )
 
 
-def _joining(view: View) -> Status | None:
+def _check_joining(view: View) -> Status | None:
     member = queries.mine(view)
     if member is not None and not member.learner and view.disk.token is not None:
         return None
     if member is not None and view.disk.token is not None:
-        return State.JOINING, "catching up as a learner"
+        return State.JOINING, "Catching up as a learner"
     if join.exhausted(view):
-        return _stuck(view)
-    if waits := join.held_up(view):
-        return State.JOINING, waits
-    busy = queries.learner(view)
-    if busy is not None and busy is not member:
-        return State.JOINING, f"waiting for {busy.name or 'another unit'} to join first"
-    return State.JOINING, "joining the cluster"
+        return _describe_stuck(view)
+    if message := join.held_up(view):
+        return State.JOINING, message
+    learner = queries.learner(view)
+    if learner is not None and learner is not member:
+        return State.JOINING, f"Waiting for {learner.name or 'another unit'} to join first"
+    return State.JOINING, "Joining the cluster"
 
 
-def _stuck(view: View) -> Status:
+def _describe_stuck(view: View) -> Status:
     return State.STUCK, (
-        f"this unit was added {queries.me(view).joins} times within an hour and did not catch "
-        f"up: run `juju remove-unit {view.me}` and `juju add-unit "
-        f"{view.me.rpartition('/')[0]}`"
+        f"Failed to join {queries.me(view).joins} times within an hour. "
+        f"Run `juju remove-unit {view.me}` and `juju add-unit {view.me.rpartition('/')[0]}`"
     )
 
 
-def _cluster(view: View) -> Status:
-    """The cluster as a whole: healthy is when units, members and voters are the same."""
-    members = view.etcd.members or ()
-    wrong = degraded.found(view)
-    if wrong:
-        return State.DEGRADED, "; ".join(wrong)
-    if doing := rollout.doing(view):
-        return State.UPGRADING, doing
+def _describe_cluster(view: View) -> Status:
+    """Report a cluster with quorum. It is healthy if units, members and voters all match."""
+    if problems := degraded.found(view):
+        return State.DEGRADED, "; ".join(problems)
+    if progress := rollout.doing(view):
+        return State.UPGRADING, progress
     own = queries.mine(view)
-    outdated = versions.outdated(own.version) if own else ""
-    words = [
-        f"Healthy with {len(members)} known peers",
-        outdated,
-        *_versions(view),
+    parts = [
+        f"Healthy with {len(view.etcd.members or ())} known peers",
+        versions.outdated(own.version) if own else "",
+        *_version_mismatches(view),
         *rotation.doing(view),
         *rollout.notes(view),
     ]
-    return State.HEALTHY, "; ".join(filter(None, words))
+    return State.HEALTHY, "; ".join(filter(None, parts))
 
 
-def _versions(view: View) -> list[str]:
-    """Which members run another etcd than this unit has installed: an upgrade that is not over."""
+def _version_mismatches(view: View) -> list[str]:
+    """Return notes on members that run a different etcd version than this unit has installed."""
     installed = view.etcd.installed
     running: dict[str, list[str]] = {}
     for member in view.etcd.members or ():
         if member.version and installed and member.version != installed:
             running.setdefault(member.version, []).append(wording.name_of(member))
     return [
-        f"{wording.listed(names)} {'runs' if len(names) == 1 else 'run'} etcd {version}, and "
+        f"{wording.listed(names)} {'runs' if len(names) == 1 else 'run'} etcd {version}, but "
         f"{view.me} has {installed} installed"
         for version, names in sorted(running.items())
     ]
+
+
+def _sentences(*parts: str) -> str:
+    """Join the non-empty parts with full stops."""
+    return ". ".join(filter(None, parts))

@@ -1,7 +1,7 @@
-"""Why a unit shows what it shows: one table of every sentence in `juju status`.
+"""Every status reason, with its messages, its cause and the remedy.
 
-`docs/reference/statuses.md` is generated from this table. Its keys appear in a metric label and
-in the result of `health`.
+`docs/reference/statuses.md` is generated from this table. The keys are public: they appear in a
+metric label and in the result of `health`.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ if TYPE_CHECKING:
 
 @dataclasses.dataclass(frozen=True)
 class Reason:
-    """One reason.
+    """The documentation of one status reason.
 
     Attributes:
-        status: Juju's word for it: active, waiting, maintenance or blocked.
-        says: the sentences that it shows; `…` stands for particulars.
+        status: the Juju status: active, waiting, maintenance or blocked.
+        says: the messages that it shows. `…` stands for variable text.
         cause: what has happened.
         charm: what the charm does about it.
-        operator: what to do, with the command as it is typed; "" where there is nothing to do.
+        operator: what the operator should do, "" for nothing.
     """
 
     status: str
@@ -32,174 +32,173 @@ class Reason:
     operator: str = ""
 
 
-_LEADER = "`juju run etcd/leader"
-_FORCE = "`juju remove-unit --force UNIT`"
-
 REASONS: Mapping[str, Reason] = {
     "installing": Reason(
         "maintenance",
-        ("installing etcd",),
-        "Etcd, its certificates or its configuration are not on the machine yet.",
-        "It installs the packages, and asks for certificates.",
+        ("Installing etcd",),
+        "etcd, its certificates or its configuration are not on the machine yet.",
+        "It installs the packages and requests certificates.",
     ),
     "founding": Reason(
         "waiting",
         (
-            "waiting for units to found the cluster: …",
-            "founding the cluster",
-            "founding the cluster anew: its first founders are gone",
-            "too few of the units that were to found the cluster are left, and …",
+            "Waiting to bootstrap the cluster: … of … units ready",
+            "Bootstrapping the cluster",
+            "Too few of the initial members remain. …",
         ),
-        "The units that Juju plans are not all ready, or start the first generation just now.",
-        "It founds the cluster once, when all of them are ready.",
-        "Wait. For a unit that never comes up: " + _FORCE + ".",
+        "The planned units are not all ready, or are starting the cluster for the first time.",
+        "It bootstraps the cluster when all planned units are ready, or after 90 seconds with "
+        "those that are.",
+        "Wait. If a unit never comes up, run `juju remove-unit --force UNIT`.",
     ),
     "held": Reason(
         "blocked",
-        ("not founded: …",),
-        "`recover-total-loss` is on, and the backups on the remote need a decision, or cannot be "
+        ("Not bootstrapped: …",),
+        "The remote has backups that the charm will not restore automatically, or it cannot be "
         "read.",
-        "It founds no empty cluster beside the backups of another.",
-        "Do what the sentence says of the backups, or `juju config etcd "
-        "recover-total-loss=false` for an empty cluster.",
+        "It does not start an empty cluster in the place of one that has backups.",
+        "Follow the message: restore a backup, or fix access to the remote. For an empty cluster, "
+        "set another `cluster-name`.",
     ),
     "joining": Reason(
         "waiting",
         (
-            "joining the cluster",
-            "catching up as a learner",
-            "waiting for … to join first",
-            "waiting for the downgrade to end: etcd takes no new member before",
-            "fetching etcd … from the members",
-            "etcd … cannot join members of …: …",
-            "waiting for a quorum of members to answer",
+            "Joining the cluster",
+            "Catching up as a learner",
+            "Waiting for … to join first",
+            "Waiting for the downgrade to finish before joining",
+            "Fetching etcd … from the members",
+            "etcd … cannot join members that run …. Attach a release that they can upgrade to",
+            "Waiting for quorum",
         ),
         "The unit is new, or its data was replaced.",
-        "It adds one learner at a time, with the release of etcd that the members run, and makes "
-        "it a voter once it has caught up.",
+        "It adds one learner at a time, with the etcd release that the members run, and promotes "
+        "it to a voter when it has caught up.",
     ),
     "healthy": Reason(
         "active",
         ("Healthy with … known peers", "Healthy with … known peers; …"),
-        "Units, members and voters are the same, all of them healthy, and there is no alarm.",
-        "Nothing is left to do.",
+        "Every unit runs a healthy voter, there are no other members, and no alarm is armed.",
+        "Nothing.",
     ),
     "degraded": Reason(
         "waiting",
         (
-            "waiting for a quorum of members to answer",
-            "… does not answer…",
-            "… yet…",
-            "… run… the committed generation…",
-            "no member leads…",
-            "… is the member of no unit: …",
-            "… has no unit any more…",
-            "… as corrupt…",
-            "… differs from the majority's…",
+            "Waiting for quorum",
+            "… is not responding…",
+            "… not joined yet",
+            "… not reported the current generation yet",
+            "… not running the current generation",
+            "The cluster has no raft leader",
+            "… belongs to no unit. …",
+            "… has lost its unit. …",
+            "… has a CORRUPT alarm",
+            "… has different data from the majority. …",
             "… serves no reads…",
-            "… catches up as a learner…",
+            "… is catching up as a learner",
             "… cannot dial other members…",
-            "…alarm NOSPACE on …",
+            "NOSPACE on … blocks writes. …",
         ),
-        "The cluster serves, or will again by itself, but something is missing.",
-        "It removes members without a unit, and brings back those that it can.",
-        "Start the machines that the sentence names. For an alarm NOSPACE: "
-        + _LEADER
-        + " compact`, then "
-        + _LEADER
-        + " defrag`, then "
-        + _LEADER
-        + " alarm-disarm`. For a member of no unit: "
-        + _LEADER
-        + " member-remove member=ID`.",
+        "The cluster is serving, or soon will be, but a member or unit has a problem. Several "
+        "problems are separated by semicolons.",
+        "It removes members that have no unit, and repairs the members that it can.",
+        "Start the machines that the message names. For NOSPACE, which means that the database is "
+        "full, run `juju run etcd/leader compact`, then `juju run etcd/leader defrag`, then "
+        "`juju run etcd/leader alarm-disarm`. For a member that belongs to no unit, run "
+        "`juju run etcd/leader member-remove member=ID`.",
     ),
     "upgrading": Reason(
         "maintenance",
         (
-            "trying etcd … on copies of the data: …",
-            "upgrading etcd to …",
-            "writing the data so that etcd … reads it",
-            "taking etcd down to …",
-            "going back to etcd …",
+            "Testing etcd … on copies of the data: …",
+            "Upgrading etcd to …",
+            "Converting the data for etcd …",
+            "Downgrading etcd to …",
+            "Rolling back to etcd …",
         ),
-        "Another release of etcd takes over, or one that failed is taken back.",
-        "It restarts one unit after another, the raft leader last, and goes on when all are well.",
-        "Wait. Where it stands still, a member is not well: `juju status` names it.",
+        "etcd is being upgraded or downgraded, or a failed release is being rolled back.",
+        "It restarts one unit at a time, the raft leader last, and only while all members are "
+        "healthy.",
+        "Wait. If there is no progress, a member is unhealthy, and `juju status` names it.",
     ),
     "restoring": Reason(
         "maintenance",
         (
-            "preparing the restore: …",
-            "starting the restored cluster…",
-            "letting clients reach the restored cluster",
+            "Preparing the restore: … of … units ready",
+            "Starting the restored cluster…",
+            "Opening the restored cluster to clients",
         ),
-        "A restore was asked for, or `recover-total-loss` began one.",
-        "It prepares the data on every founder, stops the old cluster and starts the new one, and "
-        "lets clients in once that is confirmed.",
-        "Where it waits for a machine that is lost: " + _FORCE + ".",
+        "An operator or `recover-total-loss` has started a restore.",
+        "It prepares the data on every unit, stops the old cluster and starts the new one. It "
+        "lets clients in when the new cluster is healthy.",
+        "If it waits for a machine that is lost, run `juju remove-unit --force UNIT`.",
     ),
     "rolled-back": Reason(
         "maintenance",
-        ("the restore or recovery failed, returning to the old data: …",),
-        "The new cluster did not become healthy in time.",
-        "It starts the data again that was replaced. No client reached the new cluster.",
-        "Mend what the sentence names, and try again.",
+        ("Restore or recovery failed, returning to the old data: …",),
+        "The new cluster failed on a unit, or did not become healthy in time.",
+        "It starts the previous data again. No client has reached the new cluster.",
+        "Fix the cause that the message names, and try again.",
     ),
     "quorum-lost": Reason(
         "blocked",
         (
-            "no quorum of members answers: …",
-            "no quorum of members answers, since etcd knows …",
-            "no quorum of members is left: …",
-            "the restored cluster has no quorum…, and no unit has older data to go back to: …",
-            "a majority of members was removed: …",
-            "a majority of members was removed, and …",
+            "No quorum",
+            "No quorum. …",
+            "No quorum: all members have new addresses. …",
+            "No quorum, and no unit can reach one. …",
+            "The restored cluster has no quorum… and cannot roll back. …",
+            "A majority of members was removed. …",
         ),
-        "A majority of the voters is gone or cannot be reached, and writes are impossible.",
-        "It waits for them. It recovers by itself only with `recover-quorum-loss`, and where Juju "
-        "says that the units are gone.",
-        "Start the machines, or mend the network. Only where machines are gone for good: "
-        + _FORCE
-        + " for each of them, then "
-        + _LEADER
-        + " recover`.",
+        "A majority of the voters is gone or unreachable, so the cluster accepts no writes.",
+        "It waits for them. It recovers automatically only if `recover-quorum-loss` is on and "
+        "their units were removed from Juju.",
+        "Start the machines, or fix the network. Only if machines are gone for good, run "
+        "`juju remove-unit --force UNIT` for each, then `juju run etcd/leader recover`. A "
+        "recovery can lose the newest writes.",
     ),
     "recovering": Reason(
         "maintenance",
         (
-            "preparing the data of …",
-            "starting the cluster from the data of …",
-            "no unit has data left: restoring the newest proven backup",
-            "founding the cluster from the attached disks…",
-            "a majority of members was removed",
-            "a majority of members was removed, waiting for …",
+            "Preparing the recovery from …",
+            "Recovery is waiting for …",
+            "Starting from the data of …",
+            "No unit has the cluster's data. Restoring the newest verified backup",
+            "Recovering from the attached disks…",
+            "A majority of members was removed",
+            "A majority of members was removed. Waiting for …",
         ),
-        "A recovery was asked for, or its option is on.",
-        "It founds a new generation from the disk that holds most, and keeps the others' data.",
-        "Where it waits for a machine that is lost: " + _FORCE + ".",
+        "An operator, `recover-quorum-loss` or `recover-total-loss` has started a recovery, or "
+        "the units were deployed with disks that hold data.",
+        "It starts a new generation from the disk with the newest data, and keeps the other "
+        "units' data.",
+        "If it waits for a machine that is lost, run `juju remove-unit --force UNIT`.",
     ),
     "not-recovered": Reason(
         "blocked",
-        ("… whose disk holds most, could not found the cluster: …",),
-        "The disk that holds most could not found the cluster: no room, or damaged data.",
-        "It tries again each minute, and takes no lesser disk unasked.",
-        "Mend what the sentence names, or " + _LEADER + " recover unit=UNIT`.",
+        ("Recovery from the newest data (…) failed: …",),
+        "The cluster could not be started from the newest data, for example because the disk is "
+        "full or the data is damaged.",
+        "It retries every minute. It never uses older data automatically.",
+        "Fix the cause that the message names. To use another unit's older data, run "
+        "`juju run etcd/leader recover unit=UNIT`.",
     ),
     "leaving": Reason(
         "maintenance",
-        ("leaving the cluster", "leaving the cluster; …"),
+        ("Leaving the cluster", "Cannot leave yet: …"),
         "The unit is being removed.",
-        "It takes its member out when the others are a quorum without it.",
-        "Do what the sentence waits for: start a machine, or `juju add-unit etcd`.",
+        "It removes the unit's member when the others have quorum without it.",
+        "If the unit cannot leave, start the machine that the message names, or run "
+        "`juju add-unit etcd`.",
     ),
     "corrupt": Reason(
         "blocked",
-        ("data unusable (…",),
-        "Etcd cannot use the data of this unit, and its replacement would cost the quorum.",
-        "It keeps the data until the other members can spare this one, and joins anew then.",
-        "Start the other machines. If they never come back: "
-        + _LEADER
-        + " restore backup-id=latest`.",
+        ("Data is unusable (…)…",),
+        "etcd cannot use this unit's data.",
+        "It keeps the data in place until the other members can spare this one. It then moves "
+        "the data aside and rejoins.",
+        "Start the other machines. If they cannot be brought back, run "
+        "`juju run etcd/leader restore backup-id=latest`.",
     ),
     "different": Reason(
         "blocked",
@@ -212,10 +211,8 @@ REASONS: Mapping[str, Reason] = {
         "If a majority agrees, it replaces the other member, keeps that member's data and disarms "
         "the alarm. Otherwise it changes nothing and takes no backups.",
         "Start any member that is down. If there is still no majority, compare the members with "
-        + _LEADER
-        + " health`. Then run `juju remove-unit etcd/N` for the unit that is wrong, or "
-        + _LEADER
-        + " restore backup-id=latest`.",
+        "`juju run etcd/leader health`. Then run `juju remove-unit UNIT` for the unit that is "
+        "wrong, or `juju run etcd/leader restore backup-id=latest`.",
     ),
     "hung": Reason(
         "blocked",
@@ -231,70 +228,74 @@ REASONS: Mapping[str, Reason] = {
     ),
     "clock": Reason(
         "blocked",
-        ("the other members' certificates are not valid by the clock of this machine…",),
-        "The machine's clock is wrong, or all others' are.",
+        ("Peer certificates are not valid at this machine's time, …",),
+        "This machine's clock is wrong, or the clocks of all the others are.",
         "It changes nothing.",
         "Set the clock: `juju ssh UNIT sudo timedatectl set-ntp true`.",
     ),
     "down": Reason(
         "blocked",
         ("etcd cannot run: …",),
-        "Etcd ends at its start, and not because of its data: no room, a port in use, a file.",
-        "It starts etcd again until the cause is gone.",
-        "Mend what the sentence names: `juju ssh UNIT journalctl -u etcd`.",
+        "etcd exits at start-up although its data is usable, for example because the disk is "
+        "full or a port is in use.",
+        "It keeps trying to start etcd.",
+        "Fix the cause that the message names. For details, run "
+        "`juju ssh UNIT journalctl -u etcd`.",
     ),
     "fenced": Reason(
         "waiting",
-        ("etcd was stopped here: generation … is served…",),
-        "A later generation is served elsewhere, and Juju has not told this unit of it yet.",
-        "Its etcd stays stopped; the unit joins when Juju tells it.",
+        ("Stopped etcd: newer generation … is running…",),
+        "A restore or recovery has replaced the cluster, and this unit has not received the new "
+        "generation's record from Juju yet.",
+        "It keeps etcd stopped. The unit rejoins when the record arrives.",
     ),
     "stuck": Reason(
         "blocked",
-        ("this unit was added … times within an hour …",),
-        "The unit was added as a learner too often and did not catch up.",
-        "It leaves the unit alone for an hour.",
-        "`juju remove-unit UNIT` and `juju add-unit etcd`.",
+        ("Failed to join … times within an hour. …",),
+        "The unit was added as a learner three times within an hour and is still not a healthy "
+        "voter.",
+        "It tries again when the oldest attempt is an hour old.",
+        "Replace the unit: run `juju remove-unit UNIT` and `juju add-unit etcd`.",
     ),
     "conflict": Reason(
         "blocked",
-        ("attached disks hold data of different clusters, …",),
-        "Attached disks hold data of several clusters, and no record says which one is ours.",
+        ("Not started: the disks hold data of different clusters. …",),
+        "The attached disks hold data of several clusters, and the charm cannot know which one "
+        "you want.",
         "It starts none of them.",
-        _LEADER + " recover unit=UNIT` with the unit whose data to use.",
+        "Run `juju run etcd/leader recover unit=UNIT` with the unit whose data you want.",
     ),
     "data-lost": Reason(
         "blocked",
-        ("no unit has the cluster's data any more…",),
-        "Every unit has said that it has none of the cluster's data.",
-        "It founds nothing: only an operator says what to restore.",
-        "`juju attach-storage etcd/0 data/0` where a disk with the data is left, else "
-        + _LEADER
-        + " restore backup-id=latest`. Where there is no backup, `juju remove-application "
-        "etcd` and a new deployment begin with an empty cluster.",
+        ("No unit has the cluster's data…",),
+        "Every unit has reported that it has none of the cluster's data.",
+        "It starts nothing until the operator chooses what to restore.",
+        "If `juju storage` lists a disk with the data, run `juju attach-storage UNIT DISK`. "
+        "Otherwise run `juju run etcd/leader restore backup-id=latest`. If there is no backup, "
+        "run `juju remove-application etcd` and deploy again for an empty cluster.",
     ),
     "certificates": Reason(
         "waiting",
-        ("…certificate…", "…authority…"),
-        "The authority on `certificates` has not answered, or its answer cannot be used; then the "
-        "status is blocked.",
-        "Etcd serves with the certificate that it has. Where it has none, it waits.",
-        "Look at the application on the other side, or `juju remove-relation etcd APPLICATION`: "
-        "the cluster's own authority signs then.",
+        ("…certificate…", "…CA…"),
+        "The CA on the `certificates` relation has not responded. If its response cannot be used, "
+        "the status is blocked.",
+        "etcd keeps serving with its current certificate. If it has none, it waits.",
+        "Check the CA's application. To use the cluster's own CA instead, run "
+        "`juju remove-relation etcd APPLICATION`.",
     ),
     "configuration": Reason(
         "blocked",
         ("… set it to …", "etcd cannot start with …"),
-        "An option, or several together, cannot be used.",
-        "Etcd goes on with the values of before.",
-        "Set the option as the sentence says; `juju config etcd` shows all of them.",
+        "An option, or a combination of options, is not valid.",
+        "etcd keeps running with the previous values.",
+        "Set the option as the message says. `juju config etcd` lists all options.",
     ),
     "relation": Reason(
         "blocked",
         ("… cannot be read …", "Juju does not find the secret …", "Juju does not hand out …"),
-        "What another unit wrote, or a secret of the application, cannot be read.",
-        "Nothing is changed: etcd runs as it did.",
-        "Look at that unit: `juju show-unit UNIT`; at a secret: `juju secrets`.",
+        "Another unit's relation data, or one of the application's secrets, cannot be read.",
+        "It changes nothing, and etcd keeps running.",
+        "Inspect the unit with `juju show-unit UNIT`, or the secret with `juju secrets`.",
     ),
     "backups": Reason(
         "blocked",
@@ -313,19 +314,20 @@ REASONS: Mapping[str, Reason] = {
             "What … gives cannot be used: …",
             "Cannot update the configuration of etcd-keeper and etcd-admin: …",
         ),
-        "Backups are not as they should be. While another application's answer is awaited, the "
-        "status is waiting.",
-        "Etcd serves. The keeper tries again, and tells when it worked.",
-        "Mend what the sentence names; " + _LEADER + " create-backup` tries at once.",
+        "Backups are failing, out of date or misconfigured. The status is waiting while another "
+        "application has yet to provide credentials.",
+        "etcd keeps serving. The keeper retries, and the status clears when it succeeds.",
+        "Fix the cause that the message names. To retry at once, run "
+        "`juju run etcd/leader create-backup`.",
     ),
     "packages": Reason(
         "blocked",
         ("apt cannot install …", "the etcd resource …", "the installation of etcd …"),
-        "Etcd, or a package that backups need, could not be installed.",
-        "It tries again at each tick. An etcd that is there serves.",
-        "Mend what the sentence names: `juju ssh UNIT sudo apt-get install PACKAGE` says why. For "
-        "machines that reach no archive, see "
-        "[Deploy](../how-to/deploy.md#deploy-without-a-package-archive).",
+        "etcd, or a package that backups need, could not be installed.",
+        "It retries on every `update-status` hook. An installed etcd keeps serving.",
+        "Fix the cause that the message names. For details, run "
+        "`juju ssh UNIT sudo apt-get install PACKAGE`. If the machine cannot reach a package "
+        "archive, see [Deploy](../how-to/deploy.md#deploy-without-a-package-archive).",
     ),
     "machine": Reason(
         "blocked",
@@ -334,9 +336,10 @@ REASONS: Mapping[str, Reason] = {
             "This machine already has an etcd …",
             "… does not own its machine's etcd…",
         ),
-        "The machine has an etcd that is not this unit's.",
-        "It touches nothing there.",
-        "`juju add-unit etcd`, and then `juju remove-unit UNIT`.",
+        "The machine has an etcd that does not belong to this unit.",
+        "It leaves that etcd alone.",
+        "Move the unit to another machine: run `juju add-unit etcd`, then "
+        "`juju remove-unit UNIT`.",
     ),
     "machine-tool": Reason(
         "blocked",
@@ -346,9 +349,9 @@ REASONS: Mapping[str, Reason] = {
             "Stopped etcd because Juju is detaching its storage, …",
             "…",
         ),
-        "A tool of the machine, or its disk, refused what the hook needed.",
-        "Etcd runs as it did; the next hook tries again.",
-        "Mend what the sentence names.",
+        "A system command or a disk operation failed during a hook.",
+        "It leaves etcd as it is, and retries in the next hook.",
+        "Fix the cause that the message names.",
     ),
 }
-"""Key to what it means. The first ones are the planner's, by `State`."""
+"""Every status reason by key. The planner's reasons, one for each `State`, come first."""

@@ -1,7 +1,7 @@
-"""Rules of releases outside of turns: for a unit without data, and for an etcd that fails.
+"""Rules that change release without the restart lock: on an empty unit, or for a failed etcd.
 
-Founders have only what Juju hands them, which may be far from what the others run. A unit that
-joins gets the members' release by `lending`.
+A founder has only the release that Juju gives it, which may be far from the other units' release.
+A joining unit gets the members' release through `release_transfer` instead.
 """
 
 from __future__ import annotations
@@ -20,9 +20,10 @@ if TYPE_CHECKING:
 
 
 def follow(view: View) -> Steps | None:
-    """Without data, take what the others run; in an upgrade only where it cannot join otherwise.
+    """Switch a unit without data to the attached release, if other units already run that.
 
-    Where no unit has data, all take what is attached: new machines have nothing else.
+    During an upgrade it switches only if it cannot join otherwise. If no unit has data, all
+    switch, because new machines have nothing but the attached release.
     """
     here = view.releases
     if view.disk.token is not None or here.offered in ("", here.active):
@@ -31,7 +32,7 @@ def follow(view: View) -> Steps | None:
         return None
     if not release_transfer.fits(view, here.offered):
         return None
-    common = here.offered in {unit.release for unit in view.units} or _begins_anew(view)
+    common = here.offered in {unit.release for unit in view.units} or _only_backups_remain(view)
     free = common and release_transfer.is_proven(view, here.offered) and not has_aside(view)
     if free or not may_join(view, here.active):
         return (steps.Switch(here.offered),)
@@ -39,7 +40,10 @@ def follow(view: View) -> Steps | None:
 
 
 def has_aside(view: View) -> bool:
-    """Whether this unit may yet start data that it has: no other release was tried on that."""
+    """Return whether this unit may still start prepared or retained data.
+
+    It must then keep its release, because no other release was tested on that data.
+    """
     record, proposal, disk = view.generation, view.proposal, view.disk
     if proposal is not None and proposal.token in disk.prepared:
         return True
@@ -49,17 +53,18 @@ def has_aside(view: View) -> bool:
     return starts or (record.closed and record.detail.previous_token in disk.kept)
 
 
-def _begins_anew(view: View) -> bool:
-    """Whether a backup is all that is left."""
+def _only_backups_remain(view: View) -> bool:
+    """Return whether no unit has data, so the cluster can only start from a backup."""
     if any(queries.token_of(view, unit) for unit in view.units):
         return False
     return queries.restoring(view) or quorum_loss.all_lost(view)
 
 
 def patch(view: View) -> Steps | None:
-    """Take a later patch where the present one fails and no turn can come.
+    """Switch a failed etcd to a later patch release, if the restart lock cannot be granted.
 
-    That is where no quorum answers, or an upgrade waits for this member, which cannot go back.
+    That is the case without quorum, or when an upgrade waits for this member and it cannot roll
+    back.
     """
     if view.etcd.service is not Service.FAILED or view.disk.token is None:
         return None
@@ -73,47 +78,51 @@ def patch(view: View) -> Steps | None:
 
 
 def may_join(view: View, release: str) -> bool:
-    """Whether etcd of a release may join those that run: by the way that an upgrade may go.
+    """Return whether the release may run alongside the members, by the rules of an upgrade.
 
-    The cluster has the older version before any member runs that, and for a while after the last
-    one did. And a unit that went back tells so later than its member does.
+    During an upgrade or downgrade the older version is checked too. The cluster version can be the
+    older one before any member runs it, and for a while after the last member did. Also, a unit
+    reports a rollback later than its member does.
     """
     record = rollout.record_of(view)
     answered = [member.version for member in view.etcd.members or () if member.version]
-    there = [preflight.lowest(view), min(answered, key=versions.minor_of, default="")]
+    in_use = [preflight.lowest(view), min(answered, key=versions.minor_of, default="")]
     if record is not None and record.phase.open:
-        there.append(record.to if record.down else record.before)
-    return all(_goes_with(versions.minor_of(release), versions.parse(each)) for each in there)
+        in_use.append(record.to if record.down else record.before)
+    return all(_is_reachable(versions.minor_of(release), versions.parse(each)) for each in in_use)
 
 
 def is_left_out(view: View) -> bool:
-    """Whether this unit has no data, and a release that may not run beside those of the others."""
+    """Return whether this unit has no data and its release cannot run alongside the others'."""
     return view.disk.token is None and not may_join(view, view.releases.active)
 
 
 def too_far_apart(units: Iterable[Unit]) -> str:
-    """Why these units cannot found one cluster with the releases that they have, else ""."""
-    told = sorted((u for u in units if u.release), key=lambda u: versions.minor_of(u.release))
-    minors = [versions.minor_of(unit.release) for unit in told]
-    if not told or minors[-1] <= (minors[0][0], minors[0][1] + 1):
+    """Return why these units' releases cannot form one cluster, or "" if they can."""
+    reported = sorted((u for u in units if u.release), key=lambda u: versions.minor_of(u.release))
+    minors = [versions.minor_of(unit.release) for unit in reported]
+    if not reported or minors[-1] <= (minors[0][0], minors[0][1] + 1):
         return ""
     low, high = (
-        f"{u.name} has etcd {upgrade_record.shown(u.release)}" for u in (told[0], told[-1])
+        f"{u.name} has etcd {upgrade_record.shown(u.release)}" for u in (reported[0], reported[-1])
     )
-    return f"{low} and {high}, which cannot run together: attach a release for all, and try again"
+    return f"{low} and {high}, which cannot run together. Attach a release for all, and try again"
 
 
-def _goes_with(to: versions.MinorVersion, runs: versions.Version | None) -> bool:
-    """Whether a minor version is that of a release that runs, or the next one from there."""
+def _is_reachable(to: versions.MinorVersion, runs: versions.Version | None) -> bool:
+    """Return whether `to` is the running minor version or a direct upgrade from it."""
     if runs is None or to in ((0, 0), runs[:2]):
         return True
     return runs[:2] < to and len(versions.stops(runs, to)) == 1
 
 
 def cannot_join(view: View) -> str:
-    """Why this unit waits with what it has installed."""
+    """Return the message for a unit whose release cannot join the members."""
     here, others = (
         upgrade_record.shown(view.releases.active),
         upgrade_record.shown(preflight.lowest(view)),
     )
-    return f"etcd {here} cannot join members of {others}: attach a release that they can go to"
+    return (
+        f"etcd {here} cannot join members that run {others}. "
+        "Attach a release that they can upgrade to"
+    )

@@ -1,4 +1,14 @@
-"""What has to hold before another release of etcd takes over: each gate is one sentence."""
+"""The checks that must pass before an etcd upgrade or downgrade starts.
+
+Every unit must have staged the same release, or the upgrade would end with mixed versions. The
+release must be reachable in one step: etcd moves one minor version at a time, only from certain
+patch releases, and can downgrade only from 3.6 on. All members must be healthy voters with no
+alarm, because each restart takes one away and later failures must be attributable to the release.
+Finally, no restore, removal, join, CA rotation or rolling restart may be in progress.
+
+These checks use only the leader's view. Whether the release runs on each unit's data is tested
+afterwards, by the dry run in `rollout`.
+"""
 
 from __future__ import annotations
 
@@ -10,16 +20,16 @@ from cluster.model import upgrade_record, versions
 from cluster.model.view import Member, Unit, View
 
 FIRST_DOWN = (3, 6)
-"""The first minor version that can write its store as the one before it reads it."""
+"""The first minor version that can convert its data for the previous one."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Gate:
-    """One condition of an upgrade.
+    """The result of one pre-upgrade check.
 
     Attributes:
-        name: what is asked.
-        problem: why it is not met, one sentence; "" where it is.
+        name: the condition.
+        problem: why the condition is not met, "" if it is.
     """
 
     name: str
@@ -27,7 +37,7 @@ class Gate:
 
 
 def offered(view: View) -> str:
-    """The release that all units have staged or run, "" where they have not, or all run it."""
+    """Return the new release that every unit has staged or runs, or "" if there is none."""
     if not any(unit.staged for unit in view.units):
         return ""
     units = units_of(view)
@@ -36,91 +46,94 @@ def offered(view: View) -> str:
 
 
 def of(view: View) -> tuple[Gate, ...]:
-    """What has to hold before an upgrade, as far as Juju's leader can see it."""
+    """Return the results of all pre-upgrade checks."""
     return (
-        Gate("every unit has staged the same release", _not_staged(view)),
-        Gate("it is one minor version away at most, by a way that etcd knows", _no_way(view)),
-        Gate("all members are healthy voters, and no alarm is armed", _unwell(view)),
-        Gate("nothing else changes the cluster", busy(view)),
+        Gate("every unit has staged the same release", _staging_problem(view)),
+        Gate("etcd supports the step from the running version", _path_problem(view)),
+        Gate("all members are healthy voters, and no alarm is armed", _health_problem(view)),
+        Gate("no other change to the cluster is in progress", busy(view)),
     )
 
 
 def units_of(view: View) -> list[Unit]:
-    """The units that an upgrade is about: those with data of the committed generation."""
+    """Return the units in an upgrade: those with data of the committed generation."""
     return [unit for unit in queries.alive(view) if queries.committed(view, unit)]
 
 
-def _not_staged(view: View) -> str:
+def _staging_problem(view: View) -> str:
     if offered(view):
         return ""
     staged = {unit.name: upgrade_record.shown(unit.staged) for unit in units_of(view)}
     if not any(staged.values()):
-        return "no unit has another release than it runs: attach one with `juju attach-resource`"
-    told = ", ".join(f"{name} {release or 'nothing'}" for name, release in staged.items())
-    return f"units have staged different releases: {told}; wait for them"
+        return "no new release is staged. Attach one with `juju attach-resource`"
+    releases = ", ".join(f"{name} {release or 'none'}" for name, release in staged.items())
+    return f"units have staged different releases ({releases}). Wait until they match"
 
 
-def _no_way(view: View) -> str:
-    """Why the staged release cannot follow the one that runs; names the stop-over."""
+def _path_problem(view: View) -> str:
+    """Return why the staged release cannot follow the running one, and what to attach instead."""
     to, before = versions.parse(offered(view)), versions.parse(lowest(view))
     if to is None or before is None or to[:2] == before[:2]:
         return ""
     name, now = versions.dotted(to), versions.dotted(before)
     if to < before:
         highest = max((unit.release for unit in units_of(view)), key=versions.minor_of)
-        return _no_way_down(name, upgrade_record.shown(highest) or now)
+        return _downgrade_problem(name, upgrade_record.shown(highest) or now)
     if to[:2] not in versions.MINORS:
-        return f"this charm knows no way from etcd {now} to {name}: refresh the charm"
+        return f"this charm cannot upgrade etcd {now} to {name}. Refresh the charm"
     if len(versions.stops(before, to[:2])) == 1:
         return ""
-    return f"etcd {now} cannot go to {name} at once: {versions.road(before, to[:2])}"
+    return f"etcd {now} cannot be upgraded directly to {name}: {versions.road(before, to[:2])}"
 
 
-def _no_way_down(to: str, runs: str) -> str:
+def _downgrade_problem(to: str, runs: str) -> str:
     minor, now = versions.minor_of(to), versions.minor_of(runs)
     if now < FIRST_DOWN:
         return (
-            f"etcd {to} cannot read the data of {runs}: attach a release of "
+            f"etcd {to} cannot read the data of {runs}. Attach a release of "
             f"{versions.dotted(now)}, or restore a backup from before the upgrade"
         )
     below = (now[0], now[1] - 1)
     if minor < below:
         over = versions.dotted(below)
-        return f"etcd {runs} cannot go to {to} at once: attach a release of {over} first"
+        return f"etcd {runs} cannot be downgraded directly to {to}. Attach etcd {over} first"
     return ""
 
 
-def _unwell(view: View) -> str:
+def _health_problem(view: View) -> str:
     if all_well(view):
         return ""
     names = [
         member.name for member in view.etcd.members or () if not queries.keeps_up(view, member)
     ]
-    return f"not well: {', '.join(names)}" if names else "the cluster does not answer as it should"
+    if names:
+        return f"unhealthy or catching up: {', '.join(names)}"
+    return "the cluster is not healthy. See `juju status`"
 
 
 def busy(view: View, *, newcomers: bool = True) -> str:
-    """What else changes the cluster now, one sentence; "" for nothing.
+    """Return a description of another change to the cluster that is in progress, or "".
 
     Args:
-        view: what is known.
-        newcomers: units that have yet to join count; not where they wait for a downgrade's end.
+        view: the current view.
+        newcomers: count units that have not joined yet. Pass False during a downgrade, which they
+            must wait for.
     """
     if view.proposal is not None or (view.generation and not view.generation.confirmed):
-        return "a restore or a recovery is under way: wait for its end"
+        return "a restore or recovery is in progress. Wait for it to finish"
     if queries.somebody_leaves(view):
-        return "a unit is being removed: wait for its end"
+        return "a unit is being removed. Wait for it to leave"
     if newcomers and len(units_of(view)) < len(queries.alive(view)):
-        return "a unit has yet to join: wait for it"
+        return "a unit is joining. Wait for it to finish"
     if rotation.under_way(view):
-        return "one of the cluster's authorities is being replaced: wait for its end"
+        return "a CA rotation is in progress. Wait for it to finish"
     if any(queries.wants_turn(view, unit) for unit in queries.alive(view)):
-        return "etcd restarts for new options: wait for its end"
+        return "a rolling restart is in progress. Wait for it to finish"
     return ""
 
 
 def lowest(view: View) -> str:
-    """The lowest release that runs, a mere version where its unit told nothing, "" for none."""
+    """Return the lowest running release, or "". It is a bare version if only etcd reports it."""
     releases = [u.release for u in view.units if u.release and queries.committed(view, u)]
     releases += [m.version for m in view.etcd.members or () if m.version]
     return min(
@@ -129,7 +142,7 @@ def lowest(view: View) -> str:
 
 
 def all_well(view: View) -> bool:
-    """All members are voters that answer, lead or follow, and run what their units tell."""
+    """Return whether all members are healthy voters that run the release their units report."""
     members, generation = view.etcd.members or (), view.generation
     units = [(member, queries.unit_of(view, member)) for member in members]
     return (
@@ -145,5 +158,5 @@ def all_well(view: View) -> bool:
 
 
 def runs(member: Member, unit: Unit) -> bool:
-    """Whether a member answers with the version that its unit tells, if that tells any."""
+    """Return whether the member's version matches its unit's release, if the unit reports one."""
     return not unit.release or versions.parse(member.version) == versions.parse(unit.release)

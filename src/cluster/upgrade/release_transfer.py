@@ -1,8 +1,8 @@
-"""Rules by which a unit that joins gets the release that the members run.
+"""Rules that give a joining unit the release that the members run.
 
-Juju hands a new unit what is attached and nothing else. That may be another minor version than the
-members', be on trial, or have failed, and a unit that began with it has nothing to go back to. So
-the unit asks for theirs, and takes the attached one in its turn.
+Juju gives a new unit only the attached resource. That may be another minor version, or a release
+that is untested or has failed, and a unit that starts with it has nothing to roll back to. So the
+unit fetches the members' release, and takes the attached one later as part of the upgrade.
 """
 
 from __future__ import annotations
@@ -19,22 +19,22 @@ if TYPE_CHECKING:
 
 
 def is_proven(view: View, release: str) -> bool:
-    """Whether a release is neither on trial, nor has failed."""
+    """Return whether the release is not the target of an unfinished or failed upgrade."""
     record = rollout.record_of(view)
     return record is None or record.phase is upgrade_record.Phase.FINISHED or record.to != release
 
 
 def wanted(view: View) -> str:
-    """The lowest release that members run, "" where none of their units has told it."""
+    """Return the members' release to join with: the lowest, preferring a known good one, or ""."""
     lowest = _lowest_minor(view)
     members = [m for m in view.etcd.members or () if versions.minor_of(m.version) == lowest]
-    told = [(member, queries.unit_of(view, member)) for member in members]
-    found = {u.release for m, u in told if u is not None and u.release and preflight.runs(m, u)}
+    pairs = [(member, queries.unit_of(view, member)) for member in members]
+    found = {u.release for m, u in pairs if u is not None and u.release and preflight.runs(m, u)}
     return min(found, key=lambda r: (not is_proven(view, r), versions.parse(r), r), default="")
 
 
 def fits(view: View, release: str) -> bool:
-    """Whether a unit may begin with a release beside the members that answer."""
+    """Return whether a new unit may start with this release alongside the responding members."""
     lowest = _lowest_minor(view)
     if not release or lowest is None:
         return True
@@ -49,7 +49,7 @@ def _lowest_minor(view: View) -> versions.MinorVersion | None:
 
 
 def borrow(view: View) -> Steps | None:
-    """For a unit that is to join: get the members' release where its own does not fit."""
+    """Get the members' release for this joining unit, if its own is not compatible."""
     here = view.releases
     release = "" if fits(view, here.active) else wanted(view)
     if not release:
@@ -57,20 +57,21 @@ def borrow(view: View) -> Steps | None:
     if release in (here.offered, here.before):
         return (steps.Switch(release),)
     if queries.me(view).borrows != release:
-        return (steps.AskFor(release),)
-    lenders = (u for u in queries.alive(view) if queries.is_healthy(view, u.name))
-    loans = tuple(u.lends for u in lenders if u.lends and u.lends.release == release)
-    return (steps.Borrow(loans),) if loans else None
+        return (steps.RequestRelease(release),)
+    healthy = (u for u in queries.alive(view) if queries.is_healthy(view, u.name))
+    offers = tuple(u.lends for u in healthy if u.lends and u.lends.release == release)
+    return (steps.FetchRelease(offers),) if offers else None
 
 
 def lend(view: View) -> Steps | None:
-    """Serve the release that runs here for as long as a unit asks for it.
+    """Serve this unit's release while another unit requests it.
 
-    Each unit that runs it does: who asks need not know whose hooks run, or whom it can reach.
+    Every unit with that release serves it, because the requester cannot know which are reachable
+    or are running hooks.
     """
     here = view.releases
-    asked = any(u.borrows == here.active and u.alive for u in view.units if u.borrows)
-    if not asked or view.disk.token is None:
-        return (steps.EndLoan(),) if here.lent else None
-    loan = queries.me(view).lends
-    return None if loan and loan.release == here.active else (steps.Lend(here.active),)
+    requested = any(u.borrows == here.active and u.alive for u in view.units if u.borrows)
+    if not requested or view.disk.token is None:
+        return (steps.StopServingRelease(),) if here.lent else None
+    offer = queries.me(view).lends
+    return None if offer and offer.release == here.active else (steps.ServeRelease(here.active),)

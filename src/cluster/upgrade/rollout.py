@@ -1,9 +1,12 @@
-"""Rules of upgrades: a staged release takes over in each unit's turn, and goes again if it fails.
+"""Rules for a rolling upgrade or downgrade of etcd, and for its automatic rollback.
 
-Nothing restarts before every gate is open. The next unit has its turn when all members are well,
-with the version that their units have, and restarts when they have been so for a while. A unit
-that does not come up takes its old release back by itself, on the same data; then the others do,
-the last one first.
+An upgrade starts only if all checks in `preflight` pass. Every unit first dry-runs the release on
+a copy of its data. For a downgrade, etcd then converts its data for the older version. After that
+the units switch one at a time under the restart lock, with the raft leader last. Each waits until
+all members have been healthy for `SETTLE_TIME` and run the version that their units report.
+
+If the new release fails on a unit, that unit returns to its previous release on the same data
+without waiting for the lock. The other units then roll back, in reverse order.
 """
 
 from __future__ import annotations
@@ -23,17 +26,17 @@ if TYPE_CHECKING:
 
 Phase = upgrade_record.Phase
 STAYS = 10.0
-"""Seconds that all members are well before another one switches."""
+"""Seconds for which all members must be healthy before the next one switches."""
 COMES_UP = 60.0
-"""Seconds that a member has to come up with a new release, beside reading its database."""
+"""Seconds that a member has to start with a new release, plus the time to read its database."""
 TRIED = 1800.0
-"""Seconds that units have to try a release, before the upgrade is given up; see `_tries`."""
-_REPLACED = "the cluster was replaced"
-_PASSES = 8  # how often a unit reads or writes its database to try a release on a copy
+"""Seconds that units have for the dry run before the upgrade fails; see `_preparation_timeout`."""
+_REPLACED = "the cluster was replaced"  # stored in the record and compared: do not reword
+_PASSES = 8  # how many times a dry run reads or writes the database
 
 
 def record_of(view: View) -> Upgrade | None:
-    """How far the last upgrade is: at its end where the cluster that it was about was replaced."""
+    """Return the last upgrade's record, marked as failed if a restore interrupted it."""
     record, generation = view.upgrade, view.generation
     if record is None or not record.phase.open:
         return record
@@ -43,34 +46,34 @@ def record_of(view: View) -> Upgrade | None:
 
 
 def _was_tried(record: Upgrade | None, release: str) -> bool:
-    """Whether a release had its upgrade: one that a restore cut short says nothing of it."""
+    """Return whether the last upgrade was to this release, unless a restore interrupted it."""
     return record is not None and record.to == release and record.reason != _REPLACED
 
 
-# What each unit is to run.
+# Which release each unit should run.
 
 
 def target(view: View, unit: Unit) -> str:
-    """The release that `unit` is to switch to, "" where it stays with what it runs."""
+    """Return the release that the unit should switch to, or "" if it keeps its current one."""
     record = record_of(view)
-    if record is None or not unit.release or _refused(record, unit):
+    if record is None or not unit.release or _failed_on(record, unit):
         return ""
     if record.phase is Phase.ROLLING and unit.fit == record.number and unit.release != record.to:
-        return "" if _is_past(record, unit) else record.to
+        return "" if _runs_later_patch(record, unit) else record.to
     if record.phase is Phase.RETURNING and unit.release == record.to:
         return unit.before
     return ""
 
 
-def _is_past(record: Upgrade, unit: Unit) -> bool:
-    """Whether a later patch has taken over on `unit` from the release of the upgrade."""
+def _runs_later_patch(record: Upgrade, unit: Unit) -> bool:
+    """Return whether the unit has already moved from the target release to a later patch."""
     return unit.staged != record.to == unit.before and versions.patches(unit.release, record.to)
 
 
-def _may_return(view: View) -> bool:
-    """Whether what ran before still starts on this unit's data.
+def _can_roll_back(view: View) -> bool:
+    """Return whether the previous release can still read this unit's data.
 
-    Where the cluster's version is not known, it may be the one of the release that runs.
+    If the cluster version is unknown, assume that it is the version of the running release.
     """
     own = queries.me(view)
     data = versions.minor_of(view.releases.data or own.release)
@@ -78,9 +81,9 @@ def _may_return(view: View) -> bool:
 
 
 def wants_turn(view: View, unit: Unit) -> bool:
-    """Whether the voter of `unit` has to restart with another release, and may.
+    """Return whether the unit's voter must restart with another release.
 
-    Nobody keeps a turn while the upgrade is paused: who joins or leaves waits for its end.
+    This is false while the upgrade is paused: a held lock would block units that join or leave.
     """
     record = record_of(view)
     if record is None or record.paused:
@@ -91,9 +94,10 @@ def wants_turn(view: View, unit: Unit) -> bool:
 
 
 def due(view: View) -> str:
-    """The release that this unit switches to at its restart now, "" for none.
+    """Return the release to switch to if this unit restarts now, or "".
 
-    A restart for options is one for options alone: its turn was given while not all was well.
+    A restart for options never switches the release, because the lock may have been granted while
+    the cluster was unhealthy.
     """
     record = record_of(view)
     if record is None or not record.phase.open or record.paused:
@@ -103,27 +107,28 @@ def due(view: View) -> str:
         return ""
     if _has_begun(view, record) and not _settled(view):
         return ""
-    if record.phase is Phase.ROLLING and _is_raised(view, record):
+    if record.phase is Phase.ROLLING and _is_storage_upgraded_again(view, record):
         return ""
-    if record.phase is Phase.RETURNING and not _may_return(view):
+    if record.phase is Phase.RETURNING and not _can_roll_back(view):
         return ""
     return target(view, own)
 
 
 def may_have_turn(view: View, unit: Unit) -> bool:
-    """Leader: whether `unit` may restart, as far as releases are concerned."""
+    """Return whether the unit may get the restart lock. For an upgrade, all must be healthy."""
     return queries.wants_turn(view, unit) or preflight.all_well(view)
 
 
 def _has_begun(view: View, record: Upgrade) -> bool:
-    """Whether a member has restarted for the upgrade: what it does then is seen with time."""
+    """Return whether any member has already restarted for the upgrade."""
     return record.phase is Phase.RETURNING or any(u.release == record.to for u in view.units)
 
 
 def in_order(view: View, units: list[Unit]) -> list[Unit]:
-    """Followers before the raft leader; on the way back, who switched last before the others.
+    """Sort units for restarts: the raft leader last, and in a rollback the latest to switch first.
 
-    An address and options come first: until then not all may be well, by the others' word.
+    Restarts for a new address or options come first, because the cluster may be unhealthy until
+    then.
     """
     record, lead = record_of(view), view.etcd.leader
     if record is None or not record.phase.open:
@@ -135,12 +140,12 @@ def in_order(view: View, units: list[Unit]) -> list[Unit]:
 
 
 def _settled(view: View) -> bool:
-    """All is well, and has been for a while since the last restart."""
+    """Return whether all members have been healthy for `SETTLE_TIME` since the last restart."""
     return preflight.all_well(view) and view.waited(well_key(view)) >= STAYS
 
 
 def settles_in(view: View) -> float:
-    """Seconds until the next unit may restart, infinite where no time alone brings that."""
+    """Return the seconds until the next unit may restart, or infinity if waiting is not enough."""
     record = record_of(view)
     if record is None or not record.phase.open or not preflight.all_well(view):
         return math.inf
@@ -149,7 +154,7 @@ def settles_in(view: View) -> float:
 
 
 def well_key(view: View) -> str:
-    """The clock that runs while all is well between two restarts."""
+    """Return the key of the timer that runs while all members are healthy between two restarts."""
     record = record_of(view)
     if record is None:
         return ""
@@ -158,17 +163,17 @@ def well_key(view: View) -> str:
 
 
 def down_key(record: Upgrade) -> str:
-    """The clock of a member that does not come up with a new release."""
+    """Return the key of the timer that runs while this member is not up with the new release."""
     return f"upgrade-down:{record.number}"
 
 
 def tried_key(record: Upgrade) -> str:
-    """The clock of what comes before the first restart."""
+    """Return the key of the timer that limits the CHECKING or LOWERING phase."""
     return f"upgrade-{record.phase.value}:{record.number}"
 
 
 def clocks(view: View) -> tuple[str, ...]:
-    """Keys of what holds now and has a bound, see `plan.Plan.clocks`."""
+    """Return the keys of the upgrade's timers that should be running; see `Plan.timers`."""
     record = record_of(view)
     if record is None or not record.phase.open:
         return ()
@@ -181,23 +186,23 @@ def clocks(view: View) -> tuple[str, ...]:
 
 
 def awaited(view: View) -> bool:
-    """Whether something is due in an upgrade that no event announces: a bound, or this turn."""
+    """Return whether this unit must poll during an upgrade, as the leader or the lock holder."""
     record = record_of(view)
     return record is not None and record.phase.open and (view.leader or view.turn.unit == view.me)
 
 
 def asked(view: View) -> Upgrade:
-    """The record of an upgrade to what all units have staged."""
+    """Return the record for an upgrade to the release that all units have staged."""
     number = view.upgrade.number + 1 if view.upgrade else 1
     generation = view.generation.number if view.generation else 0
     return Upgrade(number, preflight.lowest(view), preflight.offered(view), generation=generation)
 
 
-# Rules of Juju's leader.
+# Rules of the Juju leader.
 
 
 def begin(view: View) -> Steps | None:
-    """Begin what the operator lets go by itself: never what has failed before, and never down."""
+    """Start an upgrade that the policy allows automatically. Never retry one or downgrade."""
     record, release = record_of(view), preflight.offered(view)
     if not release or (record is not None and record.phase.open) or _was_tried(record, release):
         return None
@@ -209,46 +214,49 @@ def begin(view: View) -> Steps | None:
 
 
 def advance(view: View) -> Steps | None:
-    """Bring the record on to the next phase once all units have told what it takes."""
+    """Move the upgrade to its next phase once the units' reports allow it."""
     record = record_of(view)
     if record != view.upgrade and record is not None:
         return (steps.RecordUpgrade(record),)
     if record is None or not record.phase.open:
         return None
-    phase, reason = _next(view, record)
+    phase, reason = _next_phase(view, record)
     if phase is record.phase:
         return None
-    paused = record.paused and phase is not Phase.RETURNING  # what fails does not stay
+    paused = record.paused and phase is not Phase.RETURNING  # A rollback ends the pause.
     after = dataclasses.replace(record, phase=phase, reason=reason, paused=paused)
     return (steps.RecordUpgrade(after),)
 
 
 def lower(view: View) -> Steps | None:
-    """Have every store written as the release reads it, before anybody starts that.
+    """Have etcd convert every member's data for the older release, before any unit starts that.
 
-    Not while a member is away: its store would be missing, and this unit may have to mend that.
-    Nor while the next phase waits for anything else, which this would come before each time.
+    This waits for all members: a missing member's data would not be converted, and this unit may
+    have to repair that member first. It also waits for any other change, because this step ends
+    the hook and would keep the rules after it from running.
     """
     record = record_of(view)
     if record is None or record.phase is not Phase.LOWERING or record.paused:
         return None
     if not preflight.all_well(view) or preflight.busy(view, newcomers=False):
         return None
-    return (steps.Lower(f"{versions.dotted(versions.minor_of(record.to))}.0"),)
+    return (steps.EnableDowngrade(f"{versions.dotted(versions.minor_of(record.to))}.0"),)
 
 
 def cancel(view: View) -> Steps | None:
-    """End a downgrade in etcd that no record wants: it failed, or came with restored data.
+    """Cancel a downgrade in etcd that has failed or that came with restored data.
 
-    A snapshot carries it, and etcd ends it by itself only when all members have gone down.
+    Snapshots carry the downgrade state, and etcd clears it only when all members have downgraded.
     """
-    if not any(member.downgrading for member in view.etcd.members or ()) or _goes_down(view):
+    if not any(member.downgrading for member in view.etcd.members or ()) or _wants_downgrade_mode(
+        view
+    ):
         return None
-    return (steps.CancelLower(),)
+    return (steps.CancelDowngrade(),)
 
 
-def _goes_down(view: View) -> bool:
-    """Whether the record wants a downgrade to be enabled in etcd."""
+def _wants_downgrade_mode(view: View) -> bool:
+    """Return whether the upgrade record requires etcd's downgrade mode."""
     record = record_of(view)
     if record is None or not record.phase.open:
         return False
@@ -256,26 +264,28 @@ def _goes_down(view: View) -> bool:
 
 
 def admits_nobody(view: View) -> bool:
-    """Whether a downgrade is enabled: a new member of either version ends as incompatible then."""
-    return _goes_down(view) or any(member.downgrading for member in view.etcd.members or ())
+    """Return whether a downgrade is enabled. A new member of either version would then exit."""
+    return _wants_downgrade_mode(view) or any(
+        member.downgrading for member in view.etcd.members or ()
+    )
 
 
-def _next(view: View, record: Upgrade) -> tuple[Phase, str]:
+def _next_phase(view: View, record: Upgrade) -> tuple[Phase, str]:
     units = preflight.units_of(view)
-    refused = [(u.name, u.unfit.reason) for u in units if u.unfit and _refused(record, u)]
-    refusal = ": ".join(refused[0]) if refused else ""
+    failures = [(u.name, u.unfit.reason) for u in units if u.unfit and _failed_on(record, u)]
+    failure = ": ".join(failures[0]) if failures else ""
     if record.phase in (Phase.CHECKING, Phase.LOWERING):
-        return (Phase.FAILED, refusal) if refusal else _prepared(view, record, units)
-    why = refusal or record.reason  # the unit that failed may be gone
+        return (Phase.FAILED, failure) if failure else _next_after_preparation(view, record, units)
+    why = failure or record.reason  # the unit that failed may be gone
     if why and versions.minor_of(view.releases.data) > versions.minor_of(record.before):
-        return Phase.FINISHED, why  # the cluster's version has moved: no member can go back
+        return Phase.FINISHED, why  # The cluster version has risen, so no member can roll back.
     if record.phase is Phase.ROLLING:
-        if refusal:
-            return Phase.RETURNING, refusal
-        if preflight.all_well(view) and _is_raised(view, record):
-            return Phase.RETURNING, "etcd writes its data for the newer release again"
-        left = any(target(view, u) or _may_follow(record, u) for u in units)
-        # One that has just joined runs the release of before, and tells so later.
+        if failure:
+            return Phase.RETURNING, failure
+        if preflight.all_well(view) and _is_storage_upgraded_again(view, record):
+            return Phase.RETURNING, "etcd has converted its data back to the newer format"
+        left = any(target(view, u) or _needs_dry_run(record, u) for u in units)
+        # A member that has just joined runs the previous release, but its unit reports that later.
         if _settled(view) and not left and len(units) >= len(view.etcd.members or ()):
             return Phase.FINISHED, ""
     elif _settled(view) and not any(target(view, u) for u in units):
@@ -283,49 +293,50 @@ def _next(view: View, record: Upgrade) -> tuple[Phase, str]:
     return record.phase, record.reason
 
 
-def _prepared(view: View, record: Upgrade, units: list[Unit]) -> tuple[Phase, str]:
-    """What comes after a phase in which nobody restarts."""
+def _next_after_preparation(view: View, record: Upgrade, units: list[Unit]) -> tuple[Phase, str]:
+    """Return the phase that follows CHECKING or LOWERING, and the reason if that is a failure."""
     if any(record.to not in (u.staged, u.release) for u in units):
         return Phase.FAILED, "another release was attached meanwhile"
     checks = record.phase is Phase.CHECKING
-    well = preflight.all_well(view) and not preflight.busy(view, newcomers=checks)
+    healthy = preflight.all_well(view) and not preflight.busy(view, newcomers=checks)
     late = [u.name for u in units if u.fit != record.number and u.release != record.to]
-    if checks and well and not late:
+    if checks and healthy and not late:
         return (Phase.LOWERING if record.down else Phase.ROLLING), ""
-    if not checks and well and _is_lowered(view, record):
+    if not checks and healthy and _is_storage_downgraded(view, record):
         return Phase.ROLLING, ""
-    if view.waited(tried_key(record)) <= _tries(view):
+    if view.waited(tried_key(record)) <= _preparation_timeout(view):
         return record.phase, ""
-    return Phase.FAILED, f"{', '.join(late) or 'the cluster'} was not ready in time"
+    return Phase.FAILED, f"timed out waiting for {', '.join(late) or 'the cluster'}"
 
 
-def _tries(view: View) -> float:
-    """Seconds that units have to try a release, by this one's database."""
+def _preparation_timeout(view: View) -> float:
+    """Return the seconds that units have for the dry run, scaled by this unit's database size."""
     return TRIED + _PASSES * view.releases.size / queries.READ
 
 
-def _is_lowered(view: View, record: Upgrade) -> bool:
-    """Whether every member's store can be read by the release."""
+def _is_storage_downgraded(view: View, record: Upgrade) -> bool:
+    """Return whether the target release can read every member's data."""
     stores = [member.storage_version for member in view.etcd.members or ()]
     to = versions.minor_of(record.to)
     return all(store and versions.minor_of(store) <= to for store in stores)
 
 
-def _is_raised(view: View, record: Upgrade) -> bool:
-    """Whether a store is written anew for the release that a way down leads from.
+def _is_storage_upgraded_again(view: View, record: Upgrade) -> bool:
+    """Return whether, during a downgrade, a member's data is back in the newer format.
 
-    As where the only member went down, failed there, and went back: to etcd, all were down.
+    This happens if the only member downgrades, fails and rolls back: etcd has by then ended the
+    downgrade, because all members had completed it.
     """
     stores = [versions.minor_of(m.storage_version) for m in view.etcd.members or ()]
     return record.down and max(stores, default=(0, 0)) > versions.minor_of(record.to)
 
 
-def _may_follow(record: Upgrade, unit: Unit) -> bool:
-    """Whether a unit that joined meanwhile has yet to try the release."""
+def _needs_dry_run(record: Upgrade, unit: Unit) -> bool:
+    """Return whether the unit has staged the release but has not passed its dry run yet."""
     return unit.staged == record.to and unit.fit != record.number
 
 
-def _refused(record: Upgrade, unit: Unit) -> bool:
+def _failed_on(record: Upgrade, unit: Unit) -> bool:
     return unit.unfit is not None and unit.unfit.of == str(record.number)
 
 
@@ -333,81 +344,80 @@ def _refused(record: Upgrade, unit: Unit) -> bool:
 
 
 def try_(view: View) -> Steps | None:
-    """Try the release on a copy of this unit's data."""
+    """Dry-run the release on a copy of this unit's data."""
     record = record_of(view)
     if record is None or record.phase not in (Phase.CHECKING, Phase.ROLLING):
         return None
     own = queries.me(view)
-    if not _may_follow(record, own) or _refused(record, own) or view.etcd.local_id is None:
+    if not _needs_dry_run(record, own) or _failed_on(record, own) or view.etcd.local_id is None:
         return None
-    return (steps.Rehearse(record),)
+    return (steps.DryRun(record),)
 
 
 def go_back(view: View) -> Steps | None:
-    """Take the old release back on the same data, where the new one does not come up.
+    """Return to the previous release on the same data if the new one does not start.
 
-    Also once all go back: turns come while all are well, and this one is not before it has.
+    This needs no lock, even during a rollback. The lock is granted only when all members are
+    healthy, which this member is not until it has switched back.
     """
     record = record_of(view)
     if record is None or record.phase not in (Phase.ROLLING, Phase.RETURNING):
         return None
     own = queries.me(view)
-    if own.release != record.to or not _may_return(view):
+    if own.release != record.to or not _can_roll_back(view):
         return None
     if view.etcd.service is Service.FAILED:
-        reason = view.etcd.failure or view.disk.broken or "etcd ends at its start"
-    elif _is_awaited(view) and view.waited(down_key(record)) > (bound := _comes_up(view)):
+        reason = view.etcd.failure or view.disk.broken or "etcd exits at start-up"
+    elif _is_not_up(view) and view.waited(down_key(record)) > (bound := _start_timeout(view)):
         reason = f"etcd was not ready within {bound:.0f} s"
     else:
         return None
     return (steps.SwitchBack(record.number, own.before, reason),)
 
 
-def _comes_up(view: View) -> float:
-    """Seconds that this unit's member has to come up with a new release, and to be led."""
+def _start_timeout(view: View) -> float:
+    """Return the seconds that this member has to start with a new release and find a leader."""
     return max(COMES_UP, view.policy.answer_wait) + view.releases.size / queries.READ
 
 
-def _is_awaited(view: View) -> bool:
-    """Whether it is for this member to come up: the others answer, or cannot without it."""
+def _is_not_up(view: View) -> bool:
+    """Return whether this member is the one that is not up: the others respond, or need it to."""
     running = view.etcd.service is Service.RUNNING and view.etcd.local_id is None
     return running and (view.etcd.members is not None or len(queries.me(view).voters) <= 2)
 
 
-# What people are told.
+# Status messages.
 
 
 def doing(view: View) -> str:
-    """What an upgrade that goes on is at, "" for none."""
+    """Return the status message of an upgrade in progress, or "" if there is none."""
     record = record_of(view)
     if record is None or not record.phase.open:
         return ""
     units, to = preflight.units_of(view), upgrade_record.shown(record.to)
-    goes_on = ", paused until resume-upgrade" if record.paused else ""
+    paused = ", paused until resume-upgrade" if record.paused else ""
     if record.phase is Phase.CHECKING:
         done = sum(u.fit == record.number for u in units)
-        return f"trying etcd {to} on copies of the data: {done} of {len(units)} units have"
+        return f"Testing etcd {to} on copies of the data: {done} of {len(units)} units done"
     if record.phase is Phase.LOWERING:
-        return f"writing the data so that etcd {to} reads it"
+        return f"Converting the data for etcd {to}"
     if record.phase is Phase.ROLLING:
         done = sum(u.release == record.to for u in units)
-        moving = "taking etcd down" if record.down else "upgrading etcd"
-        return f"{moving} to {to}: {done} of {len(units)} units run it{goes_on}"
-    return f"going back to etcd {upgrade_record.shown(record.before)}{goes_on}: {record.reason}"
+        verb = "Downgrading" if record.down else "Upgrading"
+        return f"{verb} etcd to {to}: {done} of {len(units)} units done{paused}"
+    return f"Rolling back to etcd {upgrade_record.shown(record.before)}{paused}: {record.reason}"
 
 
 def notes(view: View) -> list[str]:
-    """What a healthy status adds: a release that waits, and why the last upgrade failed."""
+    """Return additions to a healthy status: a staged release, or why the last upgrade failed."""
     record, release = record_of(view), preflight.offered(view)
     tried = _was_tried(record, release)
     left = record is not None and any(unit.release == record.to for unit in view.units)
     if record is not None and tried and record.phase is Phase.FAILED and not left:
-        return [f"etcd {upgrade_record.shown(record.to)} was taken back: {record.reason}"]
+        return [f"etcd {upgrade_record.shown(record.to)} was rolled back: {record.reason}"]
     if record is not None and tried and record.reason:
-        return [
-            f"etcd {upgrade_record.shown(record.to)} runs, but not everywhere: {record.reason}"
-        ]
+        return [f"etcd {upgrade_record.shown(record.to)} runs on only some units: {record.reason}"]
     if release and not (record is not None and record.to == release and record.phase.open):
         command = wording.run(view, asked(view).verb)
-        return [f"etcd {upgrade_record.shown(release)} is staged: {command} says what it takes"]
+        return [f"etcd {upgrade_record.shown(release)} is staged. For details, run {command}"]
     return []

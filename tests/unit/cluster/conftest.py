@@ -1,4 +1,4 @@
-"""For the tests of the planner."""
+"""Fixtures for the planner's tests."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture(scope="module")
 def untraced() -> Iterator[None]:
-    """Thousands of histories take no time for coverage: what they run, `test_plan` runs too."""
+    """Pause coverage, which would slow down the histories. `test_plan` covers the same code."""
     tracer = coverage.Coverage.current()
     if tracer:
         tracer.stop()

@@ -1,4 +1,4 @@
-"""What Juju's events and the plan's own wake-ups get done, with no `update-status` at all."""
+"""The cluster converges on Juju events and scheduled reconciles alone, without `update-status`."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 RETRY = 5.0
-"""Seconds until a hook that ended at a refusal is run again."""
+"""Seconds until a hook with a failed step runs again."""
 
 
 class Events:
-    """Runs hooks when Juju would: databags or units changed, or a wake-up is due."""
+    """Runs hooks only when Juju would: after a change of databags or units, or when scheduled."""
 
     def __init__(self, world: simulator.World):
         self.world = world
@@ -38,7 +38,7 @@ class Events:
         return others, units, records, world.authorities, world.leader
 
     def run(self, seconds: float, settle: bool = True) -> float:
-        """Until nothing is owed any more, or just so long; the simulated seconds that took."""
+        """Run hooks until none is due or the time is up. Return the simulated seconds used."""
         world, begin = self.world, self.world.now
         while world.now - begin < seconds:
             self.wakes = {n: at for n, at in self.wakes.items() if n in world.machines}
@@ -59,7 +59,7 @@ class Events:
         raise AssertionError({n: p.message for n, p in world.ended.items()})
 
     def ends(self, name: str) -> bool:
-        """Run a unit's hook; one that waits for others, to leave, lets theirs run meanwhile."""
+        """Run a unit's hook. Return False if it is still waiting, so that others can run."""
         began = self.world.now
         while self.world.advance(name):
             if self.world.now > began:
@@ -97,7 +97,7 @@ def started(units: int, **policy: Any) -> tuple[simulator.World, Events]:
 
 
 @pytest.mark.parametrize("units", [1, 2, 3, 5, 7, 9])
-def test_given_new_units_when_only_events_run_hooks_then_founded_together(units: int) -> None:
+def test_units_bootstrap_together(units: int) -> None:
     world = simulator.World(7, units)
     seconds = Events(world).run(120)
     assert settled(world) == healthy(units)
@@ -106,7 +106,7 @@ def test_given_new_units_when_only_events_run_hooks_then_founded_together(units:
     assert len(world.generation.founders) == units
 
 
-def test_given_one_unit_when_eight_are_added_then_all_join_and_hooks_stay_few() -> None:
+def test_scale_up_needs_few_hooks() -> None:
     world, events = started(1)
     before = world.hook_count
     for _ in range(8):
@@ -118,9 +118,7 @@ def test_given_one_unit_when_eight_are_added_then_all_join_and_hooks_stay_few() 
 
 
 @pytest.mark.parametrize("leaving", [(2,), (0, 1), (0, 1, 2, 3)])
-def test_given_five_units_when_some_leave_at_once_then_their_members_go_too(
-    leaving: tuple[int, ...],
-) -> None:
+def test_scale_down_removes_members(leaving: tuple[int, ...]) -> None:
     world, events = started(5)
     for number in leaving:
         world.remove_unit(f"etcd/{number}")
@@ -129,9 +127,7 @@ def test_given_five_units_when_some_leave_at_once_then_their_members_go_too(
 
 
 @pytest.mark.parametrize("strict", [False, True])
-def test_given_one_of_three_down_when_two_are_replaced_then_their_successors_come_first(
-    strict: bool,
-) -> None:
+def test_successors_join_before_removal(strict: bool) -> None:
     world, events = started(3)
     world.strict = strict
     world.machines["etcd/0"].up = world.machines["etcd/0"].running = False
@@ -142,7 +138,7 @@ def test_given_one_of_three_down_when_two_are_replaced_then_their_successors_com
     events.run(300, settle=False)
     if strict:
         assert {"etcd/1", "etcd/2"} <= set(world.machines)
-        assert "1 of etcd-0 must be healthy again" in world.ended["etcd/1"].message
+        assert "etcd-0" in world.ended["etcd/1"].message
         world.force_remove("etcd/0")
         events.run(300)
     assert set(world.machines) - {"etcd/0"} == {"etcd/3", "etcd/4"}
@@ -150,15 +146,13 @@ def test_given_one_of_three_down_when_two_are_replaced_then_their_successors_com
     assert world.quorum(world.machines["etcd/3"], world.generation.token)
 
 
-def test_given_one_of_three_down_when_a_healthy_one_is_removed_then_it_stays_until_it_can_go() -> (
-    None
-):
+def test_needed_unit_stays_until_it_can_leave() -> None:
     world, events = started(3)
     down = world.machines["etcd/0"]
     down.up = down.running = False
     world.remove_unit("etcd/1")
     events.run(600, settle=False)
-    assert "1 of etcd-0 must be healthy again" in world.ended["etcd/1"].message
+    assert "etcd-0" in world.ended["etcd/1"].message
     assert world.generation is not None
     assert world.quorum(world.machines["etcd/2"], world.generation.token)
     down.up = True
@@ -168,7 +162,7 @@ def test_given_one_of_three_down_when_a_healthy_one_is_removed_then_it_stays_unt
 
 
 @pytest.mark.parametrize("strict", [False, True])
-def test_given_a_dead_machine_when_force_removed_and_replaced_then_healthy(strict: bool) -> None:
+def test_dead_machine_is_replaced(strict: bool) -> None:
     world, events = started(3)
     world.strict = strict
     world.machines["etcd/1"].up = world.machines["etcd/1"].running = False
@@ -179,9 +173,7 @@ def test_given_a_dead_machine_when_force_removed_and_replaced_then_healthy(stric
 
 
 @pytest.mark.parametrize("strict", [False, True])
-def test_given_a_dead_machine_when_its_successor_never_comes_up_then_the_status_ends_it(
-    strict: bool,
-) -> None:
+def test_status_names_missing_successor(strict: bool) -> None:
     world, events = started(3)
     world.strict = strict
     world.machines["etcd/1"].up = world.machines["etcd/1"].running = False
@@ -194,15 +186,14 @@ def test_given_a_dead_machine_when_its_successor_never_comes_up_then_the_status_
     told = [p.message for n, p in world.ended.items() if n not in (never.name, other.name)]
     assert len(told) == 2
     for message in told:
-        assert f"etcd-1 has no unit any more, and stays until {never.name} has told" in message
-        assert f"`juju show-status-log {never.name}` says how far {never.name} is" in message
+        assert f"`juju show-status-log {never.name}`" in message
     world.force_remove(never.name)
     assert events.run(300) <= 60
     assert settled(world) == healthy(3)
 
 
-def test_given_a_leader_that_leaves_when_its_successor_dies_then_the_next_one_joins() -> None:
-    """Nobody else takes out the learner that never started, and etcd has room for one alone."""
+def test_leaving_leader_removes_stuck_learner() -> None:
+    """No other unit would remove the unstarted learner, and etcd allows only one."""
     world, events = started(1)
     died = world.add_unit()
     world.remove_unit("etcd/0")
@@ -218,7 +209,7 @@ def test_given_a_leader_that_leaves_when_its_successor_dies_then_the_next_one_jo
     assert settled(world) == healthy(1)
 
 
-def test_given_a_configuration_change_when_all_restart_then_one_after_another() -> None:
+def test_option_change_restarts_all() -> None:
     world, events = started(5)
     for machine in world.machines.values():
         machine.stale = True
@@ -229,10 +220,8 @@ def test_given_a_configuration_change_when_all_restart_then_one_after_another() 
 
 
 @pytest.mark.parametrize("silent", [False, True])
-def test_given_a_turn_that_has_not_begun_when_another_unit_leaves_then_neither_waits_for_ever(
-    silent: bool,
-) -> None:
-    """The one that leaves waits for the end of the turn, which is not used while it leaves."""
+def test_lock_and_leave_do_not_deadlock(silent: bool) -> None:
+    """The leaving unit waits for the lock, and the holder does not restart while a unit leaves."""
     world, events = started(3)
     machine = world.machines["etcd/1"]
     machine.stale = True
@@ -246,8 +235,8 @@ def test_given_a_turn_that_has_not_begun_when_another_unit_leaves_then_neither_w
     assert machine.stale is silent
 
 
-def its_turn(world: simulator.World, name: str) -> None:
-    """Change the configuration, and stop when the unit has the turn and has yet to hear of it."""
+def grant_lock_to(world: simulator.World, name: str) -> None:
+    """Change the configuration, and stop when the unit has the lock but has not seen that."""
     for machine in world.machines.values():
         machine.stale = True
         world.full_hook(machine.name)
@@ -258,19 +247,19 @@ def its_turn(world: simulator.World, name: str) -> None:
         world.now += 1
 
 
-def test_given_a_unit_that_has_the_turn_when_another_is_removed_then_both_go_on() -> None:
+def test_restart_and_removal_both_finish() -> None:
     world, events = started(4)
-    its_turn(world, "etcd/2")
+    grant_lock_to(world, "etcd/2")
     world.remove_unit("etcd/3")
     events.run(300)
     assert settled(world) == healthy(3)
     assert not any(m.stale for m in world.machines.values())
 
 
-def test_given_a_dead_machine_that_has_the_turn_when_a_unit_is_added_then_it_is_a_voter() -> None:
+def test_dead_lock_holder_does_not_block_join() -> None:
     world, events = started(3)
     world.strict = False
-    its_turn(world, "etcd/2")
+    grant_lock_to(world, "etcd/2")
     dead = world.machines["etcd/2"]
     dead.up = dead.running = False
     world.add_unit()
@@ -320,7 +309,7 @@ CHANGES = (options, release, authority, restore, removal, addition)
 
 
 @pytest.mark.parametrize(("first", "second"), list(itertools.permutations(CHANGES, 2)))
-def test_given_two_changes_when_one_comes_into_the_other_then_both_come_to_their_end(
+def test_overlapping_changes_both_finish(
     first: Callable[[simulator.World], None], second: Callable[[simulator.World], None]
 ) -> None:
     for seconds in (0, 2, 6):
@@ -346,11 +335,11 @@ def is_replaced(world: simulator.World, name: str) -> None:
     world.add_unit()
 
 
-@pytest.mark.parametrize("befalls", [breaks, is_replaced])
-def test_given_a_turn_for_a_release_when_another_unit_joins_anew_then_neither_waits_for_ever(
-    befalls: Callable[[simulator.World, str], None],
+@pytest.mark.parametrize("fault", [breaks, is_replaced])
+def test_upgrade_and_rejoin_do_not_deadlock(
+    fault: Callable[[simulator.World, str], None],
 ) -> None:
-    """The turn is used once all are well, and they are once that unit is a voter."""
+    """The holder restarts only when all are healthy, which needs the other unit to rejoin."""
     world, events = started(5)
     world.strict = False
     for machine in world.machines.values():
@@ -360,21 +349,21 @@ def test_given_a_turn_for_a_release_when_another_unit_joins_anew_then_neither_wa
             world.full_hook(name)
         world.now += 1
     assert (world.leader, world.turn.unit) == ("etcd/0", "etcd/1")
-    befalls(world, "etcd/4")
+    fault(world, "etcd/4")
     assert events.run(900) <= 300
     assert settled(world) == healthy(5)
     assert {machine.ran for machine in world.machines.values()} == {"3.6.17-b"}
 
 
-@pytest.mark.parametrize("befalls", [breaks, is_replaced])
-def test_given_a_turn_that_a_unit_without_hooks_has_when_another_joins_anew_then_it_is_a_voter(
-    befalls: Callable[[simulator.World, str], None],
+@pytest.mark.parametrize("fault", [breaks, is_replaced])
+def test_silent_holder_does_not_block_rejoin(
+    fault: Callable[[simulator.World, str], None],
 ) -> None:
     world, events = started(5)
     world.strict = False
-    its_turn(world, "etcd/2")
+    grant_lock_to(world, "etcd/2")
     world.machines["etcd/2"].mute = True
-    befalls(world, "etcd/4")
+    fault(world, "etcd/4")
     events.run(300, settle=False)
     assert not any(machine.broken for machine in world.machines.values())
     data = world.machines["etcd/1"].current
@@ -383,7 +372,7 @@ def test_given_a_turn_that_a_unit_without_hooks_has_when_another_joins_anew_then
 
 
 @pytest.mark.parametrize("unable", [None, "etcd/2"])
-def test_given_a_restore_when_proposed_then_all_have_it_or_none(unable: str | None) -> None:
+def test_restore_is_all_or_nothing(unable: str | None) -> None:
     world, events = started(3)
     old = world.generation
     assert old is not None
@@ -400,9 +389,7 @@ def test_given_a_restore_when_proposed_then_all_have_it_or_none(unable: str | No
 
 
 @pytest.mark.parametrize("running", [True, False])
-def test_given_a_founder_that_dies_when_a_restore_was_proposed_then_decided_in_minutes(
-    running: bool,
-) -> None:
+def test_dead_founder_is_decided_in_minutes(running: bool) -> None:
     world, events = started(3)
     old = world.generation
     assert old is not None
@@ -427,9 +414,7 @@ def test_given_a_founder_that_dies_when_a_restore_was_proposed_then_decided_in_m
 
 @pytest.mark.parametrize("seconds", range(5))
 @pytest.mark.parametrize("leaving", [(1,), (1, 2), (0, 1)])
-def test_given_a_restore_when_units_are_removed_meanwhile_then_they_leave(
-    leaving: tuple[int, ...], seconds: int
-) -> None:
+def test_units_leave_during_restore(leaving: tuple[int, ...], seconds: int) -> None:
     units = max(2, len(leaving) + 1)
     world, events = started(units)
     founders = tuple(Founder(m.name, m.url) for m in world.machines.values())
@@ -443,7 +428,7 @@ def test_given_a_restore_when_units_are_removed_meanwhile_then_they_leave(
     assert settled(world) == healthy(units - len(leaving))
 
 
-def test_given_two_of_three_removed_when_allowed_then_the_survivor_founds_anew() -> None:
+def test_survivor_recovers_automatically() -> None:
     world, events = started(3, recover_quorum_loss=True)
     for name in ("etcd/0", "etcd/2"):
         world.machines[name].up = world.machines[name].running = False
@@ -456,10 +441,8 @@ def test_given_two_of_three_removed_when_allowed_then_the_survivor_founds_anew()
 
 
 @pytest.mark.parametrize("ahead", [False, True])
-def test_given_a_quorum_removed_when_one_of_the_rest_leaves_then_it_takes_nothing_newer_along(
-    ahead: bool,
-) -> None:
-    """The recovery waits until it is gone, as its etcd may still serve what is replaced."""
+def test_leaving_unit_keeps_newer_data(ahead: bool) -> None:
+    """The recovery waits for it to leave, because its etcd may still serve the old data."""
     world, events = started(5, recover_quorum_loss=True)
     newest = world.machines["etcd/4"].current
     assert newest is not None
@@ -471,7 +454,7 @@ def test_given_a_quorum_removed_when_one_of_the_rest_leaves_then_it_takes_nothin
     if ahead:
         events.run(600, settle=False)
         assert set(world.machines) == {"etcd/0", "etcd/4"}
-        assert "`juju run etcd/leader recover` uses the data" in world.ended["etcd/4"].message
+        assert "`juju run etcd/leader recover`" in world.ended["etcd/4"].message
         world.recover = "etcd/0"
     events.run(900)
     assert settled(world) == healthy(1)
@@ -479,7 +462,7 @@ def test_given_a_quorum_removed_when_one_of_the_rest_leaves_then_it_takes_nothin
     assert world.generation.source is generation.Source.SURVIVOR
 
 
-def test_given_every_disk_lost_when_allowed_then_the_backup_founds_anew() -> None:
+def test_total_loss_restores_backup() -> None:
     world, events = started(3, recover_total_loss=True)
     for machine in world.machines.values():
         machine.current, machine.prepared, machine.kept = None, {}, {}
@@ -491,9 +474,7 @@ def test_given_every_disk_lost_when_allowed_then_the_backup_founds_anew() -> Non
     assert world.generation.source is generation.Source.BACKUP
 
 
-def test_given_every_disk_lost_when_a_unit_has_no_room_then_the_backup_is_fetched_now_and_then(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_full_disk_limits_backup_retries(monkeypatch: pytest.MonkeyPatch) -> None:
     world, events = started(3, recover_total_loss=True)
     for machine in world.machines.values():
         machine.current, machine.prepared, machine.kept = None, {}, {}

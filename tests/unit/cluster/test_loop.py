@@ -1,4 +1,4 @@
-"""The loop of a hook: what it asks for, in which order, and when it ends."""
+"""The reconcile loop: its requests, their order, and when it ends."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ WELL = Plan((), plan.State.HEALTHY, "Healthy")
 
 @dataclasses.dataclass
 class Machine:
-    """Drives one hook: each look finds the next plan, each step takes its seconds, or fails."""
+    """A fake driver. Each observation yields the next plan, and each step takes time or fails."""
 
     plans: list[Plan]
     seconds: float = 0.0
@@ -66,9 +66,7 @@ class Machine:
 
 
 @pytest.mark.parametrize(("leader", "most"), [(False, loop.STAY), (True, loop.LEAD)])
-def test_given_a_leaver_that_must_stay_when_its_hook_has_waited_then_it_stays(
-    leader: bool, most: float
-):
+def test_needed_unit_stays_after_waiting(leader: bool, most: float):
     machine = Machine([WAITS], seconds=1.0)
     assert machine.run(leaves=True, leader=leader) == loop.Ended(WAITS, stays=True)
     assert machine.said == [WAITS.message], "said once, while it waits"
@@ -76,28 +74,28 @@ def test_given_a_leaver_that_must_stay_when_its_hook_has_waited_then_it_stays(
     assert machine.again[-1] == (loop.RETRY, True), "a look between two writes what it owes"
 
 
-def test_given_a_leaver_on_a_slow_machine_when_it_gets_on_then_its_hook_does_not_fail():
+def test_slow_leave_with_progress_succeeds():
     goes = [Plan((step,), plan.State.LEAVING, "") for step in (steps.MoveLeader(7), STOP)]
     machine = Machine([*goes, Plan((), plan.State.LEAVING, "")], seconds=loop.LEAD + 1)
     assert not machine.run(leaves=True, leader=True).stays
     assert machine.done == [steps.MoveLeader(7), STOP]
 
 
-def test_given_a_leaver_that_gets_nowhere_when_it_acts_for_ever_then_its_hook_ends():
+def test_endless_leave_ends_the_hook():
     goes = Plan((steps.MoveLeader(7),), plan.State.LEAVING, "")
     machine = Machine([goes], seconds=loop.LEAD + 1)
     assert machine.run(leaves=True, leader=True).stays
     assert len(machine.done) == loop.ROUNDS
 
 
-def test_given_a_leaver_that_fails_when_its_time_is_over_then_it_stays():
+def test_failing_leave_stays_after_timeout():
     goes = Plan((steps.MoveLeader(7),), plan.State.LEAVING, "")
     machine = Machine([goes], seconds=4.0, fails={steps.MoveLeader(7): "nobody answers"})
     assert machine.run(leaves=True, leader=True).stays
     assert machine.now < 1000 + loop.LEAD + 4
 
 
-def test_given_a_leaver_when_a_look_comes_between_two_hooks_then_it_does_not_wait():
+def test_extra_hook_of_leaver_does_not_wait():
     machine = Machine([WAITS], seconds=1.0)
     ended = machine.run(leader=True)
     assert not ended.stays
@@ -106,23 +104,21 @@ def test_given_a_leaver_when_a_look_comes_between_two_hooks_then_it_does_not_wai
 
 
 @pytest.mark.parametrize(("seconds", "done"), [(0.0, 2), (plan.VALID, 2), (plan.VALID + 1, 1)])
-def test_given_a_machine_that_stood_still_when_it_goes_on_then_the_rest_is_planned_anew(
-    seconds: float, done: int
-):
+def test_old_view_is_planned_again(seconds: float, done: int):
     planned = Plan((steps.MoveLeader(7), steps.Disarm(None)), plan.State.HEALTHY, "")  # type: ignore
     machine = Machine([planned, WELL], seconds)
     assert machine.run().plan == WELL
     assert machine.done == list(planned.steps[:done])
 
 
-def test_given_a_step_that_took_long_when_a_wake_follows_then_it_still_ends_the_hook():
+def test_schedule_after_slow_step_ends_hook():
     planned = Plan((steps.Start(), steps.Wake(10.0)), plan.State.HEALTHY, "")
     machine = Machine([planned, WELL], plan.VALID + 1)
     assert machine.run().plan == planned
     assert machine.done == list(planned.steps)
 
 
-def test_given_a_final_step_when_one_more_look_does_not_plan_it_then_it_is_not_done():
+def test_final_step_is_checked_again():
     planned = Plan((steps.RemoveMember(7),), plan.State.HEALTHY, "")
     machine = Machine([planned, WELL])
     assert machine.run().plan == WELL
@@ -134,9 +130,7 @@ BEGINS = Plan((steps.Start(),), plan.State.DOWN, "etcd is down")
 
 
 @pytest.mark.parametrize(("old", "begun"), [(0.0, True), (loop.RECORD + 1, False)])
-def test_given_a_record_read_long_ago_when_its_data_is_to_start_then_the_next_hook_does_that(
-    old: float, begun: bool
-):
+def test_old_record_defers_start(old: float, begun: bool):
     machine = Machine([BEGINS, WELL])
     machine.read_at -= old
     machine.run()
@@ -144,7 +138,7 @@ def test_given_a_record_read_long_ago_when_its_data_is_to_start_then_the_next_ho
     assert machine.again == ([] if begun else [(loop.RETRY, True)])
 
 
-def test_given_a_hook_that_fetched_for_long_when_data_is_to_start_then_the_next_does_that():
+def test_slow_download_defers_start():
     fetches = Plan((steps.Discard("t"),), plan.State.RESTORING, "fetching")
     machine = Machine([fetches, BEGINS], seconds=loop.RECORD + 1)
     machine.run()
@@ -155,17 +149,13 @@ def test_given_a_hook_that_fetched_for_long_when_data_is_to_start_then_the_next_
 @pytest.mark.parametrize(
     "step", [s for s in vars(steps).values() if isinstance(s, type) and issubclass(s, steps.Step)]
 )
-def test_given_a_step_when_it_brings_data_of_a_record_to_life_then_it_heeds_the_records_age(
-    step: type[steps.Step],
-):
+def test_only_starting_steps_check_record_age(step: type[steps.Step]):
     begin = (steps.Bootstrap, steps.Join, steps.Adopt, steps.PutBack, steps.Start)
     assert step.by_record == (step in begin)
 
 
 @pytest.mark.parametrize("leaves", [False, True])
-def test_given_a_step_that_fails_when_it_is_tried_then_its_sentence_is_told_and_it_comes_again(
-    leaves: bool,
-):
+def test_failed_step_is_reported_and_retried(leaves: bool):
     planned = Plan((steps.Start(), steps.Wake(10.0)), plan.State.HEALTHY, "starting")
     machine = Machine([planned, WELL], fails={steps.Start(): "no room"})
     ended = machine.run(leaves=leaves)
@@ -182,9 +172,7 @@ def test_given_a_step_that_fails_when_it_is_tried_then_its_sentence_is_told_and_
         (generation.Source.BACKUP, True, True),
     ],
 )
-def test_given_a_record_that_was_written_when_the_hook_ends_then_the_leader_looks_again(
-    source: generation.Source, confirmed: bool, again: bool
-):
+def test_leader_follows_up_on_own_record(source: generation.Source, confirmed: bool, again: bool):
     record = Generation(1, "t", source, (), confirmed=confirmed)
     planned = Plan((steps.Commit(record), steps.Start()), plan.State.HEALTHY, "")
     machine = Machine([planned])
@@ -193,14 +181,14 @@ def test_given_a_record_that_was_written_when_the_hook_ends_then_the_leader_look
     assert machine.again == ([(loop.RETRY, True)] if again else [])
 
 
-def test_given_a_plan_that_never_ends_when_all_rounds_are_over_then_another_hook_goes_on():
+def test_round_limit_schedules_another_hook():
     machine = Machine([Plan((steps.Start(),), plan.State.HEALTHY, "")])
     machine.run()
     assert len(machine.done) == loop.ROUNDS
     assert machine.again == [(loop.RETRY, False)]
 
 
-def test_given_a_leader_that_has_lost_the_lead_when_it_looks_then_another_hook_comes():
+def test_lost_leadership_schedules_hook():
     machine = Machine([WELL], leads=False)
     assert not machine.run(leader=True).stays
     assert machine.again == [(loop.RETRY, False)]

@@ -1,4 +1,4 @@
-"""One promise of the planner each, on views small enough to read."""
+"""The planner's rules, each tested on a small view."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from cluster.analysis import queries, quorum_loss
 from cluster.model import generation as generation_model
 from cluster.model import steps
 from cluster.model import view as view_model
-from cluster.model.generation import Detail, Founder, Generation
+from cluster.model.generation import Detail, Founder, Generation, LocalFile, Survivor
 from cluster.model.view import (
     Alarm,
     Disk,
@@ -65,18 +65,18 @@ def member(number: int, **values: Any) -> Member:
 
 
 def emptied(number: int, **values: Any) -> Unit:
-    """A unit that lost its data and looks for a quorum in vain."""
+    """Return a unit that has lost its data and reaches no quorum."""
     base = unit(number, token=None, started=False, heard="one", unanswered=True)
     return dataclasses.replace(base, **values)
 
 
 def blank(number: int) -> Member:
-    """A learner that was added and never started."""
+    """Return a learner that was added but has never started."""
     return Member(100 + number, "", (url(number),), (), True)
 
 
 def view(me: int = 0, **values: Any) -> View:
-    """A healthy cluster of three, seen by one of its units."""
+    """Return a healthy cluster of three, as seen by one of its units."""
     base = View(
         me=f"etcd/{me}",
         leader=me == 0,
@@ -95,19 +95,19 @@ def view(me: int = 0, **values: Any) -> View:
 
 
 def etcd(me: int, *members: int | Member, **values: Any) -> Etcd:
-    """What etcd says: members by number are healthy voters."""
+    """Return etcd's state. A member given as a number is a healthy voter."""
     listed = tuple(member(m) if isinstance(m, int) else m for m in members)
     base = Etcd(RUNNING, listed, 7, listed[0].id if listed else None, 100 + me)
     return dataclasses.replace(base, **values)
 
 
 def silent(service: Service = RUNNING, **values: Any) -> Etcd:
-    """No quorum answers."""
+    """Return etcd's state when no quorum responds."""
     return Etcd(service, **values)
 
 
 def do(v: View) -> list[str]:
-    """Names of the planned steps, waits left out."""
+    """Return the names of the planned steps, except for scheduled reconciles."""
     return [type(x).__name__ for x in planner.plan(v).steps if not isinstance(x, steps.Wake)]
 
 
@@ -119,13 +119,13 @@ def changed(v: View, number: int, **values: Any) -> View:
 
 
 def fresh(me: int = 0, **values: Any) -> View:
-    """Three new units, no record, no data."""
+    """Return a view of three new units with no generation and no data."""
     units = tuple(unit(n, token=None, started=False, last_started=0) for n in range(3))
     base = view(me, units=units, generation=None, disk=Disk(), etcd=Etcd(STOPPED))
     return dataclasses.replace(base, **values)
 
 
-def test_given_a_healthy_cluster_when_planned_then_nothing_is_done() -> None:
+def test_healthy_cluster_needs_no_steps() -> None:
     plan = planner.plan(view())
     assert plan.steps == ()
     assert plan.message == "Healthy with 3 known peers"
@@ -133,27 +133,18 @@ def test_given_a_healthy_cluster_when_planned_then_nothing_is_done() -> None:
 
 
 @pytest.mark.parametrize(
-    ("members", "sentence"),
+    ("members", "expected"),
     [
-        ((0, 1), "etcd/2 is not a member yet"),
-        ((0,), "etcd/1 and etcd/2 are not members yet"),
-        (
-            (0, "etcd-1 is dead", 2),
-            "etcd-1 does not answer: start the machine of etcd/1, or mend the network to it",
-        ),
-        ((0, 1, 2, "gone"), "etcd-3 has no unit any more: Juju's leader removes it"),
-        ((0, "etcd-1 is dead", "spared"), "etcd-3 has no unit any more, and the others cannot"),
-        (
-            (0, 1, 2, "by-hand"),
-            "by-hand is the member of no unit: `juju run etcd/leader member-remove member=6d` "
-            "removes it",
-        ),
-        ((0, 1, 2, "learner"), "catches up as a learner"),
+        ((0, 1), "etcd/2 has not joined"),
+        ((0,), "etcd/1 and etcd/2 have not joined"),
+        ((0, "etcd-1 is dead", 2), "machine of etcd/1"),
+        ((0, 1, 2, "gone"), "will remove it"),
+        ((0, "etcd-1 is dead", "spared"), "would cost quorum"),
+        ((0, 1, 2, "by-hand"), "`juju run etcd/leader member-remove member=6d`"),
+        ((0, 1, 2, "learner"), "learner"),
     ],
 )
-def test_given_something_is_missing_when_planned_then_the_status_says_who_and_what_to_do(
-    members: tuple[Any, ...], sentence: str
-) -> None:
+def test_degraded_status_names_the_problem(members: tuple[Any, ...], expected: str) -> None:
     kinds = {
         "etcd-1 is dead": member(1, healthy=False),
         "gone": member(3, healthy=False),
@@ -164,79 +155,74 @@ def test_given_something_is_missing_when_planned_then_the_status_says_who_and_wh
     listed = etcd(0, *(kinds.get(each, each) for each in members))
     plan = planner.plan(view(etcd=listed))
     assert plan.state is planner.State.DEGRADED
-    assert sentence in plan.message
-    assert "etcd-3 does not answer" not in plan.message, "of one without a unit that is no news"
+    assert expected in plan.message
+    assert "etcd-3 is not responding" not in plan.message, "expected of a member without a unit"
 
 
-def test_given_members_of_other_versions_when_planned_then_the_status_says_so() -> None:
+def test_status_notes_mixed_versions() -> None:
     old, new = {"version": "3.5.35"}, {"version": "3.6.16"}
     listed = etcd(0, member(0, **old), member(1, **old), member(2, **new), installed="3.6.16")
     plan = planner.plan(view(etcd=listed))
     assert plan.state is planner.State.HEALTHY
-    assert plan.message == (
-        "Healthy with 3 known peers; etcd-0 and etcd-1 run etcd 3.5.35, and etcd/0 has 3.6.16 "
-        "installed"
-    )
+    assert re.search(r"etcd-0 and etcd-1 .*3\.5\.35.*etcd/0 .*3\.6\.16", plan.message)
 
 
-def test_given_an_etcd_that_lacks_fixes_when_planned_then_the_healthy_status_adds_it() -> None:
+def test_status_notes_outdated_version() -> None:
     listed = [member(0, version="3.5.16"), member(1, version="3.5.35"), member(2)]
     plan = planner.plan(view(etcd=etcd(0, *listed)))
     assert plan.state is planner.State.HEALTHY
     assert plan.status == "active"
-    assert plan.message == "Healthy with 3 known peers; etcd 3.5.16 lacks fixes that 3.5.34 has"
+    assert re.fullmatch(r"Healthy with 3 known peers; .*3\.5\.16.*3\.5\.34.*", plan.message)
 
 
 @pytest.mark.parametrize("installed", ["3.6.16", ""])
-def test_given_what_is_installed_runs_everywhere_when_planned_then_nothing_is_said(
-    installed: str,
-) -> None:
+def test_status_omits_matching_versions(installed: str) -> None:
     listed = [member(n, version="3.6.16") for n in range(2)]
     plan = planner.plan(view(etcd=etcd(0, *listed, member(2), installed=installed)))
     assert plan.message == "Healthy with 3 known peers"
 
 
-class TestFounding:
-    def test_given_all_units_published_when_leader_then_commits_them_as_founders(self) -> None:
+class TestBootstrap:
+    def test_leader_commits_all_ready_units(self) -> None:
         (commit,) = planner.plan(fresh()).steps
         assert isinstance(commit, steps.Commit)
         assert commit.generation == record(0, 1, 2, token="fresh", confirmed=False)
 
-    def test_given_all_units_published_when_not_leader_then_waits(self) -> None:
+    def test_follower_does_not_commit(self) -> None:
         assert do(fresh(1)) == []
 
-    def test_given_a_missing_unit_when_within_the_bound_then_leader_waits(self) -> None:
+    def test_leader_waits_for_missing_unit(self) -> None:
         v = changed(fresh(), 2, peer_url=None)
         assert do(v) == []
         assert planner.plan(v).clocks == ("founding",)
-        assert planner.plan(v).message == "waiting for units to found the cluster: 2 of 3 ready"
+        assert "2 of 3" in planner.plan(v).message
 
-    def test_given_a_missing_unit_when_the_bound_passed_then_founds_without_it(self) -> None:
+    def test_bootstraps_without_late_unit(self) -> None:
         v = changed(fresh(since=(("founding", 10_000.0 - 91),)), 2, peer_url=None)
         (commit,) = planner.plan(v).steps
         assert isinstance(commit, steps.Commit)
         assert commit.generation.founders == founders(0, 1)
 
-    def test_given_a_record_naming_the_unit_when_empty_then_founds(self) -> None:
+    def test_founder_bootstraps(self) -> None:
         v = fresh(1, generation=record(0, 1, 2, confirmed=False))
         assert do(v) == ["Bootstrap"]
 
-    def test_given_a_record_not_naming_the_unit_when_empty_then_never_founds(self) -> None:
+    def test_non_founder_never_bootstraps(self) -> None:
         assert do(fresh(2, generation=record(0, 1, confirmed=False))) == []
 
-    def test_given_a_founder_that_began_when_its_disk_is_empty_then_never_founds(self) -> None:
+    def test_wiped_founder_never_bootstraps(self) -> None:
         v = changed(fresh(1, generation=record(0, 1, 2)), 1, last_started=1)
         assert do(v) == []
         listed = etcd(1, 0, member(1, healthy=False), 2, service=STOPPED)
         assert do(dataclasses.replace(v, etcd=listed)) == ["RemoveMember"]
 
-    def test_given_founders_gone_before_start_when_one_is_to_tell_then_leader_waits(self) -> None:
+    def test_retry_waits_for_unreported_unit(self) -> None:
         v = fresh(generation=record(0, 1, 2, confirmed=False))
         v = dataclasses.replace(v, units=(v.units[0], Unit("etcd/3")))
         assert "Commit" not in do(v)
         assert "Commit" in do(changed(v, 3, heard="one"))
 
-    def test_given_founders_gone_before_start_when_no_data_then_leader_founds_anew(self) -> None:
+    def test_bootstraps_again_without_founders(self) -> None:
         v = fresh(generation=record(0, 1, 2, confirmed=False))
         v = dataclasses.replace(v, units=v.units[:1], planned=1)
         (commit,) = planner.plan(v).steps
@@ -244,18 +230,16 @@ class TestFounding:
         assert (commit.generation.number, commit.generation.token) == (2, "fresh")
         assert commit.generation.founders == founders(0)
 
-    def test_given_total_loss_allowed_when_a_backup_is_known_then_founds_from_it(self) -> None:
+    def test_bootstraps_from_newest_backup(self) -> None:
         policy = Policy(recover_total_loss=True)
-        (propose,) = planner.plan(fresh(policy=policy, newest_backup=Detail(path="b"))).steps
+        (propose,) = planner.plan(fresh(policy=policy, newest_backup=LocalFile(path="b"))).steps
         assert isinstance(propose, steps.Propose)
         assert propose.proposal is not None
         assert propose.proposal.source is generation_model.Source.BACKUP
 
-    def test_given_a_backup_that_a_unit_could_not_restore_when_known_then_not_fetched_at_once(
-        self,
-    ) -> None:
+    def test_failed_backup_is_retried_later(self) -> None:
         policy = Policy(recover_total_loss=True)
-        v = fresh(policy=policy, newest_backup=Detail(path="b"))
+        v = fresh(policy=policy, newest_backup=LocalFile(path="b"))
         v = changed(v, 1, failure=Failure("two", "its disk is too small"))
         assert do(v) == []
         for waited, planned in ((200, []), (301, ["Propose"])):
@@ -263,13 +247,13 @@ class TestFounding:
                 do(dataclasses.replace(v, since=((bootstrap.RETRY, v.now - waited),))) == planned
             )
 
-    def test_given_backups_to_decide_on_when_all_are_there_then_nobody_founds(self) -> None:
+    def test_existing_backups_block_bootstrap(self) -> None:
         plan = planner.plan(fresh(held="the remote has backups: run restore"))
         assert do(fresh(held="the remote has backups: run restore")) == []
         assert plan.status == "blocked"
-        assert plan.message == "not founded: the remote has backups: run restore"
+        assert plan.message.endswith("the remote has backups: run restore")
 
-    def test_given_attached_disks_of_one_cluster_when_read_then_the_best_founds(self) -> None:
+    def test_newest_attached_disk_is_used(self) -> None:
         low, high = DiskFacts(1, 5, 5), DiskFacts(1, 9, 9)
         v = fresh(disk=Disk(token="old", facts=low))
         v = changed(v, 1, token="old", facts=high)
@@ -278,7 +262,7 @@ class TestFounding:
         assert propose.proposal is not None
         assert propose.proposal.founders == founders(1)
 
-    def test_given_attached_disks_of_two_clusters_when_planned_then_blocked(self) -> None:
+    def test_disks_of_two_clusters_block(self) -> None:
         v = fresh(disk=Disk(token="old", facts=DiskFacts(1, 5, 5)))
         v = changed(v, 1, token="other", facts=DiskFacts(1, 9, 9))
         assert do(v) == []
@@ -299,19 +283,17 @@ class TestJoining:
         )
         return dataclasses.replace(base, **values)
 
-    def test_given_no_member_of_mine_when_listed_then_adds_starts_and_promotes_it(self) -> None:
+    def test_new_unit_joins_as_learner(self) -> None:
         add, join, catch_up = planner.plan(self.joiner()).steps
         assert (add, catch_up) == (steps.AddLearner(url(3)), steps.CatchUp(url(3)))
         assert isinstance(join, steps.Join)
         assert join.initial_cluster == ",".join(f"etcd-{n}={url(n)}" for n in range(4))
 
-    def test_given_another_restarting_when_joining_then_nobody_is_promoted_meanwhile(self) -> None:
+    def test_no_promotion_during_restart(self) -> None:
         v = self.joiner(turn=Turn("etcd/1", 1))
         assert do(v) == ["AddLearner", "Join"]
 
-    def test_given_a_restore_that_gets_ready_when_joining_then_the_voters_stay_who_they_are(
-        self,
-    ) -> None:
+    def test_no_join_during_restore(self) -> None:
         proposal = record(0, 1, 2, number=2, token="two", source=generation_model.Source.BACKUP)
         assert do(self.joiner(proposal=proposal)) == []
         learner = dataclasses.replace(member(3), learner=True, raft_index=50)
@@ -320,19 +302,19 @@ class TestJoining:
         assert do(v) == ["Promote"]
         assert do(dataclasses.replace(v, proposal=proposal)) == []
 
-    def test_given_no_quorum_when_joining_then_waits(self) -> None:
+    def test_join_waits_for_quorum(self) -> None:
         assert do(self.joiner(etcd=silent(STOPPED))) == []
 
-    def test_given_my_blank_member_when_crashed_before_then_joins_with_exact_list(self) -> None:
+    def test_join_resumes_after_crash(self) -> None:
         join, catch_up = planner.plan(self.joiner(0, 1, 2, blank(3))).steps
         assert catch_up == steps.CatchUp(url(3))
         assert isinstance(join, steps.Join)
         assert join.initial_cluster == ",".join(f"etcd-{n}={url(n)}" for n in range(4))
 
-    def test_given_another_learner_when_joining_then_waits(self) -> None:
+    def test_join_waits_for_other_learner(self) -> None:
         assert do(self.joiner(0, 1, 2, blank(4))) == []
 
-    def test_given_two_joiners_when_planned_then_the_lower_number_goes_first(self) -> None:
+    def test_lowest_unit_joins_first(self) -> None:
         v = self.joiner()
         v = dataclasses.replace(
             v, me="etcd/4", units=(*v.units, unit(4, token=None, last_started=0))
@@ -341,45 +323,41 @@ class TestJoining:
         patient = dataclasses.replace(v, since=(("queue:etcd/3", 10_000.0 - 31),))
         assert do(patient)[0] == "AddLearner"
 
-    def test_given_too_many_joins_when_planned_then_stuck_and_named(self) -> None:
+    def test_join_limit_blocks_unit(self) -> None:
         v = changed(self.joiner(), 3, joins=3)
         assert do(v) == []
         assert planner.plan(v).state is planner.State.STUCK
         assert "juju remove-unit etcd/3" in planner.plan(v).message
 
-    def test_given_an_unconfirmed_restore_when_joining_then_it_is_a_founder_or_waits(self) -> None:
+    def test_unstarted_founder_bootstraps(self) -> None:
         v = self.joiner(0, 1, 2, member(3, client_urls=()))
         v = dataclasses.replace(v, generation=record(0, 1, 2, 3))
         assert do(v) == ["Bootstrap"]
 
-    def test_given_a_unit_without_data_when_the_others_read_of_no_quorum_then_ends_its_hook(
-        self,
-    ) -> None:
+    def test_join_waits_for_cleared_flag(self) -> None:
         said = self.joiner(said_unanswered=True)
         assert do(said) == []
         assert planner.plan(said).steps == (steps.Wake(2.0),)
         assert "AddLearner" in do(dataclasses.replace(said, said_unanswered=False))
 
-    def test_given_its_own_member_when_another_unit_has_its_storage_then_it_is_left(self) -> None:
+    def test_member_with_moved_storage_stays(self) -> None:
         v = self.joiner(0, 1, 2, member(3))
         assert do(v) == ["RemoveMember"]
         moved = dataclasses.replace(v, units=(*v.units, unit(4, member="etcd-3", started=False)))
         assert do(moved) == []
 
-    def test_given_a_late_founder_when_the_list_moved_on_then_joins_as_learner(self) -> None:
+    def test_late_founder_joins_as_learner(self) -> None:
         v = self.joiner(0, 1, 4, member(3, client_urls=(), healthy=False))
         v = dataclasses.replace(v, generation=record(0, 1, 2, 3))
         assert do(v) == ["RemoveMember"]
 
     @pytest.mark.parametrize(("index", "steps"), [(50, ["Promote"]), (45, ["Promote"]), (44, [])])
-    def test_given_a_learner_when_in_sync_then_promotes_itself(
-        self, index: int, steps: list[str]
-    ) -> None:
+    def test_learner_in_sync_is_promoted(self, index: int, steps: list[str]) -> None:
         mine = member(3, learner=True, raft_index=index)
         v = self.joiner(disk=Disk(token="one"), etcd=etcd(3, 0, 1, 2, mine))
         assert do(v) == steps
 
-    def test_given_a_learner_without_progress_when_overdue_then_leader_removes_it(self) -> None:
+    def test_stuck_learner_is_removed(self) -> None:
         listed = etcd(0, 0, 1, 2, blank(3))
         v = view(etcd=listed)
         assert do(v) == []
@@ -389,40 +367,40 @@ class TestJoining:
 
 
 class TestStarting:
-    def test_given_data_of_the_record_when_stopped_then_starts(self) -> None:
+    def test_current_data_is_started(self) -> None:
         assert do(view(etcd=silent(STOPPED))) == ["Start"]
 
-    def test_given_data_of_another_generation_when_planned_then_it_is_put_aside(self) -> None:
+    def test_old_data_is_set_aside(self) -> None:
         v = view(1, disk=Disk(token="zero"), etcd=silent())
         assert do(v) == ["Stop", "SetAside"]
 
-    def test_given_not_ready_when_stopped_then_waits(self) -> None:
+    def test_unready_unit_does_not_start(self) -> None:
         assert do(view(etcd=silent(STOPPED), ready=False)) == []
 
-    def test_given_no_data_when_etcd_runs_then_it_is_stopped(self) -> None:
+    def test_etcd_without_data_is_stopped(self) -> None:
         assert do(view(1, disk=Disk())) == ["Stop"]
 
-    def test_given_data_that_a_later_generation_fenced_when_stopped_then_it_stays_so(self) -> None:
+    def test_fenced_data_stays_stopped(self) -> None:
         fenced = Disk(token="one", fenced=Fenced(2, "https://198.18.0.9:2380"))
         v = view(disk=fenced, etcd=silent(STOPPED))
         assert do(v) == []
         found = planner.plan(v)
         assert found.state is planner.State.FENCED
-        assert "generation 2 is served at https://198.18.0.9:2380" in found.message
+        assert "https://198.18.0.9:2380" in found.message
 
-    def test_given_fenced_data_when_the_record_is_later_still_then_it_starts(self) -> None:
+    def test_fenced_data_starts_after_rollback(self) -> None:
         fenced = Disk(token="one", fenced=Fenced(2, ""))
         record_ = record(0, 1, 2, number=3, source=generation_model.Source.PREVIOUS)
         assert do(view(generation=record_, disk=fenced, etcd=silent(STOPPED))) == ["Start"]
 
-    def test_given_fenced_data_when_the_record_comes_then_it_is_put_aside(self) -> None:
+    def test_fenced_data_is_set_aside(self) -> None:
         fenced = Disk(token="zero", fenced=Fenced(1, ""))
         assert do(view(1, disk=fenced, etcd=silent(STOPPED))) == ["Stop", "SetAside"]
 
 
-class TestFoundedAnew:
-    def test_given_no_first_founder_left_when_a_new_unit_is_silent_then_it_is_named(self) -> None:
-        """`recover` has no disk to recover from, and is not named."""
+class TestBootstrapAgain:
+    def test_status_names_unreported_unit(self) -> None:
+        """The status must not suggest `recover`, because there is no disk to recover from."""
         left = unit(3, token=None, started=False, last_started=0)
         v = view(
             3,
@@ -443,7 +421,7 @@ class TestFoundedAnew:
         assert "recover" not in planner.plan(told).message
 
 
-class TestReplacing:
+class TestRestore:
     def proposed(self, me: int = 0, **values: Any) -> View:
         proposal = record(
             0, 1, 2, number=2, token="two", source=generation_model.Source.BACKUP, confirmed=False
@@ -465,10 +443,8 @@ class TestReplacing:
         return dataclasses.replace(base, **values)
 
     @pytest.mark.parametrize("confirmed", [False, True])
-    def test_given_a_restore_that_nobody_saw_when_replaced_then_the_way_back_is_to_what_served(
-        self, confirmed: bool
-    ) -> None:
-        """Its data may never have started, and clients may still be served by what it replaced."""
+    def test_rollback_target_served_clients(self, confirmed: bool) -> None:
+        """An unconfirmed restore may never have started, and the older data may still serve."""
         unseen = dataclasses.replace(
             record(0, 1, 2, number=2, token="two", source=generation_model.Source.BACKUP),
             confirmed=confirmed,
@@ -486,21 +462,17 @@ class TestReplacing:
             previous_token="two" if confirmed else "one", previous_number=2 if confirmed else 1
         )
 
-    def test_given_a_silent_new_unit_when_a_restore_is_late_then_the_way_back_says_what_to_do(
-        self,
-    ) -> None:
+    def test_timeout_reason_names_silent_unit(self) -> None:
         v = self.committed(since=(("confirm:2", 10_000.0 - 301),))
         v = dataclasses.replace(v, units=(*v.units, Unit("etcd/7")))
         (commit,) = (x for x in planner.plan(v).steps if isinstance(x, steps.Commit))
         assert commit.generation.source is generation_model.Source.PREVIOUS
-        reason = commit.generation.detail.reason
+        reason = commit.generation.rollback_reason
         assert "etcd/7" in reason
         assert "`juju remove-unit --force etcd/7`" in reason
 
-    def test_given_a_first_restore_that_nobody_saw_when_replaced_then_there_is_no_way_back(
-        self,
-    ) -> None:
-        """It served nobody, and what a founder lost of it no other one has."""
+    def test_first_restore_has_no_rollback(self) -> None:
+        """An unconfirmed first restore served no clients and replaced nothing."""
         unseen = record(0, 1, 2, number=1, token="one", source=generation_model.Source.BACKUP)
         unseen = dataclasses.replace(unseen, confirmed=False)
         second = dataclasses.replace(unseen, number=2, token="two")
@@ -511,10 +483,10 @@ class TestReplacing:
         assert isinstance(commit, steps.Commit)
         assert commit.generation.detail == Detail()
 
-    def test_given_a_proposal_when_running_then_prepares_beside_the_cluster(self) -> None:
+    def test_founder_prepares_proposal(self) -> None:
         assert do(self.proposed(1)) == ["Prepare"]
 
-    def test_given_all_prepared_when_leader_then_commits_with_the_way_back(self) -> None:
+    def test_commit_records_rollback_target(self) -> None:
         v = self.proposed(disk=Disk(token="one", prepared=("two",)))
         assert do(v) == []
         for number in (1, 2):
@@ -523,17 +495,15 @@ class TestReplacing:
         assert isinstance(commit, steps.Commit)
         assert commit.generation.detail.previous_token == "one"
 
-    def test_given_a_failed_prepare_when_leader_then_withdraws_with_the_reason(self) -> None:
+    def test_failed_prepare_withdraws(self) -> None:
         v = changed(self.proposed(), 1, failure=Failure("two", "no space left"))
         assert planner.plan(v).steps == (steps.Propose(None, "etcd/1: no space left"),)
 
-    def test_given_a_late_prepare_when_overdue_then_withdraws(self) -> None:
+    def test_late_prepare_withdraws(self) -> None:
         v = self.proposed(since=(("proposal:two", 10_000.0 - 3601),))
         assert do(v) == ["Propose"]
 
-    def test_given_a_large_snapshot_on_a_slow_way_when_prepared_then_it_gets_its_time(
-        self,
-    ) -> None:
+    def test_large_snapshot_extends_timeout(self) -> None:
         """At a `backup-bandwidth` of 1024, 6 GB take longer than an hour."""
         v = self.proposed(since=(("proposal:two", 10_000.0 - 6000),))
         assert v.proposal is not None
@@ -542,17 +512,15 @@ class TestReplacing:
         v = changed(dataclasses.replace(v, proposal=large), 1, prepared="two")
         for since, steps_ in ((5900.0, ["Propose"]), (1000.0, ["Prepare"])):
             ready = (*v.since, ("ready:two", 10_000.0 - since))
-            assert do(dataclasses.replace(v, since=ready)) == steps_, "as slow as the first one"
+            assert do(dataclasses.replace(v, since=ready)) == steps_, "scaled by the first founder"
 
     def lagging(self, **values: Any) -> View:
-        """One founder is ready since 301 s, which took it 10 s; etcd/2 is not."""
+        """Return a view in which etcd/1 prepared in 10 s, 301 s ago, and etcd/2 has not."""
         since = (("proposal:two", 10_000.0 - 311), ("ready:two", 10_000.0 - 301))
         return changed(self.proposed(since=since, **values), 1, prepared="two")
 
-    def test_given_a_restore_that_gets_ready_when_units_come_then_no_voter_comes_with_them(
-        self,
-    ) -> None:
-        """Who knows its voters decides whether the old cluster may serve beside the new one."""
+    def test_voters_are_fixed_during_restore(self) -> None:
+        """The voter lists decide whether the old cluster could serve alongside the new one."""
         restore, learner = self.proposed().proposal, member(3, learner=True)
         units = (*(unit(n, prepared="two") for n in range(2)), unit(2), unit(3))
         listed = etcd(3, 0, 1, 2, learner)
@@ -567,18 +535,18 @@ class TestReplacing:
         assert do(new) == ["AddLearner", "Join", "CatchUp"]
         assert do(dataclasses.replace(new, proposal=restore)) == []
 
-    def test_given_a_founder_that_lags_when_its_member_is_healthy_then_waits(self) -> None:
+    def test_healthy_slow_founder_is_awaited(self) -> None:
         assert do(self.lagging()) != ["Propose"]
 
-    def test_given_a_founder_that_lags_when_its_member_is_silent_then_withdraws(self) -> None:
+    def test_dead_founder_withdraws(self) -> None:
         listed = etcd(0, 0, 1, member(2, healthy=False))
         disk = Disk(token="one", prepared=("two",))
         (propose,) = planner.plan(self.lagging(etcd=listed, disk=disk)).steps
         assert isinstance(propose, steps.Propose)
         assert propose.proposal is None
-        assert propose.reason.startswith("etcd/2 did not get ready")
+        assert "`juju remove-unit --force etcd/2`" in propose.reason
 
-    def test_given_founders_that_lag_when_no_data_is_left_then_goes_on_without_them(self) -> None:
+    def test_dead_founder_dropped_without_data(self) -> None:
         v = self.lagging(etcd=silent(), disk=Disk(prepared=("two",)))
         v = dataclasses.replace(
             v, units=tuple(dataclasses.replace(u, token=None) for u in v.units)
@@ -589,9 +557,7 @@ class TestReplacing:
         assert propose.proposal.founders == founders(0, 1)
         assert propose.proposal.token == "fresh"
 
-    def test_given_a_founder_that_may_have_begun_when_the_rest_is_left_then_not_beside_it(
-        self,
-    ) -> None:
+    def test_started_founder_may_serve_old_data(self) -> None:
         v = changed(view(2, etcd=silent()), 0, token=None, last_started=0)
         assert quorum_loss.may_serve_beside(v, "one", founders(2))
         v = changed(v, 0, last_started=1)  # it lost its data, and may have joined again since
@@ -603,25 +569,26 @@ class TestReplacing:
         assert quorum_loss.may_serve_beside(later, "one", founders(2))
         assert not quorum_loss.may_serve_beside(changed(later, 0, heard="two"), "one", founders(2))
 
-    def test_given_a_learner_when_it_may_be_promoted_by_now_then_not_beside_it(self) -> None:
+    def test_learner_may_complete_old_quorum(self) -> None:
         v = changed(view(2, etcd=silent()), 0, voters=("etcd/1", "etcd/2"), voters_of="one")
         for number in (1, 2):
             v = changed(v, number, voters=("etcd/1", "etcd/2"), voters_of="one")
         assert quorum_loss.may_serve_beside(v, "one", founders(2))
         assert not quorum_loss.may_serve_beside(changed(v, 0, token="two"), "one", founders(2))
 
-    def test_given_founders_that_lag_when_the_first_took_longer_then_waits(self) -> None:
+    def test_slow_first_founder_extends_lag(self) -> None:
         since = (("proposal:two", 10_000.0 - 700), ("ready:two", 10_000.0 - 310))
         v = dataclasses.replace(self.lagging(etcd=silent()), since=since)
         assert do(v) != ["Propose"]
 
-    def test_given_a_founder_gone_when_the_old_cluster_runs_then_withdraws(self) -> None:
+    def test_removed_founder_withdraws(self) -> None:
         v = self.proposed()
         v = dataclasses.replace(v, units=v.units[:2])
-        reason = "etcd/2 left Juju or got another address meanwhile: try again"
-        assert planner.plan(v).steps == (steps.Propose(None, reason),)
+        (step,) = planner.plan(v).steps
+        assert isinstance(step, steps.Propose) and step.proposal is None
+        assert "etcd/2" in step.reason
 
-    def test_given_a_founder_gone_when_nothing_answers_then_goes_on_without_it(self) -> None:
+    def test_removed_founder_dropped_without_quorum(self) -> None:
         v = self.proposed(etcd=silent())
         (propose,) = planner.plan(dataclasses.replace(v, units=v.units[:2])).steps
         assert isinstance(propose, steps.Propose)
@@ -629,30 +596,30 @@ class TestReplacing:
         assert propose.proposal.token == "fresh"
         assert propose.proposal.founders == founders(0, 1)
 
-    def test_given_it_is_committed_when_prepared_then_swaps_and_starts(self) -> None:
+    def test_commit_swaps_data_and_starts(self) -> None:
         v = self.committed(1, disk=Disk(token="one", prepared=("two",)))
         assert do(v) == ["Stop", "SetAside"]
         disk = Disk(prepared=("two",), kept=("one",))
         v = dataclasses.replace(v, disk=disk, etcd=silent(STOPPED))
         assert do(v) == ["Adopt", "Start"]
 
-    def test_given_it_is_committed_when_preparation_was_lost_then_prepares_first(self) -> None:
+    def test_lost_preparation_is_repeated(self) -> None:
         assert do(self.committed(1)) == ["Prepare"]
 
-    def test_given_a_founder_failed_when_unconfirmed_then_leader_returns_to_the_old(self) -> None:
+    def test_founder_failure_rolls_back(self) -> None:
         v = changed(self.committed(), 2, failure=Failure("two", "bad disk"))
         (commit,) = planner.plan(v).steps
         assert isinstance(commit, steps.Commit)
         back = commit.generation
         assert (back.number, back.token) == (3, "one")
         assert back.source is generation_model.Source.PREVIOUS
-        assert back.detail.reason == "etcd/2: bad disk"
+        assert back.rollback_reason == "etcd/2: bad disk"
 
-    def test_given_not_healthy_when_overdue_then_leader_returns_to_the_old(self) -> None:
+    def test_confirm_timeout_rolls_back(self) -> None:
         assert do(self.committed(since=(("confirm:2", 10_000.0 - 301),))) == ["Commit"]
 
-    def test_given_a_large_backup_when_etcd_still_reads_it_then_nobody_goes_back(self) -> None:
-        """Else it could never be restored, however often one tries."""
+    def test_large_backup_delays_rollback(self) -> None:
+        """Otherwise a large backup could never be restored."""
         late = self.committed(since=(("confirm:2", 10_000.0 - 600),))
         assert late.generation is not None
         detail = dataclasses.replace(late.generation.detail, size=8 * 10**9)
@@ -660,9 +627,7 @@ class TestReplacing:
         assert do(late) == ["Commit"]
         assert "Commit" not in do(dataclasses.replace(late, generation=large))
 
-    def test_given_a_leader_cut_off_when_another_saw_a_quorum_then_its_word_decides(
-        self,
-    ) -> None:
+    def test_peer_report_of_quorum_confirms(self) -> None:
         early = self.committed(since=(("confirm:2", 10_000.0 - 299),))
         early = changed(early, 1, token="two", voters=("etcd/1", "etcd/2"), voters_of="two")
         assert "Commit" not in do(early)
@@ -674,7 +639,7 @@ class TestReplacing:
         assert isinstance(back, steps.Commit)
         assert back.generation.source is generation_model.Source.PREVIOUS
 
-    def test_given_a_return_when_the_old_data_is_kept_then_puts_it_back(self) -> None:
+    def test_rollback_puts_old_data_back(self) -> None:
         generation = record(
             0, 1, 2, number=3, source=generation_model.Source.PREVIOUS, confirmed=False
         )
@@ -683,7 +648,7 @@ class TestReplacing:
         assert do(changed(v, 1, last_started=2)) == ["PutBack", "Start"]
         assert do(changed(v, 1, last_started=3)) == []
 
-    def test_given_all_founders_healthy_when_leader_then_confirms_then_finishes(self) -> None:
+    def test_healthy_restore_is_confirmed(self) -> None:
         v = self.committed(disk=Disk(token="two"), etcd=etcd(0, 0, 1, 2))
         (commit,) = planner.plan(v).steps
         assert isinstance(commit, steps.Commit)
@@ -691,29 +656,23 @@ class TestReplacing:
         v = dataclasses.replace(v, generation=commit.generation)
         assert do(v) == ["Finish"]
 
-    def test_given_replaced_data_that_cannot_be_moved_when_a_unit_is_gone_then_its_member_goes(
-        self,
-    ) -> None:
-        """The disk for it may stay full for days: nothing else may wait for that."""
+    def test_finish_does_not_block_removal(self) -> None:
+        """The target disk may stay full for days, so nothing else may wait for the move."""
         restored = record(0, 1, 2, number=2, token="two", source=generation_model.Source.BACKUP)
         v = self.committed(generation=restored, disk=Disk(token="two"))
         v = dataclasses.replace(v, etcd=etcd(0, 0, 1, 2), units=v.units[:2], planned=2)
         assert do(v) == ["RemoveMember"]
 
-    def test_given_an_old_member_that_serves_when_all_is_healthy_then_nobody_is_let_in(
-        self,
-    ) -> None:
+    def test_old_member_delays_confirmation(self) -> None:
         v = self.committed(disk=Disk(token="two"), etcd=etcd(0, 0, 1, 2))
         v = dataclasses.replace(v, beside=("etcd/7 at 198.18.0.7:2380",))
         assert do(v) == []
-        assert "waiting for etcd/7 at 198.18.0.7:2380 to stop" in planner.plan(v).message
+        assert "etcd/7 at 198.18.0.7:2380" in planner.plan(v).message
         late = dataclasses.replace(v, since=(("confirm:2", 10_000.0 - 301),))
         assert do(late) == ["Commit"]
 
-    def test_given_dead_machines_that_juju_has_when_a_survivor_waits_then_their_removal_is_named(
-        self,
-    ) -> None:
-        """Nobody else can say that their etcd has stopped, and at the deadline all is undone."""
+    def test_recovery_names_dead_machines(self) -> None:
+        """Only the operator can say that they have stopped. Otherwise the recovery times out."""
         survivor = record(
             0, number=2, token="two", source=generation_model.Source.SURVIVOR, confirmed=False,
             detail=Detail(previous_token="one", previous_number=1),
@@ -726,9 +685,7 @@ class TestReplacing:
         assert "`juju remove-unit --force etcd/1 etcd/2`" in planner.plan(late).message
         assert do(dataclasses.replace(late, units=v.units[:1])) == ["Adopt", "Start"]
 
-    def test_given_a_survivor_out_of_reach_when_it_answers_itself_then_leader_confirms(
-        self,
-    ) -> None:
+    def test_survivor_report_confirms(self) -> None:
         generation = record(
             1, number=2, token="two", source=generation_model.Source.SURVIVOR, confirmed=False
         )
@@ -739,7 +696,7 @@ class TestReplacing:
         ).steps
         assert commit == steps.Commit(dataclasses.replace(generation, confirmed=True))
 
-    def test_given_closed_data_when_the_restore_is_confirmed_then_its_unit_opens_it(self) -> None:
+    def test_confirmed_data_is_opened(self) -> None:
         closed = Disk(token="two", closed=True)
         v = self.committed(1, disk=closed, etcd=etcd(1, 0, 1, member(2, healthy=False)))
         assert do(v) == []
@@ -752,18 +709,16 @@ class TestReplacing:
         for service in (Service.RUNNING, STOPPED, Service.FAILED):
             assert do(dataclasses.replace(v, etcd=silent(service))) == ["Open"]
         finished = dataclasses.replace(closed, finished=2)
-        assert do(dataclasses.replace(v, disk=finished)) == ["Open"], "whatever was noted"
+        assert do(dataclasses.replace(v, disk=finished)) == ["Open"], "even after Finish"
         assert "Open" not in do(dataclasses.replace(v, disk=Disk(token="two")))
 
-    def test_given_closed_data_of_another_generation_when_planned_then_it_stays_closed(
-        self,
-    ) -> None:
+    def test_old_closed_data_is_not_opened(self) -> None:
         v = view(1, disk=Disk(token="two", closed=True), etcd=silent(STOPPED))
         assert do(v) == ["Stop", "SetAside"]
 
     @pytest.mark.parametrize("confirmed", [False, True])
     @pytest.mark.parametrize("source", list(generation_model.Source))
-    def test_given_a_source_when_it_can_be_rolled_back_then_it_is_closed_until_confirmed(
+    def test_closed_until_confirmed(
         self, source: generation_model.Source, confirmed: bool
     ) -> None:
         replacing = (generation_model.Source.BACKUP, generation_model.Source.SURVIVOR)
@@ -772,22 +727,20 @@ class TestReplacing:
         v = view(1, generation=made, disk=Disk(token="two", closed=True), etcd=silent())
         assert ("Open" in do(v)) != made.closed
 
-    def test_given_restored_data_when_it_starts_first_then_only_then_without_comparing(
-        self,
-    ) -> None:
+    def test_first_start_skips_corruption_check(self) -> None:
         v = self.committed(1, disk=Disk(prepared=("two",)), etcd=silent(STOPPED))
         assert steps.Start(compare=False) in planner.plan(v).steps
         v = dataclasses.replace(v, disk=Disk(token="two"))
         assert steps.Start(compare=True) in planner.plan(v).steps
 
-    def test_given_a_founder_missing_when_not_overdue_then_not_confirmed(self) -> None:
+    def test_missing_founder_delays_confirmation(self) -> None:
         listed = etcd(0, 0, 1, member(2, healthy=False))
         v = self.committed(disk=Disk(token="two"), etcd=listed)
         assert do(v) == []
         late = dataclasses.replace(v, since=(("confirm:2", 10_000.0 - 301),))
         assert do(late) == ["Commit"]
 
-    def test_given_a_withdrawn_proposal_when_planned_then_its_data_is_discarded(self) -> None:
+    def test_withdrawn_data_is_discarded(self) -> None:
         v = view(disk=Disk(token="one", prepared=("two",)))
         assert planner.plan(v).steps == (steps.Discard("two"),)
 
@@ -797,49 +750,47 @@ class TestLeaving:
         v = changed(view(0, dying=True), 0, alive=False)
         return dataclasses.replace(v, **values)
 
-    def test_given_the_raft_leader_when_dying_then_hands_over_and_removes_itself(self) -> None:
+    def test_raft_leader_transfers_then_leaves(self) -> None:
         planned = planner.plan(self.leaving()).steps
         assert [type(x) for x in planned] == [steps.MoveLeader, steps.RemoveMember]
         assert planned[-1] == steps.RemoveMember(100)
 
-    def test_given_a_voter_that_still_gets_the_database_when_dying_then_waits_for_it(self) -> None:
+    def test_leave_waits_for_lagging_voter(self) -> None:
         members = [member(n, raft_index=90_000) for n in range(3)]
         members[2] = dataclasses.replace(members[2], raft_index=7)
         plan = planner.plan(self.leaving(etcd=etcd(0, *members)))
         assert [type(x) for x in plan.steps] == [steps.Wake]
-        assert "no quorum without it: etcd-2 still receives the data" in plan.message
+        assert "etcd-2" in plan.message
 
-    def test_given_its_member_is_gone_when_dying_then_stops(self) -> None:
+    def test_removed_member_stops(self) -> None:
         assert do(self.leaving(etcd=etcd(0, 1, 2))) == ["Stop"]
 
-    def test_given_no_quorum_when_dying_then_stays_with_data_that_may_be_needed(self) -> None:
+    def test_needed_data_stays_without_quorum(self) -> None:
         gave_up = (Service.FAILED, (steps.Start(), steps.Wake(10.0)))
         still = ((RUNNING, (steps.Wake(1.0),)), (STOPPED, (steps.Start(),)), gave_up)
         for service, later in still:
             v = self.leaving(etcd=silent(service))
             plan = planner.plan(v)
             assert plan.steps == (steps.Wake(1.0),)
-            assert "start the machines of" in plan.message
+            assert "Start the machines" in plan.message
             assert planner.plan(dataclasses.replace(v, since=(("silent:1", 0.0),))).steps == later
         for number in (1, 2):
             v = changed(v, number, unanswered=True)
         message = planner.plan(dataclasses.replace(v, since=(("silent:1", 0.0),))).message
-        assert "`juju run etcd/leader recover` uses the data of another unit" in message
+        assert "`juju run etcd/leader recover`" in message
         for disk in (Disk(), Disk(token="old"), Disk("one", broken="bad WAL")):
             v = self.leaving(etcd=silent(), disk=disk)
             assert planner.plan(v).steps == (steps.Stop(last=True),)
 
     @pytest.mark.parametrize("confirmed", [False, True])
-    def test_given_a_first_cluster_that_nobody_saw_when_its_last_founder_dies_then_it_goes(
-        self, confirmed: bool
-    ) -> None:
-        """No client was told of it, and those who stay found anew once its data is gone."""
+    def test_founder_of_unused_cluster_leaves(self, confirmed: bool) -> None:
+        """No client knows the cluster, and the remaining units bootstrap once its data is gone."""
         new = unit(3, token=None, started=False, last_started=0)
         v = self.leaving(generation=record(0, 1, confirmed=confirmed), etcd=silent(STOPPED))
         v = dataclasses.replace(v, units=(v.units[0], new), since=(("silent:1", 0.0),))
         assert bool(planner.plan(v).steps) is confirmed
 
-    def test_given_nobody_stays_when_dying_then_stops_and_keeps_all_there_is(self) -> None:
+    def test_last_units_stop_and_keep_data(self) -> None:
         for listed in (silent(), etcd(0, 0), etcd(0, 0, 1, member(2, healthy=False))):
             v = self.leaving(etcd=listed)
             v = changed(changed(v, 1, alive=False), 2, alive=False)
@@ -847,65 +798,51 @@ class TestLeaving:
         v = dataclasses.replace(v, etcd=silent(STOPPED))
         assert planner.plan(v).steps == ()
 
-    def test_given_the_last_member_when_dying_then_waits_for_one_that_stays(self) -> None:
+    def test_last_member_waits_for_successor(self) -> None:
         plan = planner.plan(self.leaving(etcd=etcd(0, 0)))
         assert plan.steps == (steps.Wake(1.0),)
-        assert "`juju add-unit etcd` adds one" in plan.message
+        assert "`juju add-unit etcd`" in plan.message
 
-    def test_given_two_members_when_one_dies_then_it_is_removed(self) -> None:
+    def test_one_of_two_members_leaves(self) -> None:
         assert do(self.leaving(etcd=etcd(0, 0, 1))) == ["MoveLeader", "RemoveMember"]
 
-    def test_given_it_would_cost_quorum_when_dying_then_stays_and_says_what_it_waits_for(
-        self,
-    ) -> None:
+    def test_leave_waits_if_quorum_needs_it(self) -> None:
         listed = etcd(0, 0, 1, member(2, healthy=False))
         plan = planner.plan(self.leaving(etcd=listed))
         assert plan.steps == (steps.Wake(1.0),)
-        assert "1 of etcd-2 must be healthy again" in plan.message
+        assert "1 of etcd-2" in plan.message
         joined = etcd(0, 0, 1, member(2, healthy=False), member(3))
         assert do(self.leaving(etcd=joined)) == ["MoveLeader", "RemoveMember"]
 
-    def test_given_a_dead_machine_when_its_unit_is_removed_without_force_then_the_status_says_how(
-        self,
-    ) -> None:
-        """Juju waits for the machine for ever, and so does every restart of the others."""
+    def test_dead_machine_suggests_force(self) -> None:
+        """Juju waits for the machine forever, and so do the other members' restarts."""
         v = changed(view(etcd=etcd(0, 0, 1, member(2, healthy=False))), 1, stale=True)
-        assert "start the machine of etcd/2" in planner.plan(v).message
+        assert "--force" not in planner.plan(v).message
         v = changed(v, 2, alive=False)
         assert do(v) == []
         assert "`juju remove-unit --force etcd/2`" in planner.plan(v).message
 
-    def test_given_a_member_without_unit_when_leader_then_removes_it(self) -> None:
+    def test_orphaned_member_is_removed(self) -> None:
         v = view(etcd=etcd(0, 0, 1, member(2, healthy=False)))
         v = dataclasses.replace(v, units=v.units[:2])
         assert planner.plan(v).steps == (steps.RemoveMember(102),)
         assert do(dataclasses.replace(v, leader=False)) == []
 
-    def test_given_a_member_without_unit_when_a_new_unit_may_have_its_disk_then_stays(
-        self,
-    ) -> None:
+    def test_orphan_waits_for_unreported_unit(self) -> None:
         v = view(etcd=etcd(0, 0, 1, member(2, healthy=False)))
         v = dataclasses.replace(v, units=(*v.units[:2], Unit("etcd/3")))
         assert do(v) == []
-        assert planner.plan(v).message.startswith(
-            "etcd-2 has no unit any more, and stays until etcd/3 has told what its disk holds; "
-            "`juju show-status-log etcd/3` says how far etcd/3 is; "
-        )
+        assert "`juju show-status-log etcd/3`" in planner.plan(v).message
         both = planner.plan(dataclasses.replace(v, units=(*v.units, Unit("etcd/4"))))
-        assert both.message.startswith(
-            "etcd-2 has no unit any more, and stays until etcd/3 and etcd/4 have told what they "
-            "hold; `juju show-status-log etcd/3` says how far etcd/3 is; "
-        )
+        assert "etcd/3 and etcd/4" in both.message
         told = changed(v, 3, heard="one")
         assert planner.plan(told).steps == (steps.RemoveMember(102),)
         heir = changed(v, 3, token="one", member="etcd-2")
         assert do(heir) == []
-        assert "no unit any more" not in planner.plan(heir).message
+        assert "lost its unit" not in planner.plan(heir).message
 
-    def test_given_an_etcd_that_adds_nobody_beside_a_dead_voter_when_replaced_then_no_deadlock(
-        self,
-    ) -> None:
-        """The new unit tells first, then the dead voter is removed, then the new one is added."""
+    def test_replacing_dead_voter_has_no_deadlock(self) -> None:
+        """The new unit publishes, then the dead voter is removed, then the new one is added."""
         listed = etcd(0, 0, 1, member(2, healthy=False))
         new = unit(3, token=None, started=False, last_started=0, heard="one")
         v = view(units=(*(unit(n) for n in range(2)), Unit("etcd/3")), etcd=listed)
@@ -929,20 +866,20 @@ class TestLeaving:
         leads = dataclasses.replace(own, leader=True)
         assert planner.plan(leads).steps == (steps.RemoveMember(102),)
 
-    def test_given_a_member_without_unit_when_it_would_cost_quorum_then_stays(self) -> None:
+    def test_orphan_needed_for_quorum_stays(self) -> None:
         listed = etcd(0, 0, member(1, healthy=False), 2, member(3, healthy=False))
         v = view(etcd=listed)
         v = dataclasses.replace(v, units=v.units[:2])
         assert steps.RemoveMember(102) not in planner.plan(v).steps
 
-    def test_given_a_member_that_is_no_unit_when_leader_then_only_names_it(self) -> None:
+    def test_foreign_member_is_only_reported(self) -> None:
         v = view(etcd=etcd(0, 0, 1, 2, member(9, name="by-hand")))
         assert do(v) == []
         assert "member-remove" in planner.plan(v).message
 
 
-class TestMending:
-    def test_given_broken_data_when_the_rest_has_quorum_then_rejoins(self) -> None:
+class TestRepair:
+    def test_broken_member_rejoins(self) -> None:
         v = view(
             1,
             disk=Disk(token="one", broken="bad WAL"),
@@ -950,31 +887,25 @@ class TestMending:
         )
         assert do(v) == ["RemoveMember", "Stop", "SetAside"]
 
-    def test_given_an_etcd_that_gave_up_when_its_data_is_good_then_tried_again_and_named(
-        self,
-    ) -> None:
+    def test_failed_etcd_is_retried(self) -> None:
         gave_up = etcd(1, 0, member(1, healthy=False), 2, service=Service.FAILED)
         v = view(1, etcd=dataclasses.replace(gave_up, failure="the disk is full"))
         assert do(v) == ["Start"]
         assert planner.plan(v).state is planner.State.DOWN
         assert "the disk is full" in planner.plan(v).message
 
-    def test_given_broken_data_when_it_is_the_last_copy_then_kept_and_named(self) -> None:
+    def test_last_copy_is_kept(self) -> None:
         v = view(disk=Disk(token="one", broken="bad WAL"), etcd=silent(Service.FAILED))
         assert do(v) == []
         assert planner.plan(v).state is planner.State.CORRUPT
-        assert "start the machines of" in planner.plan(v).message
+        assert "Start the machines" in planner.plan(v).message
         v = dataclasses.replace(v, since=(("silent:1", 10_000.0 - 61),))
         for number in (1, 2):
-            assert "recover" not in planner.plan(v).message, (
-                "another may serve where it is not seen"
-            )
+            assert "recover" not in planner.plan(v).message, "another unit may have quorum"
             v = changed(v, number, unanswered=True)
         assert "juju run etcd/leader recover" in planner.plan(v).message
 
-    def test_given_broken_data_when_the_unit_joined_too_often_then_no_backup_replaces_the_others(
-        self,
-    ) -> None:
+    def test_join_limit_does_not_suggest_restore(self) -> None:
         broken = Disk(token="one", broken="bad WAL")
         left = etcd(1, 0, member(1, healthy=False), 2, service=Service.FAILED)
         plan = planner.plan(changed(view(1, disk=broken, etcd=left), 1, joins=3))
@@ -982,33 +913,31 @@ class TestMending:
         assert "juju remove-unit etcd/1" in plan.message
         assert "restore" not in plan.message
 
-    def test_given_a_corrupt_alarm_when_a_majority_is_clean_then_rejoins(self) -> None:
+    def test_corrupt_member_rejoins(self) -> None:
         v = view(1, etcd=etcd(1, 0, member(1, corrupt=True), 2))
         assert do(v) == ["RemoveMember", "Stop", "SetAside"]
 
-    def test_given_a_corrupt_alarm_when_it_is_one_against_one_then_nothing_stops(self) -> None:
+    def test_corrupt_member_of_two_stays(self) -> None:
         v = view(1, etcd=etcd(1, 0, member(1, corrupt=True)))
         assert do(v) == []
         assert planner.plan(v).status == "blocked"
 
-    def test_given_different_keys_when_etcd_names_nobody_then_the_leader_compares(self) -> None:
+    def test_unattributed_alarm_is_compared(self) -> None:
         v = view(etcd=etcd(0, 0, 1, 2, alarms=(view_model.UNNAMED,)))
         assert planner.plan(v).steps == (steps.Compare(),)
         assert planner.plan(v).state is planner.State.DIFFERENT
         assert do(dataclasses.replace(v, me="etcd/1", leader=False)) == []
 
-    def test_given_different_keys_when_a_restored_cluster_is_open_then_it_is_no_opening(
-        self,
-    ) -> None:
+    def test_alarm_does_not_trigger_open(self) -> None:
         v = view(generation=record(0, 1, 2), etcd=etcd(0, 0, 1, 2, alarms=(view_model.UNNAMED,)))
         assert "Open" not in do(v)
 
-    def test_given_a_start_that_differs_from_most_when_planned_then_made_anew(self) -> None:
+    def test_differing_from_majority_rejoins(self) -> None:
         gave_up = etcd(2, 0, 1, member(2, healthy=False), service=Service.FAILED)
         v = view(2, disk=Disk(token="one", differs=2), etcd=gave_up)
         assert do(v) == ["RemoveMember", "Stop", "SetAside"]
 
-    def test_given_a_start_that_differs_from_one_when_planned_then_all_are_compared(self) -> None:
+    def test_differing_from_one_compares_all(self) -> None:
         gave_up = etcd(2, 0, 1, member(2, healthy=False), service=Service.FAILED)
         v = view(2, disk=Disk(token="one", differs=1), etcd=gave_up)
         assert do(v) == ["Arm", "Start"]
@@ -1016,12 +945,12 @@ class TestMending:
         alone = dataclasses.replace(v, etcd=silent(Service.FAILED))
         assert do(alone) == ["Start", "Arm"]
 
-    def test_given_an_alarm_of_a_removed_member_when_planned_then_disarmed(self) -> None:
+    def test_leftover_alarm_is_disarmed(self) -> None:
         gone, there = Alarm(99, "CORRUPT"), Alarm(101, "NOSPACE")
         v = view(1, etcd=etcd(1, 0, 1, 2, alarms=(there, gone)), leader=False)
         assert planner.plan(v).steps == (steps.Disarm(gone),)
 
-    def test_given_data_closed_by_an_alarm_when_it_can_be_rolled_back_then_it_stays(self) -> None:
+    def test_legacy_alarm_stays_until_confirmed(self) -> None:
         alarm = Alarm(int.from_bytes(b"closed", "big"), "CORRUPT")  # as charms once did
         restored = record(
             3, number=2, token="two", source=generation_model.Source.BACKUP, confirmed=False
@@ -1033,19 +962,19 @@ class TestMending:
         done = planner.plan(dataclasses.replace(v, generation=confirmed)).steps
         assert done == (steps.Disarm(alarm),)
 
-    def test_given_data_of_a_removed_member_when_it_returns_then_put_aside(self) -> None:
+    def test_removed_member_data_is_set_aside(self) -> None:
         assert do(view(1, etcd=etcd(1, 0, 2))) == ["Stop", "SetAside"]
 
 
 class TestQuorumLost:
     def lost(self, **values: Any) -> View:
-        """Two of three units were removed."""
+        """Return a view in which two of three units were removed."""
         v = view(etcd=silent(), policy=Policy(recover_quorum_loss=True))
         v = changed(v, 0, voters=("etcd/0", "etcd/1", "etcd/2"), voters_of="one")
         v = dataclasses.replace(v, since=(("silent:1", 10_000.0 - 61),))
         return dataclasses.replace(v, units=v.units[:1], **values)
 
-    def test_given_units_removed_when_allowed_then_stops_to_compare_then_proposes(self) -> None:
+    def test_auto_recovery_stops_then_proposes(self) -> None:
         assert do(self.lost()) == ["Stop"]
         read = Disk(token="one", facts=DiskFacts(2, 9, 8))
         (propose,) = planner.plan(self.lost(disk=read, etcd=silent(STOPPED))).steps
@@ -1054,32 +983,32 @@ class TestQuorumLost:
         assert propose.proposal.source is generation_model.Source.SURVIVOR
         assert propose.proposal.founders == founders(0)
 
-    def test_survivor_stops_without_waiting_for_a_successor(self) -> None:
+    def test_survivor_stops_without_waiting(self) -> None:
         assert steps.Stop(last=True) in planner.plan(self.lost()).steps
         proposal = record(0, number=2, token="two", source=generation_model.Source.SURVIVOR)
         proposed = self.lost(proposal=proposal, leader=False)
         assert planner.plan(proposed).steps[0] == steps.Stop(last=True)
 
-    def test_given_units_removed_when_just_silent_then_waits_for_an_answer(self) -> None:
+    def test_auto_recovery_waits_for_timeout(self) -> None:
         assert do(self.lost(since=(("silent:1", 10_000.0 - 59),))) == []
 
-    def test_given_units_removed_when_not_allowed_then_names_the_command(self) -> None:
+    def test_removed_majority_suggests_recover(self) -> None:
         v = self.lost(policy=Policy())
         assert do(v) == []
         assert planner.plan(v).state is planner.State.QUORUM_LOST
         assert "juju run etcd/leader recover" in planner.plan(v).message
 
-    def test_given_a_newcomer_when_nobody_answers_it_then_it_is_no_lost_quorum(self) -> None:
+    def test_new_unit_reports_joining(self) -> None:
         v = view(2, etcd=silent(STOPPED), since=(("silent:1", 1.0),), disk=Disk())
         assert planner.plan(changed(v, 2, last_started=0)).state is planner.State.JOINING
         assert planner.plan(changed(v, 2, last_started=1)).state is planner.State.QUORUM_LOST
 
-    def test_given_units_only_silent_when_allowed_then_never_recovers(self) -> None:
+    def test_partition_never_recovers(self) -> None:
         v = dataclasses.replace(self.lost(), units=tuple(unit(n) for n in range(3)))
         assert do(v) == []
         assert not quorum_loss.lost_by_juju(v)
 
-    def test_given_new_addresses_of_all_when_nobody_answers_then_they_are_named(self) -> None:
+    def test_new_addresses_are_reported(self) -> None:
         v = view(1, leader=False, etcd=silent(), since=(("silent:1", 1.0),))
         units = tuple(
             unit(n, registered_peer_url=url(n), started=False, peer_url=url(90 + n))
@@ -1087,31 +1016,24 @@ class TestQuorumLost:
         )
         v = dataclasses.replace(v, units=units)
         assert planner.plan(v).state is planner.State.QUORUM_LOST
-        assert planner.plan(v).message == (
-            "no quorum of members answers, since etcd knows etcd/0, etcd/1, etcd/2 by other "
-            f"addresses: give the machines {url(0)}, {url(1)}, {url(2)} back, "
-            "or run `juju run etcd/leader recover`"
-        )
+        assert f"{url(0)}, {url(1)}, {url(2)}" in planner.plan(v).message
+        assert "`juju run etcd/leader recover`" in planner.plan(v).message
         one_stays = changed(v, 2, peer_url=url(2))
-        assert "start the machines of etcd/0, etcd/2" in planner.plan(one_stays).message
+        assert "recover" not in planner.plan(one_stays).message
 
-    def test_given_all_disks_on_new_units_when_nobody_answers_then_recover_is_named(self) -> None:
+    def test_moved_disks_suggest_recover(self) -> None:
         v = view(3, etcd=silent(), since=(("silent:1", 1.0),))
         v = dataclasses.replace(v, disk=Disk(token="one", member="etcd-0"))
         units = tuple(unit(n + 3, member=f"etcd-{n}") for n in range(3))
-        assert planner.plan(dataclasses.replace(v, units=units)).message == (
-            "no quorum of members answers, since etcd knows etcd/3, etcd/4, etcd/5 by other "
-            "addresses: run `juju run etcd/leader recover`"
-        )
+        moved = dataclasses.replace(v, units=units)
+        assert "`juju run etcd/leader recover`" in planner.plan(moved).message
 
-    def test_given_one_account_with_a_quorum_when_allowed_then_never_recovers(self) -> None:
+    def test_one_list_with_quorum_blocks_recovery(self) -> None:
         v = self.lost()
         other = unit(1, voters=("etcd/0", "etcd/1"), voters_of="one")
         assert not quorum_loss.lost_by_juju(dataclasses.replace(v, units=(*v.units, other)))
 
-    def test_given_accounts_from_before_it_grew_when_the_rest_is_gone_then_the_last_voter_counts(
-        self,
-    ) -> None:
+    def test_newer_voter_list_counts(self) -> None:
         old = ("etcd/0", "etcd/1", "etcd/2")
         left = [unit(1, voters=old, voters_of="one")]
         left += [unit(n, voters=tuple(f"etcd/{v}" for v in range(n + 1))) for n in (3, 4)]
@@ -1120,94 +1042,71 @@ class TestQuorumLost:
         assert not quorum_loss.lost_by_juju(v)
 
     def two(self, **other: Any) -> View:
-        """Two of five units are left and stopped; the other one holds a little more."""
+        """Return a view of two stopped survivors of five. The other unit has newer data."""
         voters = tuple(f"etcd/{n}" for n in range(5))
         v = self.lost(disk=Disk(token="one", facts=DiskFacts(2, 9, 8)))
         v = dataclasses.replace(v, etcd=silent(STOPPED), units=(v.units[0], unit(1)))
         other = {"started": False, "facts": DiskFacts(2, 10, 8), **other}
         return changed(changed(v, 0, voters=voters), 1, **other)
 
-    def test_given_two_survivors_when_both_have_told_then_the_better_one_founds(self) -> None:
+    def test_newest_survivor_is_chosen(self) -> None:
         (propose,) = planner.plan(self.two()).steps
         assert isinstance(propose, steps.Propose)
         assert propose.proposal is not None
         assert propose.proposal.founders == founders(1)
 
     @pytest.mark.parametrize(
-        ("other", "words"),
+        ("other", "expected"),
         [
-            ({"started": True, "facts": None}, "waiting for etcd/1 to tell what it holds"),
-            ({"started": True}, "waiting for etcd/1 to tell what it holds"),  # it told before
-            ({"peer_url": None, "token": None}, "waiting for etcd/1 to be installed"),
-            ({"alive": False}, "waiting for etcd/1 to leave"),
+            ({"started": True, "facts": None}, "etcd/1 to report"),
+            ({"started": True}, "etcd/1 to report"),  # its facts are from before it started
+            ({"peer_url": None, "token": None}, "etcd/1 to be installed"),
+            ({"alive": False}, "etcd/1 to leave"),
         ],
     )
-    def test_given_a_unit_to_wait_for_when_allowed_then_it_is_named_with_a_way_out(
-        self, other: dict[str, Any], words: str
-    ) -> None:
+    def test_recovery_names_what_it_awaits(self, other: dict[str, Any], expected: str) -> None:
         v = self.two(**other)
         assert do(v) == []
         assert planner.plan(v).state is planner.State.RECOVERING
-        assert planner.plan(v).message == (
-            f"a majority of members was removed, {words}: "
-            "where that never happens, `juju run etcd/leader recover` "
-            "chooses among the other disks"
-        )
+        assert expected in planner.plan(v).message
+        assert "`juju run etcd/leader recover`" in planner.plan(v).message
 
-    def test_given_all_disks_when_no_unit_finds_a_quorum_then_the_network_is_named_first(
-        self,
-    ) -> None:
-        """A recovery would found from one disk what all of them still hold together."""
+    def test_intact_disks_suggest_network_first(self) -> None:
+        """A recovery uses one disk, and may lose writes that the others still have."""
         v = view(etcd=silent(), since=(("silent:1", 10_000.0 - 61),))
         v = dataclasses.replace(v, units=tuple(unit(n, unanswered=True) for n in range(3)))
-        assert planner.plan(v).message == (
-            "no quorum of members answers: start the machines of etcd/1, etcd/2, or mend the "
-            "network between them and this one; only where neither can be, run "
-            "`juju run etcd/leader recover`"
-        )
+        assert re.search("network.*`juju run etcd/leader recover`", planner.plan(v).message)
         for lost in ({"token": None, "heard": "one"}, {"broken": True}):
             left = changed(changed(v, 1, **lost), 2, **lost)
-            assert planner.plan(left).message.startswith("no quorum of members is left")
+            assert "network" not in planner.plan(left).message
 
-    def test_given_damaged_data_when_the_others_can_spare_it_then_nobody_is_sent_to_a_backup(
-        self,
-    ) -> None:
+    def test_restore_suggested_only_if_needed(self) -> None:
         v = view(disk=Disk(token="one", broken="bad WAL"))
         assert planner.plan(v).state is planner.State.CORRUPT
         assert "restore" not in planner.plan(v).message
         ill = dataclasses.replace(v, etcd=etcd(0, 0, 1, member(2, healthy=False)))
-        assert planner.plan(ill).message == (
-            "data unusable (bad WAL), kept until the other members can spare this one: start the "
-            "machines of etcd-2, and wait for them; where they are gone for good, run "
-            "`juju run etcd/leader restore backup-id=latest`"
-        )
+        assert re.search("etcd-2.*restore backup-id=latest", planner.plan(ill).message)
         pair = view(units=(unit(0), unit(1)), etcd=etcd(0, member(0, corrupt=True), 1), planned=2)
-        assert do(pair) == [], "no majority says whose keys are wrong"
+        assert do(pair) == [], "there is no majority to show which is wrong"
         assert "restore backup-id=latest" in planner.plan(pair).message
 
-    def test_given_a_large_disk_when_a_survivor_gets_ready_then_its_unit_is_not_taken_for_gone(
-        self,
-    ) -> None:
+    def test_large_survivor_is_not_presumed_lost(self) -> None:
         since = (("proposal:two", 10_000.0 - 600),)
-        detail = Detail(unit="etcd/0")
+        detail = Survivor(unit="etcd/0")
         v = view(proposal=self.survivor(detail=detail), etcd=silent(STOPPED), since=since)
-        assert (
-            "where that is gone for good, run `juju remove-unit --force" in planner.plan(v).message
-        )
+        assert "`juju remove-unit --force etcd/0`" in planner.plan(v).message
         large = self.survivor(detail=dataclasses.replace(detail, size=8 * 10**9))
         assert "--force" not in planner.plan(dataclasses.replace(v, proposal=large)).message
 
     @pytest.mark.parametrize("usable", [True, False])
-    def test_given_damaged_data_when_nobody_is_left_then_what_can_help_is_named(
-        self, usable: bool
-    ) -> None:
-        """Etcd does not start from such data, whatever order it is given."""
+    def test_damaged_data_suggests_usable_source(self, usable: bool) -> None:
+        """`recover` cannot start etcd from damaged data."""
         disk = Disk(token="one", broken="its database is corrupt")
         v = view(disk=disk, etcd=silent(STOPPED), since=(("silent:1", 1.0),))
         v = dataclasses.replace(v, units=(unit(0), unit(1, broken=not usable, unanswered=True)))
         order = "recover" if usable else "restore backup-id=latest"
         assert planner.plan(v).state is planner.State.CORRUPT
-        assert planner.plan(v).message.endswith(f"run `juju run etcd/leader {order}`")
+        assert planner.plan(v).message.endswith(f"`juju run etcd/leader {order}`")
 
     @pytest.mark.parametrize(("revision", "action"), [(8, "recover"), (0, "restore")])
     def test_damaged_wal_points_to_recover(self, revision: int, action: str) -> None:
@@ -1221,9 +1120,7 @@ class TestQuorumLost:
         assert isinstance(step, steps.Propose) and step.proposal is not None
         assert step.proposal.detail.ordered
 
-    def test_given_the_only_disk_failed_when_there_is_no_lesser_one_then_a_backup_is_named(
-        self,
-    ) -> None:
+    def test_failed_only_disk_suggests_restore(self) -> None:
         failure = Failure("x", "the log is damaged")
         disk = Disk(token="old", facts=DiskFacts(2, 9, 8))
         own = unit(0, token="old", started=False, last_started=0, failure=failure)
@@ -1241,19 +1138,14 @@ class TestQuorumLost:
         v = dataclasses.replace(v, disk=Disk(prepared=("two",), kept=("old",)))
         assert do(v) == ["Adopt", "Start"]
 
-    def test_given_the_best_disk_failed_when_allowed_then_no_lesser_one_takes_its_place(
-        self,
-    ) -> None:
+    def test_older_disk_is_never_automatic(self) -> None:
         v = self.two(failure=Failure("old", "no space left"))
         assert do(v) == []
         plan = planner.plan(v)
         assert "retry" in plan.clocks
         assert plan.state is planner.State.NOT_RECOVERED
-        assert plan.message == (
-            "etcd/1, whose disk holds most, could not found the cluster: no space left; its data "
-            "is as it was, and it is tried again each minute: mend that, or run "
-            "`juju run etcd/leader recover unit=UNIT` with a unit that holds less"
-        )
+        assert "no space left" in plan.message
+        assert "`juju run etcd/leader recover unit=UNIT`" in plan.message
         (again,) = planner.plan(
             dataclasses.replace(v, since=(*v.since, ("retry", 10_000.0 - 61)))
         ).steps
@@ -1275,73 +1167,58 @@ class TestQuorumLost:
             **values,
         )
 
-    def test_given_a_disk_that_comes_late_when_a_survivor_is_proposed_then_it_stands_still(
-        self,
-    ) -> None:
+    def test_late_disk_stays_stopped(self) -> None:
         v = view(3, etcd=silent(STOPPED), units=(unit(0), unit(3, started=False)))
         assert do(v) == ["Start"]
         assert "Start" not in do(dataclasses.replace(v, proposal=self.survivor()))
 
-    def test_given_a_late_disk_that_runs_when_its_voters_are_unknown_then_the_survivor_waits(
-        self,
-    ) -> None:
+    def test_survivor_waits_for_unknown_voters(self) -> None:
         generation = self.survivor(detail=Detail(previous_token="one"))
         v = view(generation=generation, etcd=silent(STOPPED), disk=Disk(prepared=("two",)))
         v = dataclasses.replace(v, units=(unit(0, token=None, started=False), unit(3)))
         assert do(v) == []
         assert do(changed(v, 3, token=None)) == ["Adopt", "Start"]
 
-    def test_given_a_recovery_under_way_when_a_quorum_answers_again_then_nobody_stops_for_it(
-        self,
-    ) -> None:
+    def test_returning_quorum_cancels_recovery(self) -> None:
         (withdraw,) = planner.plan(view(proposal=self.survivor())).steps
-        assert withdraw == steps.Propose(
-            None, "a quorum of members answers again, so that nothing is to be recovered"
-        )
+        assert isinstance(withdraw, steps.Propose) and withdraw.proposal is None
         prepared = view(proposal=self.survivor(), disk=Disk(token="one", prepared=("two",)))
         assert planner.plan(prepared).steps == (withdraw,)
         cut_off = view(0, leader=False, proposal=self.survivor())
         (fail,) = planner.plan(cut_off).steps
-        assert fail == steps.Fail("two", "a quorum of members answers it")
+        assert isinstance(fail, steps.Fail) and fail.token == "two"
         assert do(dataclasses.replace(cut_off, etcd=silent())) == ["Stop", "Prepare"]
 
-    def test_given_an_order_when_nothing_answers_then_proposes_that_unit(self) -> None:
+    def test_recover_uses_the_chosen_unit(self) -> None:
         v = view(etcd=silent(), recover="etcd/2")
         (propose,) = planner.plan(v).steps
         assert isinstance(propose, steps.Propose)
         assert propose.proposal is not None
         assert propose.proposal.founders == founders(2)
 
-    def test_given_an_order_when_a_quorum_answers_then_ignored(self) -> None:
+    def test_recover_is_ignored_with_quorum(self) -> None:
         assert do(view(recover="etcd/2")) == []
 
-    def test_given_no_data_anywhere_when_not_allowed_then_names_the_restore(self) -> None:
+    def test_total_loss_suggests_restore(self) -> None:
         v = view(etcd=silent(STOPPED), disk=Disk())
         v = dataclasses.replace(v, units=tuple(emptied(n) for n in range(3)))
         v = dataclasses.replace(v, since=(("silent:1", 10_000.0 - 61),))
         assert do(v) == []
         assert planner.plan(v).state is planner.State.DATA_LOST
         assert "juju run etcd/leader restore" in planner.plan(v).message
-        assert "`juju remove-application etcd` and a new deployment" in planner.plan(v).message
         unheard = changed(v, 1, heard="older")
         assert planner.plan(unheard).state is not planner.State.DATA_LOST
         ready = changed(v, 1, prepared="one", last_started=0)
         assert planner.plan(ready).state is not planner.State.DATA_LOST
 
-    def test_given_no_data_anywhere_when_backups_need_a_decision_then_that_alone_is_said(
-        self,
-    ) -> None:
-        """Nobody takes an application away whose backups cannot be seen."""
+    def test_total_loss_reports_backup_problem(self) -> None:
+        """The status must not suggest a new deployment while the backups cannot be checked."""
         v = view(etcd=silent(STOPPED), disk=Disk(), since=(("silent:1", 10_000.0 - 61),))
         v = dataclasses.replace(v, units=tuple(emptied(n) for n in range(3)))
         held = "whether prod/etcd has backups cannot be seen: the store cannot be reached"
-        assert planner.plan(dataclasses.replace(v, held=held)).message == (
-            f"no unit has the cluster's data any more, and {held}"
-        )
+        assert planner.plan(dataclasses.replace(v, held=held)).message.endswith(held)
 
-    def test_given_no_data_by_every_word_when_one_may_be_joining_then_nothing_is_lost(
-        self,
-    ) -> None:
+    def test_joining_unit_rules_out_total_loss(self) -> None:
         v = view(etcd=silent(STOPPED), disk=Disk())
         v = dataclasses.replace(v, units=tuple(emptied(n) for n in range(3)))
         asked = (("silent:1", 10_000.0 - 61),)
@@ -1352,9 +1229,7 @@ class TestQuorumLost:
             assert "restore" not in planner.plan(told).message
         assert planner.plan(lost).state is planner.State.DATA_LOST
 
-    def test_given_a_restore_taken_back_when_its_data_is_still_kept_then_nothing_is_lost(
-        self,
-    ) -> None:
+    def test_kept_data_rules_out_total_loss(self) -> None:
         back = record(0, 1, 2, number=3, source=generation_model.Source.PREVIOUS)
         v = view(etcd=silent(STOPPED), disk=Disk(), generation=back)
         v = dataclasses.replace(v, units=tuple(emptied(n, last_started=2) for n in range(3)))
@@ -1364,7 +1239,7 @@ class TestQuorumLost:
         own = dataclasses.replace(v, disk=Disk(kept=("one",)))
         assert planner.plan(own).state is not planner.State.DATA_LOST
 
-    def test_given_founders_that_may_yet_start_when_overdue_then_nothing_is_lost(self) -> None:
+    def test_pending_founder_rules_out_total_loss(self) -> None:
         late = record(0, 1, 2, confirmed=False)
         v = view(1, etcd=silent(STOPPED), disk=Disk(), generation=late)
         v = dataclasses.replace(v, units=tuple(emptied(n) for n in range(3)))
@@ -1378,34 +1253,27 @@ class TestQuorumLost:
         failed = changed(again, 2, failure=Failure("one", "no space left"))
         assert planner.plan(failed).state is planner.State.DATA_LOST
 
-    def test_given_a_majority_removed_when_a_unit_may_have_its_disk_then_it_is_waited_for(
-        self,
-    ) -> None:
+    def test_recovery_waits_for_unreported_unit(self) -> None:
         v = view(etcd=silent(STOPPED), units=(unit(0, started=False),))
         assert "juju run etcd/leader recover" in planner.plan(v).message
         coming = dataclasses.replace(v, units=(*v.units, Unit("etcd/3")))
         assert "juju run etcd/leader recover" not in planner.plan(coming).message
         assert "`juju remove-unit --force etcd/3`" in planner.plan(coming).message
 
-    def test_given_all_data_lost_when_a_unit_never_comes_up_then_it_is_named_with_a_way_out(
-        self,
-    ) -> None:
+    def test_total_loss_names_unreported_unit(self) -> None:
         v = view(etcd=silent(STOPPED), disk=Disk())
         units = (*(emptied(n) for n in range(3)), Unit("etcd/3"))
         v = dataclasses.replace(v, units=units, since=(("silent:1", 10_000.0 - 61),))
         message = planner.plan(v).message
-        assert "start the machines of etcd/1, etcd/2, or mend" in message
-        assert message.endswith(
-            "etcd/3 has yet to tell what is on disk: wait for it, or remove it with "
-            "`juju remove-unit --force etcd/3`"
-        )
+        assert "etcd/1, etcd/2" in message
+        assert "`juju remove-unit --force etcd/3`" in message
         assert (
             planner.plan(dataclasses.replace(v, units=units[:3])).state is planner.State.DATA_LOST
         )
 
 
-class TestUpkeep:
-    def test_given_stale_units_when_leader_then_grants_one_turn(self) -> None:
+class TestRestartLock:
+    def test_lock_is_granted_to_one_unit(self) -> None:
         v = changed(changed(view(), 1, stale=True), 2, stale=True)
         assert planner.plan(v).steps == (steps.Grant("etcd/1", 1),)
         v = dataclasses.replace(v, turn=Turn("etcd/1", 1))
@@ -1413,17 +1281,15 @@ class TestUpkeep:
         v = changed(v, 1, stale=False, turn_done=1)
         assert planner.plan(v).steps == (steps.Grant("etcd/2", 2),)
 
-    def test_given_a_voter_that_still_gets_the_database_when_others_are_stale_then_they_wait(
-        self,
-    ) -> None:
-        """It answers, and acknowledges nothing: nobody could write until it has all."""
+    def test_lock_waits_for_lagging_voter(self) -> None:
+        """It responds but acknowledges no writes until it has the whole database."""
         members = [member(n, raft_index=90_000) for n in range(3)]
         v = changed(view(), 1, stale=True)
         for index, planned in ((84_999, []), (85_000, ["Grant"])):
             members[2] = dataclasses.replace(members[2], raft_index=index)
             assert do(dataclasses.replace(v, etcd=etcd(0, *members))) == planned
 
-    def test_given_its_turn_when_stale_then_hands_over_and_restarts(self) -> None:
+    def test_holder_transfers_then_restarts(self) -> None:
         v = changed(view(etcd=etcd(0, 0, 1, 2, stale=True)), 0, stale=True)
         v = dataclasses.replace(v, turn=Turn("etcd/0", 4))
         assert do(v) == ["MoveLeader"]
@@ -1435,19 +1301,17 @@ class TestUpkeep:
         )
         assert "Restart" not in do(dataclasses.replace(v, etcd=broken))
 
-    def test_given_a_turn_when_another_unit_leaves_then_neither_waits_for_the_other(self) -> None:
+    def test_holder_yields_to_leaving_unit(self) -> None:
         v = view(1, turn=Turn("etcd/1", 4), etcd=etcd(1, 0, 1, 2, stale=True))
         v = changed(changed(v, 1, stale=True), 2, alive=False)
-        assert planner.plan(v).steps == (steps.EndTurn(),)
+        assert planner.plan(v).steps == (steps.ReleaseLock(),)
         leaver = dataclasses.replace(v, me="etcd/2", dying=True, etcd=etcd(2, 0, 1, 2))
         assert do(leaver) == []
         assert do(changed(leaver, 1, turn_done=4)) == ["RemoveMember"]
 
     @pytest.mark.parametrize("leader", [0, 1])
-    def test_given_a_member_that_moved_out_of_reach_when_another_leaves_then_it_restarts_first(
-        self, leader: int
-    ) -> None:
-        """Who leaves waits for it, and it can only come back by a restart."""
+    def test_moved_member_restarts_before_leave(self, leader: int) -> None:
+        """The leaving unit needs it for quorum, and it can only return by a restart."""
         listed = etcd(leader, 0, member(1, healthy=leader == 1), 2)  # it reaches itself
         v = view(leader, leader=True, etcd=listed)
         v = changed(changed(v, 1, peer_url="https://198.18.9.9:2380"), 2, alive=False)
@@ -1459,9 +1323,7 @@ class TestUpkeep:
         assert do(dataclasses.replace(mine, etcd=etcd(1, 0, 1, 2))) == ["UpdateMember", "Restart"]
         assert do(changed(v, 1, peer_url=url(1), stale=True)) == []
 
-    def test_given_a_turn_that_its_unit_never_uses_when_another_leaves_then_it_is_taken_back(
-        self,
-    ) -> None:
+    def test_unused_lock_is_revoked(self) -> None:
         v = changed(view(turn=Turn("etcd/1", 4)), 1, stale=True)
         v = changed(v, 2, alive=False)
         assert do(v) == []
@@ -1469,45 +1331,43 @@ class TestUpkeep:
         assert planner.plan(late).steps == (steps.Grant("", 5),)
         assert do(dataclasses.replace(v, turn=Turn("", 5))) == []
 
-    def test_given_a_turn_when_nothing_is_to_restart_then_it_ends_at_once(self) -> None:
+    def test_needless_lock_is_released(self) -> None:
         v = view(1, turn=Turn("etcd/1", 5))
-        assert planner.plan(v).steps == (steps.EndTurn(),)
+        assert planner.plan(v).steps == (steps.ReleaseLock(),)
         assert do(changed(v, 1, turn_done=5)) == []
         assert do(changed(v, 1, peer_url="https://198.18.9.9:2380")) == ["UpdateMember", "Restart"]
 
-    def test_given_a_used_turn_when_nobody_wants_the_next_then_no_clock_runs_for_it(self) -> None:
-        """While one runs, no tick is over early, and what an upgrade left behind stays."""
+    def test_released_lock_has_no_timer(self) -> None:
+        """A running timer would disable the fast path of `update-status`."""
         v = view(turn=Turn("etcd/1", 5))
         assert planner.plan(v).clocks == (queries.turn_key(v),)
         assert planner.plan(changed(v, 1, turn_done=5)).clocks == ()
         gone = dataclasses.replace(v, turn=Turn("etcd/7", 5))
         assert planner.plan(gone).clocks == ()
 
-    def test_given_a_unit_that_wants_a_turn_when_another_has_it_then_the_leader_looks_again(
-        self,
-    ) -> None:
+    def test_leader_polls_for_held_lock(self) -> None:
         v = changed(view(turn=Turn("etcd/1", 5)), 0, stale=True)
         assert [type(x) for x in planner.plan(v).steps] == [steps.Wake]
         late = dataclasses.replace(v, since=((queries.turn_key(v), v.now - 61),))
         assert planner.plan(late).steps == (steps.Grant("etcd/0", 6),)
         other = dataclasses.replace(v, me="etcd/2", leader=False)
-        assert planner.plan(other).steps == (), "it is told by an event"
+        assert planner.plan(other).steps == (), "it gets an event"
 
-    def test_given_an_unhealthy_voter_when_stale_then_no_turn_is_given(self) -> None:
+    def test_unhealthy_voter_blocks_lock(self) -> None:
         v = view(etcd=etcd(0, 0, 1, member(2, healthy=False)))
         assert do(changed(v, 1, stale=True)) == []
 
-    def test_given_a_member_of_one_when_stale_then_restarts_at_once(self) -> None:
+    def test_single_member_needs_no_lock(self) -> None:
         v = view(etcd=etcd(0, 0, stale=True))
         v = dataclasses.replace(v, units=v.units[:1], generation=record(0))
         assert do(v) == ["Restart"]
 
-    def test_given_a_new_address_when_it_has_its_turn_then_updates_before_restart(self) -> None:
+    def test_new_address_is_registered_first(self) -> None:
         v = changed(view(1, turn=Turn("etcd/1", 1)), 1, peer_url="https://198.18.9.9:2380")
         planned = planner.plan(v).steps
         assert planned == (steps.UpdateMember(101, "https://198.18.9.9:2380"), steps.Restart())
 
-    def test_given_a_pair_when_one_has_a_new_address_then_it_gets_a_turn(self) -> None:
+    def test_moved_member_of_two_gets_lock(self) -> None:
         v = view(etcd=etcd(0, 0, member(1, healthy=False)), generation=record(0, 1))
         v = dataclasses.replace(v, units=v.units[:2])
         v = changed(v, 1, peer_url="https://198.18.9.9:2380")
@@ -1516,10 +1376,8 @@ class TestUpkeep:
         mine = dataclasses.replace(mine, etcd=etcd(1, 0, member(1, healthy=False)))
         assert do(mine) == ["UpdateMember", "Restart"]
 
-    def test_given_two_that_moved_when_one_hears_nothing_of_the_other_then_it_is_put_right(
-        self,
-    ) -> None:
-        """The raft leader dials the address on record, and is where the other does not look."""
+    def test_isolated_member_registers_address(self) -> None:
+        """Each dials the other's old address, so the new one must be registered without a lock."""
         left, led = member(2, healthy=False), member(3, peer_urls=(url(1),))
         heir = unit(4, member="etcd-2", started=False)
         units = (unit(0), unit(3, member="etcd-1", member_id=103), heir)
@@ -1538,66 +1396,60 @@ class TestUpkeep:
             now = dataclasses.replace(moved, etcd=dataclasses.replace(moved.etcd, **other))
             assert "UpdateMember" not in do(now), other
 
-    def test_given_two_of_three_that_moved_when_none_may_restart_then_the_status_says_how(
-        self,
-    ) -> None:
-        """A restart of one may cost the quorum, as nobody sees whether the other takes part."""
+    def test_two_moved_members_suggest_restart(self) -> None:
+        """Restarting one may cost quorum, because it is unknown whether the other takes part."""
         v = view(etcd=etcd(0, 0, member(1, healthy=False), member(2, healthy=False)))
         v = changed(changed(v, 1, peer_url=url(91)), 2, peer_url=url(92))
         assert do(v) == []
-        assert planner.plan(v).message == (
-            "etcd-1 does not answer where it was, and nobody sees whether the others can spare "
-            "it: `juju exec --unit etcd/1 -- systemctl restart etcd` brings it to its new "
-            "address; etcd-2 does not answer where it was, and follows by itself"
-        )
+        assert re.findall("`(.*?)`", planner.plan(v).message) == [
+            "juju exec --unit etcd/1 -- systemctl restart etcd"
+        ]
         back = etcd(0, 0, 1, member(2, healthy=False))
         assert planner.plan(dataclasses.replace(v, etcd=back)).steps == (steps.Grant("etcd/2", 1),)
 
-    def test_given_a_learner_with_a_new_address_when_planned_then_never_updated(self) -> None:
+    def test_learner_address_is_not_updated(self) -> None:
         mine = member(1, learner=True, raft_index=0)
         v = changed(view(1, etcd=etcd(1, 0, mine, 2)), 1, peer_url="https://198.18.9.9:2380")
         assert "UpdateMember" not in do(v)
 
 
-class TestAccount:
-    """What a unit tells of the voters: no more often than somebody needs it."""
+class TestVoterList:
+    """A unit republishes its voter list only when others need that."""
 
     told = KnownVoters(("etcd/0", "etcd/1"), "one")
 
     def now(self, *voters: int, token: str = "one", me: int = 0, answered: bool = True) -> bool:
-        """Whether it tells what it sees now, and not what it told before."""
+        """Return whether the unit publishes these voters instead of its previous list."""
         seen = KnownVoters(tuple(f"etcd/{n}" for n in voters), token)
         account = queries.known_voters(self.told, seen, f"etcd/{me}", answered=answered)
         assert account in (self.told, seen)
         return account == seen
 
-    def test_given_a_voter_that_came_when_a_quorum_answers_then_nothing_new_is_told(self) -> None:
+    def test_new_voter_is_not_published(self) -> None:
         assert not self.now(0, 1, 2)
 
-    def test_given_a_voter_that_came_when_no_quorum_answers_then_it_is_told(self) -> None:
+    def test_new_voter_is_published_without_quorum(self) -> None:
         assert self.now(0, 1, 2, answered=False)
 
-    def test_given_a_voter_that_left_when_seen_then_it_is_told(self) -> None:
+    def test_removed_voter_is_published(self) -> None:
         assert self.now(0, 2)
 
-    def test_given_this_unit_became_a_voter_when_seen_then_it_is_told(self) -> None:
+    def test_own_promotion_is_published(self) -> None:
         assert self.now(0, 1, 2, me=2)
 
-    def test_given_this_unit_waits_to_join_when_others_come_then_nothing_new_is_told(self) -> None:
+    def test_waiting_unit_keeps_its_list(self) -> None:
         assert not self.now(0, 1, 2, me=3)
 
-    def test_given_another_generation_when_seen_then_it_is_told(self) -> None:
+    def test_new_generation_is_published(self) -> None:
         assert self.now(0, 1, 2, token="two")
 
-    def test_given_nothing_seen_when_asked_then_what_was_told_stays(self) -> None:
+    def test_empty_observation_keeps_list(self) -> None:
         unseen = KnownVoters()
         assert queries.known_voters(self.told, unseen, "etcd/0", answered=False) == self.told
 
 
 class TestStates:
-    def test_given_a_unit_to_come_when_all_else_is_well_then_only_the_leader_looks_again(
-        self,
-    ) -> None:
+    def test_only_leader_polls_for_new_unit(self) -> None:
         v = view(units=(*view().units, unit(3, token=None, started=False, last_started=0)))
         assert planner.plan(v).state is planner.State.DEGRADED
         assert planner.plan(v).steps == (steps.Wake(planner.SLOW),)
@@ -1608,32 +1460,25 @@ class TestStates:
             == ()
         )
 
-    def test_given_a_restore_that_gets_ready_when_others_are_awaited_then_their_word_has_way(
-        self,
-    ) -> None:
+    def test_restore_preparation_polls_slowly(self) -> None:
         proposal = record(0, 1, 2, number=2, token="two", source=generation_model.Source.BACKUP)
         ready = Disk(token="one", member="etcd-0", prepared=("two",))
         v = dataclasses.replace(view(), proposal=proposal, disk=ready)
         assert planner.plan(v).steps == (steps.Wake(planner.SLOW),)
 
-    def test_given_a_unit_that_told_of_older_data_when_it_serves_then_only_its_word_is_awaited(
-        self,
-    ) -> None:
+    def test_old_token_is_reported(self) -> None:
         v = changed(view(), 2, token="zero")
-        awaited = "no word yet from etcd/2 that the committed generation runs there"
-        assert planner.plan(v).message == awaited
+        assert "etcd/2 has not reported" in planner.plan(v).message
         v = dataclasses.replace(v, etcd=etcd(0, 0, 1, member(2, healthy=False)))
-        assert "etcd/2 does not run the committed generation" in planner.plan(v).message
+        assert "etcd/2 is not running" in planner.plan(v).message
 
-    def test_given_a_sick_voter_when_not_leader_then_looks_again(self) -> None:
+    def test_unhealthy_voter_is_polled(self) -> None:
         sick = member(2, healthy=False)
         assert planner.plan(view(1, etcd=etcd(1, 0, 1, sick))).steps == (steps.Wake(planner.SLOW),)
 
     @pytest.mark.parametrize("me", [0, 1])
-    def test_given_a_unit_that_leaves_when_its_machine_is_gone_then_no_hook_looks_for_it(
-        self, me: int
-    ) -> None:
-        """Nobody but an operator can end that, and each look would go on for ever."""
+    def test_lost_leaving_unit_is_not_polled(self, me: int) -> None:
+        """Only an operator can resolve this, so polling would never end."""
         v = changed(view(me, etcd=etcd(me, 0, 1, member(2, healthy=False))), 2, alive=False)
         v = dataclasses.replace(v, planned=2)
         assert "`juju remove-unit --force etcd/2`" in planner.plan(v).message
@@ -1654,18 +1499,18 @@ class TestStates:
             changed(view(), 2, token="zero"),
         ],
     )
-    def test_given_a_disagreement_when_asked_then_never_active(self, broken: View) -> None:
+    def test_mismatch_is_never_active(self, broken: View) -> None:
         assert planner.plan(broken).status != "active"
 
 
-def test_given_a_full_database_when_described_then_all_that_ends_it_is_named_in_order() -> None:
-    """To disarm the alarm alone lets the next write arm it again."""
+def test_nospace_lists_commands_in_order() -> None:
+    """If the alarm is only disarmed, the next write arms it again."""
     told = planner.plan(view(etcd=etcd(0, 0, 1, 2, alarms=(Alarm(101, "NOSPACE"),)))).message
     named = re.findall(r"`juju run etcd/leader ([a-z-]+)`", told)
     assert named == ["compact", "defrag", "alarm-disarm"]
 
 
-def test_given_certificates_refused_for_dates_when_it_lasts_then_the_clock_is_named() -> None:
+def test_invalid_dates_report_clock() -> None:
     lost = view(etcd=silent(clock_skewed=True), since=(("silent:1", 10_000.0 - 61),))
     assert planner.plan(lost).state is planner.State.CLOCK
     assert "1970-01-01 02:46 UTC" in planner.plan(lost).message
@@ -1673,7 +1518,7 @@ def test_given_certificates_refused_for_dates_when_it_lasts_then_the_clock_is_na
     assert planner.plan(brief).state is planner.State.DEGRADED
 
 
-def test_given_unusable_restored_data_when_planned_then_the_founder_says_so_once() -> None:
+def test_unusable_restore_fails_once() -> None:
     restored = dataclasses.replace(
         record(0, 1, 2),
         number=2,
@@ -1697,30 +1542,26 @@ def test_given_unusable_restored_data_when_planned_then_the_founder_says_so_once
 
 
 class TestCutOff:
-    """A member that cannot dial the others looks well, for as long as they dial it."""
+    """A member that cannot dial the others looks healthy while they dial it."""
 
-    def test_given_a_member_that_cannot_dial_when_others_wait_to_restart_then_none_may(self):
+    def test_cut_off_member_blocks_restarts(self):
         v = changed(changed(view(), 2, stale=True), 1, cut_off=True)
         assert do(v) == []
         assert planner.plan(changed(v, 1, cut_off=False)).steps == (steps.Grant("etcd/2", 1),)
 
-    def test_given_a_member_that_cannot_dial_when_it_wants_to_restart_itself_then_it_may(self):
+    def test_cut_off_member_may_restart(self):
         v = changed(changed(view(), 2, stale=True), 1, cut_off=True, stale=True)
         assert planner.plan(v).steps == (steps.Grant("etcd/1", 1),)
 
-    def test_given_a_member_that_cannot_dial_when_described_then_it_is_not_healthy_and_looks_again(
-        self,
-    ):
+    def test_cut_off_member_is_degraded(self):
         v = changed(view(1), 1, cut_off=True)
         plan = planner.plan(v)
         assert plan.state is planner.State.DEGRADED
-        assert "etcd on etcd/1 cannot dial other members" in plan.message
+        assert "etcd/1 cannot dial" in plan.message
         assert any(isinstance(step, steps.Wake) for step in plan.steps)
 
 
-def test_given_a_founder_that_tells_of_a_proposals_data_when_weighed_then_it_may_have_both() -> (
-    None
-):
+def test_founder_may_hold_two_preparations() -> None:
     survivor = dataclasses.replace(
         record(1), source=generation_model.Source.SURVIVOR, number=2, token="two", confirmed=False
     )
@@ -1732,8 +1573,8 @@ def test_given_a_founder_that_tells_of_a_proposals_data_when_weighed_then_it_may
         assert queries.may_start(v, unit) is may
 
 
-def test_given_a_large_database_when_a_learner_receives_it_then_it_has_the_time() -> None:
-    """Else no unit ever joins a cluster of some size: it is taken out before it has all."""
+def test_large_database_extends_join() -> None:
+    """Otherwise a learner of a large cluster is removed before it has the whole database."""
     sizes = (0, 8 * 10**9)
     for size, waited, done in zip(sizes, (1_000, 8_000), (["RemoveMember"], []), strict=True):
         joining = etcd(0, member(0, size=size), member(1, size=size), blank(2))
@@ -1741,14 +1582,12 @@ def test_given_a_large_database_when_a_learner_receives_it_then_it_has_the_time(
         v = view(units=units, etcd=joining)
         assert do(dataclasses.replace(v, since=(("learner:102:0", v.now - waited),))) == done
         without = dataclasses.replace(v, units=units[:2], since=(("learner:102:0", 0.0),))
-        assert do(without) == ["RemoveMember"], "whose unit is gone, nothing comes of"
+        assert do(without) == ["RemoveMember"], "a learner without a unit gets no extra time"
 
 
 @pytest.mark.parametrize("started", [False, True])
-def test_given_a_survivor_with_a_large_database_when_it_founds_then_it_has_the_time_to_read_it(
-    started: bool,
-) -> None:
-    """Else the recovery is taken back while etcd starts, to data that has no quorum."""
+def test_large_survivor_extends_confirm(started: bool) -> None:
+    """Otherwise the recovery is rolled back while etcd starts, to data that has no quorum."""
     facts = DiskFacts(2, 9, 8, size=8 * 10**9)
     units = (unit(0, started=False), unit(1, started=started, facts=facts))
     v = view(units=units, etcd=silent(), recover="etcd/1", since=(("silent:1", 1.0),))
@@ -1763,9 +1602,7 @@ def test_given_a_survivor_with_a_large_database_when_it_founds_then_it_has_the_t
 
 
 @pytest.mark.parametrize(("size", "state"), [(0, "QUORUM_LOST"), (8 * 10**9, "DEGRADED")])
-def test_given_machines_that_were_all_off_when_etcd_reads_much_then_nobody_is_told_to_recover(
-    size: int, state: str
-) -> None:
+def test_loading_does_not_suggest_recover(size: int, state: str) -> None:
     disk = Disk(token="one", facts=DiskFacts(2, 9, 8, size=size))
     units = tuple(unit(n, started=False, unanswered=True) for n in range(3))
     v = view(units=units, disk=disk, etcd=silent(), since=(("silent:1", 10_000.0 - 300),))

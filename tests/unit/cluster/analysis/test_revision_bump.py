@@ -1,4 +1,4 @@
-"""Revisions of restored stores: above every one that anybody was told, whoever knows of it."""
+"""A restored store starts above every revision that clients have seen."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def record(**detail: int | str) -> Generation:
 
 
 @given(REVISIONS, REVISIONS, st.lists(st.none() | REVISIONS), REVISIONS, REVISIONS)
-def test_given_any_inputs_when_a_store_begins_then_it_does_so_above_each_of_them(
+def test_first_revision_exceeds_all_inputs(
     snapshot: int, live: int, disks: list[int | None], high: int, backups: int
 ) -> None:
     told = [None if each is None else DiskFacts(9, 9, each) for each in disks]
@@ -35,7 +35,7 @@ def test_given_any_inputs_when_a_store_begins_then_it_does_so_above_each_of_them
     assert begins == max(known) + revision_bump.MARGIN
 
 
-def test_given_thousands_of_restores_when_counted_then_programs_still_tell_them_apart() -> None:
+def test_limit_allows_a_century_of_restores() -> None:
     weekly_for_a_century = 52 * 100
     assert weekly_for_a_century * 2 * revision_bump.MARGIN < revision_bump.LIMIT
     assert revision_bump.MARGIN > 24 * 3600 * 10_000, "a day of writes that nobody saw"
@@ -49,9 +49,7 @@ def test_given_thousands_of_restores_when_counted_then_programs_still_tell_them_
         ({"revision": 50, "high": 2000}, 2000),
     ],
 )
-def test_given_a_record_when_read_then_what_it_knows_of_is_known(
-    detail: dict[str, int | str], high: int
-) -> None:
+def test_highest_revision_of_record(detail: dict[str, int | str], high: int) -> None:
     assert revision_bump.high(record(**detail)) == high
     assert revision_bump.high(None) == 0
 
@@ -70,7 +68,7 @@ def silent(**changes: object) -> View:
     )
 
 
-def test_given_two_losses_when_restored_from_one_backup_then_no_revision_is_met_twice() -> None:
+def test_repeated_restore_reuses_no_revision() -> None:
     backup = Detail(high=70, revision=50)
     policy = Policy(recover_total_loss=True)
     lost = test_plan.view(
@@ -93,7 +91,7 @@ def test_given_two_losses_when_restored_from_one_backup_then_no_revision_is_met_
     assert second.revision == first.revision == 50
 
 
-def test_given_a_survivor_when_chosen_then_what_other_disks_and_the_record_know_counts() -> None:
+def test_recovery_counts_all_disks() -> None:
     made = dataclasses.replace(test_plan.record(0, 1, 2), detail=Detail(high=9000))
     v = test_plan.view(
         generation=made,
@@ -106,7 +104,7 @@ def test_given_a_survivor_when_chosen_then_what_other_disks_and_the_record_know_
     assert detail_of(v).high == 12_000 + revision_bump.MARGIN
 
 
-def test_given_a_restore_that_failed_when_undone_then_the_record_goes_on_knowing() -> None:
+def test_rollback_keeps_highest_revision() -> None:
     failed = dataclasses.replace(
         record(high=5000, previous_token="three", previous_number=3), confirmed=False
     )

@@ -1,9 +1,8 @@
-"""Moves between the authorities that sign what members show, played by the thousand.
+"""Random histories of migrations between external CAs.
 
-Units run hooks side by side: each reads the databags when it begins, changes its disk, and has
-written when it ends. One may die before that; a machine may die, come back, join; the leader
-changes; the provider goes, comes back or signs with another root in the middle. Applications read
-the bundle of an arbitrary unit within a minute.
+Hooks run concurrently: each reads the databags when it starts, changes its disk, and publishes
+when it ends, unless it dies first. Machines fail, return and join, the leader changes, and the
+provider leaves, returns or changes its root. Applications read any unit's bundle within a minute.
 """
 
 from __future__ import annotations
@@ -19,17 +18,19 @@ from cluster.model import overlap
 
 OURS = "ours"
 DAY = 86400.0
-READS_WITHIN = 50  # seconds that an application takes to learn what changed: less than LEARN
+READS_WITHIN = (
+    50  # seconds that an application takes to learn what changed: less than the CA migration waits
+)
 
 
 @dataclasses.dataclass
 class Unit:
-    """A unit: its disk, what Juju has of its databags, and what it writes when its hook ends."""
+    """A unit: its disk, its published databags, and the writes of its running hook."""
 
     shown: str | None = None
     disk: frozenset[str] = frozenset()
     writes: tuple[migration.Unit, dict[str, Authority] | None] | None = None
-    told: migration.Unit | None = None
+    reported: migration.Unit | None = None
     bundle: frozenset[str] = frozenset()
     alive: bool = True
     kept: bool = True  # Juju has it
@@ -37,14 +38,14 @@ class Unit:
 
 @dataclasses.dataclass
 class Application:
-    """One that connects anew for each request, and reads an arbitrary unit's databag."""
+    """A client that reconnects for each request and reads a random unit's databag."""
 
     believes: frozenset[str] = frozenset()
     read: float = 0.0
 
 
 class World:
-    """The cluster, its authority and whoever connects."""
+    """The cluster, its external CA and its clients."""
 
     def __init__(self, units: int = 3, *, applications: int = 2, lasts: float = DAY) -> None:
         self.now = 1_000_000.0
@@ -62,24 +63,24 @@ class World:
         self.founded = True
 
     def provide(self, root: str | None) -> None:
-        """Relate an authority that signs with this root, or remove the relation."""
+        """Relate a CA that signs with this root, or remove the relation."""
         self.root = root
         if root is None:
             self.answers.clear()
 
     def scene(self) -> Scene:
-        told = tuple(u.told for u in self.units.values() if u.told and u.kept)
+        reported = tuple(u.reported for u in self.units.values() if u.reported and u.kept)
         made = tuple(at for at, _ in self.people)
-        return Scene(told, bool(self.applications), made, self.overlap, self.now)
+        return Scene(reported, bool(self.applications), made, self.overlap, self.now)
 
     def begin(self, name: str) -> None:
-        """A hook of a unit, as `hook.certificates` has it, until all is done but its end."""
+        """Run a unit's certificate logic, without publishing its writes yet."""
         unit = self.units[name]
         if not unit.alive or not unit.kept or unit.writes:
             return
         scene, noted, leads = self.scene(), self.noted, name == self.leader
         answer = self.answers.get(name) if self.root else None
-        published = {root for told in scene.units for root in told.shows}
+        published = {root for reported in scene.units for root in reported.shows}
         answered = set(self.answers.values()) if self.root else set[str]()
         if leads:
             needed = {root: root for root in sorted(published | answered)}
@@ -93,21 +94,21 @@ class World:
         elif unit.shown is None:
             unit.shown = OURS
         unit.disk = frozenset({OURS, *noted, *answered, *published, *filter(None, [unit.shown])})
-        told = migration.Unit(name, unit.disk, frozenset(filter(None, [unit.shown])) - {OURS})
-        unit.writes = told, noted if leads else None
+        reported = migration.Unit(name, unit.disk, frozenset(filter(None, [unit.shown])) - {OURS})
+        unit.writes = reported, noted if leads else None
 
     def end(self, name: str) -> None:
-        """Juju hands on what the hook wrote; nothing of one that lost the lead."""
+        """Publish the hook's writes, unless it wrote as a leader that has been replaced."""
         unit = self.units[name]
         writes, unit.writes = unit.writes, None
         if writes is None or not unit.alive or (writes[1] is not None and name != self.leader):
             return
-        unit.told, unit.bundle = writes[0], writes[0].believes
+        unit.reported, unit.bundle = writes[0], writes[0].believes
         if writes[1] is not None:
             self.noted = writes[1]
 
     def hook(self, name: str) -> None:
-        """A whole hook."""
+        """Run a complete hook."""
         self.begin(name)
         self.end(name)
 
@@ -116,22 +117,22 @@ class World:
             self.hook(name)
 
     def read(self, chance: random.Random) -> None:
-        """Applications run their hooks, each within its time."""
-        told = [u.bundle for u in self.units.values() if u.bundle and u.kept]
-        for each in self.applications if told else ():
+        """Let applications read a bundle, at least every `READS_WITHIN` seconds."""
+        reported = [u.bundle for u in self.units.values() if u.bundle and u.kept]
+        for each in self.applications if reported else ():
             if self.now - each.read >= READS_WITHIN or chance.random() < 0.3:
-                each.believes, each.read = chance.choice(told), self.now
+                each.believes, each.read = chance.choice(reported), self.now
 
     def refused(self) -> list[str]:
-        """Who cannot verify a member now."""
-        shown = {u.shown for u in self.units.values() if u.alive and u.kept and u.told}
-        told = [
+        """Return a message for each client that cannot verify a member now."""
+        shown = {u.shown for u in self.units.values() if u.alive and u.kept and u.reported}
+        reported = [
             f"an application does not know {root}"
             for each in self.applications
             for root in shown
             if each.believes and root not in each.believes
         ]
-        return told + [
+        return reported + [
             f"someone with a bundle of {self.now - made:.0f} s does not know {root}"
             for made, believes in self.people
             for root in shown
@@ -139,7 +140,7 @@ class World:
         ]
 
     def calm(self, chance: random.Random, seconds: float, step: float = 20.0) -> None:
-        """Nothing happens but hooks, in any order."""
+        """Let time pass with only hooks running, in random order."""
         until = self.now + seconds
         while self.now < until:
             self.now += step
@@ -155,13 +156,13 @@ class World:
 
 
 def moves(world: World, chance: random.Random) -> None:
-    """Something happens to the cluster or to its authority."""
+    """Apply one random event."""
     name = chance.choice(list(world.units))
     chance.choice([units_change, authority_changes, hooks_run, hooks_run])(world, name, chance)
 
 
 def units_change(world: World, name: str, chance: random.Random) -> None:
-    """One dies, comes back, is added or removed, becomes the leader, or hands out a bundle."""
+    """Kill, revive, add, remove or elect a unit, or issue a client bundle from it."""
     living = [n for n, unit in world.units.items() if unit.alive and unit.kept]
     unit, kind = world.units[name], chance.randrange(6)
     spare = name in living and len(living) > 2
@@ -180,7 +181,7 @@ def units_change(world: World, name: str, chance: random.Random) -> None:
 
 
 def authority_changes(world: World, name: str, chance: random.Random) -> None:
-    """It is related or removed, signs with another root, or answers one unit or some."""
+    """Relate, remove or replace the CA, or have it issue certificates to some units."""
     kind = chance.randrange(3)
     if kind == 0:
         world.provide(chance.choice([None, "easyrsa", "vault", "vault-2"]))
@@ -190,7 +191,7 @@ def authority_changes(world: World, name: str, chance: random.Random) -> None:
 
 
 def hooks_run(world: World, name: str, chance: random.Random) -> None:
-    """A hook begins, ends, or dies."""
+    """Start, finish or kill a hook."""
     kind = chance.randrange(5)
     if kind == 0:
         world.units[name].writes = None
@@ -201,7 +202,7 @@ def hooks_run(world: World, name: str, chance: random.Random) -> None:
 
 
 def play(seeds: range) -> None:
-    """Play these histories; each ends in peace, with what the authority answered last."""
+    """Play these histories. Each must end with all members using the last CA."""
     for seed in seeds:
         chance = random.Random(seed)
         world = World(chance.randint(1, 5), applications=chance.randint(0, 3))
@@ -228,40 +229,33 @@ def play(seeds: range) -> None:
 
 
 @pytest.mark.parametrize("block", range(12))
-def test_given_any_history_when_authorities_change_then_no_client_is_refused(block: int):
+def test_no_history_breaks_a_client(block: int):
     play(range(block * 200, block * 200 + 200))
 
 
-def _shows_at_once(*_: object, **__: object) -> bool:
-    return True
+TRUSTED_AT = migration._trusted_at
 
 
-def _all_publish(*_: object) -> list[str]:
-    return []
-
-
-def _nobody_was_handed(*_: object) -> int:
-    return 0
+def ignore_applications(since: int, scene: migration.Scene) -> float:
+    return TRUSTED_AT(since, dataclasses.replace(scene, applications=False))
 
 
 @pytest.mark.parametrize(
-    ("name", "bug"),
+    ("rule", "bug"),
     [
-        ("may_show", _shows_at_once),
-        ("silent", _all_publish),
-        ("_handed_before", _nobody_was_handed),
-        ("LEARN", 0.0),
+        (migration.may_show, lambda *_, **__: True),
+        (migration.silent, lambda *_: []),
+        (migration._count_issued_before, lambda *_: 0),
+        (TRUSTED_AT, ignore_applications),
     ],
 )
-def test_given_a_rule_that_is_broken_when_histories_are_played_then_one_shows_it(
-    monkeypatch: pytest.MonkeyPatch, name: str, bug: object
-):
-    monkeypatch.setattr(migration, name, bug)
+def test_histories_expose_broken_rule(monkeypatch: pytest.MonkeyPatch, rule, bug):
+    monkeypatch.setattr(migration, rule.__name__, bug)
     with pytest.raises(AssertionError, match="does not know"):
         play(range(2000))
 
 
-def test_given_nobody_who_verifies_when_an_authority_comes_then_two_rounds_are_enough():
+def test_migration_without_clients_is_quick():
     world = World(applications=0)
     world.provide("easyrsa")
     world.answers = dict.fromkeys(world.units, "easyrsa")
@@ -273,44 +267,44 @@ def test_given_nobody_who_verifies_when_an_authority_comes_then_two_rounds_are_e
 
 
 def related(world: World, root: str, seconds: float = 0.0) -> None:
-    """An authority answers everybody, and so much time goes by."""
+    """Relate a CA that issues to every unit, then let this many seconds pass."""
     world.provide(root)
     world.answers = dict.fromkeys(world.units, root)
     world.calm(random.Random(1), seconds)
 
 
-def test_given_people_with_old_bundles_when_the_operator_says_so_then_they_are_not_waited_for():
+def test_finish_rotation_skips_the_overlap():
     world = World()
     world.people.append((world.now, frozenset({OURS})))
     related(world, "easyrsa", 3600)
     assert world.shown() == {OURS}
-    told = migration.sentence("easyrsa", world.noted, world.scene(), "etcd/leader")
-    assert "1 handed out client certificate had" in told
-    assert "`juju run etcd/leader finish-rotation`" in told
+    reported = migration.sentence("easyrsa", world.noted, world.scene(), "etcd/leader")
+    assert "`juju run etcd/leader generate-client-certificates`" in reported
+    assert "`juju run etcd/leader finish-rotation`" in reported
     world.people.clear()  # who is refused from here on was announced
     world.overlap = overlap.Overlap(DAY, ended=world.now)
     world.calm(random.Random(2), 40)
     assert world.shown() == {"easyrsa"}
 
 
-def test_given_a_dead_unit_when_an_authority_comes_then_it_is_named_and_passed_over_on_demand():
+def test_finish_rotation_skips_dead_unit():
     world = World()
     world.units["etcd/2"].alive = False
     related(world, "easyrsa", 200)
-    told = migration.sentence("easyrsa", world.noted, world.scene(), "etcd/leader")
-    assert told == "Etcd shows the new certificate once etcd/2 has published its authority"
+    reported = migration.sentence("easyrsa", world.noted, world.scene(), "etcd/leader")
+    assert "etcd/2" in reported and "finish-rotation" not in reported
     world.overlap = overlap.Overlap(DAY, ended=world.now)
     world.calm(random.Random(1), 200)
     assert world.shown() == {OURS}, "it may only be slow"
-    told = migration.sentence("easyrsa", world.noted, world.scene(), "etcd/leader")
-    assert "finish-rotation` passes over units that are gone" in told
+    reported = migration.sentence("easyrsa", world.noted, world.scene(), "etcd/leader")
+    assert "`juju run etcd/leader finish-rotation`" in reported
     world.overlap = overlap.Overlap(DAY, ended=world.now)
     world.applications.clear()  # one may read the dead unit's databag: that is what is confirmed
     world.calm(random.Random(1), 40)
     assert world.shown() == {"easyrsa"}
 
 
-def test_given_a_move_back_within_the_overlap_when_answered_then_nothing_is_waited_for():
+def test_return_within_overlap_is_immediate():
     world = World()
     related(world, "easyrsa", 200)
     world.provide(None)
@@ -322,7 +316,7 @@ def test_given_a_move_back_within_the_overlap_when_answered_then_nothing_is_wait
 
 
 @pytest.mark.parametrize(("left", "due"), [(2 * 3600, False), (3000, True), (-5, True)])
-def test_given_a_certificate_of_a_year_when_it_has_all_but_ended_then_another_is_due(left, due):
+def test_expiring_certificate_is_replaced(left, due):
     @dataclasses.dataclass
     class Dates:
         not_before: float = 0.0
@@ -331,7 +325,7 @@ def test_given_a_certificate_of_a_year_when_it_has_all_but_ended_then_another_is
     assert migration.ends(Dates(), Dates.usable_until - left) is due
 
 
-def test_given_a_clock_that_was_ahead_when_another_leads_then_nobody_waits_for_it():
+def test_future_timestamp_is_clamped():
     noted = {"vault": Authority("vault", begun=9000, everywhere=9000)}
     unit = migration.Unit("etcd/0", believes=frozenset({"vault"}))
     scene = Scene((unit,), True, (), overlap.Overlap(), 1000.0)

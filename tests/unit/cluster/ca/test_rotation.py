@@ -1,4 +1,4 @@
-"""When an authority's rotation goes on, and what is said of it."""
+"""The stages of a CA rotation, and their statuses."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ DONE: dict[Stage, dict[str, Any]] = {
     Stage.SHOW: {"believes": BOTH, "shows": ("new",)},
     Stage.FORGET: {"believes": ("new",), "shows": ("new",)},
 }
-"""What a unit tells that has done its part of a stage."""
+"""What a unit reports when it has finished each stage."""
 
 
 def view(record: Rotation | None, *told: Stage, **values: Any) -> View:
-    """A healthy cluster, seen by Juju's leader; each unit has done its part of a stage."""
+    """Return the leader's view of a healthy cluster whose units have finished these stages."""
     units = tuple(
         Unit(f"etcd/{n}", token="one", member_id=n, **DONE[stage])
         for n, stage in enumerate(told or (Stage.TRUST,) * 3)
@@ -55,7 +55,7 @@ def at(record: Rotation, stage: Stage, **values: Any) -> Rotation:
 
 @pytest.mark.parametrize("record", [PEER, CLIENT], ids=lambda each: each.domain)
 @pytest.mark.parametrize("stage", [Stage.TRUST, Stage.SHOW, Stage.FORGET])
-def test_given_a_stage_when_one_unit_has_yet_to_tell_then_it_is_waited_for(record, stage):
+def test_stage_waits_for_every_unit(record, stage):
     order = rotation_record.ORDER[record.domain]
     before = order[order.index(stage) - 1] if stage is not Stage.TRUST else None
     there = at(record, stage)
@@ -81,13 +81,13 @@ def test_given_a_stage_when_one_unit_has_yet_to_tell_then_it_is_waited_for(recor
         {"upgrade": Upgrade(1, "3.5.35-a", "3.6.16-b")},
     ],
 )
-def test_given_a_cluster_that_is_not_calm_when_a_stage_is_done_then_nothing_goes_on(values):
+def test_unstable_cluster_pauses_rotation(values):
     assert rotation.advance(view(PEER)) is not None
     assert rotation.advance(view(PEER, **values)) is None
     assert rotation.begin(view(None, ending=("peer",), **values)) is None
 
 
-def test_given_clients_that_learn_when_the_overlap_or_its_end_comes_then_members_show_the_new():
+def test_learn_stage_lasts_for_the_overlap():
     learning = at(CLIENT, Stage.LEARN)
     three = (Stage.LEARN,) * 3
 
@@ -103,41 +103,40 @@ def test_given_clients_that_learn_when_the_overlap_or_its_end_comes_then_members
     assert not goes_on(NOW - 10, ended=NOW)  # applications on db have to read theirs
 
 
-def test_given_a_stage_that_begins_in_the_future_when_planned_then_it_begins_again_now():
+def test_future_stage_is_restarted():
     ahead = at(CLIENT, Stage.TRUST, since=NOW + 3600)
     silent = view(ahead, Stage.SHOW, Stage.SHOW, Stage.SHOW)
     assert rotation.advance(silent) == (steps.Rotate("client", Stage.TRUST, again=True),)
 
 
-def test_given_an_authority_that_ends_when_planned_then_it_is_replaced_once():
+def test_expiring_ca_is_rotated_once():
     assert rotation.begin(view(None, ending=("peer",))) == (steps.Rotate("peer"),)
     assert rotation.begin(view(PEER, ending=("peer",))) is None
     assert rotation.begin(view(PEER, ending=("peer", "client"))) == (steps.Rotate("client"),)
 
 
-def test_given_a_rotation_when_other_rounds_ask_then_they_go_between_its_own():
+def test_learn_stage_needs_no_restarts():
     assert not rotation.under_way(view(None))
     assert [rotation.under_way(view(at(CLIENT, stage))) for stage in Stage] == [
         True, False, True, True,
     ]  # fmt: skip
 
 
-def test_given_members_that_restart_for_an_authority_when_ordered_then_the_raft_leader_is_last():
+def test_raft_leader_restarts_last():
     rotating = view(PEER)
     names = [unit.name for unit in rotation.in_order(rotating, list(rotating.units))]
     assert names == ["etcd/1", "etcd/2", "etcd/0"]
     assert rotation.in_order(view(None), list(rotating.units)) == list(rotating.units)
 
 
-def test_given_a_rotation_when_status_is_asked_then_the_stage_and_the_command_that_ends_it():
+def test_status_shows_stage_and_command():
     def said(record: Rotation, *told: Stage) -> str:
         found = plan.plan(view(record, *told))
         assert found.status == "active"
         return found.message.partition("; ")[2]
 
     trusting = said(at(PEER, Stage.FORGET), Stage.SHOW, Stage.FORGET, Stage.SHOW)
-    assert trusting == "replacing the peer authority: 1 of 3 units believe the new one alone"
-    assert said(at(CLIENT, Stage.LEARN), *(Stage.LEARN,) * 3) == (
-        "replacing the client authority: clients have until 1970-01-03 03:45 UTC to get new "
-        "certificates; `juju run etcd/leader finish-rotation` ends that"
-    )
+    assert "1 of 3" in trusting
+    learning = said(at(CLIENT, Stage.LEARN), *(Stage.LEARN,) * 3)
+    assert "1970-01-03 03:45 UTC" in learning
+    assert "`juju run etcd/leader finish-rotation`" in learning

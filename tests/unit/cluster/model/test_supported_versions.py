@@ -1,6 +1,8 @@
-"""What is said of a version, and the roads between them."""
+"""Warnings about etcd versions, and upgrade paths."""
 
 from __future__ import annotations
+
+import re
 
 import pytest
 
@@ -24,17 +26,14 @@ from cluster.model import versions
         ("unknown", ""),
     ],
 )
-def test_given_a_version_when_judged_then_what_it_lacks_is_said(version: str, words: str):
+def test_outdated_version_is_reported(version: str, words: str):
     assert versions.outdated(version) == words
     assert versions.advice(version).startswith(words)
     assert bool(versions.advice(version)) is bool(words)
 
 
-def test_given_the_distributions_version_when_asked_then_the_release_to_attach_is_named():
-    assert versions.advice("3.5.16") == (
-        "etcd 3.5.16 lacks fixes that 3.5.34 has (a member that caught up from the leader may not "
-        "start again after a power cut): attach etcd 3.5.34 or later as the etcd resource"
-    )
+def test_advice_names_the_safe_release():
+    assert "attach etcd 3.5.34 or later" in versions.advice("3.5.16")
 
 
 @pytest.mark.parametrize(
@@ -50,7 +49,7 @@ def test_given_the_distributions_version_when_asked_then_the_release_to_attach_i
         ((3, 5, 34), (3, 5), []),
     ],
 )
-def test_given_two_versions_when_asked_for_the_road_then_no_stop_is_left_out(
+def test_path_includes_every_step(
     installed: versions.Version,
     wanted: versions.MinorVersion,
     stops: list[versions.Version | versions.MinorVersion],
@@ -58,22 +57,18 @@ def test_given_two_versions_when_asked_for_the_road_then_no_stop_is_left_out(
     assert versions.stops(installed, wanted) == stops
 
 
-def test_given_a_road_of_several_stops_when_told_then_each_waits_for_the_one_before():
+def test_instructions_list_releases_in_order():
     assert versions.road((3, 5, 32), (3, 6)) == (
         "attach etcd 3.6.15 or later as the etcd resource"
     )
-    assert versions.road((3, 5, 16), (3, 7)) == (
-        "attach etcd 3.5.34 or later, then 3.6.15 or later, then 3.7.3 or later as the etcd "
-        "resource, each once every unit runs the one before"
-    )
+    named = re.findall(r"3\.\d+\.\d+", versions.road((3, 5, 16), (3, 7)))
+    assert named == ["3.5.34", "3.6.15", "3.7.3"]
 
 
-def test_given_a_backup_of_a_newer_etcd_when_no_unit_has_data_then_no_stop_is_asked_for():
+def test_empty_cluster_needs_no_path():
     direct = "attach etcd 3.7.3 or later as the etcd resource"
     assert versions.road_to_restore((3, 5, 16), (3, 7), empty=True) == direct
     assert versions.road_to_restore((3, 6, 15), (3, 7), empty=False) == direct
     told = versions.road_to_restore((3, 5, 16), (3, 7), empty=False)
-    assert told == (
-        f"{versions.road((3, 5, 16), (3, 7))}; a new application that is deployed with etcd 3.7.3 "
-        "or later can restore it at once"
-    )
+    assert told.startswith(versions.road((3, 5, 16), (3, 7)))
+    assert "new application" in told

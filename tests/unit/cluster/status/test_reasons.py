@@ -1,4 +1,4 @@
-"""Every sentence of the planner's is in the table that the documentation is made from."""
+"""The table that the status reference is generated from lists every message of the planner."""
 
 from __future__ import annotations
 
@@ -15,43 +15,41 @@ from hook import unit_status
 from model import check
 
 pytestmark = pytest.mark.usefixtures("untraced")
-ADDED = "; "
+SEPARATOR = "; "
 
 
-def pattern(sentence: str) -> re.Pattern[str]:
-    return re.compile(".*".join(map(re.escape, sentence.split("…"))), re.DOTALL)
+def pattern(message: str) -> re.Pattern[str]:
+    return re.compile(".*".join(map(re.escape, message.split("…"))), re.DOTALL)
 
 
-def is_told(state: messages.State, sentence: str) -> bool:
-    """Whether the table has the sentence under this state; some are several in one."""
-    told = [pattern(each) for each in reasons.REASONS[state.value].says]
-    return any(each.fullmatch(sentence) for each in told) or all(
-        any(each.fullmatch(part) for each in told) for part in sentence.split(ADDED)
+def is_listed(state: messages.State, message: str) -> bool:
+    """Return whether the table lists the message, or each of its parts, under this state."""
+    listed = [pattern(each) for each in reasons.REASONS[state.value].says]
+    return any(each.fullmatch(message) for each in listed) or all(
+        any(each.fullmatch(part) for each in listed) for part in message.split(SEPARATOR)
     )
 
 
-def test_given_what_ends_a_hook_when_looked_up_then_each_is_a_reason():
+def test_hook_errors_have_reasons():
     assert set(unit_status.FAULTS.values()) <= reasons.REASONS.keys()
-    assert list(unit_status.FAULTS)[-1] is errors.EtcdError, "the kinds of it come before it"
+    assert list(unit_status.FAULTS)[-1] is errors.EtcdError, "subclasses must come first"
 
 
-def test_given_the_planners_states_when_looked_up_then_each_is_a_reason():
+def test_every_state_has_a_reason():
     assert {state.value for state in messages.State} <= reasons.REASONS.keys()
     juju = {"active", "waiting", "maintenance", "blocked"}
     assert {each.status for each in reasons.REASONS.values()} <= juju
     blocked = [key for key, each in reasons.REASONS.items() if each.status == "blocked"]
-    assert all(reasons.REASONS[key].operator for key in blocked), (
-        "a blocked unit asks for something"
-    )
+    assert all(reasons.REASONS[key].operator for key in blocked), "a blocked unit needs a remedy"
 
 
 @pytest.mark.parametrize("seed", range(0, 600, 100))
-def test_given_histories_when_played_then_each_sentence_is_in_the_table(seed: int):
+def test_table_lists_every_message(seed: int):
     unknown: set[tuple[str, str]] = set()
 
     def decide(view: View) -> Plan:
         plan = planner.plan(view)
-        if not is_told(plan.state, plan.message):
+        if not is_listed(plan.state, plan.message):
             unknown.add((plan.state.value, plan.message))
         return plan
 
@@ -61,15 +59,17 @@ def test_given_histories_when_played_then_each_sentence_is_in_the_table(seed: in
 
 
 @pytest.mark.parametrize(
-    ("state", "sentence", "told"),
+    ("state", "message", "listed"),
     [
         (messages.State.HEALTHY, "Healthy with 3 known peers", True),
         (messages.State.HEALTHY, "All is well", False),
-        (messages.State.DEGRADED, "no member leads; etcd/3 is not a member yet", True),
-        (messages.State.DEGRADED, "something else; no member leads", False),
+        (
+            messages.State.DEGRADED,
+            "The cluster has no raft leader; etcd/3 has not joined yet",
+            True,
+        ),
+        (messages.State.DEGRADED, "something else; The cluster has no raft leader", False),
     ],
 )
-def test_given_a_sentence_when_looked_up_then_only_the_tables_own_are_found(
-    state: messages.State, sentence: str, told: bool
-):
-    assert is_told(state, sentence) is told
+def test_lookup_rejects_unlisted_message(state: messages.State, message: str, listed: bool):
+    assert is_listed(state, message) is listed

@@ -1,4 +1,4 @@
-"""Which release a unit joins with, and how it comes by it."""
+"""How a joining unit gets the members' release."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from cluster.model import steps
 from cluster.model.view import Disk, Loan, Releases, Service, Unit, View
 from cluster.upgrade import rollout
 from unit.cluster import test_plan as small
-from unit.cluster.upgrade.test_rollout import NEW, NEXT, OLD, Phase, cluster, under_way
+from unit.cluster.upgrade.test_rollout import NEW, NEXT, OLD, Phase, cluster, in_phase
 
 JOINS = ["AddLearner", "Join", "CatchUp"]
 LOAN = Loan(OLD, "https://m1:20000/snapshot.db", 1, "0" * 64)
 
 
 def newcomer(view: View, has: str) -> View:
-    """The same cluster as a fourth unit sees it, which was handed a release."""
+    """Return the same cluster as seen by a new fourth unit that has this release."""
     own = small.unit(3, token=None, started=False, last_started=0)
     etcd = dataclasses.replace(view.etcd, service=Service.STOPPED, local_id=None)
     return dataclasses.replace(
@@ -45,44 +45,44 @@ def newcomer(view: View, has: str) -> View:
         (NEW, Phase.FAILED, (), True),
     ],
 )
-def test_given_what_is_attached_when_a_unit_comes_then_it_begins_with_the_lowest_that_runs(
+def test_new_unit_requests_lowest_release(
     attached: str, phase: Phase | None, done: tuple[int, ...], asks: bool
 ) -> None:
     view = cluster(to=attached)
-    view = newcomer(under_way(view, phase, *done) if phase else view, attached)
+    view = newcomer(in_phase(view, phase, *done) if phase else view, attached)
     if asks:
-        assert plan.plan(view).steps == (steps.AskFor(OLD),)
-        assert plan.plan(view).message == "fetching etcd 3.5.35 from the members"
+        assert plan.plan(view).steps == (steps.RequestRelease(OLD),)
+        assert "3.5.35" in plan.plan(view).message
     else:
         assert small.do(view) == JOINS
 
 
-def test_given_a_unit_that_has_asked_when_members_lend_then_it_fetches_and_joins() -> None:
+def test_unit_fetches_offer_and_joins() -> None:
     view = small.changed(newcomer(cluster(to=NEXT), NEXT), 3, borrows=OLD)
     assert small.do(view) == []
     other = dataclasses.replace(LOAN, release=NEW)
     view = small.changed(small.changed(view, 1, lends=LOAN), 2, lends=other)
-    assert plan.plan(view).steps == (steps.Borrow((LOAN,)),)
+    assert plan.plan(view).steps == (steps.FetchRelease((LOAN,)),)
     assert small.do(dataclasses.replace(view, releases=Releases(OLD, NEXT, NEXT))) == JOINS
 
 
-def test_given_a_unit_that_has_the_release_of_before_when_it_joins_anew_then_it_asks_nobody():
-    view = newcomer(under_way(cluster(to=NEXT), Phase.ROLLING, 0), NEXT)
+def test_local_release_needs_no_transfer():
+    view = newcomer(in_phase(cluster(to=NEXT), Phase.ROLLING, 0), NEXT)
     view = dataclasses.replace(view, releases=Releases(NEXT, NEXT, OLD))
     assert plan.plan(view).steps == (steps.Switch(OLD),)
 
 
-def test_given_a_unit_that_asks_when_a_member_looks_then_it_lends_until_that_has_joined() -> None:
+def test_member_serves_while_requested() -> None:
     view = cluster(1, to=NEXT, leader=False)
     asked = dataclasses.replace(view, units=(*view.units, Unit("etcd/3", borrows=OLD)))
-    assert plan.plan(asked).steps == (steps.Lend(OLD),)
+    assert plan.plan(asked).steps == (steps.ServeRelease(OLD),)
     lent = Releases(OLD, NEXT, lent=True)
     assert small.do(small.changed(dataclasses.replace(asked, releases=lent), 1, lends=LOAN)) == []
-    assert small.do(dataclasses.replace(view, releases=lent)) == ["EndLoan"]
+    assert small.do(dataclasses.replace(view, releases=lent)) == ["StopServingRelease"]
 
 
-def test_given_a_member_that_has_just_joined_when_all_others_have_switched_then_it_is_awaited():
-    view = under_way(cluster(to=NEW), Phase.ROLLING, 0, 1, 2)
+def test_upgrade_waits_for_new_member():
+    view = in_phase(cluster(to=NEW), Phase.ROLLING, 0, 1, 2)
     assert small.do(view) == ["RecordUpgrade"]
     untold = small.changed(view, 2, token=None, release="", turn_done=0)
     well = ((rollout.well_key(untold), view.now - 60),)

@@ -1,4 +1,4 @@
-"""Who leads without a break."""
+"""Tracking of unbroken Juju leadership within a hook."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from cluster import leadership
 from cluster.leadership import Lead
 
 
-def test_given_answers_in_time_when_heard_then_it_leads_all_the_while():
+def test_timely_checks_keep_leadership():
     held = Lead()
     assert not held.heard_of
     assert held.known(0.0) is None, "nobody was asked"
@@ -14,7 +14,7 @@ def test_given_answers_in_time_when_heard_then_it_leads_all_the_while():
     assert held.heard_of
 
 
-def test_given_a_gap_or_another_leader_when_heard_then_it_leads_no_more():
+def test_gap_or_other_leader_ends_leadership():
     for said, at in ((True, leadership.HELD + 0.1), (False, 1.0)):
         held = Lead()
         assert held.heard(True, 0.0)
@@ -23,13 +23,13 @@ def test_given_a_gap_or_another_leader_when_heard_then_it_leads_no_more():
         assert held.known(at + leadership.HELD) is False, "nobody needs to be asked any more"
 
 
-def test_given_a_unit_that_did_not_lead_when_it_read_then_it_does_not_lead_in_this_hook():
+def test_leadership_gained_late_is_ignored():
     held = Lead()
     assert not held.heard(False, 0.0)
     assert not held.heard(True, 1.0)
 
 
-def test_given_an_answer_when_little_time_has_gone_then_juju_is_not_asked_again():
+def test_recent_check_is_cached():
     held = Lead()
     assert held.heard(True, 0.0)
     assert held.known(leadership.HELD / 3) is True
