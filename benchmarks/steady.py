@@ -22,7 +22,7 @@ import hpack
 
 from benchmarks import bench, watching
 from etcd import protowire
-from etcd.client import http_gateway
+from etcd.client import https
 
 if TYPE_CHECKING:
     import pathlib
@@ -98,7 +98,7 @@ class _Line:
 
     def __init__(self, url: str, tls: pem_files.TLSFiles) -> None:
         parts = urllib.parse.urlsplit(url)
-        context = http_gateway.context(tls.ca, tls.cert, tls.key)
+        context = https.context(tls.ca, tls.cert, tls.key)
         context.set_alpn_protocols(["h2"])
         assert parts.port, url
         plain = socket.create_connection((parts.hostname, parts.port))

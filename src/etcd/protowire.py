@@ -1,8 +1,7 @@
-"""The protobuf wire format, as far as unknown fields and etcd's files need it.
+"""Encode and decode the protobuf wire format, for messages that have no Python definition.
 
-`etcd3` was generated from etcd 3.2's definitions: newer fields (a member's `isLearner`, a
-status's `dbSizeInUse`) reach us as unknown fields, and the write-ahead log has no Python
-definitions at all.
+`etcd3` was generated from the definitions of etcd 3.2, so it lacks newer fields such as a member's
+`isLearner`. It has no definitions at all for the write-ahead log.
 """
 
 from __future__ import annotations
@@ -14,16 +13,17 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 Buffer = bytes | memoryview
+_VARINT, _FIXED64, _LENGTH_DELIMITED, _FIXED32 = 0, 1, 2, 5  # wire types
 
 
 def varint(data: Buffer, at: int) -> tuple[int, int]:
-    """The variable-length integer at offset `at`, and the offset behind it.
+    """Return the variable-length integer at offset `at`, and the offset that follows it.
 
     Raises:
-        ValueError: the data ends in it, or it is longer than 64 bits.
+        ValueError: the integer is truncated or longer than 64 bits.
     """
     try:
-        if (result := data[at]) < 0x80:  # most are that short
+        if (result := data[at]) < 0x80:  # most integers fit in one byte
             return result, at + 1
         result, shift = result & 0x7F, 7
         at += 1
@@ -36,16 +36,16 @@ def varint(data: Buffer, at: int) -> tuple[int, int]:
             shift += 7
     except IndexError:
         pass
-    raise ValueError("a variable-length integer does not end")
+    raise ValueError("a variable-length integer is truncated or too long")
 
 
 def walk(data: Buffer) -> Iterator[tuple[int, int | Buffer]]:
-    """The (field number, value) pairs of a message in their order.
+    """Yield the (field number, value) pairs of a message, in order.
 
-    Values are integers (also for fixed-width fields), or slices for length-delimited fields.
+    A value is a slice for a length-delimited field, and otherwise an integer.
 
     Raises:
-        ValueError: the data is not a message.
+        ValueError: the data is not a valid message.
     """
     at, end = 0, len(data)
     while at < end:
@@ -54,26 +54,26 @@ def walk(data: Buffer) -> Iterator[tuple[int, int | Buffer]]:
             tag, at = varint(data, at - 1)
         number, kind = tag >> 3, tag & 7
         value: int | Buffer
-        if kind == 0:
+        if kind == _VARINT:
             value, at = varint(data, at)
-        elif kind == 2:
+        elif kind == _LENGTH_DELIMITED:
             size, at = varint(data, at)
             if at + size > end:
                 raise ValueError("a field is longer than its message")
             value, at = data[at : at + size], at + size
-        elif kind in (1, 5):
-            size = 8 if kind == 1 else 4
+        elif kind in (_FIXED64, _FIXED32):
+            size = 8 if kind == _FIXED64 else 4
             if at + size > end:
                 raise ValueError("a field is longer than its message")
-            value = struct.unpack_from("<Q" if kind == 1 else "<I", data, at)[0]
+            value = struct.unpack_from("<Q" if kind == _FIXED64 else "<I", data, at)[0]
             at += size
         else:
-            raise ValueError(f"wire type {kind} is not in use")
+            raise ValueError(f"unsupported wire type {kind}")
         yield number, value
 
 
 def number(data: Buffer, field: int, default: int = 0) -> int:
-    """The last integer of `field`, or `default`."""
+    """Return the last value of an integer field, or `default` if the field is absent."""
     found = default
     for key, value in walk(data):
         if key == field and isinstance(value, int):
@@ -82,7 +82,7 @@ def number(data: Buffer, field: int, default: int = 0) -> int:
 
 
 def chunk(data: Buffer, field: int) -> bytes:
-    """The last length-delimited value of `field`, b"" without one."""
+    """Return the last value of a length-delimited field, or b"" if the field is absent."""
     found = b""
     for key, value in walk(data):
         if key == field and not isinstance(value, int):
@@ -91,21 +91,29 @@ def chunk(data: Buffer, field: int) -> bytes:
 
 
 def chunks(data: Buffer, field: int) -> list[bytes]:
-    """All length-delimited values of a repeated `field`."""
+    """Return all values of a repeated length-delimited field."""
     return [
         bytes(value) for key, value in walk(data) if key == field and not isinstance(value, int)
     ]
 
 
+def int_field(field: int, value: int) -> bytes:
+    """Encode a field that holds a non-negative integer, a boolean or an enum."""
+    return encoded(field << 3 | _VARINT) + encoded(value)
+
+
+def bytes_field(field: int, value: bytes) -> bytes:
+    """Encode a field that holds bytes, a string or a message."""
+    return encoded(field << 3 | _LENGTH_DELIMITED) + encoded(len(value)) + value
+
+
 def fields(*values: int) -> bytes:
-    """A message of integers: fields 1, 2, ..."""
-    return b"".join(
-        bytes([number << 3]) + encoded(value) for number, value in enumerate(values, 1)
-    )
+    """Encode a message whose fields 1, 2, ... hold the given integers."""
+    return b"".join(int_field(field, value) for field, value in enumerate(values, 1))
 
 
 def encoded(value: int) -> bytes:
-    """A variable-length integer."""
+    """Encode a non-negative integer as a variable-length integer."""
     out = bytearray()
     while value >= 0x80:
         out.append(value & 0x7F | 0x80)

@@ -17,8 +17,8 @@ import errors
 from backup import keeper_files
 from cluster.model.view import Fault
 from etcd.client.api import Client
+from etcd.client.comparison import Comparison
 from etcd.faults import consistency, fault_reports, stall
-from etcd.faults.comparison import Comparison
 from etcd.server import service
 from machine import processes
 

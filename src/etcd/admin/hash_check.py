@@ -10,8 +10,8 @@ from cluster.model import view
 from cluster.model.view import Alarm, Member
 from etcd.client import responses
 from etcd.client.api import Client
+from etcd.client.comparison import Comparison
 from etcd.faults import consistency
-from etcd.faults.comparison import Comparison
 
 _CATCH_UP = 10.0  # seconds for a member to apply the entries before the alarm
 

@@ -13,8 +13,8 @@ from cluster.model.view import Alarm, Fault, Member
 from etcd.admin import formatting
 from etcd.client import responses
 from etcd.client.api import Client
+from etcd.client.comparison import Comparison
 from etcd.faults import consistency, fault_reports, stall
-from etcd.faults.comparison import Comparison
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from etcd import protowire
 from etcd.client.api import Client
+from etcd.protowire import bytes_field
 from etcd.storage import bbolt, bbolt_writer
 
 if TYPE_CHECKING:
@@ -22,7 +23,7 @@ NO_USERS = 1
 """The auth revision of a cluster in which no user or role was ever created."""
 _ROOT = b"root"
 _NAME, _ROLES, _OPTIONS = 1, 3, 4  # fields of authpb.User
-_NO_PASSWORD = b"\x08\x01"  # authpb.UserAddOptions with no_password = true
+_NO_PASSWORD = protowire.int_field(1, 1)  # authpb.UserAddOptions with no_password = true
 
 
 class AuthState(NamedTuple):
@@ -47,7 +48,7 @@ def differs(client: Client, state: AuthState) -> bool:
     """Return whether a running cluster has left the given state.
 
     Users and roles are compared only while authentication is enabled. They have no effect
-    otherwise, and reading the auth revision would load gRPC into the keeper.
+    otherwise, and reading the auth revision adds an entry to the raft log.
 
     Raises:
         errors.EtcdError: etcd does not respond.
@@ -78,7 +79,7 @@ def enable(path: pathlib.Path) -> None:
     with bbolt_writer.opened(path) as change:
         settings = dict(change.file.items(change.file.bucket(b"auth")))
         users = dict(change.file.items(change.file.bucket(b"authUsers")))
-        root = users.get(_ROOT) or _field(_NAME, _ROOT) + _field(_OPTIONS, _NO_PASSWORD)
+        root = users.get(_ROOT) or bytes_field(_NAME, _ROOT) + bytes_field(_OPTIONS, _NO_PASSWORD)
         change.replace(b"auth", sorted({**settings, b"authEnabled": b"\x01"}.items()))
         change.replace(b"authUsers", sorted({**users, _ROOT: _with_root_role(root)}.items()))
     bbolt_writer.check(path)
@@ -94,8 +95,4 @@ def _with_root_role(user: bytes) -> bytes:
         for number, value in protowire.walk(user)
         if number != _ROLES and not isinstance(value, int)
     ]
-    return b"".join(_field(*field) for field in sorted(fields, key=lambda field: field[0]))
-
-
-def _field(number: int, value: bytes) -> bytes:
-    return protowire.encoded(number << 3 | 2) + protowire.encoded(len(value)) + value
+    return b"".join(bytes_field(*field) for field in sorted(fields, key=lambda field: field[0]))

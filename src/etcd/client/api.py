@@ -1,102 +1,404 @@
-"""Online work: the one class that talks to a running etcd.
-
-Each floor stands on the one below: this (members), `maintenance`, `keys`, `transport` (endpoints,
-failover), and there `gateway` and `grpc_calls`.
-"""
+"""`Client`, the one class through which the charm talks to a running etcd."""
 
 from __future__ import annotations
 
+import concurrent.futures
 import contextlib
 import dataclasses
 import ipaddress
+import re
 import time
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 
 import errors
 from cluster.model.view import Alarm, Member
-from etcd.client import grpc_channel, maintenance, responses, transport
-from etcd.faults import consistency
+from etcd import protowire
+from etcd.client import responses, snapshot_stream
+from etcd.client.comparison import compare_revisions
+from etcd.client.grpc_channel import messages
+from etcd.client.transport import Transport, normalize_url, time_left
+from machine import files, untrusted
+from machine.untrusted import OutsideError
+from tls.pem_files import TLSFiles
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    import pathlib
+    from collections.abc import Callable, Iterator, Mapping, Sequence
+
+    from typing_extensions import Self
 
 
-class Client(maintenance.Maintenance):
-    """A connection to a cluster through several endpoints, tried in order.
+_T = TypeVar("_T")
 
-    Not for use by several threads at once. Everything raises `errors.EtcdError`.
+_PAGE_SIZE = 100  # keys in one response; each value may have 1.5 MiB
+_WIDE_RANGE = 50 * _PAGE_SIZE  # keys in a range above which `Client.iter_prefix` narrows it
+_MAX_THREADS = 16  # for requests to several members at once
+_AUTH_REVISION_METRIC = re.compile(
+    r"^etcd_debugging_auth_revision (\d+(?:\.\d+e\+\d\d)?)$", re.MULTILINE
+)
+
+# Fields that are newer than `etcd3`.
+_MEMBER_LIST_LINEARIZABLE = protowire.int_field(1, 1)
+_MEMBER_ADD_AS_LEARNER = protowire.int_field(2, 1)
+_MEMBER_PROMOTE_ID = 1
+_DOWNGRADE_ACTION, _DOWNGRADE_VERSION = 1, 2
+_AUTH_STATUS_ENABLED, _AUTH_STATUS_REVISION = 2, 3
+
+
+class Client:
+    """A client of one cluster. Requests fail over between its endpoints.
+
+    A failed request raises `errors.EtcdError`. Do not share a client between threads.
+
+    Attributes:
+        transport: the connections, and failover between them.
+        endpoints: the normalized client URLs.
+        timeout: the default seconds for a request.
     """
 
-    def members(self, linearizable: bool = True) -> responses.Membership:
-        """The member list; `healthy`, `raft_index` and `corrupt` of its members are not known.
+    # Selects the request that `auth_enabled` sends. Shared, because most clients are short-lived.
+    _auth_was_enabled: ClassVar[bool] = False
+
+    def __init__(self, endpoints: Sequence[str], tls: TLSFiles, timeout: float = 5.0) -> None:
+        """Create a client. It connects on the first request.
 
         Args:
-            linearizable: agreed by a quorum; otherwise what the endpoint believes.
+            endpoints: client URLs such as `https://198.18.0.10:2379`, tried in this order.
+            tls: the trusted CAs, and the client certificate with its key.
+            timeout: seconds for a request, over all endpoints together.
+        """
+        self.transport = Transport(endpoints, tls, timeout)
+        self.endpoints = self.transport.endpoints
+        self.timeout = timeout
+
+    def __enter__(self) -> Self:
+        """Return the client."""
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """Close all connections."""
+        self.close()
+
+    def close(self) -> None:
+        """Close all connections."""
+        self.transport.close()
+
+    def avoid(self, endpoint: str) -> None:
+        """Try a different endpoint before this one, if there is any."""
+        others = (url for url in self.endpoints if url != normalize_url(endpoint))
+        self.transport.preferred = next(others, self.transport.preferred)
+
+    # Keys
+
+    def get(self, key: str | bytes, serializable: bool = False) -> responses.KeyValue | None:
+        """Return a key, or None if it does not exist."""
+        found = self._range(key=_bytes(key), serializable=serializable).kvs
+        return responses.parse_key_value(found[0]) if found else None
+
+    def get_prefix(self, prefix: str | bytes, limit: int = 0) -> tuple[responses.KeyValue, ...]:
+        """Return the first `limit` keys with a prefix, in order. A limit of 0 returns all."""
+        start = _bytes(prefix)
+        response = self._range(key=start or b"\0", range_end=_prefix_end(start), limit=limit)
+        return tuple(map(responses.parse_key_value, response.kvs))
+
+    def each(self, prefix: str | bytes, revision: int = 0) -> Iterator[responses.KeyValue]:
+        """Yield all keys with a prefix, in order, reading one page at a time.
+
+        For every page, etcd counts all keys up to the end of the range. A range with many keys is
+        therefore narrowed to a longer prefix of the last key read, and is widened again when that
+        prefix is exhausted.
+
+        Args:
+            prefix: the prefix, which may be empty.
+            revision: the revision to read at, or 0 for the latest when the first page is read.
+        """
+        whole = narrowed = _bytes(prefix)
+        start = whole or b"\0"
+        while True:
+            end = _prefix_end(narrowed)
+            response = self._range(key=start, range_end=end, limit=_PAGE_SIZE, revision=revision)
+            revision = revision or response.header.revision
+            yield from map(responses.parse_key_value, response.kvs)
+            if response.more:
+                last = response.kvs[-1].key
+                start = last + b"\0"
+                narrowed = last[: len(narrowed) + (response.count > _WIDE_RANGE)]
+            elif end == _prefix_end(whole):
+                return
+            else:
+                start, narrowed = end, narrowed.rstrip(b"\xff")[:-1]
+
+    def count(self, revision: int = 0) -> int:
+        """Return the number of keys at a revision (0 for now). etcd scans its whole index."""
+        return self._range(key=b"\0", range_end=b"\0", count_only=True, revision=revision).count
+
+    def holds(self, revision: int) -> bool:
+        """Return whether a revision can still be read, that is, it has not been compacted."""
+        try:
+            self._range(key=b"\0", limit=1, keys_only=True, revision=revision)
+        except errors.CompactedError:
+            return False
+        return True
+
+    def _range(self, **fields: Any) -> Any:
+        return self.transport.call("KV/Range", messages().RangeRequest(**fields))
+
+    def revision(self) -> int:
+        """Return the current revision, using a linearizable read."""
+        return self.transport.failover(self._linearizable_read).revision
+
+    def _linearizable_read(self, endpoint: str, timeout: float) -> Any:
+        """Do a minimal linearizable read on one member, and return the response's header."""
+        request = messages().RangeRequest(key=b"health", keys_only=True, limit=1)
+        return self.transport.send(
+            endpoint, "KV/Range", request, timeout, require_leader=True
+        ).header
+
+    def put(self, key: str | bytes, value: str | bytes, lease: int = 0) -> int:
+        """Write a key and return the new revision."""
+        request = messages().PutRequest(key=_bytes(key), value=_bytes(value), lease=lease)
+        return self.transport.call("KV/Put", request).header.revision
+
+    def delete(self, key: str | bytes) -> int:
+        """Delete a key. Return the new revision, or 0 if the key did not exist."""
+        request = messages().DeleteRangeRequest(key=_bytes(key))
+        response = self.transport.call("KV/DeleteRange", request)
+        return response.header.revision if response.deleted else 0
+
+    def create(self, key: str | bytes, value: str | bytes, lease: int = 0) -> int:
+        """Write a key unless it exists. Return the new revision, or 0 if it exists."""
+        return self.replace(key, value, 0, lease)
+
+    def replace(
+        self, key: str | bytes, value: str | bytes, mod_revision: int, lease: int = 0
+    ) -> int:
+        """Write a key if it was last modified at `mod_revision` (0: if it does not exist).
+
+        Return the new revision, or 0 if the condition is not met.
+        """
+        put = messages().PutRequest(key=_bytes(key), value=_bytes(value), lease=lease)
+        return self._apply_if_unchanged(key, mod_revision, request_put=put)
+
+    def withdraw(self, key: str | bytes, mod_revision: int) -> int:
+        """Delete a key if it was last modified at `mod_revision`.
+
+        Return the new revision, or 0 if the condition is not met.
+        """
+        delete = messages().DeleteRangeRequest(key=_bytes(key))
+        return self._apply_if_unchanged(key, mod_revision, request_delete_range=delete)
+
+    def _apply_if_unchanged(self, key: str | bytes, mod_revision: int, **operation: Any) -> int:
+        rpc = messages()
+        unchanged = rpc.Compare(
+            key=_bytes(key),
+            target=rpc.Compare.MOD,
+            result=rpc.Compare.EQUAL,
+            mod_revision=mod_revision,
+        )
+        request = rpc.TxnRequest(compare=[unchanged], success=[rpc.RequestOp(**operation)])
+        response = self.transport.call("KV/Txn", request, repeatable=False)
+        return response.header.revision if response.succeeded else 0
+
+    # Leases
+
+    def grant(self, ttl: int) -> int:
+        """Create a lease of `ttl` seconds and return its ID."""
+        return self.transport.call("Lease/LeaseGrant", messages().LeaseGrantRequest(TTL=ttl)).ID
+
+    def granted(self, lease: int) -> int:
+        """Return the TTL in seconds that a lease was granted with, or 0 if it no longer exists.
+
+        Clients may choose negative lease IDs. The unsigned form, as `protowire` decodes it from a
+        stored key, is accepted too.
+        """
+        signed = lease - (1 << 64) if lease >> 63 > 0 else lease
+        request = messages().LeaseTimeToLiveRequest(ID=signed)
+        return self.transport.call("Lease/LeaseTimeToLive", request).grantedTTL
+
+    def keep_alive(self, lease: int) -> int:
+        """Renew a lease. Return its TTL in seconds, or 0 if it no longer exists."""
+        # This is a streaming method, but a stream of one message is the same as a unary call.
+        request = messages().LeaseKeepAliveRequest(ID=lease)
+        return max(self.transport.call("Lease/LeaseKeepAlive", request).TTL, 0)
+
+    def revoke(self, lease: int) -> None:
+        """Revoke a lease and delete its keys. Do nothing if it no longer exists."""
+        try:
+            self.transport.call("Lease/LeaseRevoke", messages().LeaseRevokeRequest(ID=lease))
+        except errors.RefusedError as error:
+            if "lease not found" not in error.reason:
+                raise
+
+    # Status and health
+
+    def status(
+        self, endpoint: str | None = None, timeout: float | None = None
+    ) -> responses.EndpointStatus:
+        """Return the status of an endpoint, by default of the first that responds."""
+
+        def attempt(url: str, limit: float) -> responses.EndpointStatus:
+            began = time.monotonic()
+            response = self._request_status(url, limit)
+            return responses.parse_status(url, response, time.monotonic() - began)
+
+        limit = self.timeout if timeout is None else timeout
+        if endpoint is None:
+            return self.transport.failover(attempt, limit)
+        return attempt(normalize_url(endpoint), limit)
+
+    def _request_status(self, endpoint: str, timeout: float) -> Any:
+        request = messages().StatusRequest()
+        return self.transport.send(endpoint, "Maintenance/Status", request, timeout)
+
+    def statuses(
+        self, endpoints: Sequence[str] | None = None, timeout: float | None = None
+    ) -> tuple[responses.Probe, ...]:
+        """Request the status of several endpoints in parallel. Failures are part of the result.
+
+        Args:
+            endpoints: by default, all endpoints of this client.
+            timeout: seconds for each request.
         """
 
-        def ask(endpoint: str, timeout: float) -> responses.Membership:
-            if linearizable:
-                # etcd 3.4 answers from local state whatever the request says: a linearizable
-                # read first makes that state at least as new as this moment.
-                began = time.monotonic()
-                try:
-                    self._look(endpoint, "read", timeout)
-                except errors.LearnerError:
-                    raise
-                except errors.RefusedError:
-                    pass  # no permission, or a CORRUPT alarm: refused by a quorum all the same
-                timeout = max(timeout - (time.monotonic() - began), 0.1)
-            wanted = "members" if linearizable else "local members"
-            return responses.membership(self._look(endpoint, wanted, timeout))
+        def probe(url: str) -> responses.Probe:
+            try:
+                return responses.Probe(url, self.status(url, timeout))
+            except errors.EtcdError as error:
+                return responses.Probe(url, None, str(error))
 
-        return self._failover(ask)
+        urls = self.endpoints if endpoints is None else map(normalize_url, endpoints)
+        with concurrent.futures.ThreadPoolExecutor(_MAX_THREADS) as pool:
+            return tuple(pool.map(probe, urls))
+
+    def health(self, endpoint: str | None = None) -> float:
+        """Do a linearizable read and return the seconds that it took.
+
+        Raises:
+            errors.EtcdError: the read failed, for example without quorum or with a CORRUPT alarm.
+        """
+        began = time.monotonic()
+        if endpoint is None:
+            self.transport.failover(self._linearizable_read)
+        else:
+            self._linearizable_read(endpoint, self.timeout)
+        return time.monotonic() - began
+
+    def read_revisions(self, endpoints: Mapping[int, str], timeout: float) -> dict[int, int]:
+        """Do a linearizable read on several members at once, and return their revisions.
+
+        Args:
+            endpoints: client URLs by member ID.
+            timeout: seconds. A member that serves no read by then is left out of the result.
+        """
+        with concurrent.futures.ThreadPoolExecutor(_MAX_THREADS) as pool:
+            reads = {
+                member_id: pool.submit(self._read_revision, member_id, endpoint, timeout)
+                for member_id, endpoint in endpoints.items()
+            }
+        return {member_id: read.result() for member_id, read in reads.items() if read.result()}
+
+    def _read_revision(self, member_id: int, endpoint: str, timeout: float) -> int:
+        """Return a member's revision after a linearizable read, or 0 if the read fails."""
+        until = time.monotonic() + timeout
+        while (left := until - time.monotonic()) > 0:
+            try:
+                header = self._catch_up(endpoint, left)
+                if header is None:
+                    header = self._request_status(endpoint, left).header
+            except errors.NoQuorumError:  # noqa: PERF203 - an election may end within the timeout
+                time.sleep(0.1)
+            except errors.EtcdError:
+                break
+            else:
+                return header.revision if header.member_id == member_id else 0
+        return 0
+
+    def _catch_up(self, endpoint: str, timeout: float) -> Any:
+        """Wait until a member has caught up with the leader, by doing a linearizable read.
+
+        Return the response's header, or None if etcd rejected the read. That still counts, because
+        etcd checks permissions and alarms only after it has caught up.
+        """
+        try:
+            return self._linearizable_read(endpoint, timeout)
+        except errors.LearnerError:
+            raise
+        except errors.RefusedError:
+            return None
+
+    def metrics(self, endpoint: str) -> str:
+        """Return an endpoint's metrics in the Prometheus text format."""
+        return self.transport.get_page(endpoint, "/metrics", self.timeout)
+
+    def cluster_version(self) -> str:
+        """Return the cluster version, such as `3.5.0`, or "" if it has not been decided yet.
+
+        This is the lowest minor version that any member runs.
+        """
+
+        def attempt(url: str, timeout: float) -> str:
+            try:
+                page = untrusted.json_object(self.transport.get_page(url, "/version", timeout))
+            except OutsideError as error:
+                raise errors.UnreachableError(f"{url}/version returned invalid JSON") from error
+            return str(page.get("etcdcluster", ""))
+
+        version = self.transport.failover(attempt)
+        return version if version[:1].isdigit() else ""
+
+    # Members
+
+    def members(self, linearizable: bool = True) -> responses.Membership:
+        """Return the member list, without the health information that `observe` adds.
+
+        Args:
+            linearizable: require a quorum. Otherwise return one member's local view.
+        """
+
+        def attempt(url: str, timeout: float) -> responses.Membership:
+            request = messages().MemberListRequest()
+            if linearizable:
+                request.MergeFromString(_MEMBER_LIST_LINEARIZABLE)
+                # etcd 3.4 ignores that field and returns its local state, so update that first.
+                began = time.monotonic()
+                self._catch_up(url, timeout)
+                timeout = time_left(began, timeout)
+            response = self.transport.send(url, "Cluster/MemberList", request, timeout)
+            return responses.parse_membership(response)
+
+        return self.transport.failover(attempt)
 
     def observe(self, local: responses.EndpointStatus | None = None) -> responses.Membership:
-        """The linearizable member list, with each member's health, raft index and corruption.
+        """Return the linearizable member list with each member's health, and the alarms.
 
         Members are probed in parallel at their own client URLs, within half the timeout. Each
         voter then has the same time to serve a linearizable read, and the revisions are compared.
 
         Args:
-            local: what a member has just told of itself; it is not asked again.
+            local: a member's status that the caller has just read. That member is not probed.
         """
         membership = self.members()
         urls = {m.id: m.client_urls[0] for m in membership.members if m.client_urls}
-        told: dict[int, responses.EndpointStatus | None] = {}
+        statuses: dict[int, responses.EndpointStatus | None] = {}
         if local is not None and urls.pop(local.member_id, None):
-            told[local.member_id] = local
+            statuses[local.member_id] = local
         probes = self.statuses(tuple(urls.values()), self.timeout / 2)
         by_endpoint = {probe.endpoint: probe.status for probe in probes}
-        told |= {id_: by_endpoint[transport.normal(url)] for id_, url in urls.items()}
+        statuses |= {id_: by_endpoint[normalize_url(url)] for id_, url in urls.items()}
         alarms: tuple[Alarm, ...] | None = None
         with contextlib.suppress(errors.EtcdError):
             alarms = self.alarms()
         corrupt = {alarm.member_id for alarm in alarms or () if alarm.kind == "CORRUPT"}
-        led = [status for status in told.values() if status and status.leader]
-        members: list[Member] = []
-        for member in membership.members:
-            seen = dataclasses.replace(member, corrupt=member.id in corrupt)
-            status = told.get(member.id)
-            if status is not None and status.member_id == member.id:
-                seen = dataclasses.replace(
-                    seen,
-                    healthy=status.leader != 0,
-                    raft_index=status.raft_index,
-                    version=status.version,
-                    storage_version=status.storage_version,
-                    downgrading=status.downgrading,
-                    size=status.db_size,
-                )
-            members.append(seen)
-        readable = {
-            m.id: status.endpoint
-            for m in members
-            if m.healthy and not m.learner and (status := told[m.id])
-        }
+        members = [
+            _with_status(dataclasses.replace(m, corrupt=m.id in corrupt), statuses.get(m.id))
+            for m in membership.members
+        ]
         voters = tuple(m for m in members if not m.learner)
-        comparison = consistency.compare_revisions(self, voters, readable, self.timeout / 2)
+        readable = {m.id: s.endpoint for m in voters if m.healthy and (s := statuses[m.id])}
+        comparison = compare_revisions(self.read_revisions, voters, readable, self.timeout / 2)
         stalled = readable.keys() - comparison.revisions.keys()
         diverged = comparison.diverged
+        with_leader = [status for status in statuses.values() if status and status.leader]
         return dataclasses.replace(
             membership,
             members=tuple(
@@ -109,69 +411,67 @@ class Client(maintenance.Maintenance):
                 for m in members
             ),
             comparison=comparison,
-            leader=max(led, key=lambda status: status.raft_term).leader if led else 0,
+            leader=max(with_leader, key=lambda s: s.raft_term).leader if with_leader else 0,
             alarms=alarms,
         )
 
     def add_learner(self, peer_urls: Sequence[str], deadline: float = 12.0) -> Member:
-        """Add a learner; when one was added at these peer URLs already, answer with that one.
+        """Add a learner and return it. If an unstarted member has these URLs, return that member.
 
         Args:
-            peer_urls: where its peers will reach it.
-            deadline: seconds to go on while etcd refuses because of a recent change (its 5 s
-                rule) or a change of leader.
+            peer_urls: the new member's peer URLs.
+            deadline: seconds for which to retry during a leader election, or while etcd rejects
+                changes because the previous change was less than 5 seconds ago.
 
         Raises:
-            errors.RefusedError: a member that has started is on record there: another one, whose
-                machine has moved or is gone.
+            errors.RefusedError: a started member is registered with one of the URLs. Its machine
+                has changed its address or is gone.
         """
-        wanted = tuple(peer_urls)
 
         def attempt() -> Member:
             for member in self.members().members:
-                if not set(member.peer_urls) & set(wanted):
+                if not set(member.peer_urls) & set(peer_urls):
                     continue
                 if member.name:
                     raise errors.RefusedError(
-                        f"etcd knows {member.name} by the address of this unit, which joins once "
-                        f"{member.name} has told its new address, or is removed"
+                        f"member {member.name} is still registered with this unit's address. This "
+                        f"unit will join when {member.name} reports its new address or is removed"
                     )
                 return member
-            facts = self._request("MemberAdd", {"peerURLs": [*wanted], "isLearner": True})
-            return responses.member(facts["member"])
+            request = messages().MemberAddRequest(peerURLs=peer_urls)
+            request.MergeFromString(_MEMBER_ADD_AS_LEARNER)
+            return responses.parse_member(self.transport.call("Cluster/MemberAdd", request).member)
 
-        return self._patiently(attempt, deadline)
+        return _retry_while_unstable(attempt, deadline)
 
     def promote(self, member_id: int, deadline: float = 0.0) -> bool:
-        """Make a learner a voter; False when it is one already.
+        """Promote a learner to a voter. Return False if it is already a voter.
 
         Raises:
-            errors.NotInSyncError: it has not caught up (or never started); ask again later.
+            errors.NotInSyncError: the learner has not started or not caught up. Try again later.
         """
 
         def attempt() -> bool:
-            member = self.members().by_id(member_id)
-            if member is None:
-                raise errors.NoSuchMemberError(f"there is no member {member_id:x}")
-            if not member.learner:
+            if not _require_member(self.members(), member_id).learner:
                 return False
-            self._request("MemberPromote", {"ID": member_id})
+            request = protowire.int_field(_MEMBER_PROMOTE_ID, member_id)
+            self.transport.call("Cluster/MemberPromote", request)
             return True
 
-        return self._patiently(attempt, deadline)
+        return _retry_while_unstable(attempt, deadline)
 
     def remove(self, member_id: int, deadline: float = 12.0) -> bool:
-        """Remove a member; False when it is gone already."""
-        request = grpc_channel.messages().MemberRemoveRequest(ID=member_id)
+        """Remove a member. Return False if it does not exist."""
+        request = messages().MemberRemoveRequest(ID=member_id)
 
         def attempt() -> bool:
             try:
-                self._call("clusterstub", "MemberRemove", request)
+                self.transport.call("Cluster/MemberRemove", request)
             except errors.NoSuchMemberError:
                 return False
             return True
 
-        return self._patiently(attempt, deadline)
+        return _retry_while_unstable(attempt, deadline)
 
     def update(
         self,
@@ -181,54 +481,54 @@ class Client(maintenance.Maintenance):
         *,
         vacated: bool = False,
     ) -> bool:
-        """Change where its peers reach a member; False when they do so already.
+        """Change a member's peer URLs. Return False if it already has them.
 
         Args:
-            member_id: the member.
-            peer_urls: where it is now.
-            deadline: as for `add_learner`.
-            vacated: whoever else is on record there has moved away, and is put nowhere until its
-                own update: etcd lists an address once, and two may have changed places.
+            member_id: the member to change.
+            peer_urls: its new URLs.
+            deadline: see `add_learner`.
+            vacated: any other voter that is registered with these URLs is known to have moved.
+                It gets a placeholder URL until its own update. This lets two members swap
+                addresses, although etcd requires peer URLs to be unique.
 
         Raises:
-            errors.LearnerError: it is a learner: etcd before 3.5.31 and 3.6.12 would promote it.
+            errors.LearnerError: the member is a learner. etcd before 3.5.31 and 3.6.12 would
+                promote it as a side effect.
         """
 
         def attempt() -> bool:
-            known = self.members()
-            member = known.by_id(member_id)
-            if member is None:
-                raise errors.NoSuchMemberError(f"there is no member {member_id:x}")
+            membership = self.members()
+            member = _require_member(membership, member_id)
             if set(member.peer_urls) == set(peer_urls):
                 return False
             if member.learner:
                 raise errors.LearnerError(
-                    f"member {member.name or f'{member_id:x}'} is a learner: its peer URL can "
-                    "change after it was promoted, or it is removed and added again"
+                    f"cannot change the peer URL of {member.name or f'{member_id:x}'} while it is "
+                    "a learner. It must first be promoted, or be removed and added again"
                 )
-            for other in known.members if vacated else ():
+            for other in membership.members if vacated else ():
                 if other is not member and not other.learner and {*other.peer_urls} & {*peer_urls}:
-                    self._put_urls(other.id, [_nowhere(other.id)])
-            self._put_urls(member_id, peer_urls)
+                    self._set_peer_urls(other.id, [_placeholder_url(other.id)])
+            self._set_peer_urls(member_id, peer_urls)
             return True
 
-        return self._patiently(attempt, deadline)
+        return _retry_while_unstable(attempt, deadline)
 
     def rewrite_voters(self) -> None:
-        """Have all members write each voter into their databases anew, as it is."""
+        """Make every member write each voter's record to its database again, unchanged."""
         for member in self.members().members:
             if not member.learner:
-                self._put_urls(member.id, member.peer_urls)
+                self._set_peer_urls(member.id, member.peer_urls)
 
-    def _put_urls(self, member_id: int, urls: Sequence[str]) -> None:
-        request = grpc_channel.messages().MemberUpdateRequest(ID=member_id, peerURLs=tuple(urls))
-        self._call("clusterstub", "MemberUpdate", request)
+    def _set_peer_urls(self, member_id: int, urls: Sequence[str]) -> None:
+        request = messages().MemberUpdateRequest(ID=member_id, peerURLs=urls)
+        self.transport.call("Cluster/MemberUpdate", request)
 
     def leader(self) -> int:
-        """Member ID of the raft leader.
+        """Return the raft leader's member ID.
 
         Raises:
-            errors.NoQuorumError: there is none.
+            errors.NoQuorumError: there is no leader.
         """
         leader = self.status().leader
         if not leader:
@@ -238,56 +538,263 @@ class Client(maintenance.Maintenance):
         return leader
 
     def move_leader(self, to: int, deadline: float = 10.0) -> bool:
-        """Hand leadership to the voter `to` and wait until it has it; False when it had it.
+        """Transfer leadership to a voter and wait for it. Return False if it already leads.
 
         Args:
-            to: member ID of the next leader.
+            to: the new leader's member ID.
             deadline: seconds.
         """
-        rpc = grpc_channel.messages()
+        request = messages().MoveLeaderRequest(targetID=to)
         until = time.monotonic() + deadline
 
         def attempt() -> bool:
             leader = self.leader()
             if leader == to:
                 return False
-            target = self.members(linearizable=False).by_id(to)
-            if target is None:
-                raise errors.NoSuchMemberError(f"there is no member {to:x}")
+            target = _require_member(self.members(linearizable=False), to)
             if target.learner:
                 raise errors.LearnerError(
-                    f"member {target.name or f'{to:x}'} is a learner and cannot lead"
+                    f"member {target.name or f'{to:x}'} is a learner and cannot become leader"
                 )
-            endpoint = self._endpoint_of(leader)
-            self._send(
-                endpoint, "maintenancestub", "MoveLeader", rpc.MoveLeaderRequest(targetID=to),
-                max(until - time.monotonic(), 0.5),
-            )  # fmt: skip
+            endpoint = self._find_endpoint(leader)
+            timeout = max(until - time.monotonic(), 0.5)
+            self.transport.send(endpoint, "Maintenance/MoveLeader", request, timeout)
             return True
 
-        moved = self._patiently(attempt, deadline)
+        moved = _retry_while_unstable(attempt, deadline)
         while moved:
             with contextlib.suppress(errors.EtcdError):
                 if self.leader() == to:
                     break
             if time.monotonic() > until:
                 raise errors.NoQuorumError(
-                    f"leadership did not reach member {to:x} within {deadline:.0f} s"
+                    f"member {to:x} did not become leader within {deadline:.0f} s"
                 )
             time.sleep(0.05)
         return moved
 
-    def _endpoint_of(self, member_id: int) -> str:
-        """An endpoint that is this member's: a probed one of ours, or its client URL."""
+    def _find_endpoint(self, member_id: int) -> str:
+        """Return the endpoint of this client that a member serves, or else its client URL."""
         for probe in self.statuses():
             if probe.status and probe.status.member_id == member_id:
                 return probe.endpoint
         member = self.members(linearizable=False).by_id(member_id)
         if member is None or not member.client_urls:
-            raise errors.UnreachableError(f"no endpoint of member {member_id:x} is known")
-        return transport.normal(member.client_urls[0])
+            raise errors.UnreachableError(f"member {member_id:x} has no known client URL")
+        return member.client_urls[0]
+
+    # Alarms
+
+    def alarms(self) -> tuple[Alarm, ...]:
+        """Return the active alarms."""
+        request = messages().AlarmRequest(action="GET")
+        return responses.parse_alarms(self.transport.call("Maintenance/Alarm", request))
+
+    def arm(self, alarm: Alarm) -> None:
+        """Raise an alarm. CORRUPT blocks all writes, and NOSPACE blocks those that add data."""
+        self._set_alarm(alarm, "ACTIVATE")
+
+    def disarm(self, alarm: Alarm | None = None) -> int:
+        """Disarm one alarm, or by default all. Return the number of alarms disarmed."""
+        targets = self.alarms() if alarm is None else (alarm,)
+        for target in targets:
+            self._set_alarm(target, "DEACTIVATE")
+        return len(targets)
+
+    def _set_alarm(self, alarm: Alarm, action: str) -> None:
+        request = messages().AlarmRequest(
+            action=action, memberID=alarm.member_id, alarm=responses.ALARM_TYPES[alarm.kind]
+        )
+        self.transport.call("Maintenance/Alarm", request)
+
+    # Maintenance
+
+    def downgrade(self, action: int, version: str = "") -> None:
+        """Enable or cancel a downgrade to a minor version such as `3.5.0`.
+
+        Args:
+            action: a value of etcd's `DowngradeAction` enum.
+            version: the target version, if the action needs it.
+        """
+        request = protowire.int_field(_DOWNGRADE_ACTION, action)
+        request += protowire.bytes_field(_DOWNGRADE_VERSION, version.encode())
+        self.transport.call("Maintenance/Downgrade", request)
+
+    def defragment(self, endpoint: str, timeout: float = 600.0) -> None:
+        """Defragment one member. It serves nothing meanwhile. A timeout does not stop it."""
+        request = messages().DefragmentRequest()
+        self.transport.send(endpoint, "Maintenance/Defragment", request, timeout)
+
+    def compact(self, revision: int, physical: bool = False, timeout: float = 600.0) -> None:
+        """Discard the history before `revision`. If `physical`, wait until it has been deleted."""
+        request = messages().CompactionRequest(revision=revision, physical=physical)
+        sent = False
+
+        def attempt(url: str, limit: float) -> None:
+            nonlocal sent
+            try:
+                self.transport.send(url, "KV/Compact", request, limit, require_leader=True)
+            except errors.UnfinishedError as error:
+                sent = sent or error.sent
+                raise
+            except errors.CompactedError:
+                if not sent:  # Otherwise an earlier attempt succeeded after it had timed out.
+                    raise
+
+        self.transport.failover(attempt, timeout)
+
+    def hash_kv(self, endpoint: str, revision: int = 0, timeout: float = 60.0) -> responses.HashKV:
+        """Return the hash of a member's keys up to `revision` (0 for its latest).
+
+        The member applies no writes while it computes the hash.
+
+        Raises:
+            errors.CompactedError: the revision has been compacted.
+        """
+
+        def hash_at(at: int) -> responses.HashKV:
+            request = messages().HashKVRequest(revision=at)
+            response = self.transport.send(endpoint, "Maintenance/HashKV", request, timeout)
+            at = at or response.header.revision
+            return responses.HashKV(response.hash, response.compact_revision, at)
+
+        try:
+            return hash_at(revision)
+        except errors.CompactedError:
+            latest = hash_at(0)  # etcd 3.4 also rejects the very revision that it compacted to.
+            if latest.revision != revision:
+                raise
+            return latest
+
+    def snapshot(
+        self,
+        path: pathlib.Path,
+        endpoint: str | None = None,
+        timeout: float = 3600.0,
+        progress: Callable[[int], None] | None = None,
+        durable: bool = True,
+    ) -> responses.Download:
+        """Download a member's snapshot, in constant memory, and check its hash.
+
+        Args:
+            path: the file to create or replace. It appears only when it is complete.
+            endpoint: the member to download from, by default the last that responded.
+            timeout: seconds for the whole download.
+            progress: called with the number of bytes written so far.
+            durable: flush the file to disk. A temporary file can avoid that burst of writes.
+
+        Raises:
+            errors.SnapshotError: the stream ended early.
+            errors.BadHashError: the content does not match its hash.
+            errors.TargetError: the file cannot be written.
+        """
+        source = self.transport.preferred if endpoint is None else endpoint
+        part = path.with_name(path.name + ".part")
+        began = time.monotonic()
+        try:
+            with self.transport.channel(source) as channel:
+                size, sha256 = snapshot_stream.download(channel, part, timeout, progress)
+            if durable:
+                files.fsync(part)
+            part.replace(path)
+            if durable:
+                files.fsync(path.parent)
+        except OSError as error:
+            raise errors.TargetError(
+                f"cannot write the snapshot to {path}: {error.strerror or error}"
+            ) from error
+        finally:
+            part.unlink(missing_ok=True)
+        return responses.Download(path, size, sha256, time.monotonic() - began)
+
+    # Authentication
+
+    def auth_enabled(self) -> bool:
+        """Return whether authentication is enabled.
+
+        etcd reveals this when it rejects an empty login. AuthStatus would be the obvious request,
+        but etcd 3.4 lacks it, and it adds an entry to the raft log. It is used only once
+        authentication is known to be enabled, because etcd then logs each rejected login.
+        """
+        status = self._auth_status() if Client._auth_was_enabled else None
+        if status is not None:
+            Client._auth_was_enabled = bool(protowire.number(status, _AUTH_STATUS_ENABLED))
+            return Client._auth_was_enabled
+        try:
+            self.transport.call("Auth/Authenticate", b"")
+        except errors.RefusedError as error:
+            if "authentication is not enabled" in error.reason:
+                return False
+            if "authentication failed" not in error.reason:
+                raise
+        Client._auth_was_enabled = True
+        return True
+
+    def auth_revision(self) -> int:
+        """Return the counter of changes to users and roles, or 0 before etcd 3.5."""
+        return protowire.number(self._auth_status() or b"", _AUTH_STATUS_REVISION)
+
+    def auth_revision_of_metrics(self) -> int:
+        """Return the auth revision from the metrics, which costs etcd more, or 0 if absent."""
+        page = self.transport.failover(
+            lambda url, timeout: self.transport.get_page(url, "/metrics", timeout)
+        )
+        return int(float(found[1])) if (found := _AUTH_REVISION_METRIC.search(page)) else 0
+
+    def _auth_status(self) -> bytes | None:
+        """Return a serialized `AuthStatusResponse`, or None before etcd 3.5."""
+        try:
+            return self.transport.call("Auth/AuthStatus", b"")
+        except errors.RefusedError as error:
+            if "unknown method" in error.reason.lower():
+                return None
+            raise
 
 
-def _nowhere(member_id: int) -> str:
-    """A peer URL of this member alone, in the network that discards everything (RFC 6666)."""
+def _retry_while_unstable(attempt: Callable[[], _T], deadline: float) -> _T:
+    """Retry for `deadline` seconds while there is no leader or etcd rejects membership changes."""
+    until = time.monotonic() + deadline
+    while True:
+        try:
+            return attempt()
+        except (errors.UnhealthyError, errors.NoQuorumError):
+            if time.monotonic() >= until:
+                raise
+        time.sleep(0.5)
+
+
+def _require_member(membership: responses.Membership, member_id: int) -> Member:
+    member = membership.by_id(member_id)
+    if member is None:
+        raise errors.NoSuchMemberError(f"the cluster has no member {member_id:x}")
+    return member
+
+
+def _with_status(member: Member, status: responses.EndpointStatus | None) -> Member:
+    """Return a member with the details from its status, unless another member responded."""
+    if status is None or status.member_id != member.id:
+        return member
+    return dataclasses.replace(
+        member,
+        healthy=status.leader != 0,
+        raft_index=status.raft_index,
+        version=status.version,
+        storage_version=status.storage_version,
+        downgrading=status.downgrading,
+        size=status.db_size,
+    )
+
+
+def _placeholder_url(member_id: int) -> str:
+    """Return a peer URL that is unique to a member, in the discard-only network of RFC 6666."""
     return f"https://[{ipaddress.IPv6Address((0x100 << 112) + member_id)}]:2380"
+
+
+def _bytes(text: str | bytes) -> bytes:
+    return text.encode() if isinstance(text, str) else text
+
+
+def _prefix_end(prefix: bytes) -> bytes:
+    """Return the `range_end` that selects all keys with a prefix."""
+    trimmed = prefix.rstrip(b"\xff")
+    return trimmed[:-1] + bytes([trimmed[-1] + 1]) if trimmed else b"\0"

@@ -1,16 +1,16 @@
-"""Which members an etcd has dialled, by its own count: being dialled alone shows nothing of that.
+"""Find out to which peers a member has opened connections of its own.
 
-A member that a proxy or a firewall keeps from dialling still looks well: the others dial it. etcd
-counts a peer as active only while its own stream to that peer is open (`rafthttp`, `peerStatus`).
+A member whose outgoing connections are blocked by a proxy or a firewall still looks healthy,
+because the others connect to it. etcd counts a peer as active only while its own stream to that
+peer is open (`peerStatus` in rafthttp).
 """
 
 from __future__ import annotations
 
 import re
 
-from etcd.client import http_gateway
-from etcd.client.http_gateway import UnusableError
-from tls import pem_files
+from etcd.client import https
+from tls.pem_files import TLSFiles
 
 # The gauge is a count. A member that joined a running cluster has a second, temporary transport
 # to each peer (`remote` in rafthttp), and reports 2 for a peer once it has used both.
@@ -19,20 +19,11 @@ _ACTIVE = re.compile(
 )
 
 
-def dialled(endpoint: str, tls: pem_files.TLSFiles, timeout: float = 2.0) -> frozenset[int]:
-    """IDs of the members that the etcd at an endpoint is connected to by its own doing.
-
-    Args:
-        endpoint: its client URL.
-        tls: files of a client that it believes.
-        timeout: seconds for its answer.
+def dialled(endpoint: str, tls: TLSFiles, timeout: float = 2.0) -> frozenset[int]:
+    """Return the IDs of the members to which the member at `endpoint` has opened a connection.
 
     Raises:
-        OSError: it does not answer, or the files cannot be used.
+        OSError: the member does not respond within `timeout` seconds, or a TLS file is unusable.
     """
-    try:
-        context = http_gateway.context(tls.ca, tls.cert, tls.key)
-    except UnusableError as error:
-        raise OSError(str(error)) from error
-    page = http_gateway.page(endpoint, "/metrics", context, timeout)
-    return frozenset(int(member, 16) for member in _ACTIVE.findall(page))
+    page = https.get(endpoint, "/metrics", tls, timeout)
+    return frozenset(int(member_id, 16) for member_id in _ACTIVE.findall(page))

@@ -1,4 +1,4 @@
-"""One holder among many candidates, elected through etcd."""
+"""Elect one of several candidates, using a key in etcd."""
 
 from __future__ import annotations
 
@@ -18,23 +18,23 @@ log = logging.getLogger(__name__)
 
 
 class Election:
-    """One holder among many candidates, by a key that lives as long as its holder's lease.
+    """One candidate in an election. The winner holds a key that is attached to its lease.
 
-    Every client that may write there can write the key. It counts only with a lease and the name
-    of a candidate; under this candidate's name, only with this candidate's lease.
+    Any etcd client with write access can forge the key. It is therefore valid only if it has a
+    lease and names a candidate. If it names this candidate, it must have this candidate's lease.
 
     Attributes:
-        usurper: what stood in the key when it was last taken from somebody who is no candidate.
+        usurper: the quoted value of the last forged key that this candidate replaced or removed.
     """
 
     def __init__(self, client: Client, key: str, name: str, ttl: int = 15) -> None:
-        """Be a candidate.
+        """Create a candidate.
 
         Args:
-            client: how to reach etcd.
-            key: what is contended for.
-            name: this candidate, the value of the key when it holds.
-            ttl: seconds after which a silent holder loses it.
+            client: a client of the cluster.
+            key: the key that the candidates compete for.
+            name: this candidate's name, which it writes to the key when it wins.
+            ttl: seconds after which a winner that stops campaigning loses the key.
         """
         self._client = client
         self._key = key
@@ -45,60 +45,60 @@ class Election:
         self.usurper = ""
 
     def among(self, candidates: Collection[str]) -> None:
-        """Tell who may hold the key, this candidate included."""
+        """Set the names that may hold the key. This candidate is always included."""
         self._candidates = frozenset({*candidates, self._name})
 
     def campaign(self) -> bool:
-        """Become or stay the holder; True when this candidate holds the key now."""
+        """Try to acquire or keep the key. Return whether this candidate holds it."""
         if self._lease and not self._client.keep_alive(self._lease):
             self._lease = 0
         found = self._client.get(self._key)
-        if found is not None and self._counts(found):
+        if found is not None and self._is_valid(found):
             return bool(self._lease) and found.lease == self._lease
         if not self._lease:
             self._lease = self._client.grant(self._ttl)
         before = found.mod_revision if found is not None else 0
         if self._client.replace(self._key, self._name, before, self._lease):
-            self._note(found)
+            self._record_forgery(found)
             return True
         self.resign()
         return False
 
     def disown(self) -> None:
-        """Remove a key that names this candidate without being its own."""
+        """Delete the key if it names this candidate but lacks this candidate's lease."""
         found = self._client.get(self._key)
-        if found is None or _name(found) != self._name or self._counts(found):
+        if found is None or _name(found) != self._name or self._is_valid(found):
             return
         if self._client.withdraw(self._key, found.mod_revision):
-            self._note(found)
+            self._record_forgery(found)
 
-    def _counts(self, found: responses.KeyValue) -> bool:
+    def _is_valid(self, found: responses.KeyValue) -> bool:
         if self._lease and found.lease == self._lease:
             return _name(found) == self._name
         return bool(found.lease) and _name(found) in self._candidates - {self._name}
 
-    def _note(self, found: responses.KeyValue | None) -> None:
-        """Tell of a key of somebody who is no candidate; an own one of before is none."""
+    def _record_forgery(self, found: responses.KeyValue | None) -> None:
+        """Record and log a forged key. Ignore a key from an earlier lease of this candidate."""
         if found is None or (found.lease and _name(found) == self._name):
             return
         self.usurper = repr(_name(found)[:40])
-        log.warning("a client had written %s to %s", self.usurper, self._key)
+        log.warning("Another etcd client wrote %s to the election key %s", self.usurper, self._key)
 
     def go_through(self, client: Client) -> None:
-        """Use another client from now on; what is held stays held."""
+        """Use another client from now on, without giving up the key."""
         self._client = client
 
     def resign(self) -> None:
-        """Let go of the key, if held."""
+        """Give up the key, if this candidate holds it."""
         lease, self._lease = self._lease, 0
         if lease:
             with contextlib.suppress(errors.EtcdError):
                 self._client.revoke(lease)
 
     def holder(self) -> str:
-        """Which candidate holds the key, "" for nobody."""
+        """Return the name of the candidate that holds the key, or "" if none does."""
         found = self._client.get(self._key)
-        return _name(found) if found is not None and self._counts(found) else ""
+        return _name(found) if found is not None and self._is_valid(found) else ""
 
 
 def _name(found: responses.KeyValue) -> str:

@@ -1,43 +1,41 @@
-"""Which error it is that etcd, gRPC or a connection gave."""
+"""Translate gRPC statuses and connection failures into the charm's exceptions."""
 
 from __future__ import annotations
 
-import contextlib
 import re
 from typing import TYPE_CHECKING
 
 import errors
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Sequence
+    from collections.abc import Sequence
 
-# What etcd says (rpctypes/error.go at 3.4 to 3.7) and which error it is.
-_REFUSALS: tuple[tuple[str, type[errors.RefusedError], str], ...] = (
+# etcd's text (rpctypes/error.go, 3.4 to 3.7), the exception to raise, and our message.
+_REJECTIONS: tuple[tuple[str, type[errors.RefusedError], str], ...] = (
     ("unhealthy cluster", errors.UnhealthyError,
-     "etcd refuses to change members now: a member is down, or the last change is under 5 s old"),
+     "etcd rejected the membership change: a member is down, or the last one was under 5 s ago"),
     ("not enough started members", errors.UnhealthyError,
-     "etcd refuses to change members now: it would leave fewer started members than a quorum"),
+     "etcd rejected the membership change: too few started members would remain for quorum"),
     ("in sync with leader", errors.NotInSyncError,
      "the learner is not yet in sync with the leader"),
-    ("too many learner", errors.RefusedError, "the cluster has a learner already"),
+    ("too many learner", errors.RefusedError, "the cluster already has a learner"),
     ("Peer URLs already exists", errors.RefusedError,
-     "etcd has another member on record at this address"),
+     "another member is already registered with this peer URL"),
     ("member not found", errors.NoSuchMemberError, "the cluster has no such member"),
-    ("not supported for learner", errors.LearnerError,
-     "a learner does not serve this request"),
+    ("not supported for learner", errors.LearnerError, "a learner cannot serve this request"),
     ("permission denied", errors.RefusedError,
-     "authentication is on and this client has no permission"),
+     "authentication is enabled, and this client lacks the permission"),
     ("user name is empty", errors.RefusedError,
-     "authentication is on and this client has no user name"),
+     "authentication is enabled, and this client has no user name"),
     ("invalid auth token", errors.RefusedError,
-     "authentication is on and this client's token is not valid"),
+     "authentication is enabled, and this client's token is invalid"),
     ("database space exceeded", errors.NoSpaceError,
-     "the database reached its quota: compact, defragment, then disarm the alarm"),
-    ("corrupt cluster", errors.CorruptError, "a CORRUPT alarm is armed"),
-    ("has been compacted", errors.CompactedError, "the revision was compacted"),
+     "the database has reached its quota. Compact it, defragment it, then disarm the alarm"),
+    ("corrupt cluster", errors.CorruptError, "a CORRUPT alarm is active"),
+    ("has been compacted", errors.CompactedError, "the revision has been compacted"),
 )  # fmt: skip
 
-# etcd is there, but the cluster is not able to agree. The second value: it may apply it yet.
+# etcd's text when it runs but cannot reach consensus, and whether it may still apply the request.
 _NO_QUORUM = (
     ("no leader", False),
     ("leader changed", True),
@@ -48,88 +46,77 @@ _NO_QUORUM = (
     ("timed out", True),
 )
 
-
-@contextlib.contextmanager
-def translated(endpoint: str, timeout: float) -> Generator[None]:
-    """Turn gRPC's errors into ours."""
-    import grpc  # type: ignore[import-untyped]
-
-    try:
-        yield
-    except grpc.RpcError as error:
-        raise translate(endpoint, error.code().name, error.details() or "", timeout) from error  # type: ignore[union-attr]
+# Text from gRPC or from Python's sockets, and our message.
+_CONNECTION_FAILURES = (
+    ("Connection refused", "connection refused"),
+    ("No route to host", "no route to host"),
+    ("Network is unreachable", "network is unreachable"),
+    ("Hostname Verification", "its certificate is for a different name"),
+    ("CERTIFICATE_VERIFY_FAILED", "its certificate is not trusted"),
+    ("BAD_CERTIFICATE", "it does not trust our client certificate"),
+    ("CERTIFICATE_REQUIRED", "it requires a client certificate"),
+    ("UNKNOWN_CA", "it does not trust our client certificate"),
+    ("WRONG_VERSION_NUMBER", "it does not use TLS"),
+    ("andshake", "the TLS handshake failed"),
+    ("DNS resolution failed", "its name cannot be resolved"),
+    ("imeout", "the connection timed out"),
+)
 
 
 def translate(endpoint: str, code: str, details: str, timeout: float) -> errors.EtcdError:
-    """The error for a gRPC status.
+    """Return the exception for a gRPC status.
 
     Args:
-        endpoint: who was asked.
-        code: gRPC's name of the status.
-        details: etcd's or gRPC's words.
-        timeout: seconds that were allowed.
+        endpoint: the URL that the request was sent to.
+        code: the name of the status code, such as `UNAVAILABLE`.
+        details: the status message, from etcd or from gRPC.
+        timeout: the request's timeout in seconds.
     """
-    own = "etcdserver:" in details or details.startswith("rpc error")
-    for words, kind, sentence in _REFUSALS:
-        if words in details:
-            return kind(sentence, details)
-    if own:
-        for words, sent in _NO_QUORUM:
-            if words in details:
-                return errors.NoQuorumError(
-                    f"etcd at {endpoint} answers, but its cluster has no working quorum "
-                    f"({_own_words(details)})",
-                    sent,
-                )
-    if code == "DEADLINE_EXCEEDED":
+    from_etcd = "etcdserver:" in details or details.startswith("rpc error")
+    reason = details.replace("etcdserver: ", "").strip() or "no reason given"
+    for text, kind, message in _REJECTIONS:
+        if text in details:
+            return kind(message, details)
+    for text, sent in _NO_QUORUM if from_etcd else ():
+        if text in details:
+            return errors.NoQuorumError(
+                f"etcd at {endpoint} is running, but its cluster has no quorum ({reason})", sent
+            )
+    # gRPC passes the deadline to etcd. If etcd notices it first, it reports Go's context error,
+    # and etcd 3.4 and 3.5 give that the code UNKNOWN.
+    if code == "DEADLINE_EXCEEDED" or details == "context deadline exceeded":
         return errors.UnreachableError(
-            f"{endpoint} did not answer within {timeout:.1f} s", sent=True
+            f"{endpoint} did not respond within {timeout:.1f} s", sent=True
         )
-    if code in ("UNAVAILABLE", "CANCELLED") and not own:
-        reason, sent = _connection_reason(details)
+    interrupted = details == "context canceled" or "RST_STREAM" in details
+    if interrupted or (code in ("UNAVAILABLE", "CANCELLED") and not from_etcd):
+        reason, sent = _connection_failure(details)
         return errors.UnreachableError(f"{endpoint} cannot be reached: {reason}", sent)
-    return errors.RefusedError(f"etcd at {endpoint} refused: {_own_words(details)}", details)
+    return errors.RefusedError(f"etcd at {endpoint} rejected the request: {reason}", details)
 
 
-def _own_words(details: str) -> str:
-    return details.replace("etcdserver: ", "").strip() or "no reason given"
-
-
-def _connection_reason(details: str) -> tuple[str, bool]:
-    # What happens to a connection that was made may happen to a request on its way.
+def _connection_failure(details: str) -> tuple[str, bool]:
+    """Return why a connection failed, and whether the request may have been sent before that."""
     sent = not re.search(
         "failed to connect|^connect: |DNS resolution failed", details, re.IGNORECASE
     )
-    for words, reason in (
-        ("Connection refused", "connection refused"),
-        ("No route to host", "no route to host"),
-        ("Network is unreachable", "network is unreachable"),
-        ("CERTIFICATE_VERIFY_FAILED", "its certificate is not trusted"),
-        ("Hostname Verification", "its certificate is for another name"),
-        ("BAD_CERTIFICATE", "it does not trust our client certificate"),
-        ("CERTIFICATE_REQUIRED", "it wants a client certificate"),
-        ("UNKNOWN_CA", "it does not trust our client certificate"),
-        ("WRONG_VERSION_NUMBER", "it does not speak TLS"),
-        ("andshake", "the TLS handshake failed"),
-        ("DNS resolution failed", "its name cannot be resolved"),
-        ("imeout", "no answer to the connection attempt"),
-    ):
-        if words in details:
+    for text, reason in _CONNECTION_FAILURES:
+        if text in details:
             return reason, sent
     if "failed to connect" in details:
         return "connection failed", False
     return re.sub(r"\s+", " ", details)[:200] or "connection lost", True
 
 
-def summary(failures: Sequence[errors.EtcdError], sent: bool) -> errors.EtcdError:
-    """One error for several endpoints' failures: the most telling kind.
+def combine(failures: Sequence[errors.EtcdError], sent: bool) -> errors.EtcdError:
+    """Return the most informative exception for a request that no endpoint could serve.
 
     Args:
-        failures: of one round, one for each endpoint.
-        sent: some endpoint, in this round or an earlier one, may have applied the request.
+        failures: the latest failure of each endpoint.
+        sent: whether any attempt so far may have been applied.
     """
     if not failures:
-        return errors.UnreachableError("no time was left to ask etcd", sent)
+        return errors.UnreachableError("the request timed out before it could be sent", sent)
     for failure in failures:
         if isinstance(failure, errors.NoQuorumError):
             failure.sent = sent
@@ -140,4 +127,4 @@ def summary(failures: Sequence[errors.EtcdError], sent: bool) -> errors.EtcdErro
     if len(failures) == 1:
         return errors.UnreachableError(str(failures[0]), sent)
     reasons = "; ".join(str(failure) for failure in failures)
-    return errors.UnreachableError(f"no etcd endpoint answered: {reasons}", sent)
+    return errors.UnreachableError(f"no etcd endpoint responded: {reasons}", sent)

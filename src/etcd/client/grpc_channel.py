@@ -1,50 +1,54 @@
-"""Requests by gRPC: `etcd3`, and the messages and fields that it lacks.
+"""A gRPC channel to one etcd endpoint, built on `etcd3`.
 
-`etcd3` 0.12.0 gives the TLS channel, the stubs and the messages. It does not import with a current
-protobuf unless the pure Python implementation is chosen first, and its import costs more than a
-hook, and more memory than the keeper: it happens at the first call.
+`etcd3` 0.12.0 provides the TLS channel and the message classes. Its messages are those of etcd
+3.2, so newer methods and fields are encoded with `protowire`.
 """
 
 from __future__ import annotations
 
+import contextlib
 import os
-import sys
 import threading
+import urllib.parse
 import warnings
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-OPTIONS = (
+import errors
+from etcd.client import error_map
+from tls.pem_files import TLSFiles
+
+if TYPE_CHECKING:
+    from collections.abc import Generator, Iterator
+
+
+REQUIRE_LEADER = (("hasleader", "true"),)
+"""Request metadata that makes a member without a leader fail at once instead of waiting."""
+_OPTIONS = (
+    # Juju passes the model's proxy variables to hooks, but members are reached directly.
     ("grpc.enable_http_proxy", 0),
     ("grpc.max_receive_message_length", -1),
     ("grpc.max_send_message_length", -1),
+    # Otherwise a new channel would inherit the connection, and the back-off, of an earlier one.
     ("grpc.use_local_subchannel_pool", 1),
-    ("grpc.initial_reconnect_backoff_ms", 200),
-    ("grpc.max_reconnect_backoff_ms", 2000),
     ("grpc.keepalive_time_ms", 20000),
     ("grpc.keepalive_timeout_ms", 10000),
-    # A fixed window for what etcd streams ahead of its reader: gRPC's own measuring lets it grow
-    # with the size of a snapshot, and so the memory of whoever takes one.
+    # Use a fixed flow-control window. gRPC's automatic sizing lets the window, and so the memory
+    # of the reading process, grow with the size of a snapshot.
     ("grpc.http2.bdp_probe", 0),
     ("grpc.http2.lookahead_bytes", 512 * 1024),
-    # A snapshot is read by the thread that waits for it: a quarter less of its CPU time.
+    # Read a snapshot in the calling thread, which saves a quarter of the CPU time.
     ("SingleThreadedUnaryStream", 1),
 )
-# etcd answers at once instead of waiting when it sees no leader.
-HAS_LEADER = (("hasleader", "true"),)
-_importing = threading.Lock()
-
-
-def loaded() -> bool:
-    """The import is paid for already."""
-    return "etcd3" in sys.modules
+_import_lock = threading.Lock()
 
 
 def etcd3() -> Any:
-    """The package, imported at the first call."""
-    with _importing:
+    """Import and return `etcd3`. It is large, so only processes that contact etcd load it."""
+    with _import_lock:
+        # The generated code is too old for protobuf's compiled implementation.
         os.environ["PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION"] = "python"
         os.environ.setdefault("GRPC_VERBOSITY", "NONE")
-        # What gRPC does where a process forks crashes one in some hundred children.
+        # gRPC's fork handlers crash about one child process in a few hundred.
         os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")
@@ -53,53 +57,97 @@ def etcd3() -> Any:
 
 
 def messages() -> Any:
-    """The generated messages of etcd's API."""
+    """Return the module with etcd's request and response classes."""
     return etcd3().etcdrpc
 
 
-def same(data: bytes) -> bytes:
-    """A message as it came, for a reader of its own."""
-    return data
+class Channel:
+    """A connection to one endpoint. It is established by the first request.
 
+    Methods are named as in etcd's `rpc.proto`, with their service: `KV/Range`.
 
-def undeclared(connection: Any, method: str) -> Any:
-    """Calls that etcd3's definitions lack, in the shape of messages that they have."""
-    rpc = messages()
-    if method == "MemberPromote":
-        return connection.channel.unary_unary(
-            "/etcdserverpb.Cluster/MemberPromote",
-            request_serializer=rpc.MemberRemoveRequest.SerializeToString,
-            response_deserializer=rpc.MemberRemoveResponse.FromString,
-        )
-    if method == "Downgrade":
-        path = "/etcdserverpb.Maintenance/Downgrade"
-        return connection.channel.unary_unary(
-            path, request_serializer=same, response_deserializer=same
-        )
-    return connection.channel.unary_unary(
-        f"/etcdserverpb.Auth/{method}",
-        request_serializer=rpc.StatusRequest.SerializeToString,
-        response_deserializer=same,
-    )
+    Attributes:
+        endpoint: the client URL.
+        grpc: the underlying `grpc.Channel`.
+    """
 
+    def __init__(self, endpoint: str, tls: TLSFiles) -> None:
+        """Read the TLS files. Later changes to them do not affect this channel.
 
-def probe_range(rpc: Any) -> Any:
-    """The request of a read that a quorum has to agree to."""
-    return rpc.RangeRequest(key=b"health", keys_only=True, limit=1)
+        Raises:
+            errors.UnreachableError: a file is empty or cannot be read.
+        """
+        url = urllib.parse.urlsplit(endpoint)
+        host = url.hostname or ""
+        self.endpoint = endpoint
+        try:
+            for path in (tls.ca, tls.cert, tls.key):
+                if not path.stat().st_size:  # gRPC would abort the whole process.
+                    raise errors.UnreachableError(f"the TLS file {path} is empty")
+            client = etcd3().client(
+                host=f"[{host}]" if ":" in host else host,
+                port=url.port or 2379,
+                ca_cert=str(tls.ca),
+                cert_cert=str(tls.cert),
+                cert_key=str(tls.key),
+                grpc_options=_OPTIONS,
+            )
+        except OSError as error:
+            raise errors.UnreachableError(
+                f"cannot read the TLS file {error.filename}: {error.strerror}"
+            ) from error
+        self.grpc = client.channel
 
+    def close(self) -> None:
+        """Close the connection and cancel any request in progress."""
+        self.grpc.close()
 
-def txn_request(rpc: Any, fields: dict[str, Any]) -> Any:
-    """The message of `Client._txn`'s request."""
-    kinds = {
-        "request_put": rpc.PutRequest,
-        "request_delete_range": rpc.DeleteRangeRequest,
-    }
-    compare = [
-        rpc.Compare(result=rpc.Compare.EQUAL, **{**each, "target": rpc.Compare.MOD})
-        for each in fields["compare"]
-    ]
-    success = [
-        rpc.RequestOp(**{kind: kinds[kind](**given) for kind, given in each.items()})
-        for each in fields["success"]
-    ]
-    return rpc.TxnRequest(compare=compare, success=success)
+    def call(self, method: str, request: Any, timeout: float, require_leader: bool) -> Any:
+        """Send a request and return the response.
+
+        Args:
+            method: the service and the method.
+            request: a message from `messages`, or serialized bytes. The response has the same
+                form.
+            timeout: seconds, including the time to connect.
+            require_leader: fail at once if the member has no leader.
+
+        Raises:
+            errors.EtcdError: the request failed.
+        """
+        raw = isinstance(request, bytes)
+        with self._translate_errors(timeout):
+            response = self.grpc.unary_unary(f"/etcdserverpb.{method}")(
+                request if raw else request.SerializeToString(),
+                timeout=timeout,
+                metadata=REQUIRE_LEADER if require_leader else (),
+            )
+        if raw:
+            return response
+        response_class = type(request).__name__.removesuffix("Request") + "Response"
+        return getattr(messages(), response_class).FromString(response)
+
+    @contextlib.contextmanager
+    def stream(self, method: str, request: bytes, timeout: float) -> Generator[Iterator[bytes]]:
+        """Start a streaming call and provide its serialized responses. Cancel it on exit.
+
+        Raises:
+            errors.EtcdError: the call failed, or did not finish within `timeout` seconds.
+        """
+        with self._translate_errors(timeout):
+            responses = self.grpc.unary_stream(f"/etcdserverpb.{method}")(request, timeout=timeout)
+            try:
+                yield responses
+            finally:
+                responses.cancel()
+
+    @contextlib.contextmanager
+    def _translate_errors(self, timeout: float) -> Generator[None]:
+        import grpc  # type: ignore[import-untyped]
+
+        try:
+            yield
+        except grpc.RpcError as error:
+            status: Any = error
+            code, details = status.code().name, status.details() or ""
+            raise error_map.translate(self.endpoint, code, details, timeout) from error

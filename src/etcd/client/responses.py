@@ -1,46 +1,51 @@
-"""What etcd answers, in one shape whether gRPC or the gateway was asked.
-
-Facts are dictionaries by the names of etcd's JSON; gRPC's messages are brought into them.
-"""
+"""etcd's responses as plain records, and the functions that build them from gRPC messages."""
 
 from __future__ import annotations
 
-import base64
 import dataclasses
 from typing import TYPE_CHECKING, Any
 
 from cluster.model.view import Alarm, Member
 from etcd import protowire
-from etcd.faults.comparison import Comparison
+from etcd.client.comparison import Comparison
 
 if TYPE_CHECKING:
     import pathlib
 
+ALARM_TYPES = {"NOSPACE": 1, "CORRUPT": 2}
+"""The values of etcd's `AlarmType` enum."""
 
-_KEY_NUMBERS = ("create_revision", "mod_revision", "version", "lease")
-_ALARMS = {1: "NOSPACE", 2: "CORRUPT"}
+# Numbers of the fields that are newer than `etcd3`.
+_MEMBER_IS_LEARNER = 5
+_STATUS_APPLIED_INDEX = 7
+_STATUS_ERRORS = 8
+_STATUS_SIZE_IN_USE = 9
+_STATUS_IS_LEARNER = 10
+_STATUS_STORAGE_VERSION = 11
+_STATUS_DOWNGRADE_INFO = 13
+_DOWNGRADE_ENABLED = 1
 
 
 @dataclasses.dataclass(frozen=True)
 class EndpointStatus:
-    """What one endpoint says of itself.
+    """The status that a member reports about itself.
 
     Attributes:
-        endpoint: the URL asked.
-        member_id: who answered.
+        endpoint: the URL that was queried.
+        member_id: the member that responded.
         cluster_id: its cluster.
-        version: of the server, `3.5.16`.
-        db_size: bytes of the database file.
-        db_in_use: bytes of it in use; 0 where etcd does not tell.
-        leader: member ID of the raft leader it knows, 0 for none.
-        learner: it has no vote.
+        version: its etcd version, such as `3.5.16`.
+        db_size: bytes of its database file.
+        db_in_use: bytes of the file that are in use, or 0 if not reported.
+        leader: the member ID of its raft leader, or 0 if it has none.
+        learner: whether it is a learner.
         raft_term: its raft term.
         raft_index: its last committed raft index.
         raft_applied: its last applied raft index.
-        errors: what it reports against itself, alarms for the most part.
-        latency: seconds the answer took.
-        storage_version: of its store, `3.6.0`; "" before etcd 3.6.
-        downgrading: a downgrade is enabled; none says so before etcd 3.6.
+        errors: the problems that it reports, mostly alarms.
+        latency: seconds that the request took.
+        storage_version: such as `3.6.0`. Empty before etcd 3.6.
+        downgrading: whether a downgrade is enabled. Always False before etcd 3.6.
     """
 
     endpoint: str
@@ -62,7 +67,7 @@ class EndpointStatus:
 
 @dataclasses.dataclass(frozen=True)
 class Probe:
-    """The outcome of asking one endpoint for its status: an answer or the reason of none."""
+    """The result of a status request: either the status or an error message."""
 
     endpoint: str
     status: EndpointStatus | None = None
@@ -70,20 +75,20 @@ class Probe:
 
     @property
     def healthy(self) -> bool:
-        """It answered, knows a leader, and reports nothing against itself."""
+        """Whether the member responded, has a leader, and reports no errors."""
         return self.status is not None and bool(self.status.leader) and not self.status.errors
 
 
 @dataclasses.dataclass(frozen=True)
 class Membership:
-    """The member list as one endpoint gave it.
+    """A member list. Only `Client.observe` sets `leader`, `alarms` and `comparison`.
 
     Attributes:
-        members: by ID.
-        cluster_id: of the endpoint's cluster.
-        leader: raft leader's member ID that `Client.observe` saw, 0 when it saw none.
-        alarms: all armed alarms that `Client.observe` saw, None when nobody told.
-        comparison: the voters' revisions as `Client.observe` compared them, otherwise None.
+        members: sorted by name.
+        cluster_id: the cluster of the member that responded.
+        leader: the raft leader's member ID, or 0 if no member reported a leader.
+        alarms: the active alarms, or None if they are unknown.
+        comparison: the result of comparing the voters' revisions.
     """
 
     members: tuple[Member, ...]
@@ -98,11 +103,11 @@ class Membership:
         return self.comparison is not None and self.comparison.disputed
 
     def by_id(self, member_id: int) -> Member | None:
-        """The member of this ID, or None."""
+        """Return the member with this ID, or None."""
         return next((m for m in self.members if m.id == member_id), None)
 
     def by_url(self, peer_url: str) -> Member | None:
-        """The member with this peer URL, or None."""
+        """Return the member with this peer URL, or None."""
         return next((m for m in self.members if peer_url in m.peer_urls), None)
 
 
@@ -120,7 +125,10 @@ class KeyValue:
 
 @dataclasses.dataclass(frozen=True)
 class HashKV:
-    """Hash of one member's store up to `revision`, comparable at equal `compact_revision`."""
+    """The hash of a member's keys up to `revision`.
+
+    Two hashes are comparable only if they have the same `compact_revision`.
+    """
 
     hash: int
     compact_revision: int
@@ -129,7 +137,7 @@ class HashKV:
 
 @dataclasses.dataclass(frozen=True)
 class Download:
-    """A snapshot on disk: bytes, sha256 of the whole file, seconds it took, cluster it is of."""
+    """A downloaded snapshot: its size in bytes, the file's SHA-256, and the time it took."""
 
     path: pathlib.Path
     size: int
@@ -137,129 +145,52 @@ class Download:
     seconds: float
 
 
-def header_facts(response: Any) -> dict[str, Any]:
-    """Facts of the header of any of gRPC's responses."""
-    header = response.header
-    return {
-        "cluster_id": header.cluster_id,
-        "member_id": header.member_id,
-        "revision": header.revision,
-    }
+def parse_alarms(response: Any) -> tuple[Alarm, ...]:
+    """Return the alarms in an `AlarmResponse`, without those of unknown types."""
+    kinds = {number: kind for kind, number in ALARM_TYPES.items()}
+    return tuple(Alarm(a.memberID, kinds[a.alarm]) for a in response.alarms if a.alarm in kinds)
 
 
-def members_facts(response: Any) -> dict[str, Any]:
-    """Facts of gRPC's MemberListResponse, or one of the others that list all members."""
-    members = [member_facts(raw) for raw in response.members]
-    return {"header": header_facts(response), "members": members}
-
-
-def member_facts(raw: Any) -> dict[str, Any]:
-    """Facts of gRPC's Member."""
-    return {
-        "ID": raw.ID,
-        "name": raw.name,
-        "peerURLs": raw.peerURLs,
-        "clientURLs": raw.clientURLs,
-        "isLearner": protowire.number(raw.SerializeToString(), 5),
-    }
-
-
-def status_facts(response: Any) -> dict[str, Any]:
-    """Facts of gRPC's StatusResponse, with the fields that etcd3 does not know."""
-    raw = response.SerializeToString()
-    return {
-        "header": header_facts(response),
-        "version": response.version,
-        "dbSize": response.dbSize,
-        "dbSizeInUse": protowire.number(raw, 9),
-        "leader": response.leader,
-        "isLearner": protowire.number(raw, 10),
-        "raftTerm": response.raftTerm,
-        "raftIndex": response.raftIndex,
-        "raftAppliedIndex": protowire.number(raw, 7),
-        "errors": [text.decode(errors="replace") for text in protowire.chunks(raw, 8)],
-        "storageVersion": protowire.chunk(raw, 11).decode(errors="replace"),
-        "downgradeInfo": {"enabled": protowire.number(protowire.chunk(raw, 13), 1)},
-    }
-
-
-def alarm_facts(response: Any) -> dict[str, Any]:
-    """Facts of gRPC's AlarmResponse."""
-    alarms = [
-        {"memberID": a.memberID, "alarm": _ALARMS.get(int(a.alarm), "")} for a in response.alarms
-    ]
-    return {"header": header_facts(response), "alarms": alarms}
-
-
-def range_facts(response: Any) -> dict[str, Any]:
-    """Facts of gRPC's RangeResponse."""
-    return {
-        "kvs": [
-            {
-                "key": base64.b64encode(kv.key),
-                "value": base64.b64encode(kv.value),
-                **{name: getattr(kv, name) for name in _KEY_NUMBERS},
-            }
-            for kv in response.kvs
-        ]
-    }
-
-
-def alarms(facts: dict[str, Any]) -> tuple[Alarm, ...]:
-    """The armed alarms that we know."""
-    return tuple(
-        Alarm(int(alarm.get("memberID", 0)), str(alarm["alarm"]))
-        for alarm in facts.get("alarms", ())
-        if alarm.get("alarm") in _ALARMS.values()
-    )
-
-
-def member(facts: dict[str, Any]) -> Member:
-    """One member."""
+def parse_member(message: Any) -> Member:
+    """Convert a `Member` message."""
     return Member(
-        id=int(facts["ID"]),
-        name=str(facts.get("name", "")),
-        peer_urls=tuple(sorted(facts.get("peerURLs", ()))),
-        client_urls=tuple(sorted(facts.get("clientURLs", ()))),
-        learner=bool(facts.get("isLearner", False)),
+        id=message.ID,
+        name=message.name,
+        peer_urls=tuple(sorted(message.peerURLs)),
+        client_urls=tuple(sorted(message.clientURLs)),
+        learner=bool(protowire.number(message.SerializeToString(), _MEMBER_IS_LEARNER)),
     )
 
 
-def membership(facts: dict[str, Any]) -> Membership:
-    """All members, sorted by name."""
-    members = sorted(
-        (member(raw) for raw in facts.get("members", ())), key=lambda m: (m.name, m.id)
-    )
-    return Membership(tuple(members), int(facts["header"]["cluster_id"]))
+def parse_membership(response: Any) -> Membership:
+    """Convert a `MemberListResponse`."""
+    members = sorted(map(parse_member, response.members), key=lambda m: (m.name, m.id))
+    return Membership(tuple(members), response.header.cluster_id)
 
 
-def status(endpoint: str, facts: dict[str, Any], latency: float) -> EndpointStatus:
-    """How one endpoint is; `latency` in seconds."""
-    header = facts["header"]
-    index = int(facts.get("raftIndex", 0))
+def parse_status(endpoint: str, response: Any, latency: float) -> EndpointStatus:
+    """Convert a `StatusResponse` that took `latency` seconds."""
+    raw = response.SerializeToString()
+    downgrade = protowire.chunk(raw, _STATUS_DOWNGRADE_INFO)
     return EndpointStatus(
         endpoint=endpoint,
-        member_id=int(header["member_id"]),
-        cluster_id=int(header["cluster_id"]),
-        version=str(facts.get("version", "")),
-        db_size=int(facts.get("dbSize", 0)),
-        db_in_use=int(facts.get("dbSizeInUse", 0)),
-        leader=int(facts.get("leader", 0)),
-        learner=bool(facts.get("isLearner", False)),
-        raft_term=int(facts.get("raftTerm", 0)),
-        raft_index=index,
-        raft_applied=int(facts.get("raftAppliedIndex", 0)) or index,
-        errors=tuple(str(text) for text in facts.get("errors", ())),
+        member_id=response.header.member_id,
+        cluster_id=response.header.cluster_id,
+        version=response.version,
+        db_size=response.dbSize,
+        db_in_use=protowire.number(raw, _STATUS_SIZE_IN_USE),
+        leader=response.leader,
+        learner=bool(protowire.number(raw, _STATUS_IS_LEARNER)),
+        raft_term=response.raftTerm,
+        raft_index=response.raftIndex,
+        raft_applied=protowire.number(raw, _STATUS_APPLIED_INDEX) or response.raftIndex,
+        errors=tuple(e.decode(errors="replace") for e in protowire.chunks(raw, _STATUS_ERRORS)),
         latency=latency,
-        storage_version=str(facts.get("storageVersion", "")),
-        downgrading=bool(facts.get("downgradeInfo", {}).get("enabled")),
+        storage_version=protowire.chunk(raw, _STATUS_STORAGE_VERSION).decode(errors="replace"),
+        downgrading=bool(protowire.number(downgrade, _DOWNGRADE_ENABLED)),
     )
 
 
-def key_value(facts: dict[str, Any]) -> KeyValue:
-    """One key."""
-    return KeyValue(
-        base64.b64decode(facts["key"]),
-        base64.b64decode(facts.get("value", "")),
-        *(int(facts.get(name, 0)) for name in _KEY_NUMBERS),
-    )
+def parse_key_value(kv: Any) -> KeyValue:
+    """Convert a `KeyValue` message."""
+    return KeyValue(kv.key, kv.value, kv.create_revision, kv.mod_revision, kv.version, kv.lease)

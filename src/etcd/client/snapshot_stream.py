@@ -1,4 +1,4 @@
-"""A snapshot as a member streams it, hashed on the way."""
+"""Download a snapshot from a member, and check its hash while it arrives."""
 
 from __future__ import annotations
 
@@ -8,73 +8,61 @@ from typing import TYPE_CHECKING, Any
 
 import errors
 from etcd import protowire
-from etcd.client import error_map, grpc_channel
+from etcd.client.grpc_channel import Channel
 
 if TYPE_CHECKING:
     import pathlib
     from collections.abc import Callable
 
-
-SNAPSHOT_HASH = 32  # bytes of sha256 behind the pages
-SNAPSHOT_BLOCK = 512  # the pages are a multiple of it
+SNAPSHOT_HASH = 32
+"""Bytes of the SHA-256 that follows the database in a snapshot."""
+SNAPSHOT_BLOCK = 512
+"""The size of the database is a multiple of this many bytes."""
+_BLOB = 3  # field of SnapshotResponse
 
 
 def download(
-    connection: Any,
-    source: str,
-    part: pathlib.Path,
-    timeout: float,
-    progress: Callable[[int], None] | None,
+    channel: Channel, path: pathlib.Path, timeout: float, progress: Callable[[int], None] | None
 ) -> tuple[int, str]:
-    """Stream a member's database into `part`; its size in bytes, and its sha256 in hexadecimal.
+    """Write a snapshot to `path`. Return the file's size in bytes and its hexadecimal SHA-256.
 
     Args:
-        connection: to the member, etcd3's.
-        source: its client URL, for errors.
-        part: the file to write.
-        timeout: seconds for the whole stream.
-        progress: called with the bytes written so far.
+        channel: a connection to the member.
+        path: the file to write.
+        timeout: seconds for the whole download.
+        progress: called with the number of bytes written so far.
 
     Raises:
         errors.SnapshotError: the stream ended early.
-        errors.BadHashError: its content does not match its hash.
+        errors.BadHashError: the content does not match its hash.
         OSError: the file cannot be written.
     """
-    rpc = grpc_channel.messages()
-    pages, tail, size = hashlib.sha256(), b"", 0
-    stream = connection.channel.unary_stream(
-        "/etcdserverpb.Maintenance/Snapshot",
-        request_serializer=rpc.SnapshotRequest.SerializeToString,
-        response_deserializer=grpc_channel.same,
-    )
-    with part.open("wb") as file, error_map.translated(source, timeout):
+    digest, tail, size = hashlib.sha256(), b"", 0
+    with path.open("wb") as file:
         os.chmod(file.fileno(), 0o600)
-        responses = stream(rpc.SnapshotRequest(), timeout=timeout)
-        try:
+        with channel.stream("Maintenance/Snapshot", b"", timeout) as responses:
             for response in responses:
                 for field, value in protowire.walk(memoryview(response)):
-                    if field == 3 and not isinstance(value, int):
+                    if field == _BLOB and not isinstance(value, int):
                         file.write(value)
                         size += len(value)
-                        tail = _digest(pages, tail, value)
+                        tail = _hash_all_but_tail(digest, tail, value)
                 if progress:
                     progress(size)
-        finally:
-            responses.cancel()
     if size % SNAPSHOT_BLOCK != SNAPSHOT_HASH:
-        raise errors.SnapshotError(f"the snapshot stream of {source} ended too early")
-    if pages.digest() != tail:
-        raise errors.BadHashError(f"the snapshot stream of {source} does not match its hash")
-    pages.update(tail)
-    return size, pages.hexdigest()
+        raise errors.SnapshotError(f"the snapshot from {channel.endpoint} is incomplete")
+    if digest.digest() != tail:
+        raise errors.BadHashError(f"the snapshot from {channel.endpoint} does not match its hash")
+    digest.update(tail)
+    return size, digest.hexdigest()
 
 
-def _digest(pages: Any, tail: bytes, blob: protowire.Buffer) -> bytes:
-    """Add all of `tail + blob` but its last 32 bytes to a hash; answers those 32."""
+def _hash_all_but_tail(digest: Any, tail: bytes, blob: protowire.Buffer) -> bytes:
+    """Hash `tail + blob` except for the last 32 bytes, and return those bytes."""
     if len(blob) < SNAPSHOT_HASH:
         whole = tail + bytes(blob)
-        pages.update(whole[:-SNAPSHOT_HASH])
+        digest.update(whole[:-SNAPSHOT_HASH])
         return whole[-SNAPSHOT_HASH:]
-    pages.update(tail)
-    pages.update(blob[:-SNAPSHOT_HASH])
+    digest.update(tail)
+    digest.update(blob[:-SNAPSHOT_HASH])
     return bytes(blob[-SNAPSHOT_HASH:])

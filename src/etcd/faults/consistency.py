@@ -1,18 +1,12 @@
-"""Find members whose data differs from that of the others.
+"""Find members whose data differs from that of the others, by comparing hashes.
 
-Two checks are available. Both are valid while clients write.
-
-Revisions: every member applies the same raft log, so a linearizable read on any member returns a
-revision at least as high as that of every read that completed earlier. A member that returns a
-lower one has reached the same raft index with different data. This costs one read per member.
-
-Hashes: members that hold the same data return the same HashKV for a revision. This also finds
-damaged values, but each member has to read its whole database and applies no writes meanwhile.
+Members that hold the same data return the same HashKV for a revision, even while clients write.
+Unlike `comparison.compare_revisions`, which costs one read per member, this also finds damaged
+values. But each member has to read its whole database, and applies no writes meanwhile.
 """
 
 from __future__ import annotations
 
-import collections
 import contextlib
 import dataclasses
 import itertools
@@ -21,14 +15,14 @@ from typing import TYPE_CHECKING
 import errors
 from cluster.analysis import queries
 from cluster.model.view import Member
-from etcd.client import maintenance, responses
-from etcd.faults.comparison import Comparison, Hash, Pair
+from etcd.client import responses
+from etcd.client.api import Client
+from etcd.client.comparison import Comparison, Hash, Pair
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Iterator
 
 
-_EXTRA_ROUNDS = 3  # of reads, after a round that showed a conflict
 _HASH_TIMEOUT = 60.0  # seconds, in addition to the time to read the database
 
 
@@ -36,42 +30,8 @@ class DivergedError(errors.EtcdError):
     """Members hold different data, and no member can be trusted as a source."""
 
 
-def compare_revisions(
-    online: maintenance.Maintenance,
-    voters: tuple[Member, ...],
-    endpoints: Mapping[int, str],
-    timeout: float,
-) -> Comparison:
-    """Read from the voters in rounds, and record where a revision goes backwards.
-
-    Args:
-        online: a client of the cluster.
-        voters: all voters.
-        endpoints: the URL of each voter to read from, by member ID.
-        timeout: seconds for each round.
-    """
-    revisions = online.read_revisions(endpoints, timeout)
-    if len(set(revisions.values())) < 2:
-        return Comparison(voters, revisions)
-    seen: collections.Counter[Pair] = collections.Counter()
-    for _ in range(1 + _EXTRA_ROUNDS):
-        earlier = revisions
-        revisions = online.read_revisions({id_: endpoints[id_] for id_ in earlier}, timeout)
-        seen.update(
-            {
-                Pair((one, other))
-                for one, other in itertools.permutations(revisions, 2)
-                if revisions[one] < earlier[other]
-            }
-        )
-        if not seen:
-            break
-    # A conflict must repeat: some etcd releases can serve one stale read after a process pause.
-    return Comparison(voters, revisions, frozenset(pair for pair in seen if seen[pair] > 1))
-
-
 def compare_hashes(
-    online: maintenance.Maintenance, base: Comparison, leader: int, subject: int | None = None
+    online: Client, base: Comparison, leader: int, subject: int | None = None
 ) -> Comparison:
     """Return `base` extended by a comparison of hashes.
 
@@ -94,7 +54,7 @@ def compare_hashes(
 
 
 def _hash_members(
-    online: maintenance.Maintenance, base: Comparison, leader: int, subject: int | None
+    online: Client, base: Comparison, leader: int, subject: int | None
 ) -> Comparison:
     members = [m for m in base.voters if m.id in base.revisions and m.id not in base.diverged]
     members.sort(key=lambda m: (m.id != subject, m.id == leader))
@@ -126,7 +86,7 @@ def _contradict(a: Hash, b: Hash) -> bool:
 
 
 def _hash_in_turn(
-    online: maintenance.Maintenance, members: list[Member], revision: int
+    online: Client, members: list[Member], revision: int
 ) -> Iterator[tuple[Member, responses.HashKV]]:
     """Hash one member at a time. Skip members that fail or have compacted the revision."""
     for member in members:
@@ -143,7 +103,7 @@ def hash_timeout(size: int) -> float:
 
 
 def majority_hash(
-    online: maintenance.Maintenance, membership: responses.Membership, local: str, revision: int
+    online: Client, membership: responses.Membership, local: str, revision: int
 ) -> responses.HashKV | None:
     """Return the hash that a backup at `revision` must have, or None if no member can provide it.
 

@@ -15,7 +15,8 @@ import time
 import errors
 from cluster.analysis import queries
 from cluster.model.view import Fault
-from etcd.client import maintenance, responses
+from etcd.client import responses
+from etcd.client.api import Client
 
 _SLOW_SYNC = 0.1  # seconds per sync, on average; etcd's guidance is 0.01
 _TASK_TIMEOUT = 600.0  # seconds for a long task, in addition to the time to read the database
@@ -47,9 +48,7 @@ class Sample:
     working: bool = False
 
 
-def take_sample(
-    online: maintenance.Maintenance, endpoint: str, status: responses.EndpointStatus | None
-) -> Sample:
+def take_sample(online: Client, endpoint: str, status: responses.EndpointStatus | None) -> Sample:
     """Return a sample of the member at `endpoint`, with as much as it still reports."""
     applied, size = (status.raft_applied, status.db_size) if status else (0, 0)
     try:

@@ -30,7 +30,7 @@ from backup import archiver_status, keeper_files, worker
 from backup.pitr import archive
 from backup.remote.daemon import Uploader
 from backup.remote.error_map import RemoteError
-from etcd.changelog import auth, segment
+from etcd.changelog import auth, segment, watch_stream
 from etcd.changelog.events import OversizedError
 from etcd.changelog.segment import Writer
 from keeper.archiver import poller
@@ -203,7 +203,7 @@ class Archiver:
         if self._tried[0] != after:
             self._tried = (after, time.time_ns())
         writer = self._begin(after)
-        stream = self._client.changes(endpoint, after + 1)
+        stream = watch_stream.Stream(endpoint, self._config.tls, after + 1)
         whole, self._unwritten = False, True
         try:
             for message in stream:

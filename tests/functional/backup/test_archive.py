@@ -292,7 +292,7 @@ def test_given_a_user_that_was_added_when_moments_are_restored_then_it_is_there_
     without = scene.write(5)
     unit.until(lambda s: s.stored >= without)
     rpc = grpc_channel.messages()
-    online._call("", "UserAdd", rpc.AuthUserAddRequest(name="somebody", password="x"))
+    online.transport.call("Auth/UserAdd", rpc.AuthUserAddRequest(name="somebody", password="x"))
     unit.until(lambda s: s.wanted)
     scene.back_up()
     added = scene.write(5)

@@ -55,7 +55,7 @@ def state(online: Client, revision: int = 0) -> State:
     """All that a cluster holds at a revision, by default at its newest."""
     rpc = grpc_channel.messages()
     request = rpc.RangeRequest(key=b"\0", range_end=b"\0", revision=revision)
-    answer = online._call("kvstub", "Range", request)
+    answer = online.transport.call("KV/Range", request)
     keys = {
         kv.key: (kv.value, kv.create_revision, kv.mod_revision, kv.version, kv.lease)
         for kv in answer.kvs
@@ -73,11 +73,9 @@ class Watch(threading.Thread):
         self._requests: queue.SimpleQueue[Any] = queue.SimpleQueue()
         asked = rpc.WatchCreateRequest(key=b"\0", range_end=b"\0", start_revision=start)
         self._requests.put(rpc.WatchRequest(create_request=asked))
-        channel = online._connect(online.endpoints[0]).channel
-        self._stream = channel.stream_stream(
-            "/etcdserverpb.Watch/Watch",
-            request_serializer=rpc.WatchRequest.SerializeToString,
-            response_deserializer=grpc_channel.same,
+        self._channel = grpc_channel.Channel(online.endpoints[0], online.transport.tls)
+        self._stream = self._channel.grpc.stream_stream(
+            "/etcdserverpb.Watch/Watch", request_serializer=rpc.WatchRequest.SerializeToString
         )(iter(self._requests.get, None))
 
     def run(self) -> None:
@@ -89,6 +87,7 @@ class Watch(threading.Thread):
         self._requests.put(None)
         self._stream.cancel()
         self.join()
+        self._channel.close()
 
 
 class History:
@@ -166,8 +165,8 @@ class History:
         self.segments.append(self._folder / f"segment-{len(self.segments)}")
         self._open(self._writer.last)
 
-    def _call(self, stub: str, method: str, request: Any) -> Any:
-        return self._online._call(stub, method, request)
+    def _call(self, method: str, request: Any) -> Any:
+        return self._online.transport.call(method, request)
 
     def _any_put(self, key: bytes | None = None) -> Any:
         size = 1 << 20 if self._chance.random() < 0.005 else self._chance.choice((0, 1, 99, 5000))
@@ -178,20 +177,20 @@ class History:
         )
 
     def _put(self) -> None:
-        self._call("kvstub", "Put", self._any_put())
+        self._call("KV/Put", self._any_put())
 
     def _delete(self) -> None:
         request = self._rpc.DeleteRangeRequest(key=self._chance.choice(self._keys))
-        self._call("kvstub", "DeleteRange", request)
+        self._call("KV/DeleteRange", request)
 
     def _delete_range(self) -> None:
         first, last = sorted(self._chance.sample(self._keys, 2))
         request = self._rpc.DeleteRangeRequest(key=first, range_end=last)
-        self._call("kvstub", "DeleteRange", request)
+        self._call("KV/DeleteRange", request)
 
     def _transaction(self) -> None:
         keys = self._chance.sample(self._keys, self._chance.randrange(2, 9))
-        self._call("kvstub", "Txn", self._txn(keys))
+        self._call("KV/Txn", self._txn(keys))
 
     def _txn(self, keys: list[bytes]) -> Any:
         """Puts and deletions of these keys, half of them in transactions within it."""
@@ -208,7 +207,7 @@ class History:
 
     def _grant(self, ttl: int = LASTING) -> int:
         ttl += self._chance.randrange(LASTING) if ttl == LASTING else 0
-        lease = self._call("leasestub", "LeaseGrant", self._rpc.LeaseGrantRequest(TTL=ttl)).ID
+        lease = self._call("Lease/LeaseGrant", self._rpc.LeaseGrantRequest(TTL=ttl)).ID
         self.leases[lease] = ttl
         if ttl >= LASTING:
             self._lasting.append(lease)
@@ -220,12 +219,12 @@ class History:
         for key in self._chance.sample(self._keys, 2):
             request = self._rpc.PutRequest(key=key, value=b"short", lease=lease)
             with contextlib.suppress(errors.RefusedError):
-                self._call("kvstub", "Put", request)
+                self._call("KV/Put", request)
 
     def _revoke(self) -> None:
         if self._lasting:
             lease = self._lasting.pop(self._chance.randrange(len(self._lasting)))
-            self._call("leasestub", "LeaseRevoke", self._rpc.LeaseRevokeRequest(ID=lease))
+            self._call("Lease/LeaseRevoke", self._rpc.LeaseRevokeRequest(ID=lease))
 
     def _keep_alive(self) -> None:
         if self._lasting:

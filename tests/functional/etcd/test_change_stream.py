@@ -11,8 +11,8 @@ import time
 import pytest
 
 import errors
+from etcd.changelog import watch_stream
 from etcd.changelog.events import Chain
-from etcd.client import watch_stream
 from etcd.client.api import Client
 from functional import signing
 from tls import pem_files
@@ -21,7 +21,9 @@ from tls import pem_files
 @contextlib.contextmanager
 def watched(online: Client, node):
     """The responses of a member, from the first change on."""
-    with contextlib.closing(online.changes(node.client_url, 2)) as stream:
+    with contextlib.closing(
+        watch_stream.Stream(node.client_url, online.transport.tls, 2)
+    ) as stream:
         yield iter(stream)
 
 
@@ -60,7 +62,7 @@ def test_given_no_writes_and_a_reader_that_stays_away_when_it_reads_on_then_it_g
     online.put("first", "x")
     with watched(online, node) as responses:
         next(filter(None, map(chain.follow, responses)))
-        monkeypatch.setattr(watch_stream, "_SILENCE", 4.0)
+        monkeypatch.setattr(watch_stream, "_TIMEOUT", 4.0)
         time.sleep(4.5)
         assert [chain.follow(each) for each in itertools.islice(responses, 2)] == [[], []]
         online.put("second", "x")
@@ -74,7 +76,7 @@ def test_given_a_first_revision_that_is_still_to_come_when_read_then_it_is_waite
     (node,) = cluster.found(1).nodes
     online = cluster.client()
     chain = Chain(online.members().cluster_id, 1)
-    monkeypatch.setattr(watch_stream, "_ASK", 0.001)
+    monkeypatch.setattr(watch_stream, "_PROBE_INTERVAL", 0.001)
     with watched(online, node) as responses:
         assert [chain.follow(each) for each in itertools.islice(responses, 20)] == [[]] * 20
         online.put("first", "x")
@@ -88,24 +90,24 @@ def test_given_no_writes_when_a_response_is_wanted_by_a_time_then_the_member_is_
 ):
     """Also where it is asked once more before that, as it always is."""
     (node,) = cluster.found(1).nodes
-    monkeypatch.setattr(watch_stream, "_ASK", 2.0)
-    with contextlib.closing(cluster.client().changes(node.client_url, 2)) as stream:
+    monkeypatch.setattr(watch_stream, "_PROBE_INTERVAL", 2.0)
+    with contextlib.closing(watch_stream.Stream(node.client_url, cluster.tls, 2)) as stream:
         responses = iter(stream)
         next(responses)
-        stream.answer_by(then := stream._asked + wanted)
-        while stream._asked < then:
-            assert stream._asks <= then
+        stream.answer_by(then := stream._last_request_at + wanted)
+        while stream._last_request_at < then:
+            assert stream._next_probe_at <= then
             next(responses)
-        assert stream._asks == stream._asked + 2.0
+        assert stream._next_probe_at == stream._last_request_at + 2.0
 
 
 def test_given_a_member_that_stands_still_when_read_then_it_is_given_up(cluster, monkeypatch):
     (node,) = cluster.found(1).nodes
     with watched(cluster.client(), node) as responses:
         next(responses)
-        monkeypatch.setattr(watch_stream, "_SILENCE", 2.0)
+        monkeypatch.setattr(watch_stream, "_TIMEOUT", 2.0)
         node.process.send_signal(signal.SIGSTOP)
-        with pytest.raises(errors.UnreachableError, match=r"did not answer within 2\.0 s"):
+        with pytest.raises(errors.UnreachableError, match=r"did not respond within 2\.0 s"):
             drain(responses)
 
 

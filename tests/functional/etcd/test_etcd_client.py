@@ -10,6 +10,7 @@ import pytest
 import errors
 from etcd.admin import formatting, health
 from etcd.changelog.events import Chain
+from etcd.changelog.watch_stream import Stream
 from etcd.client import election, grpc_channel
 from etcd.client.api import Client
 from etcd.offline import salvage, snapshot
@@ -62,10 +63,10 @@ def test_given_a_lease_with_a_negative_id_when_a_change_names_it_then_etcd_tells
     cluster.found(1)
     online = cluster.client()
     request = grpc_channel.messages().LeaseGrantRequest(TTL=600, ID=-5)
-    online._call("leasestub", "LeaseGrant", request)
+    online.transport.call("Lease/LeaseGrant", request)
     online.put("a", "x", -5)
     chain = Chain(online.members().cluster_id, 1)
-    stream = online.changes(online.endpoints[0], 2)
+    stream = Stream(online.endpoints[0], cluster.tls, 2)
     (change,) = next(filter(None, map(chain.follow, stream)))
     stream.close()
     assert online.granted(change.lease) == online.granted(-5) == 600
@@ -120,7 +121,7 @@ def test_given_a_member_when_another_joins_then_it_is_a_learner_first_and_a_vote
     assert again.id == added.id and added.learner
     with pytest.raises((errors.NotInSyncError, errors.UnhealthyError)):
         online.promote(added.id)
-    with pytest.raises(errors.RefusedError, match="a learner already"):
+    with pytest.raises(errors.RefusedError, match="already has a learner"):
         online.add_learner(["https://127.0.0.1:9"], deadline=0)
     node.start(initial_cluster=etcd_cluster.initial_cluster(online, node))
     until = time.monotonic() + waiting.NEVER
@@ -143,7 +144,7 @@ def test_given_a_member_on_record_when_another_comes_at_its_address_then_it_is_n
     cluster.found(1)
     online = cluster.client()
     (first,) = online.members().members
-    with pytest.raises(errors.RefusedError, match=f"knows {first.name} by the address"):
+    with pytest.raises(errors.RefusedError, match=f"{first.name} is still registered"):
         online.add_learner(first.peer_urls)
 
 
@@ -175,7 +176,7 @@ def test_given_no_quorum_when_asked_then_the_error_says_so(cluster):
     cluster.nodes[1].stop(9)
     online = cluster.client(cluster.nodes[0], timeout=3)
     cluster.await_no_leader(cluster.nodes[0])
-    with pytest.raises(errors.NoQuorumError, match="no working quorum"):
+    with pytest.raises(errors.NoQuorumError, match="no quorum"):
         online.members()
     assert len(online.members(linearizable=False).members) == 2
     with pytest.raises(errors.NoQuorumError):
@@ -236,7 +237,7 @@ def test_given_members_that_changed_places_when_updated_then_etcd_learns_both_ad
     cluster.found(3)
     online = cluster.client()
     _, one, other = online.members().members
-    with pytest.raises(errors.RefusedError, match="another member on record at this address"):
+    with pytest.raises(errors.RefusedError, match="already registered"):
         online.update(one.id, other.peer_urls)
     assert online.update(one.id, other.peer_urls, vacated=True)
     assert online.update(other.id, one.peer_urls, vacated=True)
@@ -253,7 +254,7 @@ def test_given_ipv6_when_founded_then_it_answers(cluster):
 def test_given_authentication_when_on_then_root_sees_all_and_others_are_told_why(cluster):
     cluster.found(1)
     online = cluster.client()
-    assert online.auth_enabled() in (False, None)
+    assert online.auth_enabled() is False
     for command in (
         ["user", "add", "root", "--interactive=false", "--new-user-password=x"]
         if service.version() < (3, 5, 0)
@@ -262,14 +263,14 @@ def test_given_authentication_when_on_then_root_sees_all_and_others_are_told_why
         ["auth", "enable"],
     ):
         cluster.etcdctl(*command)
-    assert online.auth_enabled() in (True, None)
+    assert online.auth_enabled() is True
     online.put("a", "1")
     assert online.observe().members[0].healthy
     assert snapshot.verify(online.snapshot(cluster.folder / "s.db").path).auth_enabled
     with bbolt.File(cluster.folder / "s.db") as file:
         assert online.auth_revision_of_metrics() == bbolt.auth_revision(file) > 1
     other = Client(online.endpoints, cluster.authority.issue("nobody"), 3)
-    with other, pytest.raises(errors.RefusedError, match="authentication is on"):
+    with other, pytest.raises(errors.RefusedError, match="authentication is enabled"):
         other.put("a", "2")
     with Client(online.endpoints, cluster.authority.issue("nobody"), 3) as other:
         assert other.members().members == online.members().members

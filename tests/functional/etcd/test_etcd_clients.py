@@ -12,7 +12,7 @@ import urllib.parse
 import etcd_cluster
 import pytest
 
-from etcd.client import grpc_channel, http_gateway
+from etcd.client import https
 from etcd.client.api import Client
 from etcd.server import config as etcd_config
 from etcd.server import service
@@ -105,7 +105,7 @@ def served(cluster):
 def post(served: Served, tls: pem_files.TLSFiles, path: str, body: dict, **headers: str):
     """What the JSON gateway answers; no header but those that are named."""
     parts = urllib.parse.urlsplit(served.node.client_url)
-    context = http_gateway.context(tls.ca, tls.cert, tls.key)
+    context = https.context(tls.ca, tls.cert, tls.key)
     connection = http.client.HTTPSConnection(
         parts.hostname, parts.port, context=context, timeout=5
     )
@@ -145,13 +145,10 @@ def test_given_an_outside_authority_when_its_server_is_shown_then_it_is_no_clien
 
 
 def test_given_an_outside_authority_when_looked_at_then_the_charm_is_answered_and_none_refused(
-    served, monkeypatch
+    served,
 ):
     served.start()
     before = len(served.refusals())
-    monkeypatch.setattr(grpc_channel, "loaded", lambda: False)
-    if service.version() >= etcd_config.OWN_GATEWAY:
-        monkeypatch.setattr(grpc_channel, "etcd3", lambda: pytest.fail("gRPC was needed"))
     online = served.reach(served.of(served.ours.client, "root"))
     assert online.observe().members[0].healthy and online.health() > 0
     assert before == len(served.refusals()) == 0

@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import dataclasses
+import json
 import socket
 import ssl
 import subprocess
 import time
+import urllib.request
 
 import etcd_cluster
 import pytest
 
 from etcd.client import api as client_api
-from etcd.client import http_gateway
+from etcd.client import https
 from etcd.client.api import Client
-from etcd.client.http_gateway import Gateway
 from etcd.offline import snapshot
 from etcd.server import config as etcd_config
 from etcd.server import service
@@ -173,11 +174,12 @@ def test_given_closed_members_when_clients_come_then_only_units_are_let_in_until
         "key-0",
         "before",
     ]
-    context = http_gateway.context(*dataclasses.astuple(restored.founder))
-    through = Gateway(restored.nodes[1].client_url, context)
-    told = through.ask("/v3/maintenance/status", {}, 3.0, need_leader=False)
-    assert int(told["header"]["revision"]) == revision
-    through.close()
+    context = https.context(*dataclasses.astuple(restored.founder))
+    opener = urllib.request.build_opener(
+        urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context)
+    )
+    with opener.open(f"{restored.nodes[1].client_url}/v3/maintenance/status", b"{}", 3) as page:
+        assert int(json.load(page)["header"]["revision"]) == revision
     assert units.health() > 0, "a read by quorum"
 
     began = time.monotonic()

@@ -144,7 +144,7 @@ def test_given_a_snapshot_when_restored_then_a_new_cluster_holds_its_keys(one):
 
 def online_at(online, revision):
     request = grpc_channel.messages().RangeRequest(key=b"key-01", revision=revision)
-    return online._call("kvstub", "Range", request)
+    return online.transport.call("KV/Range", request)
 
 
 def test_given_two_restored_founders_when_started_then_they_are_one_cluster(one):

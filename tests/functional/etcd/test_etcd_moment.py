@@ -105,7 +105,7 @@ def check(cluster, online, node, history, state, older) -> None:
         if history.leases[lease] == recorded_history.SHORT:
             continue  # it may have ended again
         request = rpc.LeaseTimeToLiveRequest(ID=lease, keys=True)
-        answer = online._call("leasestub", "LeaseTimeToLive", request)
+        answer = online.transport.call("Lease/LeaseTimeToLive", request)
         attached = {key for key, (*_, found) in state.keys.items() if found == lease}
         assert (answer.grantedTTL, set(answer.keys)) == (history.leases[lease], attached)
     revision = online.put("next", "x")

@@ -10,7 +10,7 @@ import urllib.parse
 
 import pytest
 
-from etcd.client import http_gateway
+from etcd.client import https
 from etcd.server import config as etcd_config
 from hook.context import settings as charm_settings
 
@@ -55,7 +55,7 @@ def test_given_an_idle_watch_when_it_asks_for_progress_then_told_within_the_inte
     cluster.found(1, watch_progress=1, gateway=True)
     node = cluster.nodes[0]
     at = urllib.parse.urlsplit(node.client_url)
-    tls = http_gateway.context(cluster.tls.ca, cluster.tls.cert, cluster.tls.key)
+    tls = https.context(cluster.tls.ca, cluster.tls.cert, cluster.tls.key)
     connection = http.client.HTTPSConnection(at.hostname, at.port, timeout=10, context=tls)
     wanted = {"key": base64.b64encode(b"nothing").decode(), "progress_notify": True}
     connection.request("POST", "/v3/watch", json.dumps({"create_request": wanted}))

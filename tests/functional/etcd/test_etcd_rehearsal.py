@@ -11,7 +11,7 @@ import urllib.request
 import etcd_cluster
 import pytest
 
-from etcd.client import grpc_channel, http_gateway, responses
+from etcd.client import https
 from etcd.release import downgrade, dry_run
 from etcd.server import config as etcd_config
 from etcd.server import service
@@ -183,10 +183,6 @@ def test_given_a_quiet_cluster_when_its_stores_are_lowered_then_the_earlier_vers
         assert not any(member.downgrading for member in online.observe().members)
         assert downgrade.lower(cluster.client, lowered, 120)
         assert all(member.downgrading for member in online.observe().members)
-        by_grpc = online._call(
-            "maintenancestub", "Status", grpc_channel.messages().StatusRequest()
-        )
-        assert responses.status_facts(by_grpc)["downgradeInfo"]["enabled"]
         downgrade.cancel(online)
         downgrade.cancel(online)
         until = time.monotonic() + 30
@@ -216,7 +212,7 @@ def test_given_keys_of_the_v2_store_when_3_6_is_tried_then_it_is_refused(
         with monkeypatch.context() as by_hand:
             by_hand.setattr(etcd_config, "render", lambda *a: f"{render(*a)}enable-v2: true\n")
             (node,) = cluster.found(1).nodes
-        tls = http_gateway.context(cluster.tls.ca, cluster.tls.cert, cluster.tls.key)
+        tls = https.context(cluster.tls.ca, cluster.tls.cert, cluster.tls.key)
         put = urllib.request.Request(f"{node.client_url}/v2/keys/old", b"value=1", method="PUT")
         urllib.request.urlopen(put, context=tls, timeout=waiting.NEVER).close()
         taken, program = tmp_path / "taken.db", release((3, 6)) / "etcd"

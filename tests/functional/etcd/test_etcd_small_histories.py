@@ -77,7 +77,7 @@ class Played:
             for key, size in write.items()
         ]
         request = rpc.TxnRequest(success=operations)
-        return self.online._call("kvstub", "Txn", request).header.revision
+        return self.online.transport.call("KV/Txn", request).header.revision
 
     def cut(self, revision: int) -> None:
         shutil.copyfile(self.folder / "after", self.path)

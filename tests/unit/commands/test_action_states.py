@@ -20,8 +20,9 @@ from cluster.model.generation import Detail, Founder, Generation
 from cluster.model.view import Alarm, Disk, DiskFacts, Member, Unit
 from cluster.status import messages
 from commands import action_base, etcd_admin, operations
+from etcd import protowire
 from etcd.admin import membership
-from etcd.client import responses
+from etcd.client import api, grpc_channel, responses
 from etcd.client.api import Client
 from etcd.datadir.root import Root
 from etcd.server import service
@@ -117,61 +118,61 @@ SITUATIONS: dict[messages.State, tuple[Situation, ...]] = {
 }
 
 
-class Etcd(Client):
-    """A cluster in a situation; what it is asked for on the wire ends here."""
+class FakeTransport:
+    """Responds to read requests as a cluster in a given situation would."""
 
     def __init__(self, found: Situation) -> None:
         self._found = found
         self.endpoints = tuple(m.client_urls[0] for m in found.members if m.client_urls) or URLS
-        self.timeout = 1.0
-        self._preferred = self.endpoints[0]
+        self.preferred = self.endpoints[0]
 
-    def _look(self, endpoint: str, what: str, timeout: float) -> dict[str, Any]:
-        found = self._found
-        self._reach(what in ("read", "members", "alarms"))
+    def send(self, endpoint: str, method: str, *_: Any, require_leader: bool = False) -> Any:
+        found, rpc = self._found, grpc_channel.messages()
+        self._reach(require_leader)
         here = next((m for m in found.members if endpoint in m.client_urls), None)
         header = {"cluster_id": 7, "member_id": here.id if here else 0, "revision": 9}
-        if what == "alarms":
-            alarms = [{"memberID": a.member_id, "alarm": a.kind} for a in found.alarms]
-            return {"header": header, "alarms": alarms}
-        if what == "status":
-            if here is None or not here.healthy:
-                raise errors.UnreachableError(f"{endpoint}: connection refused\x1b")
+        if method == "KV/Range":
+            return rpc.RangeResponse(header=header)
+        if method == "Maintenance/Status" and here and here.healthy:
             leader = found.members[0].id if found.answers else 0
-            return {"header": header, "version": "3.5.16", "leader": leader, "dbSize": 20480}
-        members = [
-            {"ID": m.id, "name": m.name, "peerURLs": m.peer_urls, "clientURLs": m.client_urls,
-             "isLearner": m.learner}
-            for m in found.members
-        ]  # fmt: skip
-        return {"header": header, "members": members}
+            return rpc.StatusResponse(header=header, version="3.5.16", leader=leader, dbSize=20480)
+        if method == "Cluster/MemberList":
+            response = rpc.MemberListResponse(header=header)
+            for m in found.members:
+                response.members.add(
+                    ID=m.id, name=m.name, peerURLs=m.peer_urls, clientURLs=m.client_urls
+                ).MergeFromString(protowire.int_field(5, int(m.learner)))
+            return response
+        raise errors.UnreachableError(f"{endpoint}: connection refused\x1b")
 
-    def _reach(self, by_quorum: bool) -> None:
-        if self._found.answers is None:
-            raise errors.UnreachableError("no etcd endpoint answered")
-        if by_quorum and not self._found.answers:
-            raise errors.NoQuorumError("the cluster has no leader")
+    def call(self, method: str, request: Any, **_: Any) -> Any:
+        if method == "Maintenance/Alarm" and request.action == request.GET:
+            self._reach(True)
+            alarms = [{"memberID": a.member_id, "alarm": a.kind} for a in self._found.alarms]
+            return grpc_channel.messages().AlarmResponse(alarms=alarms)
+        return self.send(self.preferred, method, require_leader=True)
 
-    def _request(self, method: str, fields: dict[str, Any], repeatable: bool = True) -> Any:
-        self._reach(True)
-        return {"header": {"revision": 9}, "kvs": []}
-
-    def _page(self, endpoint: str, path: str, timeout: float) -> str:
+    def get_page(self, *_: Any) -> str:
         self._reach(False)
         return '{"etcdserver": "3.5.16", "etcdcluster": "3.5.0"}'
 
-    def _send(self, endpoint: str, *_: Any, **__: Any) -> Any:
-        raise errors.UnreachableError(f"{endpoint}: connection refused")
+    def failover(self, attempt: Any, *_: Any) -> Any:
+        return attempt(self.preferred, 1.0)
 
-    def _failover(self, ask: Any, timeout: float | None = None, repeatable: bool = True) -> Any:
-        return ask(self.endpoints[0], 1.0)
+    def _reach(self, by_quorum: bool) -> None:
+        if self._found.answers is None:
+            raise errors.UnreachableError("no etcd endpoint responded")
+        if by_quorum and not self._found.answers:
+            raise errors.NoQuorumError("the cluster has no leader")
 
-    def _patiently(self, attempt: Any, deadline: float) -> Any:
-        return attempt()
 
-    def revision(self) -> int:
-        self._reach(True)
-        return 9
+class Etcd(Client):
+    """The real client on a fake transport."""
+
+    def __init__(self, found: Situation) -> None:
+        self.transport: Any = FakeTransport(found)
+        self.endpoints = self.transport.endpoints
+        self.timeout = 1.0
 
     def snapshot(self, path: pathlib.Path, *_: Any, **__: Any) -> responses.Download:
         raise errors.UnreachableError("the stream ended")
@@ -189,6 +190,7 @@ def enter(monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path):
         monkeypatch.setattr(goal_state, "goal_state", lambda: goals)
         monkeypatch.setattr(goal_state, "told_ahead", lambda *_: {})
         monkeypatch.setattr(juju_exec, "wake", lambda *_: None)
+        monkeypatch.setattr(api, "_retry_while_unstable", lambda attempt, _: attempt())
         monkeypatch.setattr(service, "DATA_ROOT", tmp_path / "data")
         monkeypatch.setattr(admin_command, "ensure", lambda *_: False)
         monkeypatch.setattr(Root, "disk", lambda *_, **__: Disk("two", facts=found.facts))

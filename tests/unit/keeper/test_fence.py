@@ -270,14 +270,13 @@ def test_given_all_members_take_part_when_looked_then_nobody_is_asked(
     later = serving(peers, tmp_path, 8, LATER)
     unit.tell(later.url)
     line = 'etcd_network_active_peers{Local="a",Remote="b"}'
-    monkeypatch.setattr(keeper_fencing.connected.http_gateway, "context", lambda *_: None)
     monkeypatch.setattr(
-        keeper_fencing.connected.http_gateway, "page", lambda *_: f"# TYPE x gauge\n{line} 1\n"
+        keeper_fencing.connected.https, "get", lambda *_: f"# TYPE x gauge\n{line} 1\n"
     )
     assert unit.guard.look() == keeper_fencing.CALM
     assert later.asked == 0
     monkeypatch.setattr(
-        keeper_fencing.connected.http_gateway, "page", lambda *_: f"# TYPE x gauge\n{line} 0\n"
+        keeper_fencing.connected.https, "get", lambda *_: f"# TYPE x gauge\n{line} 0\n"
     )
     unit.guard.look()
     assert not unit.runs

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import json
 import pathlib
-import ssl
 
 import pytest
 
@@ -13,7 +11,6 @@ from etcd import protowire
 from etcd.admin import compact_defrag, membership
 from etcd.client import error_map
 from etcd.client.api import Client
-from etcd.client.http_gateway import Gateway, StatusError
 from tls import pem_files
 
 URL = "https://198.18.0.10:2379"
@@ -57,6 +54,9 @@ URL = "https://198.18.0.10:2379"
             errors.CompactedError,
         ),
         ("DEADLINE_EXCEEDED", "Deadline Exceeded", errors.UnreachableError),
+        ("UNKNOWN", "context deadline exceeded", errors.UnreachableError),
+        ("UNKNOWN", "context canceled", errors.UnreachableError),
+        ("INTERNAL", "Received RST_STREAM with error code 2", errors.UnreachableError),
         ("UNAVAILABLE", "failed to connect to all addresses", errors.UnreachableError),
     ],
 )
@@ -80,7 +80,7 @@ def test_given_no_endpoint_when_a_client_is_made_then_it_says_so(tmp_path):
     tls = pem_files.TLSFiles(tmp_path / "ca", tmp_path / "cert", tmp_path / "key")
     with pytest.raises(errors.UnreachableError, match="no etcd endpoint"):
         Client([], tls)
-    with pytest.raises(errors.UnreachableError, match="no TLS file"):
+    with pytest.raises(errors.UnreachableError, match="TLS file"):
         Client([URL], tls).members()
 
 
@@ -127,7 +127,7 @@ def test_given_an_earlier_round_that_may_have_applied_it_when_all_fail_then_so_i
     tls = pem_files.TLSFiles(*map(pathlib.Path, ("ca", "cert", "key")))
     online = Client([URL], tls, timeout=3)
     with pytest.raises(errors.UnreachableError) as caught:
-        online._failover(ask)
+        online.transport.failover(ask)
     assert caught.value.sent
 
 
@@ -139,37 +139,15 @@ def test_given_a_compaction_when_the_next_member_has_it_already_then_only_a_late
     silent = errors.UnreachableError("did not answer within 200.0 s", sent=late)
     answers = iter([silent, errors.CompactedError("the revision was compacted")])
 
-    def send(*_: object) -> None:
+    def send(*_: object, **__: object) -> None:
         raise next(answers)
 
     tls = pem_files.TLSFiles(*map(pathlib.Path, ("ca", "cert", "key")))
     online = Client([URL, "https://198.18.0.11:2379"], tls)
-    monkeypatch.setattr(online, "_send", send)
+    monkeypatch.setattr(online.transport, "send", send)
     monkeypatch.setattr(online, "revision", lambda: 900)
     if late:
         assert compact_defrag.compact(online) == 900
     else:
         with pytest.raises(membership.OperatorError, match="was compacted before"):
             compact_defrag.compact(online)
-
-
-NO_LEADER = "etcdserver: no leader"
-
-
-@pytest.mark.parametrize(
-    "answer",
-    [
-        {"code": 14, "message": NO_LEADER, "error": NO_LEADER},
-        {"error": {"grpc_code": 14, "http_code": 503, "message": NO_LEADER}},  # 3.4, 3.5
-        {"error": {"code": 14, "message": NO_LEADER, "details": []}},  # from 3.6 on
-    ],
-)
-def test_given_no_leader_when_the_gateway_refuses_then_grpc_is_not_needed_to_know_it(
-    monkeypatch, answer
-):
-    """A stream, such as the renewal of a lease, is refused in another form than a request."""
-    light = Gateway(URL, ssl.create_default_context())
-    monkeypatch.setattr(light, "_exchange", lambda *_: (503, json.dumps(answer)))
-    with pytest.raises(StatusError, match=NO_LEADER) as caught:
-        light.ask("/v3/lease/keepalive", {"ID": "7"}, 1.0, need_leader=True)
-    assert caught.value.code == "UNAVAILABLE"

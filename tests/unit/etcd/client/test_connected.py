@@ -6,13 +6,12 @@ import types
 
 import pytest
 
-from etcd.client import connected, http_gateway
+from etcd.client import connected, https
 
 
 @pytest.mark.parametrize(("count", "expected"), [(0, set()), (1, {0xB2}), (2, {0xB2})])
 def test_dialled_accepts_any_positive_count(monkeypatch, count, expected):
     page = f'etcd_network_active_peers{{Local="a1",Remote="b2"}} {count}\n'
-    monkeypatch.setattr(http_gateway, "context", lambda *_: None)
-    monkeypatch.setattr(http_gateway, "page", lambda *_: page)
+    monkeypatch.setattr(https, "get", lambda *_: page)
     tls = types.SimpleNamespace(ca=None, cert=None, key=None)
     assert connected.dialled("https://127.0.0.1:2379", tls) == expected

@@ -10,19 +10,19 @@ from unittest import mock
 import hypothesis
 from hypothesis import strategies as st
 
-from etcd.client import kv
-from etcd.client.kv import Keys
+from etcd.client import api
 
 WORDS = st.lists(st.sampled_from(b"\0ab\xfe\xff"), max_size=5).map(bytes)
 
 
-class Store(Keys):
+class Store(api.Client):
     """Answers for ranges as etcd does, and knows how many keys it has counted for that."""
 
     def __init__(self, held: set[bytes]) -> None:
         self.held, self.counted = sorted(held), 0
 
-    def _call(self, _stub: str, _method: str, request: Any) -> Any:  # type: ignore[override]
+    def _range(self, **fields: Any) -> Any:
+        request = types.SimpleNamespace(**fields)
         first = bisect.bisect_left(self.held, request.key)
         unbounded = request.range_end == b"\0"
         end = len(self.held) if unbounded else bisect.bisect_left(self.held, request.range_end)
@@ -42,7 +42,7 @@ class Store(Keys):
 def test_given_any_keys_when_a_prefix_is_read_then_each_of_it_comes_once_and_in_order(
     held: set[bytes], prefix: bytes
 ):
-    with mock.patch.multiple(kv, _PAGE=2, _WIDE=3):
+    with mock.patch.multiple(api, _PAGE_SIZE=2, _WIDE_RANGE=3):
         found = [each.key for each in Store(held).each(prefix)]
     assert found == sorted(key for key in held if key.startswith(prefix))
 

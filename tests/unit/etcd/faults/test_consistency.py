@@ -6,6 +6,7 @@ import pytest
 
 from cluster.model.view import Member
 from etcd.client import responses
+from etcd.client.comparison import compare_revisions
 from etcd.faults import consistency
 
 
@@ -35,7 +36,7 @@ class Members:
 
     def compare(self):
         endpoints = {member.id: member.client_urls[0] for member in self.voters}
-        return consistency.compare_revisions(self, self.voters, endpoints, 1.0)
+        return compare_revisions(self.read_revisions, self.voters, endpoints, 1.0)
 
 
 @pytest.mark.parametrize("writes", [0, 3])

@@ -14,7 +14,7 @@ from backup.catalog.signing import Keys
 from backup.pitr import archive
 from backup.remote import error_map, lsjson
 from backup.remote.error_map import RemoteError
-from etcd.changelog import auth, segment
+from etcd.changelog import auth, segment, watch_stream
 from etcd.changelog.events import OversizedError
 from etcd.changelog.segment import Moment
 from etcd.client import responses
@@ -58,8 +58,9 @@ class Etcd:
     def granted(self, lease: int) -> int:
         return lease
 
-    def changes(self, _: str, start: int) -> Stream:
-        return Stream([response(), *(response(put(r, b"k")) for r in range(start, 16))])
+
+def watch(_endpoint: str, _tls: object, start: int) -> Stream:
+    return Stream([response(), *(response(put(r, b"k")) for r in range(start, 16))])
 
 
 class Stream:
@@ -86,6 +87,7 @@ class Stream:
 def archiving(store: Any, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Any:
     """An archiver behind revision 10, whose cluster went on a minute ago."""
     monkeypatch.setattr(worker, "reach", lambda _: Etcd())
+    monkeypatch.setattr(watch_stream, "Stream", watch)
     config = keeper_config.told(archive_interval=1.0)
     made = Archiver(config, tmp_path / "spool", (10, 1.0, 3, 8, False), lambda _: None)
     minute = time.time_ns() - 60 * 10**9
@@ -105,7 +107,7 @@ def test_given_changes_when_no_more_may_come_then_a_response_is_wanted_for_their
     archiving, monkeypatch, written
 ):
     stream = Stream([response(), *[response(put(11, b"k"))] * written])
-    monkeypatch.setattr(Etcd, "changes", lambda *_: stream)
+    monkeypatch.setattr(watch_stream, "Stream", lambda *_: stream)
     with pytest.raises(errors.UnreachableError):
         archiving._follow(archiving._start(), "here")
     assert stream.wanted == ({archiving._began + 1.0} if written else set())
@@ -114,7 +116,7 @@ def test_given_changes_when_no_more_may_come_then_a_response_is_wanted_for_their
 def test_given_a_stream_that_never_gets_further_when_tried_for_long_then_a_backup_is_wanted(
     archiving, monkeypatch
 ):
-    monkeypatch.setattr(Etcd, "changes", lambda *_: Stream([response()]))
+    monkeypatch.setattr(watch_stream, "Stream", lambda *_: Stream([response()]))
     with pytest.raises(errors.UnreachableError):
         archiving._follow(archiving._start(), "here")
     later = time.time_ns() + 40 * 10**9
@@ -317,7 +319,7 @@ def test_archiver_drops_catch_up_segment_after_compaction(archiving, monkeypatch
 def test_archiver_records_enabled_flag_without_any_write(archiving, monkeypatch):
     monkeypatch.setattr(Etcd, "newest", 10)
     monkeypatch.setattr(Etcd, "auth_enabled", lambda _: True)
-    monkeypatch.setattr(Etcd, "changes", lambda *_: Stream([response()]))
+    monkeypatch.setattr(watch_stream, "Stream", lambda *_: Stream([response()]))
     archiving._config = keeper_config.told(archive_interval=1e-9)
     archiving._lookout._moments.clear()
     archiving._lookout.read_auth(Etcd(), 10)

@@ -1,7 +1,8 @@
-"""The result of comparing the members' data, and which members it shows to be wrong."""
+"""Compare the members' revisions, and decide from a comparison which members are wrong."""
 
 from __future__ import annotations
 
+import collections
 import dataclasses
 import itertools
 from typing import TYPE_CHECKING, Protocol
@@ -10,8 +11,10 @@ from cluster.analysis import queries, wording
 from cluster.model.view import Member
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
 
+
+_EXTRA_ROUNDS = 3  # of reads, after a round that showed a conflict
 
 Pair = frozenset[int]
 """Two member IDs."""
@@ -91,3 +94,41 @@ class Comparison:
             else:
                 parts.append(f"{name} did not respond")
         return ", ".join(parts)
+
+
+def compare_revisions(
+    read_revisions: Callable[[Mapping[int, str], float], dict[int, int]],
+    voters: tuple[Member, ...],
+    endpoints: Mapping[int, str],
+    timeout: float,
+) -> Comparison:
+    """Read from the voters in rounds, and record where a revision goes backwards.
+
+    Every member applies the same raft log, so a linearizable read on any member returns a revision
+    at least as high as that of every read that completed earlier. A member that returns a lower
+    revision has reached the same raft index with different data. This holds while clients write.
+
+    Args:
+        read_revisions: see `Client.read_revisions`.
+        voters: all voters.
+        endpoints: the URL of each voter to read from, by member ID.
+        timeout: seconds for each round.
+    """
+    revisions = read_revisions(endpoints, timeout)
+    if len(set(revisions.values())) < 2:
+        return Comparison(voters, revisions)
+    seen: collections.Counter[Pair] = collections.Counter()
+    for _ in range(1 + _EXTRA_ROUNDS):
+        earlier = revisions
+        revisions = read_revisions({id_: endpoints[id_] for id_ in earlier}, timeout)
+        seen.update(
+            {
+                Pair((one, other))
+                for one, other in itertools.permutations(revisions, 2)
+                if revisions[one] < earlier[other]
+            }
+        )
+        if not seen:
+            break
+    # A conflict must repeat: some etcd releases can serve one stale read after a process pause.
+    return Comparison(voters, revisions, frozenset(pair for pair in seen if seen[pair] > 1))

@@ -10,7 +10,7 @@ import ssl
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 
-from etcd.client import http_gateway
+from etcd.client import https
 from tls.ca import Authority
 
 
@@ -47,7 +47,7 @@ def test_given_an_authority_that_tells_no_root_when_connected_then_its_servers_a
     server.load_cert_chain(cert, key)
     up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
     at_server = server.wrap_bio(up, down, server_side=True)
-    at_client = http_gateway.context(ca, cert, key).wrap_bio(down, up, server_hostname="127.0.0.1")
+    at_client = https.context(ca, cert, key).wrap_bio(down, up, server_hostname="127.0.0.1")
     for _ in range(3):
         for side in (at_client, at_server):
             with contextlib.suppress(ssl.SSLWantReadError):

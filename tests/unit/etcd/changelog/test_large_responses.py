@@ -9,7 +9,7 @@ import pytest
 import errors
 from etcd.changelog import events
 from etcd.changelog.events import Chain, OversizedError
-from etcd.client.watch_stream import Responses
+from etcd.changelog.watch_stream import Responses
 from support.watch_messages import deletion, put, response
 
 EVENTS = [e for r in range(2, 12) for e in (put(r, b"a", b"x" * 150), deletion(r, b"b"))]

@@ -17,8 +17,8 @@ from hypothesis import strategies as st
 
 import errors
 from etcd import protowire
-from etcd.client import watch_stream
-from etcd.client.watch_stream import Stream
+from etcd.changelog import watch_stream
+from etcd.changelog.watch_stream import Stream
 from tls import pem_files
 
 if TYPE_CHECKING:
@@ -70,7 +70,7 @@ def read(answer: Callable[[h2.connection.H2Connection], object], most: int = 1 <
     member, come = Member(answer, most), []
     files = pem_files.TLSFiles(*[pathlib.Path("unused")] * 3)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(watch_stream.http_gateway, "context", lambda *_: member)
+        patch.setattr(watch_stream.https, "context", lambda *_: member)
         patch.setattr(watch_stream.socket, "create_connection", lambda *_: member)
         with (
             contextlib.closing(Stream("https://member:2379", files, 2)) as stream,
@@ -144,7 +144,7 @@ def test_given_a_member_that_ends_the_call_when_read_then_what_came_before_and_a
         http.send_data(1, message(created(1)))
         end(http)
 
-    assert read(answer) == ([created(1)], "https://member:2379 ended the stream of changes")
+    assert read(answer) == ([created(1)], "https://member:2379 closed the watch stream")
 
 
 def sending(*responses: bytes) -> Callable[[h2.connection.H2Connection], None]:
@@ -168,7 +168,10 @@ def test_given_that_the_watch_itself_is_refused_when_read_then_the_refusal_is_pa
 
 
 def test_given_a_first_response_that_is_garbled_when_read_then_a_sentence():
-    assert read(sending(b"\x0a\x7f")) == ([], "https://member:2379 streams garbled changes")
+    assert read(sending(b"\x0a\x7f")) == (
+        [],
+        "https://member:2379 sent a malformed watch response",
+    )
 
 
 def test_given_something_else_on_the_port_when_read_then_its_page_is_no_response():

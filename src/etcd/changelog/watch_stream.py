@@ -1,0 +1,336 @@
+"""Watch all keys on one member, and yield etcd's responses as raw bytes.
+
+This module speaks gRPC over HTTP/2 itself (see gRPC's PROTOCOL-HTTP2.md). The gRPC library wakes
+threads for every response, which costs three times as much as all other processing of it. Here,
+responses wait in the socket and are read in batches.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+import ssl
+import struct
+import time
+import urllib.parse
+from typing import TYPE_CHECKING
+
+import h2.config
+import h2.connection
+import h2.events
+import h2.exceptions
+import h2.settings
+
+import errors
+from etcd import protowire
+from etcd.changelog import events
+from etcd.changelog.events import Splitter
+from etcd.client import error_map, grpc_channel, https
+from etcd.client.transport import normalize_url
+from etcd.protowire import bytes_field, int_field
+from tls import pem_files
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+
+_PROBE_INTERVAL = 1.0  # seconds between two progress requests
+_TIMEOUT = 10.0  # seconds without a response after which the watch fails
+_WINDOW = 16 << 20  # bytes that the member may send ahead; the kernel buffers what it can
+_BATCH_SIZE = 256 << 10  # bytes read from the socket in one batch
+_MAX_RECORD = 16 << 10  # maximum bytes of a TLS record, and so of one read
+_STREAM_ID = 1  # the ID of the first HTTP/2 stream on a connection
+_FRAME = struct.Struct(">IBI")  # HTTP/2 frame header: length and type together, flags, stream ID
+_MAX_PAYLOAD = 16 << 10  # maximum bytes in a frame
+_PREFIX = struct.Struct(">BI")  # gRPC message header: compression flag, length
+# The gRPC status codes that `error_map` treats specially.
+_STATUS_NAMES = {"1": "CANCELLED", "4": "DEADLINE_EXCEEDED", "14": "UNAVAILABLE"}
+
+_CREATE_REQUEST, _PROGRESS_REQUEST = 1, 3  # fields of WatchRequest
+_KEY, _RANGE_END, _START_REVISION, _PROGRESS_NOTIFY = 1, 2, 3, 4  # fields of WatchCreateRequest
+_HEADER, _CREATED = 1, 3  # fields of WatchResponse
+_REVISION = 3  # field of ResponseHeader
+_PROGRESS = bytes_field(_PROGRESS_REQUEST, b"")
+_WATCH_EMPTY_RANGE = bytes_field(
+    _CREATE_REQUEST, bytes_field(_KEY, b"a") + bytes_field(_RANGE_END, b"a")
+)
+
+
+class Stream:
+    """A watch of all keys on one member. Iterate over it once, in one thread.
+
+    The watch fails if the member loses its leader or stops responding. A hung member still answers
+    HTTP/2 pings, so the watch sends progress requests instead.
+
+    Recent etcd releases ignore progress requests until the watch's first revision exists
+    (`progressIfSync`). Until then, the probe is a request to watch an empty range. etcd rejects
+    it, and the rejection carries the current revision.
+
+    Attributes:
+        waited: seconds spent waiting for the last response, 0 if it had already arrived.
+    """
+
+    def __init__(self, source: str, tls: pem_files.TLSFiles, start: int) -> None:
+        """Create the watch. It connects when iteration begins.
+
+        Args:
+            source: the member's client URL.
+            tls: the trusted CAs, and the client certificate with its key.
+            start: the first revision to receive.
+        """
+        self.waited = 0.0
+        self._source, self._tls, self._start = normalize_url(source), tls, start
+        self._http = h2.connection.H2Connection(h2.config.H2Configuration())
+        self._open = contextlib.ExitStack()
+        self._last_request_at = 0.0  # monotonic time of the last request
+        self._response_wanted_at = 0.0  # monotonic time at which the caller wants a response
+        self._before_start = True  # the member is not known to have reached `start` yet
+        self._creates_sent = self._creates_answered = 0  # create requests, and their responses
+
+    def __iter__(self) -> Iterator[bytes]:
+        """Yield each serialized `WatchResponse`. A large one is split, see `ResponseReader`.
+
+        Raises:
+            errors.EtcdError: the watch has ended.
+            events.OversizedError: a single revision is too large to hold in memory.
+            errors.ArchiveError: the member sent a malformed response.
+        """
+        responses = Responses()
+        try:
+            for part in self._receive(self._connect()):
+                for response in responses.feed(part):
+                    if (filtered := self._filter_probe(response)) is not None:
+                        yield filtered
+                        self.waited = 0.0
+        except TimeoutError as error:
+            raise self._error("DEADLINE_EXCEEDED", "") from error
+        except (OSError, h2.exceptions.H2Error) as error:
+            raise self._error("UNAVAILABLE", str(error)) from error
+
+    def answer_by(self, then: float) -> None:
+        """Ask for a response at monotonic time `then`, even if nothing is written."""
+        self._response_wanted_at = then
+
+    def close(self) -> None:
+        """Close the connection."""
+        self._open.close()
+
+    def _filter_probe(self, response: bytes) -> bytes | None:
+        """Return a response unchanged, but turn a rejected probe into a progress report or None.
+
+        Raises:
+            errors.ArchiveError: the response is malformed.
+        """
+        if not self._before_start and self._creates_answered == self._creates_sent:
+            return response
+        try:
+            header = protowire.chunk(response, _HEADER)
+            self._before_start = (
+                self._before_start and protowire.number(header, _REVISION) < self._start
+            )
+            created = protowire.number(response, _CREATED)
+        except (ValueError, IndexError) as error:
+            raise errors.ArchiveError(f"{self._source} sent a malformed watch response") from error
+        self._creates_answered += bool(created)
+        if not created or self._creates_answered == 1:
+            return response
+        # After the first write, a rejection could overtake events and report false progress.
+        return bytes_field(_HEADER, header) if self._before_start else None
+
+    def _connect(self) -> ssl.SSLSocket:
+        """Connect to the member, and queue the request that creates the watch."""
+        url = urllib.parse.urlsplit(self._source)
+        context = https.context(self._tls.ca, self._tls.cert, self._tls.key)
+        context.set_alpn_protocols(["h2"])
+        with socket.create_connection((url.hostname, url.port or 2379), _TIMEOUT) as plain:
+            sock = context.wrap_socket(plain, server_hostname=url.hostname)
+        self._open.enter_context(sock)
+        self._http.initiate_connection()
+        self._http.update_settings({h2.settings.SettingCodes.INITIAL_WINDOW_SIZE: _WINDOW})
+        self._http.increment_flow_control_window(_WINDOW)
+        headers = {
+            ":method": "POST",
+            ":scheme": "https",
+            ":authority": url.netloc,
+            ":path": "/etcdserverpb.Watch/Watch",
+            "content-type": "application/grpc",
+            "te": "trailers",  # codespell:ignore
+        }
+        self._http.send_headers(_STREAM_ID, [*headers.items(), *grpc_channel.REQUIRE_LEADER])
+        # Fragmentation stays off: etcd would compute the size of the whole message for each event.
+        all_keys = bytes_field(_KEY, b"\0") + bytes_field(_RANGE_END, b"\0")
+        options = int_field(_START_REVISION, self._start) + int_field(_PROGRESS_NOTIFY, 1)
+        self._send(bytes_field(_CREATE_REQUEST, all_keys + options))
+        return sock
+
+    def _send(self, request: bytes) -> None:
+        self._last_request_at = time.monotonic()
+        self._creates_sent += request != _PROGRESS
+        self._http.send_data(_STREAM_ID, _PREFIX.pack(False, len(request)) + request)
+
+    @property
+    def _next_probe_at(self) -> float:
+        """The monotonic time of the next probe."""
+        usual = self._last_request_at + _PROBE_INTERVAL
+        return (
+            self._response_wanted_at
+            if self._last_request_at < self._response_wanted_at < usual
+            else usual
+        )
+
+    def _receive(self, sock: ssl.SSLSocket) -> Iterator[bytes]:
+        """Yield the bytes of the responses as they arrive, and send probes when they are due.
+
+        Only time spent waiting here counts towards the timeout, so a slow caller does not cause
+        it.
+
+        Raises:
+            errors.EtcdError: the member ended the call.
+            TimeoutError: the member stopped responding.
+            OSError: the connection failed.
+        """
+        silent, frames = 0.0, bytearray()
+        while silent < _TIMEOUT:
+            if time.monotonic() >= self._next_probe_at:
+                self._send(_WATCH_EMPTY_RANGE if self._before_start else _PROGRESS)
+            if due := self._http.data_to_send():
+                sock.settimeout(_TIMEOUT)
+                sock.sendall(due)
+            received, waited = _read(sock, self._next_probe_at)
+            self.waited += waited
+            silent += waited
+            frames += received
+            taken = 0
+            for event in self._http.receive_data(b"".join(joined(frames))):
+                if isinstance(event, h2.events.DataReceived):
+                    silent, taken = 0.0, taken + event.flow_controlled_length
+                    yield event.data
+                else:
+                    self._raise_if_ended(event)
+            self._http.acknowledge_received_data(taken, _STREAM_ID)
+        raise TimeoutError
+
+    def _raise_if_ended(self, event: h2.events.Event) -> None:
+        """Raise if an HTTP/2 event ends the call. Include etcd's error message if there is any."""
+        if isinstance(event, h2.events.ResponseReceived | h2.events.TrailersReceived):
+            headers = {name: value.decode(errors="replace") for name, value in event.headers}
+            status = headers.get(b"grpc-status", "0")
+            if status != "0":
+                details = urllib.parse.unquote(headers.get(b"grpc-message", ""))
+                raise self._error(_STATUS_NAMES.get(status, "UNKNOWN"), details)
+            if headers.get(b":status", "200") != "200":
+                raise self._error("UNAVAILABLE", f"HTTP status {headers[b':status']}")
+        ends = h2.events.StreamEnded | h2.events.StreamReset | h2.events.ConnectionTerminated
+        if isinstance(event, ends):
+            raise errors.UnreachableError(f"{self._source} closed the watch stream")
+
+    def _error(self, code: str, details: str) -> errors.EtcdError:
+        return error_map.translate(self._source, code, details, _TIMEOUT)
+
+
+def _read(sock: ssl.SSLSocket, until: float) -> tuple[bytes, float]:
+    """Return the available bytes, waiting for some if necessary, and the seconds spent waiting.
+
+    Args:
+        sock: the connection.
+        until: the monotonic time at which to stop waiting and return b"".
+
+    Raises:
+        OSError: the connection is closed or has failed.
+    """
+    received = bytearray()
+    sock.settimeout(0)
+    try:
+        while len(received) < _BATCH_SIZE:
+            received += _read_record(sock)
+    except ssl.SSLWantReadError:
+        pass
+    except OSError:
+        if not received:  # Otherwise return the earlier data first. It may explain the failure.
+            raise
+    if received:
+        return bytes(received), 0.0
+    began = time.monotonic()
+    sock.settimeout(max(until - began, _PROBE_INTERVAL / 100))
+    with contextlib.suppress(TimeoutError):
+        received += _read_record(sock)
+    return bytes(received), time.monotonic() - began
+
+
+def _read_record(sock: ssl.SSLSocket) -> bytes:
+    if not (record := sock.recv(_MAX_RECORD)):
+        raise ConnectionError("it closed the connection")
+    return record
+
+
+def joined(received: bytearray) -> Iterator[bytes]:
+    """Remove the complete frames from the start of a buffer, and yield them with DATA merged.
+
+    etcd sends each response in its own frame, and h2 takes longer to handle a frame than the
+    archiver takes to handle a response. Consecutive DATA frames without flags are equivalent to a
+    single frame.
+    """
+    at, data = 0, bytearray()
+    while len(received) - at >= _FRAME.size:
+        first, flags, stream = _FRAME.unpack_from(received, at)
+        size, kind = divmod(first, 256)
+        end = at + _FRAME.size + size
+        if end > len(received):
+            break
+        plain = (kind, flags, stream) == (0, 0, _STREAM_ID)
+        if data and (not plain or len(data) + size > _MAX_PAYLOAD):
+            yield _FRAME.pack(len(data) << 8, 0, _STREAM_ID) + data
+            data.clear()
+        if plain:
+            data += received[end - size : end]
+        else:
+            yield bytes(received[at:end])
+        at = end
+    del received[:at]
+    if data:
+        yield _FRAME.pack(len(data) << 8, 0, _STREAM_ID) + data
+
+
+class Responses:
+    """Extracts watch responses from the bytes of a gRPC stream, in bounded memory.
+
+    etcd sends a watcher that is behind up to 1000 revisions in one response, whatever their size.
+    A response above `events.SPLIT_SIZE` bytes is therefore split while it arrives.
+    """
+
+    def __init__(self) -> None:
+        self._buffer = bytearray()
+        self._splitter: Splitter | None = None
+        self._missing = 0  # bytes of the response that is being split
+
+    def feed(self, data: bytes) -> Iterator[bytes]:
+        """Take the next bytes of the stream and yield the responses that they complete.
+
+        Raises:
+            errors.ArchiveError: see `events.Splitter.feed`.
+        """
+        buffer = self._buffer
+        buffer += data
+        while buffer:
+            if self._splitter is not None:
+                piece = bytes(buffer[: self._missing])
+                del buffer[: len(piece)]
+                self._missing -= len(piece)
+                yield from self._splitter.feed(piece, last=not self._missing)
+                if not self._missing:
+                    self._splitter = None
+                continue
+            if len(buffer) < _PREFIX.size:
+                return
+            size = _PREFIX.unpack_from(buffer)[1]  # compression was not requested
+            if size > events.PART:
+                del buffer[: _PREFIX.size]
+                self._splitter, self._missing = Splitter(), size
+                continue
+            end = _PREFIX.size + size
+            if len(buffer) < end:
+                return
+            with memoryview(buffer) as view:
+                message = bytes(view[_PREFIX.size : end])
+            del buffer[:end]
+            yield message

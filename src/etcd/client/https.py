@@ -1,0 +1,59 @@
+"""Read the pages that etcd serves over plain HTTPS on its client port, such as `/metrics`."""
+
+from __future__ import annotations
+
+import http.client
+import ssl
+import urllib.parse
+from typing import TYPE_CHECKING
+
+from tls.pem_files import TLSFiles
+
+if TYPE_CHECKING:
+    import pathlib
+
+
+_MAX_PAGE = 64 << 20  # bytes; etcd's metrics page has about 200 KiB
+
+
+def context(ca: pathlib.Path, cert: pathlib.Path, key: pathlib.Path) -> ssl.SSLContext:
+    """Return a client's TLS context that trusts the same servers as etcd's own clients do.
+
+    Raises:
+        OSError: a file is missing or invalid.
+    """
+    result = ssl.create_default_context(cafile=str(ca))
+    # Python 3.13 and later require extensions that some CAs omit. etcd does not.
+    result.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    # Earlier versions require the root above an intermediate CA. Vault's charm does not send it.
+    result.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    result.load_cert_chain(str(cert), str(key))
+    return result
+
+
+def get(endpoint: str, path: str, tls: TLSFiles, timeout: float) -> str:
+    """Return the text of a page. Proxy variables are ignored.
+
+    Raises:
+        OSError: the TLS files are unusable, the request failed, or the status is not 200.
+    """
+    url = urllib.parse.urlsplit(endpoint)
+    connection = http.client.HTTPSConnection(
+        url.hostname or "",
+        url.port or 2379,
+        timeout=timeout,
+        context=context(tls.ca, tls.cert, tls.key),
+    )
+    try:
+        connection.request("GET", path)
+        response = connection.getresponse()
+        body = response.read(_MAX_PAGE + 1)
+    except http.client.HTTPException as error:
+        raise ConnectionError(str(error)) from error
+    finally:
+        connection.close()
+    if len(body) > _MAX_PAGE:
+        raise ConnectionError(f"the response is larger than {_MAX_PAGE >> 20} MiB")
+    if response.status != 200:
+        raise ConnectionError(f"HTTP status {response.status}")
+    return body.decode(errors="replace")
