@@ -1,4 +1,4 @@
-"""Compaction and defragmentation by hand, refused where they would hurt the cluster."""
+"""Manual compaction, defragmentation and alarm disarming, with safety checks."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
 
-_DEFRAGMENT = 600.0  # seconds that it may take beside copying the database
-_BACK = 60.0  # seconds within which a defragmented member answers again
-_LOG = 64 << 20  # bytes that etcd's log may take meanwhile
-_REQUEST = 1536 << 10  # bytes of the largest request, as etcd has it by itself
+_DEFRAG_TIMEOUT = 600.0  # seconds, in addition to the time to copy the database
+_RECOVERY_TIMEOUT = 60.0  # seconds for a defragmented member to serve reads again
+_WAL_MARGIN = 64 << 20  # bytes by which the WAL may grow during defragmentation
+_MAX_REQUEST = 1536 << 10  # bytes; etcd's default limit for a request
 _STREAMS = re.compile(
     r'^grpc_server_(started|handled)_total\{[^}\n]{0,500}grpc_method="Snapshot"[^}\n]{0,500}\} '
     r"([0-9]{1,20}(?:\.[0-9]{1,20})?(?:e\+?[0-9]{1,2})?)$",
@@ -37,7 +37,7 @@ _QUOTA = re.compile(
 
 @dataclasses.dataclass(frozen=True)
 class Defragmented:
-    """One member's database file before and after, bytes, and the seconds it took."""
+    """The size in bytes of a member's database before and after, and the seconds it took."""
 
     member: Member
     before: int
@@ -46,166 +46,169 @@ class Defragmented:
 
     @property
     def reclaimed(self) -> int:
-        """Bytes given back to the disk."""
+        """The bytes of disk space that were freed."""
         return max(self.before - self.after, 0)
 
 
-def compact(online: Client, revision: int = 0, physical: bool = True) -> int:
-    """Forget the history before a revision; answers with that revision.
+def compact(client: Client, revision: int = 0, physical: bool = True) -> int:
+    """Discard the history before a revision, and return that revision.
 
     Args:
-        online: a client of the cluster.
-        revision: 0 for the newest: only the last version of each key is left.
-        physical: wait until what is forgotten is off every page.
+        client: a client of the cluster.
+        revision: 0 means the latest, which keeps only the current version of each key.
+        physical: wait until the history has been deleted from the database.
 
     Raises:
-        membership.OperatorError: the revision has not come yet, or is compacted already.
-        errors.EtcdError: etcd refused, or does not answer.
+        membership.OperatorError: the revision is in the future, or is already compacted.
+        errors.EtcdError: etcd rejected the request, or did not respond.
     """
-    newest = online.revision()
+    newest = client.revision()
     if not 0 <= revision <= newest:
         raise membership.OperatorError(
-            f"nothing was compacted: the newest revision is {newest}, choose one up to that"
+            f"Nothing was compacted. The latest revision is {newest}. Choose one up to that"
         )
     chosen = revision or newest
     try:
-        online.compact(chosen, physical)
+        client.compact(chosen, physical)
     except errors.CompactedError as error:
         raise membership.OperatorError(
-            f"nothing was compacted: revision {chosen} was compacted before, choose a newer one"
+            f"Nothing was compacted. Revision {chosen} is already compacted. Choose a later one"
         ) from error
     return chosen
 
 
-def disarm(online: Client) -> int:
-    """Disarm all alarms; answers how many there were.
+def disarm(client: Client) -> int:
+    """Disarm all alarms, and return their number.
 
     Raises:
-        membership.OperatorError: a database is still full: the next write would arm NOSPACE again.
-        errors.EtcdError: etcd refused, or does not answer.
+        membership.OperatorError: a database is still full, so NOSPACE would be raised again.
+        errors.EtcdError: etcd rejected the request, or did not respond.
     """
-    if any(alarm.kind == "NOSPACE" for alarm in online.alarms()):
-        # Pages that a compaction freed are in the file until it is defragmented, and count.
-        members = online.observe().members
-        if full := [m.name for m in members if m.size + _REQUEST >= _quota(online, m)]:
+    if any(alarm.kind == "NOSPACE" for alarm in client.alarms()):
+        # Pages freed by a compaction count towards the quota until the file is defragmented.
+        members = client.observe().members
+        if full := [m.name for m in members if m.size + _MAX_REQUEST >= _quota(client, m)]:
             raise membership.OperatorError(
-                f"nothing was disarmed: the database of {', '.join(full)} is still full, and the "
-                "next write would arm NOSPACE again: compact, then defragment, or raise "
-                "quota-backend-bytes, and disarm after that"
+                f"No alarm was disarmed. The database of {', '.join(full)} is still full, so the "
+                "next write would raise NOSPACE again. First run `compact` and `defrag`, or "
+                "increase quota-backend-bytes"
             )
-    return online.disarm()
+    return client.disarm()
 
 
-def _quota(online: Client, member: Member) -> float:
-    """Bytes at which a member refuses writes, as it runs now; infinite where it does not tell."""
+def _quota(client: Client, member: Member) -> float:
+    """Return the quota in bytes that a member is running with, or infinity if it is unknown."""
     with contextlib.suppress(errors.EtcdError):
-        if member.healthy and (told := _QUOTA.search(online.metrics(member.client_urls[0]))):
-            return float(told[1])
+        if member.healthy and (match := _QUOTA.search(client.metrics(member.client_urls[0]))):
+            return float(match[1])
     return math.inf
 
 
 def defragment(
-    online: Client,
+    client: Client,
     which: str = "",
     alone: Callable[[Member], contextlib.AbstractContextManager[bool]] | None = None,
     say: Callable[[str], None] = lambda _: None,
     free: Mapping[str, int] = types.MappingProxyType({}),
 ) -> tuple[Defragmented, ...]:
-    """Defragment one member after another, the raft leader last; each answers nobody meanwhile.
+    """Defragment the members one at a time, the raft leader last.
 
-    The members are looked at anew before each: as soon as one is not well, the others are left.
+    A member serves no requests while it is defragmented. The cluster is therefore checked before
+    each member, and the operation stops as soon as any member is unhealthy.
 
     Args:
-        online: a client of the cluster.
-        which: name or hexadecimal ID of the only one to defragment, "" for all.
-        alone: keeps snapshots away from a member; gives False where one is being taken.
-        say: told in words how far it is.
-        free: bytes that the disks of members have free, by name, as far as that is known.
+        client: a client of the cluster.
+        which: the name or hexadecimal ID of a single member, or "" for all.
+        alone: returns a context manager that blocks the charm's snapshots of a member. It provides
+            False if a snapshot is already running.
+        say: called with a progress message after each member.
+        free: free disk space in bytes by member name, where it is known.
 
     Raises:
-        membership.OperatorError: the cluster is not well enough, or a disk has too little room;
-            says which members are done.
-        errors.EtcdError: etcd refused, or does not answer.
+        membership.OperatorError: a check failed. The message names the members that are done.
+        errors.EtcdError: etcd rejected a request, or did not respond.
     """
-    members = _well(online, ())
-    leader = online.leader()
+    members = _require_healthy_members(client, ())
+    leader = client.leader()
     chosen = [membership.find(members, which)] if which else members
     for member in chosen:
         if member.name in free:
-            _refuse_small(online, member, free[member.name])
+            _check_free_space(client, member, free[member.name])
     done: list[Defragmented] = []
     for member in sorted(chosen, key=lambda m: (m.id == leader, m.name)):
         if done:
-            _well(online, done)
+            _require_healthy_members(client, done)
         if alone is None:
-            found = _one(online, member, done)
+            found = _defragment_member(client, member, done)
         else:
-            with alone(member) as had:
-                if not had:
-                    _refuse(f"a snapshot of {member.name} is being taken", done)
-                found = _one(online, member, done)
+            with alone(member) as acquired:
+                if not acquired:
+                    _abort(f"a snapshot of {member.name} is being taken", done)
+                found = _defragment_member(client, member, done)
         done.append(found)
-        say(f"{member.name}: {found.before} bytes before, {found.after} after")
+        say(f"Defragmented {member.name} from {found.before} to {found.after} bytes")
     return tuple(done)
 
 
-def _refuse_small(online: Client, member: Member, free: int) -> None:
-    """Refuse where there is no room: etcd writes what is in use anew before the old file goes."""
-    status = online.status(member.client_urls[0])
-    needed = (status.db_in_use or status.db_size) + _LOG
+def _check_free_space(client: Client, member: Member, free: int) -> None:
+    """Raise unless the disk has space for the copy that etcd writes before it deletes the file."""
+    status = client.status(member.client_urls[0])
+    needed = (status.db_in_use or status.db_size) + _WAL_MARGIN
     if free < needed:
         raise membership.OperatorError(
-            f"nothing was defragmented: the disk of {member.name} has {free >> 20} MiB free, and "
-            f"a second copy of its database needs {(needed >> 20) + 1} MiB: make room there first"
+            f"Nothing was defragmented. {member.name} needs {(needed >> 20) + 1} MiB for a "
+            f"second copy of its database, but has only {free >> 20} MiB free. Free some space"
         )
 
 
-def _one(online: Client, member: Member, done: Sequence[Defragmented]) -> Defragmented:
+def _defragment_member(
+    client: Client, member: Member, done: Sequence[Defragmented]
+) -> Defragmented:
     url = member.client_urls[0]
-    if _streaming(online.metrics(url)):
-        # etcd freezes until the stream's end when it is defragmented under an open snapshot.
-        _refuse(f"a snapshot of {member.name} is being taken", done)
-    before, began = online.status(url).db_size, time.monotonic()
-    online.defragment(url, timeout=_DEFRAGMENT + before / snapshot.SLOW_DISK)
+    if _is_sending_snapshot(client.metrics(url)):
+        # Defragmenting during a snapshot would block the member until the snapshot ends.
+        _abort(f"a snapshot of {member.name} is being taken", done)
+    before, began = client.status(url).db_size, time.monotonic()
+    client.defragment(url, timeout=_DEFRAG_TIMEOUT + before / snapshot.SLOW_DISK)
     seconds = time.monotonic() - began
-    until = time.monotonic() + _BACK
+    until = time.monotonic() + _RECOVERY_TIMEOUT
     while True:
         try:
-            online.health(url)
-            return Defragmented(member, before, online.status(url).db_size, seconds)
-        except errors.EtcdError:  # noqa: PERF203 - until it works
+            client.health(url)
+            return Defragmented(member, before, client.status(url).db_size, seconds)
+        except errors.EtcdError:  # noqa: PERF203 - retry until the deadline
             if time.monotonic() > until:
                 raise
             time.sleep(0.2)
 
 
-def _well(online: Client, done: Sequence[Defragmented]) -> tuple[Member, ...]:
-    """The members, when each one is a voter that works and follows; an alarm is no hindrance."""
-    members = online.observe().members
+def _require_healthy_members(client: Client, done: Sequence[Defragmented]) -> tuple[Member, ...]:
+    """Return the members. Raise unless all are healthy, up-to-date voters. Alarms are allowed."""
+    members = client.observe().members
     for member in members:
         if member.learner:
-            _refuse(f"{member.name} is a learner, which may be catching up", done)
+            _abort(f"{member.name} is a learner and may still be catching up", done)
         if not member.healthy:
-            _refuse(f"{member.name} does not answer or knows no leader", done)
+            _abort(f"{member.name} is not responding or has no leader", done)
         try:
-            online.health(member.client_urls[0])
+            client.health(member.client_urls[0])
         except errors.EtcdError as error:
-            _refuse(f"{member.name} does not work: {error}", done)
+            _abort(f"{member.name} cannot serve reads ({error})", done)
     newest = max(member.raft_index for member in members)
     for member in members:
         if newest - member.raft_index > queries.CATCH_UP:
-            _refuse(f"{member.name} is {newest - member.raft_index} raft entries behind", done)
+            _abort(f"{member.name} is {newest - member.raft_index} raft entries behind", done)
     return members
 
 
-def _refuse(reason: str, done: Sequence[Defragmented]) -> None:
+def _abort(reason: str, done: Sequence[Defragmented]) -> None:
     names = ", ".join(each.member.name for each in done)
-    what = f"only {names} was defragmented" if done else "nothing was defragmented"
-    raise membership.OperatorError(f"{what}: {reason}; try again when that is over")
+    outcome = f"Stopped after defragmenting {names}" if done else "Nothing was defragmented"
+    raise membership.OperatorError(f"{outcome}, because {reason}. Try again later")
 
 
-def _streaming(page: str) -> bool:
-    """Whether a snapshot of this member is on its way to anybody, by etcd's own metrics."""
+def _is_sending_snapshot(page: str) -> bool:
+    """Return whether a member's metrics show that it is sending a snapshot to any client."""
     started = sum(float(value) for kind, value in _STREAMS.findall(page) if kind == "started")
     handled = sum(float(value) for kind, value in _STREAMS.findall(page) if kind == "handled")
     return started > handled

@@ -1,4 +1,4 @@
-"""Answers as tables for people and as records for programs: endpoints, members, alarms, sizes."""
+"""Format endpoints, members, alarms and sizes as tables, or as records for JSON output."""
 
 from __future__ import annotations
 
@@ -20,13 +20,14 @@ if TYPE_CHECKING:
 
 
 _KEY = re.compile(r"[a-z]([a-z0-9-]*[a-z0-9])?")
-"""What Juju takes as part of a key of an action's results."""
+"""What Juju accepts as one part of an action's result key."""
 
 
 def labels(names: Sequence[str]) -> list[str]:
-    """A key of an action's results for each: the name where it can be one, else its number.
+    """Return a unique label for each name that is valid in an action's result key.
 
-    Whoever may add members to etcd names them as they like.
+    Members that were added by hand can have any name. An invalid or repeated name is replaced by
+    its position, as in `number-2`.
     """
     found: list[str] = []
     for number, name in enumerate(names):
@@ -44,19 +45,19 @@ _MEMBER_COLUMNS = ("ID", "STATUS", "NAME", "PEER ADDRS", "CLIENT ADDRS", "IS LEA
 
 @dataclasses.dataclass(frozen=True)
 class Endpoints:
-    """`endpoint status` of all members: who answered what, and the version that all can do."""
+    """The status of every member's endpoint, and the cluster version."""
 
     probes: tuple[responses.Probe, ...]
     cluster_version: str = ""
 
     def table(self) -> str:
-        """As etcdctl's users know it."""
+        """Return a table like that of `etcdctl endpoint status`."""
         drawn = table(_STATUS_COLUMNS, [_status_row(probe) for probe in self.probes])
         version = self.cluster_version
         return f"{drawn}\ncluster version {version}" if version else drawn
 
     def records(self) -> list[dict[str, Any]]:
-        """For programs; IDs are hexadecimal, sizes bytes, latency seconds."""
+        """Return JSON records. IDs are hexadecimal, sizes are bytes, and latency is seconds."""
         records: list[dict[str, Any]] = []
         for probe in self.probes:
             record: dict[str, Any] = {"endpoint": probe.endpoint, "error": probe.error}
@@ -70,21 +71,21 @@ class Endpoints:
         return records
 
 
-def endpoints(online: Client) -> Endpoints:
-    """Ask all members for their status.
+def endpoints(client: Client) -> Endpoints:
+    """Request the status of every member.
 
     Raises:
-        errors.EtcdError: nobody says which members there are.
+        errors.EtcdError: the members cannot be listed.
     """
-    urls = [url for m in online.observe().members for url in m.client_urls[:1]]
+    urls = [url for m in client.observe().members for url in m.client_urls[:1]]
     version = ""
     with contextlib.suppress(errors.EtcdError):
-        version = online.cluster_version()
-    return Endpoints(online.statuses(urls), version)
+        version = client.cluster_version()
+    return Endpoints(client.statuses(urls), version)
 
 
 def member_table(members: Sequence[Member]) -> str:
-    """`member list` as etcdctl's users know it."""
+    """Return a table like that of `etcdctl member list`."""
     rows = [
         (
             f"{m.id:x}",
@@ -100,7 +101,7 @@ def member_table(members: Sequence[Member]) -> str:
 
 
 def member_records(members: Sequence[Member]) -> list[dict[str, Any]]:
-    """`member list` for programs; IDs are hexadecimal."""
+    """Return the members as JSON records, with hexadecimal IDs."""
     return [
         {
             "id": f"{m.id:x}",
@@ -117,16 +118,16 @@ def member_records(members: Sequence[Member]) -> list[dict[str, Any]]:
 
 
 def alarm_words(alarms: Sequence[Alarm]) -> str:
-    """Armed alarms for people, one a line."""
+    """Return one line for each alarm."""
     words = [f"{alarm.kind} on {alarm.member_id:x}" for alarm in alarms]
-    return "\n".join(words) or "no alarm is armed"
+    return "\n".join(words) or "no active alarms"
 
 
 _DEFRAG_COLUMNS = ("MEMBER", "ID", "DB SIZE BEFORE", "AFTER", "RECLAIMED", "SECONDS")
 
 
 def defrag_table(done: Sequence[Defragmented]) -> str:
-    """What a defragmentation gave back, for people."""
+    """Return a table of the space that defragmentation reclaimed on each member."""
     rows = [
         (
             each.member.name,
@@ -142,7 +143,7 @@ def defrag_table(done: Sequence[Defragmented]) -> str:
 
 
 def defrag_records(done: Sequence[Defragmented]) -> list[dict[str, Any]]:
-    """The same for programs; sizes in bytes."""
+    """Return defragmentation results as JSON records, with sizes in bytes."""
     return [
         {
             "member": each.member.name,
@@ -157,7 +158,10 @@ def defrag_records(done: Sequence[Defragmented]) -> list[dict[str, Any]]:
 
 
 def table(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
-    """A framed table, as etcdctl draws it; each row is one line, whoever chose what is in it."""
+    """Return a table in etcdctl's style.
+
+    Cells may hold untrusted text. Control characters are replaced, so each row is one line.
+    """
     rows = [[untrusted.printable(cell, len(cell)) for cell in row] for row in rows]
     widths = [
         max(len(column), *(len(row[index]) for row in rows), 0) if rows else len(column)
@@ -173,12 +177,12 @@ def table(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
 
 
 def to_json(value: Any) -> str:
-    """Records as JSON, one document, indented."""
+    """Return a value as indented JSON with sorted keys."""
     return json.dumps(value, indent=2, sort_keys=True)
 
 
 def size(count: int) -> str:
-    """Bytes for people: `20 kB`, `1.3 GB`, decimal as etcdctl shows them."""
+    """Format a number of bytes in decimal units, as etcdctl does: `20 kB`, `1.3 GB`."""
     amount = float(count)
     for unit in ("B", "kB", "MB", "GB"):
         if amount < 1000 or unit == "GB":

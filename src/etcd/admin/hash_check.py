@@ -1,4 +1,4 @@
-"""Whose keys are wrong, where etcd only says that its members hold different ones."""
+"""Identify the corrupt members when etcd's CORRUPT alarm names no member."""
 
 from __future__ import annotations
 
@@ -17,33 +17,31 @@ _CATCH_UP = 10.0  # seconds for a member to apply the entries before the alarm
 
 
 class UndecidedError(errors.EtcdError):
-    """No member was found wrong, and none was changed; the sentence says why."""
+    """The corrupt members could not be identified. No alarm was changed."""
 
 
-def compare(online: Client) -> tuple[Member, ...]:
-    """Name the members that no majority agrees with: arm the CORRUPT alarm of each of them.
+def compare(client: Client) -> tuple[Member, ...]:
+    """Raise a CORRUPT alarm for each member that differs from the majority, and return them.
 
-    To be called while `view.UNNAMED` is armed, which is disarmed then: nobody writes meanwhile,
-    so all members with correct data have the same revision and hash.
-
-    Returns:
-        The members that were named; none when all agree after all.
+    Call this while the alarm `view.UNNAMED` is active. That alarm blocks writes, so all members
+    with correct data have the same revision and hash. It is disarmed on success. The result is
+    empty if all members agree.
 
     Raises:
-        UndecidedError: no majority agrees, or a member does not answer.
-        errors.EtcdError: etcd does not answer.
+        UndecidedError: no majority agrees, or the responding members agree but one is missing.
+        errors.EtcdError: etcd does not respond.
     """
-    voters = [m for m in online.members().members if not m.learner]
+    voters = [m for m in client.members().members if not m.learner]
     urls = {m.id: m.client_urls[0] for m in voters if m.client_urls}
     # A member that has served a linearizable read has applied everything up to the alarm. Any
     # difference after that is divergence, in the revision as much as in the hash.
-    caught_up = online.read_revisions(urls, _CATCH_UP)
+    caught_up = client.read_revisions(urls, _CATCH_UP)
     hashes: dict[int, responses.HashKV] = {}
     for member_id in caught_up:
         with contextlib.suppress(errors.EtcdError):
-            hashes[member_id] = _hash(online, urls[member_id])
-    silent = [m.name or f"{m.id:x}" for m in voters if m.id not in hashes]
-    if view.UNNAMED not in online.alarms():
+            hashes[member_id] = _hash(client, urls[member_id])
+    unresponsive = [m.name or f"{m.id:x}" for m in voters if m.id not in hashes]
+    if view.UNNAMED not in client.alarms():
         return ()  # It was disarmed meanwhile, so writes may explain a difference.
     counted = collections.Counter(hashes.values())
     right, agree = counted.most_common(1)[0] if counted else (None, 0)
@@ -53,15 +51,15 @@ def compare(online: Client) -> tuple[Member, ...]:
             f"Members hold different data, and no majority agrees: {details}. Nothing was changed"
         )
     wrong = tuple(m for m in voters if m.id in hashes and hashes[m.id] != right)
-    if silent and not wrong:
-        raise UndecidedError(f"{', '.join(silent)} did not report the hash of its keys")
+    if unresponsive and not wrong:
+        raise UndecidedError(f"{', '.join(unresponsive)} did not report the hash of its keys")
     for member in wrong:
-        online.arm(Alarm(member.id, view.UNNAMED.kind))
-    online.disarm(view.UNNAMED)
+        client.arm(Alarm(member.id, view.UNNAMED.kind))
+    client.disarm(view.UNNAMED)
     return wrong
 
 
-def _hash(online: Client, url: str) -> responses.HashKV:
-    """Hash of all that a member holds: it reads its whole database, however slow its disk is."""
-    size = online.status(url).db_size
-    return online.hash_kv(url, timeout=consistency.hash_timeout(size))
+def _hash(client: Client, url: str) -> responses.HashKV:
+    """Hash all of a member's data, with a timeout that allows for a slow disk."""
+    size = client.status(url).db_size
+    return client.hash_kv(url, timeout=consistency.hash_timeout(size))

@@ -1,4 +1,4 @@
-"""How the whole cluster is, at one moment: for people in words, for programs as flat keys."""
+"""Check the health of the whole cluster, and report it as text or as action results."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ if TYPE_CHECKING:
 
 
 HASH_LIMIT = 256 << 20
-"""Bytes of the largest database that `look` hashes. A member applies no writes while it hashes,
-and monitoring may call `health` often. The keeper hashes larger databases on its own schedule."""
+"""Bytes of the largest database that `check_health` hashes. A member applies no writes while it
+hashes, and monitoring may call `health` often. The keeper hashes larger databases less often."""
 _OUTAGES = ("quorum-lost", "different", "corrupt", "hung", "down")
 """Status reasons that cannot be true of a healthy cluster."""
 _SERVING = ("", "healthy", "backups", "configuration", "packages")
@@ -36,7 +36,14 @@ _STALLS = {
 
 @dataclasses.dataclass(frozen=True)
 class EndpointHealth:
-    """One endpoint: healthy, seconds its linearizable read took, and why it is not."""
+    """The health of one endpoint.
+
+    Attributes:
+        endpoint: its URL.
+        healthy: whether it passed all checks.
+        latency: seconds that a linearizable read took.
+        reason: why it is unhealthy.
+    """
 
     endpoint: str
     healthy: bool
@@ -46,23 +53,23 @@ class EndpointHealth:
 
 @dataclasses.dataclass(frozen=True)
 class Health:
-    """The whole cluster at one moment.
+    """The result of one health check.
 
     Attributes:
-        members: the member list, with health.
-        cluster_id: etcd's cluster ID, None when nobody answers.
-        leader: member ID of the raft leader, None without one.
-        endpoints: health of each member's endpoint.
-        statuses: what the endpoints that answered say.
-        alarms: armed alarms, or None if the cluster could not list them.
-        quota: bytes of the database that arm NOSPACE, 0 unknown.
-        free: bytes free on the disk of this unit's data, None unknown.
-        certificate_days: days left, by certificate (`peer`, `server`, ...), and of the authority
-            above it that ends first (`peer-authority`, ...); negative once it has ended.
-        cluster_version: the version that all members can do, "" when nobody tells.
-        problem: why the cluster does not work, "" when it does.
-        extra: further facts to show, flat, in order.
-        quorum: a quorum of members responded.
+        members: the member list, with each member's health.
+        cluster_id: etcd's cluster ID, or None if no member responded.
+        leader: the raft leader's member ID, or None if the members do not agree on a leader.
+        endpoints: the health of each member's endpoint.
+        statuses: the status of each endpoint that responded.
+        alarms: the active alarms, or None if the cluster could not list them.
+        quota: the database size in bytes that raises NOSPACE, or 0 if unknown.
+        free: free bytes on this unit's data disk, or None if unknown.
+        certificate_days: days until expiry, negative once expired. The keys are certificates
+            (`peer`) and the first CA to expire in each chain (`peer-authority`).
+        cluster_version: the lowest minor version of any member, or "" if unknown.
+        problem: a failure of the cluster as a whole, or "" if there is none.
+        extra: additional keys and values to report, in order.
+        quorum: whether a quorum of members responded.
         comparison: the result of comparing the members' data, or None without a quorum.
     """
 
@@ -83,7 +90,7 @@ class Health:
 
     @property
     def healthy(self) -> bool:
-        """Every member is a voter that works, there is a leader, and no alarm is armed."""
+        """Whether every member is a healthy voter, there is a leader, and no alarm is active."""
         return not self.cause
 
     @property
@@ -105,7 +112,7 @@ class Health:
             if not endpoint.healthy:
                 yield f"{label}: {endpoint.reason}"
         if not self.members:
-            yield "no member is known"
+            yield "no members are known"
         if self.leader is None:
             yield "the members do not agree on a leader"
         yield from (f"{self.name(m.id)} is still a learner" for m in self.members if m.learner)
@@ -144,48 +151,48 @@ class Health:
 
     @property
     def raft_term(self) -> int:
-        """The newest raft term that an endpoint knows."""
+        """The highest raft term that any endpoint reported."""
         return max((s.raft_term for s in self.statuses), default=0)
 
     @property
     def raft_index(self) -> int:
-        """The newest raft index that an endpoint knows."""
+        """The highest raft index that any endpoint reported."""
         return max((s.raft_index for s in self.statuses), default=0)
 
     @property
     def version(self) -> str:
-        """The lowest version among the members that answered."""
+        """The lowest etcd version among the members that responded."""
         versions = [s.version for s in self.statuses]
-        return min(versions, key=_numbers) if versions else ""
+        return min(versions, key=_version_key) if versions else ""
 
     @property
     def storage_version(self) -> str:
-        """The lowest version of a store among the members that answered, "" before etcd 3.6."""
+        """The lowest storage version among the members that responded; "" before etcd 3.6."""
         versions = [s.storage_version for s in self.statuses if s.storage_version]
-        return min(versions, key=_numbers) if versions else ""
+        return min(versions, key=_version_key) if versions else ""
 
     def name(self, member_id: int | None) -> str:
-        """A member's name, or its ID in hexadecimal where it has none yet."""
+        """Return a member's name, or its hexadecimal ID if it has no name yet."""
         if member_id is None:
             return "none"
         found = next((m for m in self.members if m.id == member_id), None)
         return found.name if found and found.name else f"{member_id:x}"
 
     def _labels(self) -> list[str]:
-        """A key for each endpoint: its member's name where that can be one, else its number."""
+        """Return the label that identifies each endpoint in result keys."""
         names = {url: m.name for m in self.members for url in m.client_urls}
         return formatting.labels([names.get(endpoint.endpoint, "") for endpoint in self.endpoints])
 
-    def _versions(self) -> list[str]:
-        """For people: what runs where members differ, and what all of them can do."""
+    def _version_lines(self) -> list[str]:
+        """Return the lines about mixed etcd versions and the cluster version."""
         running: dict[str, list[str]] = {}
         for status in self.statuses:
             running.setdefault(status.version, []).append(self.name(status.member_id))
         found: list[str] = []
         if len(running) > 1:
-            each = sorted(running.items(), key=lambda item: _numbers(item[0]))
-            told = "; ".join(f"etcd {version} on {', '.join(names)}" for version, names in each)
-            found.append(f"members run several versions: {told}")
+            each = sorted(running.items(), key=lambda item: _version_key(item[0]))
+            listed = "; ".join(f"etcd {version} on {', '.join(names)}" for version, names in each)
+            found.append(f"members run different versions: {listed}")
         if self.cluster_version:
             storage = self.storage_version
             found.append(
@@ -194,26 +201,30 @@ class Health:
             )
         return found
 
-    def _disk(self) -> list[str]:
-        """For people: the room for this unit's data, and whether the quota comes too late."""
+    def _disk_lines(self) -> list[str]:
+        """Return the line about free disk space, with a warning if the quota exceeds it."""
         if self.free is None:
             return []
         largest = max((s.db_size for s in self.statuses), default=0)
-        early = largest + self.free < self.quota
+        disk_too_small = largest + self.free < self.quota
         return [
-            f"the disk of this unit's data has {formatting.size(self.free)} free"
-            + (": it is full before the database reaches its quota" if early else "")
+            f"this unit's data disk has {formatting.size(self.free)} free"
+            + (
+                ", so it will fill up before the database reaches its quota"
+                if disk_too_small
+                else ""
+            )
         ]
 
     def words(self) -> str:
-        """For people: what is well, what is not, in a few lines."""
+        """Return the report as text, with the verdict in the first line."""
         voters = [m for m in self.members if not m.learner]
         lines = [
             f"cluster is {'healthy' if self.healthy else 'unhealthy'}"
             + (f": {self.cause}" if self.cause else "")
         ]
         lines += [
-            f"{e.endpoint} is healthy: answered in {e.latency * 1000:.1f} ms"
+            f"{e.endpoint} is healthy: responded in {e.latency * 1000:.1f} ms"
             if e.healthy
             else f"{e.endpoint} is unhealthy: {e.reason}"
             for e in self.endpoints
@@ -233,18 +244,19 @@ class Health:
                 f"etcd {self.version}, largest database "
                 f"{formatting.size(largest.db_size)}{used}{quota}"
             )
-        lines += self._disk()
-        lines += filter(None, [versions.advice(self.version), *self._versions()])
+        lines += self._disk_lines()
+        lines += filter(None, [versions.advice(self.version), *self._version_lines()])
         lines += [f"alarm {a.kind} on {self.name(a.member_id)}" for a in self.alarms or ()]
         lines += [
-            f"the {_certificate(name)} {f'ends in {days} days' if days >= 0 else 'has ended'}"
+            f"the {_describe_certificate(name)} "
+            + (f"expires in {days} days" if days >= 0 else "has expired")
             for name, days in self.certificate_days.items()
         ]
         lines += [f"{key}: {value}" for key, value in self.extra.items()]
         return "\n".join(lines)
 
     def keys(self) -> dict[str, str]:
-        """For programs and actions: flat keys, lower case with dashes and dots."""
+        """Return the report as action results: lower-case keys with dashes and dots."""
         found = {
             "healthy": str(self.healthy).lower(),
             "cluster-id": "" if self.cluster_id is None else f"{self.cluster_id:x}",
@@ -288,62 +300,62 @@ class Health:
 
 
 def look(
-    online: Client,
+    client: Client,
     quota: int = 0,
     certificate_days: Mapping[str, int] | None = None,
     extra: Mapping[str, str] | None = None,
     free: int | None = None,
 ) -> Health:
-    """Look at the whole cluster; what cannot be had is said in the result, nothing is raised.
+    """Check the whole cluster. Failed requests are reported in the result and never raised.
 
     Args:
-        online: a client of the cluster.
-        quota: configured bytes.
-        certificate_days: days left by certificate.
-        extra: further facts to show.
-        free: bytes free on the disk of this unit's data, None unknown.
+        client: a client of the cluster.
+        quota: the configured quota in bytes.
+        certificate_days: see `Health`.
+        extra: additional keys and values to report.
+        free: free bytes on this unit's data disk, or None if unknown.
     """
     problem, cluster_id = "", None
     members: tuple[Member, ...] = ()
     comparison = None
     try:
-        membership = online.observe()
+        membership = client.observe()
         members, cluster_id = membership.members, membership.cluster_id
-        comparison = _compare(online, membership)
+        comparison = _compare(client, membership)
     except errors.EtcdError as error:
         problem = str(error)
         try:
-            membership = online.members(linearizable=False)
+            membership = client.members(linearizable=False)
             members, cluster_id = membership.members, membership.cluster_id
         except errors.EtcdError:
             pass
-    urls = tuple(m.client_urls[0] for m in members if m.client_urls) or online.endpoints
-    probes = online.statuses(urls)
+    urls = tuple(m.client_urls[0] for m in members if m.client_urls) or client.endpoints
+    probes = client.statuses(urls)
     quorum = not problem
     alarms: tuple[Alarm, ...] | None = None
     try:
-        alarms = online.alarms()
+        alarms = client.alarms()
     except errors.EtcdError as error:
         problem = problem or str(error)
     version = ""
     with contextlib.suppress(errors.EtcdError):
-        version = online.cluster_version()
+        version = client.cluster_version()
     statuses = tuple(p.status for p in probes if p.status)
     leaders = {s.leader for s in statuses if s.leader}
     clusters = {s.cluster_id for s in statuses}
     if len(clusters) > 1:
-        problem = "the endpoints are of different clusters"
+        problem = "the endpoints belong to different clusters"
     reported = fault_reports.read(fault_reports.DATA)
     own = next((m for m in members if m.id == reported.member_id), None)
     if own is not None and not (comparison and (comparison.conflicts or comparison.hashes)):
-        problem = problem or f"the last comparison of hashes found that {own.name} differs"
+        problem = problem or f"the data of {own.name} differed in the last hash comparison"
     stalled = {m.id for m in members if m.stalled}
     diverged = comparison.diverged if comparison else frozenset[int]()
     return Health(
         members=members,
         cluster_id=cluster_id,
         leader=leaders.pop() if len(leaders) == 1 else None,
-        endpoints=tuple(_endpoint_health(online, p, stalled, diverged) for p in probes),
+        endpoints=tuple(_endpoint_health(client, p, stalled, diverged) for p in probes),
         statuses=statuses,
         alarms=alarms,
         quota=quota,
@@ -357,16 +369,16 @@ def look(
     )
 
 
-def _compare(online: Client, membership: responses.Membership) -> Comparison | None:
+def _compare(client: Client, membership: responses.Membership) -> Comparison | None:
     """Return the comparison of revisions, extended by hashes if the database is small."""
     base = membership.comparison
     if base is None or len(base.voters) < 2 or any(m.size > HASH_LIMIT for m in base.voters):
         return base
-    return consistency.compare_hashes(online, base, membership.leader)
+    return consistency.compare_hashes(client, base, membership.leader)
 
 
 def _endpoint_health(
-    online: Client, probe: responses.Probe, stalled: set[int], diverged: frozenset[int]
+    client: Client, probe: responses.Probe, stalled: set[int], diverged: frozenset[int]
 ) -> EndpointHealth:
     status = probe.status
     if status is None:
@@ -374,15 +386,15 @@ def _endpoint_health(
     if status.learner:
         healthy = bool(status.leader)
         return EndpointHealth(
-            probe.endpoint, healthy, status.latency, "" if healthy else "it knows no leader"
+            probe.endpoint, healthy, status.latency, "" if healthy else "it has no leader"
         )
     sample = None
     if status.member_id in stalled:
-        sample = stall.take_sample(online, probe.endpoint, status)
+        sample = stall.take_sample(client, probe.endpoint, status)
     try:
-        latency = online.health(probe.endpoint)
+        latency = client.health(probe.endpoint)
     except errors.EtcdError as error:
-        reason = _diagnose(online, probe.endpoint, sample) if sample else str(error)
+        reason = _diagnose(client, probe.endpoint, sample) if sample else str(error)
         return EndpointHealth(probe.endpoint, False, 0.0, reason)
     if status.member_id in diverged:
         reason = "its data differs from the majority's"
@@ -392,18 +404,18 @@ def _endpoint_health(
     return EndpointHealth(probe.endpoint, True, latency)
 
 
-def _diagnose(online: Client, endpoint: str, older: stall.Sample) -> str:
+def _diagnose(client: Client, endpoint: str, older: stall.Sample) -> str:
     """Return why a member has served no read since the sample was taken."""
-    (probe,) = online.statuses([endpoint])
-    newer = stall.take_sample(online, endpoint, probe.status)
+    (probe,) = client.statuses([endpoint])
+    newer = stall.take_sample(client, endpoint, probe.status)
     return f"it serves no reads: {_STALLS[stall.diagnose(older, newer, newer.at - older.at)]}"
 
 
-def _certificate(name: str) -> str:
-    """What `peer` or `peer-authority` is called."""
-    of, _, authority = name.partition("-")
-    return f"{of} certificate's authority" if authority else f"{of} certificate"
+def _describe_certificate(name: str) -> str:
+    """Return the description of a key of `Health.certificate_days`."""
+    role, _, ca = name.partition("-")
+    return f"CA of the {role} certificate" if ca else f"{role} certificate"
 
 
-def _numbers(version: str) -> tuple[int, ...]:
+def _version_key(version: str) -> tuple[int, ...]:
     return tuple(int(part) for part in version.split("-")[0].split(".") if part.isdigit())

@@ -32,11 +32,11 @@ def find(members: Sequence[Member], which: str) -> Member:
     return next(member for member in members if member.id == found)
 
 
-def remove(online: Client, which: str, units: Iterable[Unit]) -> Member:
+def remove(client: Client, which: str, units: Iterable[Unit]) -> Member:
     """Remove a member, unless it belongs to a unit or the others would lose quorum.
 
     Args:
-        online: a client of the cluster.
+        client: a client of the cluster.
         which: the member, in any form that `find` accepts.
         units: the application's units.
 
@@ -44,7 +44,7 @@ def remove(online: Client, which: str, units: Iterable[Unit]) -> Member:
         OperatorError: the member does not exist, belongs to a unit, or is needed for quorum.
         errors.EtcdError: etcd rejected the request, or did not respond.
     """
-    members = online.observe().members
+    members = client.observe().members
     member = find(members, which)
     unit = next((u for u in units if u.alive and queries.is_member_of(member, u)), None)
     if unit is not None:
@@ -60,19 +60,19 @@ def remove(online: Client, which: str, units: Iterable[Unit]) -> Member:
             f"{member.name or which} was not removed. Quorum would need {needed} healthy voting "
             f"members, and only {healthy} would remain. Bring an unhealthy member back first"
         )
-    online.remove(member.id)
+    client.remove(member.id)
     return member
 
 
-def move_leader(online: Client, which: str = "") -> Member:
+def move_leader(client: Client, which: str = "") -> Member:
     """Transfer raft leadership to a member, by default the most up-to-date other voter.
 
     Raises:
         OperatorError: the member does not exist, or cannot become leader.
         errors.EtcdError: etcd rejected the request, or did not respond.
     """
-    members = online.observe().members
-    leader = online.leader()
+    members = client.observe().members
+    leader = client.leader()
     able = [m for m in members if not m.learner and m.healthy and m.id != leader]
     if which:
         chosen = find(members, which)
@@ -86,5 +86,5 @@ def move_leader(online: Client, which: str = "") -> Member:
         chosen = max(able, key=lambda m: m.raft_index)
     else:
         raise OperatorError("Leadership was not moved. No other voting member is healthy")
-    online.move_leader(chosen.id)
+    client.move_leader(chosen.id)
     return chosen

@@ -1,11 +1,11 @@
-"""Changes as etcd's watch tells them, proven complete: every revision once, and whole.
+"""Decode etcd's watch responses, and check that they contain every revision exactly once.
 
-A revision is one write: a put, a range delete, a transaction, the end of a lease with its keys. A
-watch of all keys that does not ask for fragments tells each in one `WatchResponse`, its changes in
-the order in which the database has them (etcd 3.4 to 3.7, `server/storage/mvcc/watcher_group.go`).
+A revision is one write: a put, a range delete, a transaction, or the expiry of a lease with its
+keys. A watch of all keys without fragmentation delivers each revision within one `WatchResponse`,
+with its changes in database order (etcd 3.4 to 3.7, `server/storage/mvcc/watcher_group.go`).
 
-One transaction may put a key and delete it: etcd's check against that sees neither a range without
-an end, nor a deletion in a later nested transaction (`v3rpc/key.go`, `checkIntervals`).
+One transaction can both put and delete a key. etcd's check against that misses open-ended ranges,
+and deletions in a later nested transaction (`checkIntervals` in `v3rpc/key.go`).
 """
 
 from __future__ import annotations
@@ -24,12 +24,13 @@ LARGEST_REVISION = 64 << 20
 """Bytes of events in one revision that the archiver accepts: about a million deleted keys."""
 _TAG_AND_LENGTH = 20  # bytes of two variable-length integers, at most
 _HEADER, _CANCELED, _FRAGMENT, _EVENTS = 1, 4, 7, 11  # fields of WatchResponse
-_EVENT = b"\x5a"  # the tag of events, which are its last field
+_EVENT = b"\x5a"  # the encoded tag of `events`, the last field of WatchResponse
 _TYPE, _KV = 0x08, 0x12  # tags of Event
 _KEY, _CREATED, _MODIFIED = 0x0A, 0x10, 0x18  # tags of mvccpb.KeyValue, which etcd writes in order
 
-_LEASE = b"\x30"
-_GOES_ON = bytes(range(0x80, 0x100))  # all bytes of a number but its last
+_LEASE_FIELD = 6  # of mvccpb.KeyValue
+_LEASE = b"\x30"  # its encoded tag
+_CONTINUATION_BYTES = bytes(range(0x80, 0x100))  # any byte of a varint except its last
 
 
 class OversizedError(errors.GapError):
@@ -37,13 +38,14 @@ class OversizedError(errors.GapError):
 
 
 class Change(NamedTuple):
-    """One key's change.
+    """A change to one key.
 
     Attributes:
-        revision: the write that it belongs to.
-        deleted: the key was deleted; otherwise it was put.
+        revision: the revision that it belongs to.
+        deleted: True for a deletion, False for a put.
         key: the key.
-        row: what etcd's database holds of it, a `mvccpb.KeyValue`; of a deletion the key alone.
+        row: the serialized `mvccpb.KeyValue` that etcd stores. For a deletion it holds only the
+            key.
     """
 
     revision: int
@@ -53,44 +55,37 @@ class Change(NamedTuple):
 
     @property
     def lease(self) -> int:
-        """The ID of the lease that the key was put with, 0 without one."""
+        """The ID of the key's lease, or 0 if it has none."""
         return lease_of(self.row)
 
 
 class Chain:
-    """Follows the responses of a watch and refuses what would leave a hole.
+    """Decodes consecutive watch responses, and raises if a revision is missing.
 
     Attributes:
-        cluster_id: the cluster that all responses come from.
-        last: the newest revision that was met whole.
+        cluster_id: the cluster that all responses must come from.
+        last: the latest revision that has been decoded completely.
     """
 
     def __init__(self, cluster_id: int, after: int) -> None:
-        """Begin behind a revision.
-
-        Args:
-            cluster_id: as `WatchResponse` has it in its header.
-            after: the newest revision that is known already; the next must be the one after it.
-        """
+        """Expect responses of the given cluster, beginning with revision `after + 1`."""
         self.cluster_id = cluster_id
         self.last = after
-        self._cluster = protowire.fields(cluster_id)  # as a response's header begins
+        self._cluster = protowire.fields(cluster_id)  # the first field of a response header
 
     def follow(self, message: bytes) -> list[Change]:
-        """The changes of the next `WatchResponse`.
-
-        One without events (a progress mark, the answer to the request) has none.
+        """Return the changes in the next `WatchResponse`. A progress report has none.
 
         Raises:
-            errors.GapError: revisions are missing, or one is not whole.
-            errors.ArchiveError: it is no response of this watch.
+            errors.GapError: a revision is missing or incomplete.
+            errors.ArchiveError: the response is malformed or comes from another cluster.
         """
         try:
-            return self._follow(message)
+            return self._decode(message)
         except (ValueError, IndexError) as error:
-            raise errors.ArchiveError("a recorded change is garbled") from error
+            raise errors.ArchiveError("a recorded change is malformed") from error
 
-    def _follow(self, message: bytes) -> list[Change]:
+    def _decode(self, message: bytes) -> list[Change]:
         events: list[bytes] = []
         for field, value in protowire.walk(message):
             if field == _EVENTS and isinstance(value, bytes):
@@ -98,17 +93,17 @@ class Chain:
             elif field == _HEADER and isinstance(value, bytes):
                 if not value.startswith(self._cluster):
                     raise errors.ArchiveError(
-                        f"a recorded change is of cluster {protowire.number(value, 1):x}, "
-                        f"not of {self.cluster_id:x}"
+                        f"a recorded change belongs to cluster {protowire.number(value, 1):x}, "
+                        f"not to {self.cluster_id:x}"
                     )
             elif field == _FRAGMENT and value:
                 raise errors.GapError(f"a revision after {self.last} was recorded in fragments")
             elif field == _CANCELED and value:
-                raise errors.GapError(f"etcd ended the watch after revision {self.last}")
+                raise errors.GapError(f"etcd cancelled the watch after revision {self.last}")
         found: list[Change] = []
         last, rows = self.last, dict[bytes, bytes]()
         for event in events:
-            change = _change(event)
+            change = _decode_event(event)
             if change.revision != last or not rows:
                 if change.revision != last + 1:
                     raise errors.GapError(
@@ -117,7 +112,7 @@ class Chain:
                 last += 1
                 rows.clear()
             if rows.get(change.key) == change.row:
-                raise errors.ArchiveError(f"revision {last} has a change twice")
+                raise errors.ArchiveError(f"revision {last} contains a duplicate change")
             rows[change.key] = change.row
             found.append(change)
         self.last = last
@@ -148,7 +143,7 @@ class Packer:
             self._revision, self._revision_size = revision, 0
             if len(self._events) >= PART:
                 complete = self.flush()
-        field = _EVENT + protowire.encoded(len(event)) + event
+        field = protowire.bytes_field(_EVENTS, event)
         self._revision_size += len(field)
         if self._revision_size > LARGEST_REVISION:
             raise OversizedError(
@@ -189,7 +184,7 @@ class Splitter:
                     self._packer.head += field
                     continue
                 event = protowire.chunk(field, _EVENTS)
-                if complete := self._packer.add(_change(event).revision, event):
+                if complete := self._packer.add(_decode_event(event).revision, event):
                     yield complete
         except (ValueError, IndexError) as error:
             raise errors.ArchiveError("a watch response is malformed") from error
@@ -222,8 +217,8 @@ def event_of(revision: int, row: bytes, *, deleted: bool) -> bytes:
     return kind + bytes([_KV]) + protowire.encoded(len(row)) + row
 
 
-def _change(event: bytes) -> Change:
-    """Read a `mvccpb.Event`: its type, where it is no put, and the key's new state."""
+def _decode_event(event: bytes) -> Change:
+    """Decode a `mvccpb.Event`. This runs for every change, so it relies on etcd's field order."""
     deleted = False
     at = 0
     if event[0] == _TYPE:
@@ -241,7 +236,7 @@ def _change(event: bytes) -> Change:
     end = at + size
     key = row[at:end]
     at = end
-    if row[at] == _CREATED:  # a deletion has none
+    if row[at] == _CREATED:  # absent in a deletion
         _, at = protowire.varint(row, at + 1)
     if row[at] != _MODIFIED:
         raise ValueError("an event has no revision")
@@ -250,12 +245,12 @@ def _change(event: bytes) -> Change:
 
 
 def key_of(row: bytes) -> bytes:
-    """The key in a `mvccpb.KeyValue`: it is the first field.
+    """Return the key of a serialized `mvccpb.KeyValue`, which is its first field.
 
-    The one row that has none, b"", is what `etcdutl snapshot restore --bump-revision` leaves.
+    Return b"" for the empty row that `etcdutl snapshot restore --bump-revision` writes.
 
     Raises:
-        IndexError, ValueError: the row is garbled.
+        IndexError, ValueError: the row is malformed.
     """
     if not row:
         return b""
@@ -266,13 +261,13 @@ def key_of(row: bytes) -> bytes:
 
 
 def lease_of(row: bytes) -> int:
-    """The lease in a `mvccpb.KeyValue`, 0 without one.
+    """Return the lease ID of a serialized `mvccpb.KeyValue`, or 0 if it has none.
 
-    It is the last field, and few rows have one: that is seen from their end.
+    The lease is the last field. Few rows have one, so the last bytes are checked before decoding.
 
     Raises:
-        ValueError: the row is garbled.
+        ValueError: the row is malformed.
     """
-    if row[-11:-1].rstrip(_GOES_ON)[-1:] != _LEASE:
+    if row[-11:-1].rstrip(_CONTINUATION_BYTES)[-1:] != _LEASE:
         return 0
-    return protowire.number(row, 6)
+    return protowire.number(row, _LEASE_FIELD)

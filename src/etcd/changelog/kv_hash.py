@@ -1,10 +1,13 @@
-"""Etcd's HashKV of a store, computed from its database without an etcd.
+"""Compute etcd's HashKV from a database file, without running etcd.
 
-It is the CRC-32C of the bucket's name and of the rows up to a revision, keys and values in turn
-(`server/storage/mvcc/hash.go`). Members may have compacted more or less of what they were told to
-remove; so rows at or before the compaction count only where a compaction keeps them: as the newest
-of their keys, and never a deletion. Where no key is left, all that a compaction keeps counts.
-Recent releases see none left, too, where the last write deleted them all and put some again.
+The hash is the CRC-32C of the bucket name, followed by the key and value of each row up to a
+revision (`server/storage/mvcc/hash.go`). Members finish a compaction at different times. A row at
+or before the compaction revision therefore counts only if the compaction keeps it: it must be the
+latest row of its key, and not a deletion.
+
+There is a special case. If no key is left at the hashed revision, every row that the compaction
+keeps counts. Recent etcd releases also apply this when the last write deleted all keys and then
+put some again.
 """
 
 from __future__ import annotations
@@ -18,32 +21,32 @@ if TYPE_CHECKING:
     import pathlib
 
 
-def agrees(path: pathlib.Path, revision: int, compact_revision: int, told: int) -> bool:
-    """Whether a member that held this store can have answered HashKV so.
+def agrees(path: pathlib.Path, revision: int, compact_revision: int, expected: int) -> bool:
+    """Return whether a member with this database could have reported the given hash.
 
-    Takes a second for 1 GiB, and where there was a compaction the memory of a number for each key.
+    This takes about a second per GiB. After a compaction, it needs memory for one number per key.
 
     Args:
-        path: a database that nobody writes to, with all rows that the member had: its own
-            compaction is at `compact_revision` or before.
-        revision: up to which rows count.
-        compact_revision: of the same answer; -1 where nothing was ever compacted.
-        told: its hash.
+        path: a database that is not being written. It must have all rows that the member had, so
+            it must not be compacted beyond `compact_revision`.
+        revision: the last revision that the hash covers.
+        compact_revision: from the same HashKV response; -1 if there was no compaction.
+        expected: the hash from that response.
 
     Raises:
-        bolt.FormatError: the file is damaged.
+        bbolt.FormatError: the file is damaged.
     """
     with bbolt.File(path) as file:
-        end, kept = _key(revision + 1), _key(compact_revision + 1)
+        end, kept = _revision_prefix(revision + 1), _revision_prefix(compact_revision + 1)
         if compact_revision <= 0:
-            return _hash(file, end, kept, {}) == told
-        if (left := _newest(file, end)) and _hash(file, end, kept, left) == told:
+            return _hash(file, end, kept, {}) == expected
+        if (left := _latest_rows(file, end)) and _hash(file, end, kept, left) == expected:
             return True
-        return _hash(file, end, kept, _newest(file, kept)) == told
+        return _hash(file, end, kept, _latest_rows(file, kept)) == expected
 
 
 def _hash(file: bbolt.File, end: bytes, kept: bytes, newest: dict[int, int]) -> int:
-    """Of the rows before `end`; those before `kept` count where they are among the `newest`."""
+    """Hash the rows before `end`. A row before `kept` counts only if it is in `newest`."""
     result = wal.crc32c(0, b"key")
     for key, value in file.items(file.bucket(b"key")):
         if key >= end:
@@ -53,18 +56,18 @@ def _hash(file: bbolt.File, end: bytes, kept: bytes, newest: dict[int, int]) -> 
     return result
 
 
-def _newest(file: bbolt.File, end: bytes) -> dict[int, int]:
-    """Key to the row that holds it before `end`, both as hashes; deleted ones have none."""
+def _latest_rows(file: bbolt.File, end: bytes) -> dict[int, int]:
+    """Map each live key to its latest row before `end`. Both are Python hashes, to save memory."""
     found: dict[int, int] = {}
     for key, value in file.items(file.bucket(b"key")):
         if key >= end:
             break
-        if key.endswith(b"t") and len(key) == 18:
+        if key.endswith(b"t") and len(key) == 18:  # a tombstone
             found.pop(hash(events.key_of(value)), None)
         else:
             found[hash(events.key_of(value))] = hash(key)
     return found
 
 
-def _key(revision: int) -> bytes:
+def _revision_prefix(revision: int) -> bytes:
     return max(revision, 0).to_bytes(8, "big")

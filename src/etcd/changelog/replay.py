@@ -1,17 +1,27 @@
-"""A snapshot of exactly one revision, made from an earlier or a later snapshot without an etcd.
+"""Point-in-time replay: edit a snapshot so that it ends at a chosen revision, without etcd.
 
-etcd's database keeps each change as a row of the bucket `key`, under its revision, until a
-compaction (`server/storage/mvcc/revision.go`):
+etcd never updates a key in place. It appends each change as a row to the bucket `key`, ordered by
+revision, and only a compaction removes rows. At start-up it rebuilds its index from these rows.
+The state at revision R is therefore just the rows up to R, and there are two ways to get them.
+`truncate` takes a later snapshot and drops the rows after R, which works unless that snapshot was
+compacted beyond R. `roll_forward` takes an earlier snapshot and appends the changes from the
+archive, which works if no revision is missing. A watch event carries the same bytes as the row
+that etcd stored, so both ways reproduce the original revisions, versions and lease IDs, and
+`kv_hash` can check the result against a hash that the live cluster reported.
 
-- the row's key is the revision u64, `_`, and the change's number in that revision u64, big endian;
-  a deletion has a `t` behind it;
-- its value is a `mvccpb.KeyValue`, as a watch tells it; of a deletion it is the key alone.
+The format of a row (`server/storage/mvcc/revision.go`):
 
-So a later snapshot is *cut* back to a revision by leaving out the rows behind it, and an earlier
-one *rolls forward* by the rows that the archive has. What has no revisions is made to fit: leases
-and alarms. Members, raft's index and the marks of compactions stay as they are in the snapshot: a
-restore replaces the former, and etcd ends a compaction that was under way. Users and roles stay,
-too: `backup.moments` chooses the snapshot that has them as they were then.
+- Its key is the revision (u64, big endian), `_`, and the index of the change within that revision
+  (u64, big endian). A deletion has the suffix `t`.
+- Its value is a `mvccpb.KeyValue`. For a deletion, that holds only the key.
+
+The rest of the database has no revisions:
+
+- Leases: a record is added for each lease that a live key refers to and the snapshot lacks.
+- Alarms are cleared.
+- Members and the raft index are kept. The restore replaces them.
+- Compaction markers are kept. etcd finishes an interrupted compaction when it starts.
+- Users and roles are kept. `backup.pitr` chooses a snapshot in which they were the same as at R.
 """
 
 from __future__ import annotations
@@ -35,40 +45,40 @@ if TYPE_CHECKING:
     Leased = dict[bytes, tuple[int, bytes]]
 
 ROW = struct.Struct(">QcQ")
-"""A row's key: revision, `_`, the change's number in it."""
+"""A row's key: the revision, `_`, and the index of the change within that revision."""
 UNKNOWN_TTL = 60
-"""Seconds for a lease that a key names and nobody knows any more: the key must end some time."""
+"""The TTL in seconds for a key's lease if the real TTL is unknown, so that the key expires."""
 _META = {
     b"consistent_index", b"term", b"confState", b"scheduledCompactRev", b"finishedCompactRev",
     b"storageVersion",
 }  # fmt: skip
-_STORAGE = re.compile(rb"3\.[67]\.\d+")  # versions of the file that are known here
+_STORAGE = re.compile(rb"3\.[67]\.\d+")  # the storage versions that this module supports
 
 
 def cut(path: pathlib.Path, revision: int, *, leases: Leases = lambda _: {}) -> None:
-    """Turn a snapshot into that of an earlier revision, in place.
+    """Remove all changes after a revision from a snapshot, in place.
 
     Args:
-        path: a private copy, verified before; it is to be thrown away where this fails.
-        revision: the last one that stays.
-        leases: is given those that live keys name and the file lacks, each with a revision that
-            put a key with it; answers the TTLs that it knows of them, in seconds.
+        path: a private copy of a verified snapshot. Discard it if this function fails.
+        revision: the last revision to keep.
+        leases: looks up leases that live keys refer to and the snapshot lacks. It receives their
+            IDs, each with a revision that used it, and returns the known TTLs in seconds by ID.
 
     Raises:
-        errors.ArchiveError: the snapshot lacks the revision, or is not understood.
+        errors.ArchiveError: the snapshot lacks the revision, or is damaged or unsupported.
         OSError: the file cannot be read or written.
     """
-    with _translated(path):
+    with _translate_errors(path):
         with bbolt_writer.opened(path) as change:
             newest = _check(change.file, revision)
             if revision > newest:
                 raise errors.ArchiveError(
-                    f"the snapshot ends at revision {newest}, before {revision}"
+                    f"the snapshot ends at revision {newest}, before revision {revision}"
                 )
             change.edge(b"key", before=ROW.pack(revision + 1, b"_", 0))
         with bbolt.File(path) as file:
-            leased = _attached(file)
-        _complete(path, leased, leases)
+            leased = _find_leased_keys(file)
+        _finalize(path, leased, leases)
 
 
 def roll_forward(
@@ -79,42 +89,42 @@ def roll_forward(
     *,
     leases: Leases = lambda _: {},
 ) -> None:
-    """Turn a snapshot into that of a later revision, in place, with changes from the archive.
+    """Append archived changes to a snapshot, in place, up to a later revision.
 
-    Memory is that of the largest write, not of the file.
+    Memory use depends on the largest revision, not on the size of the file.
 
     Args:
-        path: see `cut`.
-        segments: that hold all revisions up to `revision`, in their order.
-        revision: the last one to be told.
-        cluster_id: whose snapshot it is.
-        leases: see `cut`.
+        path: see `truncate`.
+        segments: the segments that cover all revisions up to `revision`, in order.
+        revision: the last revision to apply.
+        cluster_id: the cluster that the snapshot was taken from.
+        leases: see `truncate`.
 
     Raises:
-        errors.GapError: the segments do not hold all revisions.
+        errors.GapError: a revision is missing from the segments.
         errors.ArchiveError: a segment or the snapshot cannot be used.
         OSError: a file cannot be read or written.
     """
-    with _translated(path):
+    with _translate_errors(path):
         with bbolt_writer.opened(path) as change:
             newest = _check(change.file, revision)
             if revision < newest:
                 raise errors.ArchiveError(
-                    f"the snapshot is at revision {newest} already, behind {revision}"
+                    f"the snapshot is already at revision {newest}, after revision {revision}"
                 )
-            leased, rows = _attached(change.file), change.edge(b"key")
+            leased, rows = _find_leased_keys(change.file), change.edge(b"key")
             last, number = 0, 0
-            for told in segment.follow(segments, cluster_id, newest, revision):
-                number = number + 1 if told.revision == last else 0
-                last = told.revision
+            for archived in segment.follow(segments, cluster_id, newest, revision):
+                number = number + 1 if archived.revision == last else 0
+                last = archived.revision
                 key = ROW.pack(last, b"_", number)
-                rows.append(key + b"t" if told.deleted else key, told.row)
-                _attach(leased, key, told.row)
-        _complete(path, leased, leases)
+                rows.append(key + b"t" if archived.deleted else key, archived.row)
+                _track_lease(leased, key, archived.row)
+        _finalize(path, leased, leases)
 
 
 def _check(file: bbolt.File, revision: int) -> int:
-    """Refuse a file that is not understood, or was compacted behind a revision; its newest one."""
+    """Return the file's latest revision. Raise if it is unsupported or compacted too far."""
     buckets = {name for name, _ in file.items(file.page(file.meta.root))}
     meta = dict(file.items(file.bucket(b"meta")))
     storage = meta.get(b"storageVersion", b"3.6.0")
@@ -122,33 +132,34 @@ def _check(file: bbolt.File, revision: int) -> int:
     if unknown or not _STORAGE.fullmatch(storage):
         what = (unknown[0] if unknown else storage).decode(errors="replace")
         raise errors.ArchiveError(
-            f"the snapshot is of an etcd that is not known here ({what}): restore it as it is"
+            f"the snapshot is from an unsupported etcd version (found {what}). "
+            "Restore the backup itself instead of a point in time"
         )
     if revision < (compacted := bbolt.compacted(file)):
         raise errors.ArchiveError(
-            f"the snapshot lacks revision {revision}: etcd had compacted all before {compacted}"
+            f"revision {revision} is not in the snapshot, which was compacted at {compacted}"
         )
     return bbolt.revision(file)
 
 
-def _complete(path: pathlib.Path, leased: Leased, leases: Leases) -> None:
-    """Make what has no revisions fit the rows, look at the file's form, and seal it.
+def _finalize(path: pathlib.Path, leased: Leased, leases: Leases) -> None:
+    """Add missing leases, clear the alarms, check the file's structure and append its hash.
 
-    A key whose lease has no record would stay for ever: those that live keys name get one.
+    A key whose lease has no record would never expire.
     """
     with bbolt_writer.opened(path) as change:
         granted = {
             int.from_bytes(key, "big"): protowire.number(value, 2)
             for key, value in change.file.items(change.file.bucket(b"lease"))
         }
-        lacking = {
+        missing = {
             lease: int.from_bytes(put[:8], "big")
             for lease, put in leased.values()
             if lease not in granted
         }
-        if lacking:
-            known = leases(lacking)
-            granted |= {lease: known.get(lease, UNKNOWN_TTL) for lease in lacking}
+        if missing:
+            known = leases(missing)
+            granted |= {lease: known.get(lease, UNKNOWN_TTL) for lease in missing}
         records = (
             (i.to_bytes(8, "big"), protowire.fields(i, granted[i])) for i in sorted(granted)
         )
@@ -158,17 +169,17 @@ def _complete(path: pathlib.Path, leased: Leased, leases: Leases) -> None:
     bbolt_writer.seal(path)
 
 
-def _attached(file: bbolt.File) -> Leased:
-    """The live keys that were put with a lease: its ID, and the key of their row."""
+def _find_leased_keys(file: bbolt.File) -> Leased:
+    """Return the lease ID and the row key of every live key that has a lease."""
     leased: Leased = {}
     for page in file.leaves(file.bucket(b"key")):
         for _, key, row in bbolt.read_leaf(page):
-            _attach(leased, key, row)
+            _track_lease(leased, key, row)
     return leased
 
 
-def _attach(leased: Leased, key: bytes, row: bytes) -> None:
-    """Follow one more change."""
+def _track_lease(leased: Leased, key: bytes, row: bytes) -> None:
+    """Update the result of `_find_leased_keys` with one more row."""
     lease = events.lease_of(row)
     if lease:
         leased[events.key_of(row)] = lease, key
@@ -177,7 +188,7 @@ def _attach(leased: Leased, key: bytes, row: bytes) -> None:
 
 
 @contextlib.contextmanager
-def _translated(path: pathlib.Path) -> Generator[None]:
+def _translate_errors(path: pathlib.Path) -> Generator[None]:
     try:
         yield
     except (FormatError, ValueError) as error:

@@ -1,13 +1,13 @@
-"""Segments: the archived changes of a cluster, a stretch of whole revisions in each file.
+"""Read and write segments: archive files that each hold a range of consecutive revisions.
 
-A segment is two gzip members, so that `zcat SEGMENT | head -1` shows what it is:
+A segment consists of two gzip members, so `zcat SEGMENT | head -1` prints its header:
 
-1. the header, one line of JSON: `Header`;
-2. the records, in the order in which etcd sent them: u32 length of the message, u64 time at which
-   it came (nanoseconds since the epoch), both big endian, and the message, a `WatchResponse` as
-   etcd sent it.
+1. The `Header`, as one line of JSON.
+2. The records, in the order in which etcd sent them. Each has the message length (u32), the time
+   of arrival (u64, nanoseconds since the epoch), both big endian, and the raw `WatchResponse`.
 
-Writing proves that no revision is missing, and so does reading: a store's bytes are nobody's word.
+The writer checks that no revision is missing. The reader checks again, because data from remote
+storage is untrusted.
 """
 
 from __future__ import annotations
@@ -38,24 +38,24 @@ if TYPE_CHECKING:
 FORMAT = 1
 LARGEST_HEADER = 4 << 20  # bytes
 LARGEST_MESSAGE = 256 << 20
-"""Bytes of a `WatchResponse`: a range delete of some millions of keys is one revision."""
+"""Maximum bytes of a `WatchResponse`. Deleting millions of keys can be a single revision."""
 MOST_LEASES = 100_000  # in a header
 _BLOCK = 1 << 20
 _RECORD = struct.Struct(">IQ")
-_LEVEL = 1  # half the size at 100 MB/s; level 6 takes three times as long for a tenth less
+_LEVEL = 1  # halves the size at 100 MB/s; level 6 is three times slower and saves a tenth more
 _BUFFER = 64 << 10  # bytes that are compressed at once
 
 
 @dataclasses.dataclass(frozen=True)
 class Moment:
-    """A linearizable read: what tells revisions from times.
+    """A timed linearizable read, which relates a revision to the clock.
 
-    Every write acknowledged before `asked` is in `revision`; none that began after `answered` is.
+    `revision` includes every write acknowledged before `asked`, and none begun after `answered`.
 
     Attributes:
-        asked: nanoseconds since the epoch.
-        revision: that the read answered with.
-        answered: nanoseconds since the epoch.
+        asked: when the read began, in nanoseconds since the epoch.
+        revision: the revision that it returned.
+        answered: when it ended, in nanoseconds since the epoch.
     """
 
     asked: int
@@ -65,7 +65,7 @@ class Moment:
 
 @dataclasses.dataclass(frozen=True)
 class AuthReading:
-    """One reading of the auth state (`etcd.auth`), and where it lies among the writes.
+    """One reading of the auth state (see `auth`), and its position among the writes.
 
     Attributes:
         asked: when the reading began, in nanoseconds since the epoch.
@@ -86,28 +86,28 @@ class AuthReading:
 
 @dataclasses.dataclass(frozen=True)
 class Header:
-    """What a segment is. Whoever watches gives the first part; `Writer` knows the second.
+    """A segment's metadata. `Writer.finish` sets `cluster_id` and the fields from `first` on.
 
     Attributes:
-        cluster_id: in hexadecimal in JSON, as `etcdctl` prints it.
+        cluster_id: hexadecimal in JSON, as `etcdctl` prints it.
         member_id: the member that was watched.
-        etcd_version: of that member, `3.5.16`.
-        generation: the charm's number of this founding of the cluster.
-        token: that founding's token: revisions of two foundings are not to be mixed.
-        previous: sha256 of the segment before, "" where a full snapshot comes before.
-        leases: lease ID, in hexadecimal, to the TTL in seconds that it was granted with; those
-            that were learnt since the segment before.
-        moments: in their order.
-        hashes: what a member answered to HashKV, at revisions of this segment or before.
+        etcd_version: that member's version, such as `3.5.16`.
+        generation: the number of the cluster's generation.
+        token: the generation's token. Revisions of different generations must not be mixed.
+        previous: the SHA-256 of the previous segment, or "" if this one follows a full snapshot.
+        leases: granted TTLs in seconds by hexadecimal lease ID, for the leases discovered since
+            the previous segment.
+        moments: timed reads of the revision, in order.
+        hashes: HashKV responses for revisions in or before this segment.
         auth_revision: the auth revision at the end of the segment, 0 if unknown.
         auth: readings of the auth state before, during and after the segment. Empty in segments
             written by earlier revisions of the charm.
-        compact_revision: the newest compaction that is known of, 0 without one.
-        first: the first revision in it.
-        last: the last revision in it; `first - 1` where nothing was written meanwhile.
-        began: when the first message came, nanoseconds since the epoch.
-        ended: when the last message came.
-        size: bytes of the records, unpacked.
+        compact_revision: the latest known compaction, or 0 if there is none.
+        first: the first revision in the segment.
+        last: the last revision, or `first - 1` if the segment is empty.
+        began: when the first message arrived, in nanoseconds since the epoch.
+        ended: when the last message arrived.
+        size: uncompressed bytes of the records.
     """
 
     cluster_id: int
@@ -148,11 +148,11 @@ _HEADER = codec.Codec(
 
 
 class Record(NamedTuple):
-    """A message of the watch.
+    """One watch response in a segment.
 
     Attributes:
-        at: when it came, nanoseconds since the epoch; never before the one before it.
-        changes: what it tells, whole revisions.
+        at: when it arrived, in nanoseconds since the epoch. This never decreases.
+        changes: its changes, which form complete revisions.
     """
 
     at: int
@@ -160,20 +160,19 @@ class Record(NamedTuple):
 
 
 class Writer:
-    """Writes one segment, message by message.
+    """Writes one segment, one watch response at a time.
 
     Attributes:
-        last: the newest revision in it, or the one before it while it is empty.
-        size: bytes of the records so far, unpacked.
+        size: uncompressed bytes of the records so far.
     """
 
     def __init__(self, path: pathlib.Path, cluster_id: int, after: int) -> None:
         """Begin a segment.
 
         Args:
-            path: the file, which appears when the segment is finished.
-            cluster_id: of the cluster that is watched.
-            after: the newest revision archived already.
+            path: the file, which appears only when the segment is finished.
+            cluster_id: the cluster that is being watched.
+            after: the latest revision that is already archived.
         """
         self._path = path
         self._body = path.with_name(path.name + ".records")
@@ -187,20 +186,20 @@ class Writer:
 
     @property
     def last(self) -> int:
-        """The newest revision in it."""
+        """The latest revision in the segment, or `after` while the segment is empty."""
         return self._chain.last
 
     def add(self, at: int, message: bytes) -> list[Change]:
-        """Take the next message; answers what it tells, and keeps none that tells nothing.
+        """Append a watch response and return its changes. A response without changes is skipped.
 
         Args:
-            at: when it came, nanoseconds since the epoch.
-            message: a `WatchResponse` as etcd sent it.
+            at: when it arrived, in nanoseconds since the epoch.
+            message: the raw `WatchResponse`.
 
         Raises:
-            errors.GapError: revisions are missing before it: the segment is good up to `last`, and
-                a full snapshot has to close the gap.
-            errors.ArchiveError: it is no response of this watch, or is too large.
+            errors.GapError: earlier revisions are missing. The segment is valid up to `last`, and
+                a full snapshot must close the gap.
+            errors.ArchiveError: the response is malformed, too large, or from another cluster.
             OSError: the file cannot be written.
         """
         if len(message) > LARGEST_MESSAGE:
@@ -210,26 +209,23 @@ class Writer:
             )
         found = self._chain.follow(message)
         if found:
-            self._ended = max(at, self._ended)  # clocks are set back, archives are not
+            self._ended = max(at, self._ended)  # the clock may have been set back
             self._began = self._began or self._ended
             self._packed.write(_RECORD.pack(len(message), self._ended) + message)
             self.size += _RECORD.size + len(message)
         return found
 
     def finish(self, header: Header) -> tuple[Header, str]:
-        """Put the file in its place.
+        """Create the segment file. Return its complete header and its hexadecimal SHA-256.
 
-        It is not flushed to the disk, for which etcd waits as well: a file that is read after a
-        power failure has to have the SHA-256 that it had.
+        The file is not flushed, because that would compete with etcd for the disk. After a power
+        failure, a reader must check its SHA-256.
 
         Args:
-            header: with all that the watch does not tell.
-
-        Returns:
-            The whole header, and the file's sha256 in hexadecimal.
+            header: the fields that the writer cannot derive from the responses.
 
         Raises:
-            OSError: the file cannot be written; it is not there then.
+            OSError: the file cannot be written. It does not exist in that case.
         """
         self._close()
         header = dataclasses.replace(
@@ -241,10 +237,10 @@ class Writer:
             ended=self._ended,
             size=self.size,
         )
-        told = json.dumps({"format": FORMAT, **_HEADER.to_object(header)}) + "\n"
+        header_line = json.dumps({"format": FORMAT, **_HEADER.to_object(header)}) + "\n"
         part = self._path.with_name(self._path.name + ".part")
         with part.open("w+b") as file, self._body.open("rb") as body:
-            file.write(gzip.compress(told.encode(), mtime=0))
+            file.write(gzip.compress(header_line.encode(), mtime=0))
             shutil.copyfileobj(body, file)
             file.seek(0)
             sha256 = _sha256(file)
@@ -253,7 +249,7 @@ class Writer:
         return header, sha256
 
     def drop(self) -> None:
-        """Forget what was not finished."""
+        """Discard the records of an unfinished segment."""
         self._close()
         self._body.unlink(missing_ok=True)
 
@@ -263,45 +259,42 @@ class Writer:
 
 
 def read_header(file: BinaryIO) -> Header:
-    """What a segment is, from its first bytes.
-
-    Args:
-        file: at its beginning; more is read from it than the header.
+    """Return a segment's header. `file` must be at its start, and is read beyond the header.
 
     Raises:
-        errors.ArchiveError: it is no segment.
+        errors.ArchiveError: the file is not a segment.
     """
-    with _unpacked(file) as unpacked:
+    with _decompress(file) as unpacked:
         return _read_header(unpacked)
 
 
 def read(path: pathlib.Path, sha256: str = "") -> Iterator[Record]:
-    """The records of a segment, in memory one at a time.
+    """Yield the records of a segment, holding only one in memory at a time.
 
     Args:
-        path: the file, from anybody.
-        sha256: that it must have, in hexadecimal; "" for any.
+        path: the file, which may be untrusted.
+        sha256: its expected hexadecimal SHA-256, or "" to skip that check.
 
     Raises:
-        errors.GapError: a revision is missing, or is not whole.
-        errors.ArchiveError: it is no segment, is damaged, or has another sha256.
+        errors.GapError: a revision is missing or incomplete.
+        errors.ArchiveError: the file is not a segment, is damaged, or has another SHA-256.
         OSError: the file cannot be read.
     """
     with path.open("rb") as file:
         if sha256 and _sha256(file) != sha256:
-            raise errors.ArchiveError(f"{path.name} is damaged: its sha256 is another one")
+            raise errors.ArchiveError(f"{path.name} is damaged: its SHA-256 does not match")
         file.seek(0)
-        with _unpacked(file) as unpacked:
+        with _decompress(file) as unpacked:
             header = _read_header(unpacked)
             chain = Chain(header.cluster_id, header.first - 1)
             left = header.size
             while left:
-                length, at = _RECORD.unpack(_exactly(unpacked, _RECORD.size))
+                length, at = _RECORD.unpack(_read_exactly(unpacked, _RECORD.size))
                 left -= _RECORD.size + length
                 if length > LARGEST_MESSAGE or left < 0:
                     raise errors.ArchiveError("a record is longer than the segment")
-                yield Record(at, chain.follow(_exactly(unpacked, length)))
-            if unpacked.read(1):  # reads gzip's own checksum, too
+                yield Record(at, chain.follow(_read_exactly(unpacked, length)))
+            if unpacked.read(1):  # this also verifies gzip's checksum
                 raise errors.ArchiveError("the segment is longer than its header says")
             if chain.last != header.last:
                 raise errors.GapError(
@@ -312,16 +305,16 @@ def read(path: pathlib.Path, sha256: str = "") -> Iterator[Record]:
 def follow(
     segments: Iterable[pathlib.Path], cluster_id: int, after: int, until: int
 ) -> Iterator[Change]:
-    """Each change of revisions `after + 1` to `until`, in order, from segments that may overlap.
+    """Yield each change from revision `after + 1` to `until` once, in order.
 
     Args:
-        segments: in the order of their revisions.
-        cluster_id: the cluster that the changes must be of.
-        after: the newest revision that is known already.
-        until: the last revision to tell.
+        segments: ordered by revision. They may overlap.
+        cluster_id: the cluster that they must belong to.
+        after: the latest revision that the caller already has.
+        until: the last revision to yield.
 
     Raises:
-        errors.GapError: the segments do not hold all of these revisions.
+        errors.GapError: a revision in the range is missing.
         errors.ArchiveError: see `read`.
     """
     last = after
@@ -332,7 +325,7 @@ def follow(
             header = read_header(file)
         if header.cluster_id != cluster_id:
             raise errors.ArchiveError(
-                f"{path.name} is of cluster {header.cluster_id:x}, not of {cluster_id:x}"
+                f"{path.name} belongs to cluster {header.cluster_id:x}, not to {cluster_id:x}"
             )
         if header.first > last + 1:
             break
@@ -342,21 +335,21 @@ def follow(
                     yield change
         last = max(last, header.last)
     if last < until:
-        raise errors.GapError(f"no segment has revision {last + 1}, which {until} needs")
+        raise errors.GapError(f"cannot reach revision {until}: no segment has revision {last + 1}")
 
 
 def _read_header(file: BinaryIO) -> Header:
     line = file.readline(LARGEST_HEADER)
     raw = untrusted.json_object(line, LARGEST_HEADER, depth=4)
     if raw.get("format") != FORMAT:
-        raise OutsideError(f"its format is not the {FORMAT} known here")
+        raise OutsideError(f"only format {FORMAT} is supported")
     header = _HEADER.read(raw)
     if not 0 < header.first <= header.last + 1:
-        raise OutsideError("its revisions contradict each other")
+        raise OutsideError("its revision range is invalid")
     return header
 
 
-def _exactly(file: BinaryIO, size: int) -> bytes:
+def _read_exactly(file: BinaryIO, size: int) -> bytes:
     data = file.read(size)
     if len(data) != size:
         raise EOFError
@@ -364,16 +357,16 @@ def _exactly(file: BinaryIO, size: int) -> bytes:
 
 
 @contextlib.contextmanager
-def _unpacked(file: BinaryIO) -> Generator[BinaryIO]:
-    """Read a segment; what gzip and JSON say of bytes from anywhere is one of our errors."""
+def _decompress(file: BinaryIO) -> Generator[BinaryIO]:
+    """Decompress a segment, and turn gzip and JSON errors into `errors.ArchiveError`."""
     try:
-        # A buffer of its own: small reads through Python's gzip take half the time of all.
+        # Without the extra buffer, small reads from gzip would take half of the total time.
         with gzip.GzipFile(fileobj=file) as raw, io.BufferedReader(raw, _BLOCK) as unpacked:  # type: ignore[arg-type]
             yield unpacked
     except OutsideError as error:
-        raise errors.ArchiveError(f"a segment cannot be read: {error}") from error
+        raise errors.ArchiveError(f"cannot read a segment: {error}") from error
     except (EOFError, zlib.error, gzip.BadGzipFile) as error:
-        raise errors.ArchiveError("a segment is damaged, or was cut off") from error
+        raise errors.ArchiveError("a segment is damaged or truncated") from error
 
 
 def _sha256(file: BinaryIO) -> str:

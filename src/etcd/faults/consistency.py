@@ -31,7 +31,7 @@ class DivergedError(errors.EtcdError):
 
 
 def compare_hashes(
-    online: Client, base: Comparison, leader: int, subject: int | None = None
+    client: Client, base: Comparison, leader: int, subject: int | None = None
 ) -> Comparison:
     """Return `base` extended by a comparison of hashes.
 
@@ -39,28 +39,28 @@ def compare_hashes(
     running compaction has got.
 
     Args:
-        online: a client of the cluster.
+        client: a client of the cluster.
         base: the comparison of revisions, with the members' versions and sizes.
         leader: the raft leader's member ID. It is hashed last.
         subject: stop as soon as a majority agrees with this member. None hashes all members.
     """
-    first = _hash_members(online, base, leader, subject)
+    first = _hash_members(client, base, leader, subject)
     conflicts = _hash_conflicts(first)
     if not conflicts:
         return first
-    second = _hash_members(online, base, leader, subject)
+    second = _hash_members(client, base, leader, subject)
     confirmed = conflicts & _hash_conflicts(second)
     return dataclasses.replace(second, conflicts=base.conflicts | confirmed)
 
 
 def _hash_members(
-    online: Client, base: Comparison, leader: int, subject: int | None
+    client: Client, base: Comparison, leader: int, subject: int | None
 ) -> Comparison:
     members = [m for m in base.voters if m.id in base.revisions and m.id not in base.diverged]
     members.sort(key=lambda m: (m.id != subject, m.id == leader))
     revision = min((base.revisions[m.id] for m in members), default=0)
     result = base
-    for member, found in _hash_in_turn(online, members, revision):
+    for member, found in _hash_one_by_one(client, members, revision):
         result = dataclasses.replace(result, hashes={**result.hashes, member.id: found})
         if subject is not None and result.hash_confirmed(subject):
             break
@@ -85,15 +85,15 @@ def _contradict(a: Hash, b: Hash) -> bool:
     return a.compact_revision == b.compact_revision and a.hash != b.hash
 
 
-def _hash_in_turn(
-    online: Client, members: list[Member], revision: int
+def _hash_one_by_one(
+    client: Client, members: list[Member], revision: int
 ) -> Iterator[tuple[Member, responses.HashKV]]:
     """Hash one member at a time. Skip members that fail or have compacted the revision."""
     for member in members:
         with contextlib.suppress(errors.EtcdError):
             yield (
                 member,
-                online.hash_kv(member.client_urls[0], revision, hash_timeout(member.size)),
+                client.hash_kv(member.client_urls[0], revision, hash_timeout(member.size)),
             )
 
 
@@ -103,7 +103,7 @@ def hash_timeout(size: int) -> float:
 
 
 def majority_hash(
-    online: Client, membership: responses.Membership, local: str, revision: int
+    client: Client, membership: responses.Membership, local: str, revision: int
 ) -> responses.HashKV | None:
     """Return the hash that a backup at `revision` must have, or None if no member can provide it.
 
@@ -111,7 +111,7 @@ def majority_hash(
     backup. If they differ without a majority, the result contradicts the local member's hash.
 
     Args:
-        online: a client of the cluster.
+        client: a client of the cluster.
         membership: the result of `Client.observe`.
         local: the endpoint of this unit's member. Only members of its etcd version are hashed,
             because the backup is opened with that version.
@@ -120,12 +120,12 @@ def majority_hash(
     Raises:
         errors.EtcdError: this unit's member does not respond.
     """
-    here = online.status(local)
+    here = client.status(local)
     voters = [m for m in membership.members if not m.learner]
     usable = [m for m in voters if m.healthy and not m.diverged and m.version == here.version]
     usable.sort(key=lambda m: (m.id != here.member_id, m.id == membership.leader))
     hashes: list[responses.HashKV] = []
-    for _, found in _hash_in_turn(online, usable, revision):
+    for _, found in _hash_one_by_one(client, usable, revision):
         hashes.append(found)
         if hashes.count(found) >= queries.quorum(len(voters)):
             return found

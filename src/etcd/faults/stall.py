@@ -48,11 +48,11 @@ class Sample:
     working: bool = False
 
 
-def take_sample(online: Client, endpoint: str, status: responses.EndpointStatus | None) -> Sample:
+def take_sample(client: Client, endpoint: str, status: responses.EndpointStatus | None) -> Sample:
     """Return a sample of the member at `endpoint`, with as much as it still reports."""
     applied, size = (status.raft_applied, status.db_size) if status else (0, 0)
     try:
-        page = online.metrics(endpoint)
+        page = client.metrics(endpoint)
     except errors.EtcdError:
         return Sample(time.monotonic(), applied, size)
     hashing = _total(page, "grpc_server_started_total", _HASH_LABEL) > _total(

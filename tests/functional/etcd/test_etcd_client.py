@@ -1,4 +1,4 @@
-"""The client against real members."""
+"""`Client` and `Election` against real etcd."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from support import waiting
 from tls import pem_files
 
 
-def test_given_one_member_when_asked_then_status_and_members_tell_the_same(cluster):
+def test_status_agrees_with_member_list(cluster):
     cluster.found(1)
     online = cluster.client()
     membership = online.observe()
@@ -36,7 +36,7 @@ def test_given_one_member_when_asked_then_status_and_members_tell_the_same(clust
     assert online.alarms() == ()
 
 
-def test_given_keys_when_written_conditionally_then_only_the_first_wins(cluster):
+def test_key_operations_and_compaction(cluster):
     cluster.found(1)
     online = cluster.client()
     assert online.create("a", "1")
@@ -58,7 +58,7 @@ def test_given_keys_when_written_conditionally_then_only_the_first_wins(cluster)
         online.hash_kv(url, newest - 1)
 
 
-def test_given_a_lease_with_a_negative_id_when_a_change_names_it_then_etcd_tells_of_it(cluster):
+def test_negative_lease_id_can_be_looked_up(cluster):
     """Any client may choose the ID: an archiver that cannot ask for it would never go on."""
     cluster.found(1)
     online = cluster.client()
@@ -72,7 +72,7 @@ def test_given_a_lease_with_a_negative_id_when_a_change_names_it_then_etcd_tells
     assert online.granted(change.lease) == online.granted(-5) == 600
 
 
-def test_given_two_candidates_when_the_holder_falls_silent_then_the_other_takes_over(cluster):
+def test_election_moves_when_a_lease_ends(cluster):
     cluster.found(1)
     online = cluster.client()
     first, second = (election.Election(online, "holder", name) for name in ("etcd/0", "etcd/1"))
@@ -91,7 +91,7 @@ def test_given_two_candidates_when_the_holder_falls_silent_then_the_other_takes_
     assert first.usurper == second.usurper == ""
 
 
-def test_given_a_clients_hand_on_the_key_when_campaigning_then_it_is_taken_over_and_told(cluster):
+def test_election_replaces_a_forged_key(cluster):
     """Any client that may write there can write the key, and renew a lease for it."""
     cluster.found(1)
     online = cluster.client()
@@ -112,7 +112,7 @@ def test_given_a_clients_hand_on_the_key_when_campaigning_then_it_is_taken_over_
     assert first.holder() == "" and second.campaign()
 
 
-def test_given_a_member_when_another_joins_then_it_is_a_learner_first_and_a_voter_after(cluster):
+def test_member_joins_as_learner_first(cluster):
     cluster.found(1)
     online = cluster.client()
     node = cluster.node()
@@ -137,7 +137,7 @@ def test_given_a_member_when_another_joins_then_it_is_a_learner_first_and_a_vote
     assert not online.remove(added.id)
 
 
-def test_given_a_member_on_record_when_another_comes_at_its_address_then_it_is_not_taken_for_it(
+def test_add_learner_rejects_a_used_address(
     cluster,
 ):
     """DHCP gives the address of a dead machine away, and its unit may yet be removed."""
@@ -148,7 +148,7 @@ def test_given_a_member_on_record_when_another_comes_at_its_address_then_it_is_n
         online.add_learner(first.peer_urls)
 
 
-def test_given_three_members_when_leadership_moves_then_it_answers_after_it_has(cluster):
+def test_move_leader_waits_for_the_transfer(cluster):
     cluster.found(3)
     online = cluster.client()
     leader = online.leader()
@@ -158,7 +158,7 @@ def test_given_three_members_when_leadership_moves_then_it_answers_after_it_has(
     assert not online.move_leader(target)
 
 
-def test_given_three_members_when_the_first_endpoint_dies_then_the_next_answers(cluster):
+def test_request_fails_over_to_next_endpoint(cluster):
     cluster.found(3)
     online = cluster.client()
     online.put("a", "1")
@@ -171,7 +171,7 @@ def test_given_three_members_when_the_first_endpoint_dies_then_the_next_answers(
     ]  # fmt: skip
 
 
-def test_given_no_quorum_when_asked_then_the_error_says_so(cluster):
+def test_lost_quorum_raises_no_quorum_error(cluster):
     cluster.found(2)
     cluster.nodes[1].stop(9)
     online = cluster.client(cluster.nodes[0], timeout=3)
@@ -183,7 +183,7 @@ def test_given_no_quorum_when_asked_then_the_error_says_so(cluster):
         online.leader()
 
 
-def test_given_nobody_when_asked_then_it_is_unreachable_with_the_reason(cluster):
+def test_stopped_member_is_unreachable(cluster):
     node = cluster.node()
     online = cluster.client(timeout=2)
     with pytest.raises(errors.UnreachableError, match="connection refused"):
@@ -192,7 +192,7 @@ def test_given_nobody_when_asked_then_it_is_unreachable_with_the_reason(cluster)
     assert node.client_url in online.statuses()[0].error
 
 
-def test_given_another_ca_when_connecting_then_it_is_refused(cluster, tmp_path):
+def test_foreign_ca_is_rejected(cluster, tmp_path):
     cluster.found(1)
     foreign = signing.Authority(tmp_path / "foreign").issue("root")
     mixed = pem_files.TLSFiles(cluster.tls.ca, foreign.cert, foreign.key)
@@ -208,7 +208,7 @@ def test_given_another_ca_when_connecting_then_it_is_refused(cluster, tmp_path):
         intruder.members()
 
 
-def test_given_a_full_database_when_writing_then_the_alarm_shows_and_can_be_disarmed(cluster):
+def test_full_database_raises_nospace_alarm(cluster):
     cluster.found(1, quota_bytes=16 * 1024 * 1024)
     online = cluster.client()
     with pytest.raises(errors.NoSpaceError):
@@ -223,7 +223,7 @@ def test_given_a_full_database_when_writing_then_the_alarm_shows_and_can_be_disa
     online.put("small", "x")
 
 
-def test_given_a_moved_member_when_updated_then_its_peer_url_changes_once(cluster):
+def test_peer_url_update_is_idempotent(cluster):
     cluster.found(3)
     online = cluster.client()
     member = online.members().members[2]
@@ -232,7 +232,7 @@ def test_given_a_moved_member_when_updated_then_its_peer_url_changes_once(cluste
     assert online.update(member.id, member.peer_urls)
 
 
-def test_given_members_that_changed_places_when_updated_then_etcd_learns_both_addresses(cluster):
+def test_two_members_can_swap_addresses(cluster):
     """As DHCP may have it after a power cut: etcd lists an address once."""
     cluster.found(3)
     online = cluster.client()
@@ -245,13 +245,13 @@ def test_given_members_that_changed_places_when_updated_then_etcd_learns_both_ad
     assert (now[one.id], now[other.id]) == (other.peer_urls, one.peer_urls)
 
 
-def test_given_ipv6_when_founded_then_it_answers(cluster):
+def test_ipv6_endpoint_works(cluster):
     cluster.found(1, host="::1")
     online = cluster.client()
     assert online.members().members[0].client_urls[0].startswith("https://[::1]:")
 
 
-def test_given_authentication_when_on_then_root_sees_all_and_others_are_told_why(cluster):
+def test_auth_allows_root_and_rejects_others(cluster):
     cluster.found(1)
     online = cluster.client()
     assert online.auth_enabled() is False
@@ -279,7 +279,7 @@ def test_given_authentication_when_on_then_root_sees_all_and_others_are_told_why
     assert salvaged.auth_enabled
 
 
-def test_given_a_cluster_when_reported_then_health_follows_what_happens_to_it(cluster):
+def test_health_follows_the_loss_of_members(cluster):
     cluster.found(3)
     online = cluster.client(timeout=3)
     well = health.look(online, quota=8 * 1024**3, certificate_days={"server": 9})

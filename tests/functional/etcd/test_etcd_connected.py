@@ -1,4 +1,4 @@
-"""Whom a member has dialled, by its own count, where it looks well to everybody."""
+"""Detecting a member that looks healthy but cannot connect to its peers."""
 
 from __future__ import annotations
 
@@ -65,9 +65,7 @@ def look(members, unit: Unit) -> bool:
     return publish._cut_off(unit, etcd)  # type: ignore[arg-type]
 
 
-def test_given_a_proxy_around_a_member_when_it_restarts_then_its_turn_is_not_over(
-    members, monkeypatch
-):
+def test_proxied_member_keeps_the_restart_lock(members, monkeypatch):
     node, unit = members.nodes[2], Unit(members.nodes[2], members.tls)
     assert not look(members, unit)
     monkeypatch.setattr(publish, "DIAL_WAIT", 5.0)
@@ -96,7 +94,7 @@ def test_given_a_proxy_around_a_member_when_it_restarts_then_its_turn_is_not_ove
     assert not look(members, unit)
 
 
-def test_given_a_member_that_is_down_when_the_others_are_looked_at_then_nobody_is_cut_off(
+def test_stopped_member_is_not_a_blocked_peer(
     members,
 ):
     members.nodes[0].stop()
@@ -105,7 +103,7 @@ def test_given_a_member_that_is_down_when_the_others_are_looked_at_then_nobody_i
     assert not look(members, Unit(members.nodes[2], members.tls))
 
 
-def test_given_two_members_that_moved_when_one_leads_then_the_other_joins_once_it_is_registered(
+def test_moved_member_joins_once_registered(
     members,
 ):
     """Why a unit that hears nothing at a new address puts that right without a turn."""

@@ -1,4 +1,4 @@
-"""Members whose keys differ: a real database is changed under a real etcd that runs on it."""
+"""Identifying corrupt members, by altering the database file of a running etcd."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def alarmed(cluster, count: int, *rotten: int):
 
 
 @pytest.mark.parametrize("rotten", [0, 1, 2])
-def test_given_one_member_with_other_keys_when_compared_then_it_is_named(cluster, rotten):
+def test_corrupt_member_is_identified(cluster, rotten):
     online = alarmed(cluster, 3, rotten)
     with pytest.raises(errors.CorruptError):
         online.put("more", "keys")
@@ -53,21 +53,21 @@ def test_given_one_member_with_other_keys_when_compared_then_it_is_named(cluster
     assert [m.name for m in online.observe().members if m.corrupt] == [wrong.name]
 
 
-def test_given_members_that_agree_when_compared_then_clients_write_again(cluster):
+def test_alarm_is_disarmed_if_members_agree(cluster):
     online = alarmed(cluster, 3)
     assert hash_check.compare(online) == ()
     assert online.alarms() == ()
     online.put("more", "keys")
 
 
-def test_given_one_against_one_when_compared_then_nobody_is_named(cluster):
+def test_tie_identifies_no_member(cluster):
     online = alarmed(cluster, 2, 1)
     with pytest.raises(UndecidedError, match="no majority agrees"):
         hash_check.compare(online)
     assert online.alarms() == (view.UNNAMED,)
 
 
-def test_given_a_member_that_is_silent_when_compared_then_it_is_not_trusted(cluster):
+def test_missing_member_prevents_a_verdict(cluster):
     online = alarmed(cluster, 3)
     cluster.nodes[2].stop()
     with pytest.raises(UndecidedError, match="etcd-2 did not report"):
@@ -76,9 +76,7 @@ def test_given_a_member_that_is_silent_when_compared_then_it_is_not_trusted(clus
 
 
 @pytest.mark.parametrize(("rotten", "started", "differs"), [(0, 1, 1), (1, 1, 2)])
-def test_given_other_keys_when_a_member_starts_then_it_tells_from_how_many_it_differs(
-    cluster, rotten, started, differs
-):
+def test_startup_check_counts_differing_peers(cluster, rotten, started, differs):
     cluster.found(3, snapshot_count=10)  # etcd knows its peers at its start from a raft snapshot
     online = cluster.client()
     for _ in range(40):

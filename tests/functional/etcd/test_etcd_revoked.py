@@ -1,4 +1,4 @@
-"""What etcd refuses while it runs: certificates whose serial numbers are on its list."""
+"""A running etcd rejects the certificates that are listed in its CRL."""
 
 from __future__ import annotations
 
@@ -75,9 +75,7 @@ def found(cluster, trust: Trust, *shown: pem_files.TLSFiles) -> list:
     return cluster.nodes
 
 
-def test_given_a_running_member_when_a_certificate_is_revoked_then_no_restart_is_needed(
-    cluster, trust
-):
+def test_revocation_needs_no_restart(cluster, trust):
     stays, leaves = (trust.issue(n, Usage.CLIENT) for n in ("stays", "leaves"))
     server = trust.issue("etcd-0")
     cluster.tls = stays
@@ -90,9 +88,7 @@ def test_given_a_running_member_when_a_certificate_is_revoked_then_no_restart_is
     assert reaches(node.client_url, leaves)
 
 
-def test_given_a_member_that_was_removed_when_its_certificate_is_revoked_then_peers_refuse_it(
-    cluster, trust
-):
+def test_peers_reject_a_revoked_member(cluster, trust):
     admin = trust.issue("root", Usage.CLIENT)
     cluster.tls = admin
     tls = [trust.issue(f"etcd-{n}") for n in range(3)]

@@ -1,7 +1,7 @@
-"""Both authorities of a real cluster are replaced, stage by stage, under clients of before.
+"""Rotating the peer CA and the client CA of a real cluster while clients use it.
 
-Units keep their certificates as the charm does, and its planner says when a stage is over; what
-stands between them, Juju, is a record here that all read.
+The units manage certificates with the charm's code, and its planner ends each stage. A shared
+record stands in for Juju.
 """
 
 from __future__ import annotations
@@ -248,9 +248,7 @@ def strangers(units: list[Unit]) -> list[str]:
     return [line for line in lines if any(word in line for word in STRANGERS)]
 
 
-def test_given_clients_that_write_when_the_peer_authority_is_replaced_then_nobody_notices(
-    cluster, units, tmp_path
-):
+def test_peer_ca_rotation_causes_no_errors(cluster, units, tmp_path):
     before = units[0].juju.own.peer.ca
     endpoints = [unit.node.client_url for unit in units]
     held = credentials(tmp_path / "held", units[0].juju, units[0])
@@ -262,9 +260,7 @@ def test_given_clients_that_write_when_the_peer_authority_is_replaced_then_nobod
     assert all(before not in unit.files("peer").ca.read_bytes() for unit in units)
 
 
-def test_given_clients_of_before_when_the_client_authority_is_replaced_then_they_have_the_overlap(
-    cluster, units, tmp_path
-):
+def test_old_clients_work_during_the_overlap(cluster, units, tmp_path):
     juju = units[0].juju
     endpoints = [unit.node.client_url for unit in units]
     old = credentials(tmp_path / "old", juju, units[0])

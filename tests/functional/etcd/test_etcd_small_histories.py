@@ -1,4 +1,4 @@
-"""Small histories on a real member: files of its moments hash as it does, and altered ones not."""
+"""Replayed snapshots of short histories match etcd's hash, and altered archives do not."""
 
 from __future__ import annotations
 
@@ -102,9 +102,7 @@ class Played:
 @hypothesis.settings(max_examples=30)
 @hypothesis.example(writes=[{b"a": 1}, {b"b": 1, ALL: None, b"a": 0}, {b"b": 1}])
 @hypothesis.given(writes=st.lists(WRITES, max_size=20))
-def test_given_any_small_history_when_each_moment_is_made_both_ways_then_it_hashes_as_etcd_does(
-    member, writes
-):
+def test_replay_matches_hash_at_every_revision(member, writes):
     played = Played(member, writes)
     for revision in range(played.first, played.last + 1):
         told = played.hashed(revision)
@@ -120,11 +118,11 @@ ALTERED = {
     "messages swapped": (lambda a, b, c: [b, a, c], {}, "is missing"),
     "a log that is short": (lambda a, b, c: [a, b], {}, "no segment has revision"),
     "a message twice": (lambda a, b, c: [a, b, b, c], {}, "is missing"),
-    "an event twice": (lambda a, b, c: [a, b + b[:1], c], {}, "has a change twice"),
+    "an event twice": (lambda a, b, c: [a, b + b[:1], c], {}, "duplicate change"),
     "a bit flipped": (lambda a, b, c: [a, b, [c[0][:-1] + b"w"]], {}, HASH),
     "the last event of a transaction missing": (lambda a, b, c: [a, b[:-1], c], {}, HASH),
     "a transaction in another order": (lambda a, b, c: [a, b[::-1], c], {}, HASH),
-    "another timeline": (lambda *all_: all_, {"cluster_id": 9}, "is of cluster 9"),
+    "another timeline": (lambda *all_: all_, {"cluster_id": 9}, "belongs to cluster 9"),
     "a fork with the same token": (
         lambda a, b, c: [a, b, [c[0].replace(b"ccc", b"ddd")]],
         {},
@@ -135,7 +133,7 @@ ALTERED = {
 
 
 @pytest.mark.parametrize("name", ALTERED)
-def test_given_an_archive_that_was_altered_when_rolled_forward_then_it_is_refused(member, name):
+def test_altered_archive_is_rejected(member, name):
     played = Played(member, [{b"a": 1}, {b"a": 2, b"b": 2}, {b"ccc": 3}])
     base: Any = types.SimpleNamespace(revision=played.first, first=played.first - 1)
 
@@ -149,7 +147,7 @@ def test_given_an_archive_that_was_altered_when_rolled_forward_then_it_is_refuse
         restore(alter(*played.events), **told)
 
 
-def test_given_a_branch_with_one_child_when_a_file_is_checked_then_it_is_refused(member):
+def test_branch_with_one_child_is_rejected(member):
     """Etcd's tools accept it, and etcd panics at its next compaction."""
     played = Played(member, [{b"a": 4000}] * 8)
     played.cut(played.last)

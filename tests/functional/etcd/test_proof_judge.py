@@ -1,4 +1,4 @@
-"""The proof suite's judge over what clients of a real etcd record."""
+"""The proof suite's checker, run on histories recorded from a real etcd."""
 
 from __future__ import annotations
 
@@ -96,9 +96,7 @@ def own_faults() -> set[judge.Verdict]:
     return set()
 
 
-def test_given_real_faults_and_a_restore_when_judged_then_only_lies_are_found(
-    traffic, cluster, tmp_path
-) -> None:
+def test_judge_reports_only_real_violations(traffic, cluster, tmp_path) -> None:
     hurt(cluster, 0, 3.0)
     replace(cluster, traffic, tmp_path / "snapshot.db")
     hurt(cluster, 1, 3.0)

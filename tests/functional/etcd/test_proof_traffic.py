@@ -1,4 +1,4 @@
-"""The proof suite's traffic against real etcd: what it records, and how it gets over failures."""
+"""The proof suite's traffic against real etcd: what it records, and how it recovers."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def traffic(cluster) -> Iterator[run.Traffic]:
     one.stop()
 
 
-def test_given_members_when_asked_then_all_kinds_of_operations_are_answered_and_recorded(traffic):
+def test_all_operations_are_recorded(traffic):
     for kind in records.Kind:  # the rarest is one in a hundred
         until(traffic, lambda r, kind=kind: getattr(r, "kind", "") is kind and not r.error)
     until(traffic, lambda r: getattr(r, "progress", False))
@@ -78,9 +78,7 @@ def test_given_members_when_asked_then_all_kinds_of_operations_are_answered_and_
         assert max(written) == max(seen)
 
 
-def test_given_a_member_that_dies_when_it_is_back_then_its_watcher_resumes_where_it_was(
-    traffic, cluster
-):
+def test_watcher_resumes_after_a_restart(traffic, cluster):
     until(traffic, lambda r: is_event(r, "watch2"))
     victim = cluster.nodes[2]
     victim.stop(signal.SIGKILL)

@@ -1,4 +1,4 @@
-"""The load of the integration tests: it holds etcd to its word, and tells when that was broken."""
+"""The integration tests' load generator detects lost and altered writes."""
 
 from __future__ import annotations
 
@@ -27,9 +27,7 @@ def until(running: load.Load, writes: int) -> None:
         time.sleep(0.05)
 
 
-def test_given_a_leader_that_is_killed_when_the_load_ends_then_nothing_is_missing(
-    cluster, writing
-):
+def test_killed_leader_loses_no_writes(cluster, writing):
     until(writing, 100)
     leader = cluster.client().leader()
     victim = next(
@@ -44,7 +42,7 @@ def test_given_a_leader_that_is_killed_when_the_load_ends_then_nothing_is_missin
     assert kinds == {True, False}
 
 
-def test_given_a_write_that_was_lost_when_the_load_ends_then_it_is_named(cluster, writing):
+def test_lost_write_is_reported(cluster, writing):
     until(writing, 100)
     writing.stop()
     kept = next(w for w in reversed(writing.writes) if w.value is not None)
@@ -52,7 +50,7 @@ def test_given_a_write_that_was_lost_when_the_load_ends_then_it_is_named(cluster
     assert [words.split(":")[0] for words in writing.missing()] == [kept.key]
 
 
-def test_given_an_announced_loss_when_it_is_another_than_that_then_it_is_told(cluster, writing):
+def test_unexpected_loss_is_reported(cluster, writing):
     until(writing, 100)
     writing.stop()
     made = sorted(writing.writes)
@@ -62,7 +60,7 @@ def test_given_an_announced_loss_when_it_is_another_than_that_then_it_is_told(cl
     assert writing.survived(made[50].revision) == 0
 
 
-def test_given_a_key_that_another_wrote_when_a_client_compares_then_it_is_named(cluster, writing):
+def test_foreign_write_is_reported(cluster, writing):
     until(writing, 100)
     keys = {write.key for write in writing.writes[-20:]}  # a client may give one of them up
     online, limit = cluster.client(), time.monotonic() + waiting.NEVER

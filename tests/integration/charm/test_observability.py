@@ -121,7 +121,7 @@ def test_given_a_member_that_does_not_run_when_defragmented_then_refused_in_one_
     cluster.shell(units[2], "systemctl stop etcd")
     try:
         sentence = cluster.refusal("defrag", units[0])
-        assert "nothing was defragmented" in sentence
+        assert "Nothing was defragmented" in sentence
         assert "\n" not in sentence
         assert scrape(cluster, units[2])["etcd_charm_member_up"] == 0
     finally:

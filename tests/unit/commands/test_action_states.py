@@ -332,7 +332,7 @@ def test_given_an_action_and_its_twin_when_asked_of_the_members_then_they_tell_t
 def test_given_a_certificate_that_ended_an_hour_ago_when_health_is_asked_then_it_says_so():
     """`ends in 0 days` reads as if there was time until the evening."""
     found = operations.health(Etcd(Situation()), 0, {"server": time.time() - 3600})
-    assert "the server certificate has ended" in found.words
+    assert "the server certificate has expired" in found.words
     assert found.data["certificate-days.server"] == "-1"
 
 

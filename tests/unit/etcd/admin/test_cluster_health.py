@@ -1,4 +1,4 @@
-"""The state of the whole cluster: words and keys."""
+"""The health report, as text and as action results."""
 
 from __future__ import annotations
 
@@ -33,12 +33,12 @@ HEALTHY = Health(
 )
 
 
-def test_given_a_healthy_cluster_when_told_then_words_and_keys_agree():
+def test_healthy_text_and_results_agree():
     assert HEALTHY.healthy
     words, keys = HEALTHY.words(), HEALTHY.keys()
     assert words.splitlines()[0] == "cluster is healthy"
     assert "3 voters, leader etcd-0, raft term 2, raft index 9" in words
-    assert "the server certificate ends in 300 days" in words
+    assert "the server certificate expires in 300 days" in words
     assert keys["healthy"] == "true" and keys["members"] == "3" and keys["alarms"] == "none"
     assert keys["leader"] == "etcd-0" and keys["cluster-id"] == "7"
     assert keys["endpoint.etcd-1.health"] == "healthy"
@@ -47,24 +47,14 @@ def test_given_a_healthy_cluster_when_told_then_words_and_keys_agree():
     assert all(isinstance(value, str) for value in keys.values())
 
 
-@pytest.mark.parametrize(
-    ("free", "words"),
-    [
-        (9 * 1024**3, "the disk of this unit's data has 9.7 GB free"),
-        (
-            5 * 1024**3,
-            "the disk of this unit's data has 5.4 GB free: it is full before the database reaches "
-            "its quota",
-        ),
-    ],
-)
-def test_given_a_disk_when_the_database_may_grow_beyond_it_then_it_is_told(free: int, words: str):
-    told = dataclasses.replace(HEALTHY, free=free)
-    assert words in told.words().splitlines()
-    assert told.keys()["disk-free"] == str(free)
+@pytest.mark.parametrize(("free", "warned"), [(9 * 1024**3, False), (5 * 1024**3, True)])
+def test_disk_below_quota_gets_a_warning(free: int, warned: bool):
+    report = dataclasses.replace(HEALTHY, free=free)
+    assert ("will fill up" in report.words()) is warned
+    assert report.keys()["disk-free"] == str(free)
 
 
-def test_given_trouble_when_told_then_each_is_named():
+def test_problems_are_listed():
     endpoints = (
         *HEALTHY.endpoints[:2],
         EndpointHealth(URLS[2], False, 0.0, "no answer"),
@@ -80,7 +70,7 @@ def test_given_trouble_when_told_then_each_is_named():
 
 
 @pytest.mark.parametrize("names", [(), ("", "", ""), ("By_Hand", "a.b", "https://x"), ("a", "a")])
-def test_given_any_names_or_no_member_when_told_then_every_key_is_one_that_juju_takes(names):
+def test_result_keys_are_valid_for_any_names(names):
     members = tuple(
         dataclasses.replace(member, name=name)
         for member, name in zip(MEMBERS, names, strict=False)
@@ -90,18 +80,18 @@ def test_given_any_names_or_no_member_when_told_then_every_key_is_one_that_juju_
     assert sum(key.endswith(".url") for key in keys) == len(HEALTHY.endpoints)
 
 
-def test_given_a_learner_or_nobody_when_judged_then_it_is_not_healthy():
+def test_learner_or_no_members_is_unhealthy():
     learner = dataclasses.replace(MEMBERS[2], learner=True)
     assert not dataclasses.replace(HEALTHY, members=(*MEMBERS[:2], learner)).healthy
     assert not dataclasses.replace(HEALTHY, members=(), endpoints=()).healthy
 
 
-def test_given_an_upgrade_that_is_not_over_when_told_then_each_version_and_who_runs_it():
+def test_mixed_versions_are_listed():
     new = dataclasses.replace(STATUSES[2], version="3.6.8", storage_version="3.6.0")
     mixed = dataclasses.replace(HEALTHY, statuses=(*STATUSES[:2], new), cluster_version="3.5.0")
     lines, keys = mixed.words().splitlines(), mixed.keys()
     assert (
-        "members run several versions: etcd 3.5.16 on etcd-0, etcd-1; etcd 3.6.8 on etcd-2"
+        "members run different versions: etcd 3.5.16 on etcd-0, etcd-1; etcd 3.6.8 on etcd-2"
         in lines
     )
     assert "cluster version 3.5.0, storage version 3.6.0" in lines
@@ -111,9 +101,9 @@ def test_given_an_upgrade_that_is_not_over_when_told_then_each_version_and_who_r
     assert "endpoint.etcd-1.storage-version" not in keys
 
 
-def test_given_one_version_when_told_then_no_word_is_lost_on_it():
+def test_single_version_is_not_listed():
     words = dataclasses.replace(HEALTHY, cluster_version="3.5.0").words()
-    assert "several versions" not in words and "cluster version 3.5.0\n" in words
+    assert "different versions" not in words and "cluster version 3.5.0\n" in words
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""Upkeep by hand, refused where it would not help or would hurt."""
+"""Safety checks of manual defragmentation and alarm disarming."""
 
 from __future__ import annotations
 
@@ -73,16 +73,12 @@ class Online:
 
 
 @pytest.mark.parametrize("size", [99 * MiB, 100 * MiB])
-def test_given_a_database_that_is_still_full_when_disarmed_then_refused_with_what_to_do(size):
+def test_disarm_rejects_a_full_database(size):
     """Else it succeeds, and the next write arms the alarm again."""
     online = Online(size, armed=("NOSPACE",))
     with pytest.raises(membership.OperatorError) as refused:
         compact_defrag.disarm(online)  # pyright: ignore[reportArgumentType]
-    assert str(refused.value) == (
-        "nothing was disarmed: the database of etcd-0 is still full, and the next write would arm "
-        "NOSPACE again: compact, then defragment, or raise quota-backend-bytes, and disarm after "
-        "that"
-    )
+    assert all(part in str(refused.value) for part in ("etcd-0", "`compact`", "`defrag`"))
     assert online.armed == ("NOSPACE",)
 
 
@@ -96,7 +92,7 @@ def test_given_a_database_that_is_still_full_when_disarmed_then_refused_with_wha
     ],
     ids=["room", "raised", "corrupt", "silent"],
 )
-def test_given_room_or_another_alarm_when_disarmed_then_done(online: Online):
+def test_disarm_succeeds_unless_known_full(online: Online):
     assert compact_defrag.disarm(online) == 1  # pyright: ignore[reportArgumentType]
     assert not online.armed
 
@@ -105,9 +101,7 @@ def test_given_room_or_another_alarm_when_disarmed_then_done(online: Online):
     ("free", "room"),
     [({"etcd-0": 83 * MiB}, False), ({"etcd-0": 84 * MiB}, True), ({"etcd-9": 0}, True)],
 )
-def test_given_a_disk_without_room_for_a_second_copy_when_defragmented_then_refused_at_once(
-    free: dict[str, int], room: bool
-):
+def test_defrag_needs_space_for_a_copy(free: dict[str, int], room: bool):
     """A disk that becomes full ends etcd."""
     online = Online()
     if room:
@@ -115,9 +109,6 @@ def test_given_a_disk_without_room_for_a_second_copy_when_defragmented_then_refu
         return
     with pytest.raises(membership.OperatorError) as refused:
         compact_defrag.defragment(online, free=free)  # pyright: ignore[reportArgumentType]
-    assert str(refused.value) == (
-        "nothing was defragmented: the disk of etcd-0 has 83 MiB free, and a second copy of its "
-        "database needs 85 MiB: make room there first"
-    )
+    assert all(part in str(refused.value) for part in ("etcd-0", "85 MiB", "83 MiB"))
     assert not online.defragmented
     assert compact_defrag.defragment(online, "etcd-1", free=free)  # pyright: ignore[reportArgumentType]

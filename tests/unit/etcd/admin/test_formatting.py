@@ -1,4 +1,4 @@
-"""Answers as tables and records."""
+"""Tables and JSON records."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ STATUS = responses.EndpointStatus(
 )
 
 
-def test_given_probes_when_drawn_then_it_is_the_table_that_etcdctl_draws():
+def test_endpoint_table_matches_etcdctl():
     probes = (responses.Probe(STATUS.endpoint, STATUS), responses.Probe("x", None, "dead"))
     lines = Endpoints(probes).table().splitlines()
     assert len({len(line) for line in lines}) == 1
@@ -27,13 +27,13 @@ def test_given_probes_when_drawn_then_it_is_the_table_that_etcdctl_draws():
     assert formatting.member_table(()).count("\n") == 3
 
 
-def test_given_a_store_of_etcd_3_6_when_drawn_then_its_version_and_what_all_can_do():
+def test_endpoint_table_shows_versions():
     new = dataclasses.replace(STATUS, version="3.6.8", storage_version="3.6.0")
     table = Endpoints((responses.Probe(new.endpoint, new),), "3.5.0").table()
     assert "| 3.6.8   | 3.6.0 " in table and table.endswith("\ncluster version 3.5.0")
 
 
-def test_given_a_key_with_line_ends_when_drawn_then_it_is_one_line_of_the_table():
+def test_table_cell_cannot_add_rows():
     """Whoever may write keys would draw lines of their own: a revision to restore, for one."""
     rows = [("7", "a |\n| 3 | the last good one"), ("8", "b\tc\x1b[2J")]
     lines = formatting.table(("REVISION", "KEY"), rows).splitlines()
@@ -42,7 +42,7 @@ def test_given_a_key_with_line_ends_when_drawn_then_it_is_one_line_of_the_table(
     assert all(line.isprintable() for line in lines)
 
 
-def test_given_records_when_made_json_then_programs_can_read_them():
+def test_records_are_valid_json():
     follower = dataclasses.replace(STATUS, member_id=11)
     probes = tuple(responses.Probe(each.endpoint, each) for each in (STATUS, follower))
     told = json.loads(formatting.to_json(Endpoints(probes, "3.5.0").records()))
@@ -52,7 +52,7 @@ def test_given_records_when_made_json_then_programs_can_read_them():
     assert told[0]["id"] == "a" and told[0]["peer_urls"] == ["https://198.18.0.10:2380"]
 
 
-def test_given_sizes_when_said_then_people_can_read_them():
+def test_sizes_use_decimal_units():
     assert [formatting.size(n) for n in (0, 999, 20480, 1_500_000, 2_300_000_000)] == [
         "0 B", "999 B", "20 kB", "1.5 MB", "2.3 GB",
     ]  # fmt: skip

@@ -1,4 +1,4 @@
-"""What is done with all of a member's keys, where they are many and its disk is slow."""
+"""Timeouts allow for large databases on slow disks."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ class Online:
         self.armed.remove(alarm)
 
 
-def test_given_large_databases_when_compared_then_members_have_the_time_to_read_them():
+def test_hash_timeout_grows_with_size():
     """Nobody can write until it is known whose keys are wrong."""
     online = Online(8 * 10**9)
     (wrong,) = hash_check.compare(online)  # pyright: ignore[reportArgumentType]
@@ -68,9 +68,9 @@ def test_given_large_databases_when_compared_then_members_have_the_time_to_read_
     assert online.armed == {Alarm(3, "CORRUPT")}
 
 
-def test_given_a_large_database_when_defragmented_then_it_is_waited_for():
+def test_defrag_timeout_grows_with_size():
     """Else it goes on while the next one is begun, or a backup of it."""
     online = Online(50 * 10**9)
     member = online.members().members[0]
-    done = compact_defrag._one(online, member, ())  # pyright: ignore[reportArgumentType, reportPrivateUsage]
+    done = compact_defrag._defragment_member(online, member, ())  # pyright: ignore[reportArgumentType, reportPrivateUsage]
     assert done.member == member

@@ -1,4 +1,4 @@
-"""The archive's segments: what is written is read again, and nothing with a hole in it."""
+"""Writing and reading archive segments, and detecting missing revisions."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def written(path, *messages: bytes, after: int = 1):
     return writer.finish(HEADER)
 
 
-def test_given_a_finished_segment_when_read_then_it_says_what_was_written(tmp_path):
+def test_segment_round_trip(tmp_path):
     one = response(put(2, b"a", lease=9), deletion(2, b"b"), put(3, b"a"))
     header, sha256 = written(tmp_path / "s", response(), one, response(put(4, b"\xff" * 300, b"")))
     assert (header.first, header.last, header.began, header.ended) == (2, 4, 2, 3)
@@ -48,13 +48,13 @@ def test_given_a_finished_segment_when_read_then_it_says_what_was_written(tmp_pa
     assert [each.name for each in tmp_path.iterdir()] == ["s"]
 
 
-def test_given_a_quiet_time_when_archived_then_the_segment_is_empty_and_says_until_when(tmp_path):
+def test_empty_segment_records_its_position(tmp_path):
     header, _ = written(tmp_path / "s", after=8)
     assert (header.first, header.last) == (9, 8)
     assert list(segment.read(tmp_path / "s")) == []
 
 
-def test_given_a_write_that_deletes_and_puts_one_key_when_archived_then_each_change_is(tmp_path):
+def test_revision_may_put_and_delete_one_key(tmp_path):
     writer = segment.Writer(tmp_path / "s", 7, 1)
     told = writer.add(1, response(deletion(2, b"a"), put(2, b"a"), deletion(2, b"a")))
     assert [change.deleted for change in told] == [True, False, True]
@@ -67,16 +67,14 @@ def test_given_a_write_that_deletes_and_puts_one_key_when_archived_then_each_cha
         (response(put(3, b"a")), errors.GapError, "revision 2 is missing"),
         (response(put(2, b"a"), put(4, b"a")), errors.GapError, "revision 3 is missing"),
         (response(put(1, b"a")), errors.GapError, "revision 2 is missing"),
-        (response(put(2, b"a"), put(2, b"a")), errors.ArchiveError, "has a change twice"),
-        (response(*[deletion(2, b"a")] * 2), errors.ArchiveError, "has a change twice"),
+        (response(put(2, b"a"), put(2, b"a")), errors.ArchiveError, "duplicate change"),
+        (response(*[deletion(2, b"a")] * 2), errors.ArchiveError, "duplicate change"),
         (response(put(2, b"a"), fragment=True), errors.GapError, "in fragments"),
-        (response(put(2, b"a"), cluster_id=8), errors.ArchiveError, "of cluster 8, not of 7"),
-        (response(put(2, b"a"))[:-3], errors.ArchiveError, "garbled"),
+        (response(put(2, b"a"), cluster_id=8), errors.ArchiveError, "cluster 8, not to 7"),
+        (response(put(2, b"a"))[:-3], errors.ArchiveError, "malformed"),
     ],
 )  # fmt: skip
-def test_given_a_hole_in_what_was_watched_when_added_then_it_is_named(
-    tmp_path, message, kind, words
-):
+def test_writer_rejects_invalid_responses(tmp_path, message, kind, words):
     writer = segment.Writer(tmp_path / "s", 7, 1)
     with pytest.raises(kind, match=words):
         writer.add(1, message)
@@ -93,20 +91,20 @@ def test_writer_rejects_message_that_reader_would_reject(tmp_path, monkeypatch):
     writer.drop()
 
 
-def test_given_segments_that_overlap_when_followed_then_each_change_comes_once(tmp_path):
+def test_overlapping_segments_yield_changes_once(tmp_path):
     for name, after, last in (("a", 1, 5), ("b", 3, 8), ("c", 9, 12)):
         written(tmp_path / name, *(response(put(r, b"k")) for r in range(after + 1, last + 1)),
                 after=after)  # fmt: skip
     paths = [tmp_path / name for name in "abc"]
     found = segment.follow(paths, 7, 2, 7)
     assert [change.revision for change in found] == [3, 4, 5, 6, 7]
-    with pytest.raises(errors.GapError, match="no segment has revision 9, which 11 needs"):
+    with pytest.raises(errors.GapError, match="no segment has revision 9"):
         list(segment.follow(paths, 7, 2, 11))
-    with pytest.raises(errors.ArchiveError, match="not of 9"):
+    with pytest.raises(errors.ArchiveError, match="not to 9"):
         list(segment.follow(paths, 9, 2, 7))
 
 
-def test_given_a_damaged_segment_when_read_then_refused(tmp_path):
+def test_damaged_segment_is_rejected(tmp_path):
     path = tmp_path / "s"
     _, sha256 = written(path, response(put(2, b"a", random.Random(1).randbytes(3000))))
     whole = path.read_bytes()
@@ -114,11 +112,11 @@ def test_given_a_damaged_segment_when_read_then_refused(tmp_path):
         path.write_bytes(damaged)
         with pytest.raises(errors.ArchiveError):
             list(segment.read(path))
-        with pytest.raises(errors.ArchiveError, match="another one"):
+        with pytest.raises(errors.ArchiveError, match="SHA-256"):
             list(segment.read(path, sha256))
 
 
-def test_given_a_header_that_lies_when_read_then_refused(tmp_path):
+def test_wrong_header_is_rejected(tmp_path):
     path = tmp_path / "s"
     written(path, response(put(2, b"a")))
     unpacked = gzip.decompress(path.read_bytes())

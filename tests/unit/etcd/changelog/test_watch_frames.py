@@ -1,4 +1,4 @@
-"""The watch's HTTP/2: frames that are joined, and ends that a real member is not brought to."""
+"""The watch stream's HTTP/2 handling, including cases that are hard to cause in real etcd."""
 
 from __future__ import annotations
 
@@ -103,9 +103,7 @@ def refused(revision: int) -> bytes:
     cuts=st.lists(st.tuples(st.integers(0, 16000), st.sampled_from(["", "", "pad", "ping"]))),
     most=st.sampled_from([7, 1000, 1 << 14]),
 )
-def test_given_responses_in_any_frames_when_read_in_any_parts_then_each_comes_whole(
-    sizes, cuts, most
-):
+def test_responses_survive_any_framing(sizes, cuts, most):
     sent = [created(2), *(bytes([number]) * size for number, size in enumerate(sizes))]
 
     def answer(http: h2.connection.H2Connection) -> None:
@@ -121,7 +119,7 @@ def test_given_responses_in_any_frames_when_read_in_any_parts_then_each_comes_wh
     assert come == sent and "closed the connection" in why
 
 
-def test_given_many_small_frames_when_joined_then_few_and_what_is_not_whole_stays():
+def test_small_frames_are_merged():
     frame = struct.pack(">IBI", 1000 << 8, 0, 1) + b"x" * 1000
     come = bytearray(frame * 40 + frame[:500])
     assert [len(each) - 9 for each in watch_stream.joined(come)] == [16000, 16000, 8000]
@@ -138,7 +136,7 @@ def test_given_many_small_frames_when_joined_then_few_and_what_is_not_whole_stay
     ],
     ids=["goaway", "reset", "end", "trailers"],
 )
-def test_given_a_member_that_ends_the_call_when_read_then_what_came_before_and_a_sentence(end):
+def test_end_of_call_keeps_earlier_responses(end):
     def answer(http: h2.connection.H2Connection) -> None:
         http.send_headers(1, [(":status", "200")])
         http.send_data(1, message(created(1)))
@@ -155,26 +153,26 @@ def sending(*responses: bytes) -> Callable[[h2.connection.H2Connection], None]:
     return answer
 
 
-def test_given_no_write_yet_when_a_watch_of_no_keys_is_refused_then_that_is_a_progress_mark():
+def test_rejected_probe_reports_progress():
     assert read(sending(created(1), refused(1)))[0] == [created(1), mark(1)]
 
 
-def test_given_a_write_when_a_refusal_overtakes_its_changes_then_it_is_no_progress_mark():
+def test_probe_after_a_write_is_dropped():
     assert read(sending(created(1), refused(2)))[0] == [created(1)]
 
 
-def test_given_that_the_watch_itself_is_refused_when_read_then_the_refusal_is_passed_on():
+def test_rejected_watch_is_passed_on():
     assert read(sending(refused(1)))[0] == [refused(1)]
 
 
-def test_given_a_first_response_that_is_garbled_when_read_then_a_sentence():
+def test_malformed_response_raises():
     assert read(sending(b"\x0a\x7f")) == (
         [],
         "https://member:2379 sent a malformed watch response",
     )
 
 
-def test_given_something_else_on_the_port_when_read_then_its_page_is_no_response():
+def test_http_error_page_is_not_a_response():
     def answer(http: h2.connection.H2Connection) -> None:
         http.send_headers(1, [(":status", "404")])
         http.send_data(1, message(b"a page"), end_stream=True)

@@ -1,4 +1,4 @@
-"""gRPC's errors become sentences of a telling kind."""
+"""Translation of gRPC errors, failover, and the protobuf wire format."""
 
 from __future__ import annotations
 
@@ -60,15 +60,13 @@ URL = "https://198.18.0.10:2379"
         ("UNAVAILABLE", "failed to connect to all addresses", errors.UnreachableError),
     ],
 )
-def test_given_a_grpc_status_when_translated_then_the_kind_and_one_line_are_right(
-    code, details, kind
-):
+def test_status_maps_to_exception(code, details, kind):
     error = error_map.translate(URL, code, details, 2.0)
     assert type(error) is kind
     assert str(error) and "\n" not in str(error)
 
 
-def test_given_an_unsent_request_when_translated_then_it_may_be_sent_again():
+def test_refused_connection_is_not_sent():
     refused = error_map.translate(URL, "UNAVAILABLE", "connect: Connection refused (111)", 2.0)
     late = error_map.translate(URL, "DEADLINE_EXCEEDED", "", 2.0)
     assert isinstance(refused, errors.UnreachableError) and not refused.sent
@@ -76,7 +74,7 @@ def test_given_an_unsent_request_when_translated_then_it_may_be_sent_again():
     assert "2.0 s" in str(late)
 
 
-def test_given_no_endpoint_when_a_client_is_made_then_it_says_so(tmp_path):
+def test_client_needs_endpoints_and_tls_files(tmp_path):
     tls = pem_files.TLSFiles(tmp_path / "ca", tmp_path / "cert", tmp_path / "key")
     with pytest.raises(errors.UnreachableError, match="no etcd endpoint"):
         Client([], tls)
@@ -85,18 +83,18 @@ def test_given_no_endpoint_when_a_client_is_made_then_it_says_so(tmp_path):
 
 
 @pytest.mark.parametrize("value", [0, 1, 127, 128, 300, 2**32, 2**64 - 1])
-def test_given_a_number_when_written_and_read_then_it_is_the_same(value):
+def test_varint_round_trip(value):
     encoded = protowire.encoded(value)
     assert protowire.varint(encoded, 0) == (value, len(encoded))
 
 
 @pytest.mark.parametrize("data", [b"\x80", b"\xff" * 11, b"\x0a\x05ab", b"\x0b", b"\x09\x00"])
-def test_given_broken_messages_when_walked_then_it_is_a_value_error(data):
+def test_malformed_message_raises_value_error(data):
     with pytest.raises(ValueError, match=r"."):
         list(protowire.walk(data))
 
 
-def test_given_a_message_when_walked_then_unknown_fields_are_found():
+def test_unknown_fields_are_decoded():
     data = b"\x28\x01" + b"\x42\x03abc" + b"\x42\x01d" + b"\x48\xac\x02"
     assert protowire.number(data, 5) == 1
     assert protowire.number(data, 9) == 300
@@ -105,7 +103,7 @@ def test_given_a_message_when_walked_then_unknown_fields_are_found():
     assert protowire.chunks(memoryview(data), 8) == [b"abc", b"d"]
 
 
-def test_given_a_connection_that_ends_when_translated_then_the_request_may_be_on_its_way():
+def test_broken_connection_may_have_sent():
     made = error_map.translate(URL, "UNAVAILABLE", "ping timeout", 2.0)
     broken = error_map.translate(URL, "UNAVAILABLE", "sendmsg: No route to host (113)", 2.0)
     details = "failed to connect to all addresses; last error: connection attempt timed out"
@@ -113,7 +111,7 @@ def test_given_a_connection_that_ends_when_translated_then_the_request_may_be_on
     assert [getattr(error, "sent", None) for error in (made, broken, never)] == [True, True, False]
 
 
-def test_given_an_earlier_round_that_may_have_applied_it_when_all_fail_then_so_it_says():
+def test_failover_remembers_a_sent_attempt():
     answers = iter(
         [
             errors.NoQuorumError("stopped", sent=True),
@@ -132,9 +130,7 @@ def test_given_an_earlier_round_that_may_have_applied_it_when_all_fail_then_so_i
 
 
 @pytest.mark.parametrize("late", [True, False])
-def test_given_a_compaction_when_the_next_member_has_it_already_then_only_a_late_one_is_done(
-    monkeypatch, late
-):
+def test_compact_accepts_its_own_late_result(monkeypatch, late):
     """Etcd tells the second request, once the pages are free, that the revision is compacted."""
     silent = errors.UnreachableError("did not answer within 200.0 s", sent=late)
     answers = iter([silent, errors.CompactedError("the revision was compacted")])
@@ -149,5 +145,5 @@ def test_given_a_compaction_when_the_next_member_has_it_already_then_only_a_late
     if late:
         assert compact_defrag.compact(online) == 900
     else:
-        with pytest.raises(membership.OperatorError, match="was compacted before"):
+        with pytest.raises(membership.OperatorError, match="already compacted"):
             compact_defrag.compact(online)

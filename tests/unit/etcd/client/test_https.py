@@ -1,4 +1,4 @@
-"""Which servers the light way to etcd believes."""
+"""Which servers the HTTPS client trusts."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def below(root: Authority) -> Authority:
     return Authority(cert.public_bytes(serialization.Encoding.PEM), own.key)
 
 
-def test_given_an_authority_that_tells_no_root_when_connected_then_its_servers_are_believed(
+def test_intermediate_ca_needs_no_root(
     tmp_path: pathlib.Path,
 ):
     signer = below(Authority.create("root"))

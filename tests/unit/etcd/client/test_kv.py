@@ -1,4 +1,4 @@
-"""A prefix is read page by page: each key once, without etcd counting all of them for each."""
+"""Reading a prefix page by page."""
 
 from __future__ import annotations
 
@@ -39,15 +39,13 @@ class Store(api.Client):
 
 @hypothesis.settings(max_examples=500)
 @hypothesis.given(held=st.sets(WORDS.filter(bool), max_size=40), prefix=WORDS.map(lambda w: w[:1]))
-def test_given_any_keys_when_a_prefix_is_read_then_each_of_it_comes_once_and_in_order(
-    held: set[bytes], prefix: bytes
-):
+def test_prefix_yields_each_key_once_in_order(held: set[bytes], prefix: bytes):
     with mock.patch.multiple(api, _PAGE_SIZE=2, _WIDE_RANGE=3):
         found = [each.key for each in Store(held).each(prefix)]
     assert found == sorted(key for key in held if key.startswith(prefix))
 
 
-def test_given_many_keys_when_they_are_read_then_etcd_counts_each_a_few_times_only():
+def test_prefix_read_limits_counting():
     store = Store({b"/registry/pods/%06d" % number for number in range(50_000)})
     assert sum(1 for _ in store.each("/registry/")) == 50_000
     assert store.counted < 50 * 50_000, "250 times each, where no range is narrowed"

@@ -1,4 +1,4 @@
-"""A snapshot of any revision of a random history, by both ways, is what etcd held then."""
+"""Point-in-time replay of a random history reproduces what etcd held at each revision."""
 
 from __future__ import annotations
 
@@ -28,9 +28,7 @@ def history(cluster):
     return played
 
 
-def test_given_the_hash_of_a_member_when_computed_from_any_file_then_it_is_the_same(
-    cluster, history
-):
+def test_offline_hash_matches_etcd(cluster, history):
     online = cluster.client()
     newest = history.bases[-1]
     for revision in {newest.revision, (newest.revision + newest.compacted) // 2}:
@@ -68,9 +66,7 @@ def served(cluster, path, number: int) -> tuple[etcd_cluster.Node, object]:
 
 
 @pytest.mark.timeout(900 + 30 * MOMENTS)
-def test_given_random_writes_when_any_moment_is_restored_then_it_is_what_etcd_held(
-    cluster, history
-):
+def test_replay_restores_any_revision(cluster, history):
     older = None
     count = 0
     for state in history.states:
@@ -119,7 +115,7 @@ def check(cluster, online, node, history, state, older) -> None:
     assert recorded_history.state(online, revision) == kept
 
 
-def test_given_a_store_whose_keys_are_all_deleted_when_hashed_offline_then_as_etcd_does(cluster):
+def test_offline_hash_of_an_emptied_store(cluster):
     """What is archived of it is proven by that: the moments behind it would be refused."""
     cluster.found(1)
     online, path = cluster.client(), cluster.folder / "taken.db"

@@ -1,4 +1,4 @@
-"""The watch of all keys against real members: what it brings, and each way in which it ends."""
+"""The watch stream against real etcd: what it delivers, and each way in which it ends."""
 
 from __future__ import annotations
 
@@ -34,9 +34,7 @@ def drain(responses) -> None:
 
 
 @pytest.mark.parametrize("begun", ["before", "after"])
-def test_given_more_than_the_window_holds_when_read_late_then_each_change_comes_whole(
-    cluster, monkeypatch, begun
-):
+def test_late_reader_gets_every_change(cluster, monkeypatch, begun):
     monkeypatch.setattr(watch_stream, "_WINDOW", 256 << 10)
     (node,) = cluster.found(1).nodes
     online = cluster.client()
@@ -53,9 +51,7 @@ def test_given_more_than_the_window_holds_when_read_late_then_each_change_comes_
     assert all(row.endswith(value) for row, value in zip(rows, values, strict=True))
 
 
-def test_given_no_writes_and_a_reader_that_stays_away_when_it_reads_on_then_it_goes_on(
-    cluster, monkeypatch
-):
+def test_slow_reader_causes_no_timeout(cluster, monkeypatch):
     (node,) = cluster.found(1).nodes
     online = cluster.client()
     chain = Chain(online.members().cluster_id, 1)
@@ -69,9 +65,7 @@ def test_given_no_writes_and_a_reader_that_stays_away_when_it_reads_on_then_it_g
         assert next(filter(None, map(chain.follow, responses)))[0].key == b"second"
 
 
-def test_given_a_first_revision_that_is_still_to_come_when_read_then_it_is_waited_for(
-    cluster, monkeypatch
-):
+def test_watch_waits_for_its_first_revision(cluster, monkeypatch):
     """Questions follow each other closely, so that some are open when it is written."""
     (node,) = cluster.found(1).nodes
     online = cluster.client()
@@ -85,9 +79,7 @@ def test_given_a_first_revision_that_is_still_to_come_when_read_then_it_is_waite
 
 
 @pytest.mark.parametrize("wanted", [0.3, 2.3])
-def test_given_no_writes_when_a_response_is_wanted_by_a_time_then_the_member_is_asked_for_it(
-    cluster, monkeypatch, wanted
-):
+def test_response_is_requested_on_time(cluster, monkeypatch, wanted):
     """Also where it is asked once more before that, as it always is."""
     (node,) = cluster.found(1).nodes
     monkeypatch.setattr(watch_stream, "_PROBE_INTERVAL", 2.0)
@@ -101,7 +93,7 @@ def test_given_no_writes_when_a_response_is_wanted_by_a_time_then_the_member_is_
         assert stream._next_probe_at == stream._last_request_at + 2.0
 
 
-def test_given_a_member_that_stands_still_when_read_then_it_is_given_up(cluster, monkeypatch):
+def test_frozen_member_ends_the_watch(cluster, monkeypatch):
     (node,) = cluster.found(1).nodes
     with watched(cluster.client(), node) as responses:
         next(responses)
@@ -111,7 +103,7 @@ def test_given_a_member_that_stands_still_when_read_then_it_is_given_up(cluster,
             drain(responses)
 
 
-def test_given_a_member_that_is_killed_when_read_then_it_ends_and_no_other_begins(cluster):
+def test_killed_member_ends_the_watch(cluster):
     (node,) = cluster.found(1).nodes
     online = cluster.client()
     with watched(online, node) as responses:
@@ -123,7 +115,7 @@ def test_given_a_member_that_is_killed_when_read_then_it_ends_and_no_other_begin
         next(again)
 
 
-def test_given_a_member_that_loses_its_leader_when_read_then_etcds_words_end_it(cluster):
+def test_loss_of_leader_ends_the_watch(cluster):
     node, other = cluster.found(2).nodes
     online = cluster.client(node)
     with watched(online, node) as responses:
@@ -135,7 +127,7 @@ def test_given_a_member_that_loses_its_leader_when_read_then_etcds_words_end_it(
         next(again)
 
 
-def test_given_another_authority_on_either_side_when_read_then_nothing_comes(cluster, tmp_path):
+def test_untrusted_certificate_ends_the_watch(cluster, tmp_path):
     (node,) = cluster.found(1).nodes
     ours, theirs = cluster.tls, signing.Authority(tmp_path / "theirs").issue("root")
     for tls, words in (
@@ -149,7 +141,7 @@ def test_given_another_authority_on_either_side_when_read_then_nothing_comes(clu
             next(responses)
 
 
-def test_given_authentication_when_read_then_root_gets_the_changes_and_nobody_else(cluster):
+def test_only_root_can_watch_with_auth(cluster):
     (node,) = cluster.found(1).nodes
     online = cluster.client()
     chain = Chain(online.members().cluster_id, 1)

@@ -1,4 +1,4 @@
-"""Who is a client: our authority's, where an outside authority signs what the servers show."""
+"""Which clients etcd trusts when an external CA signs the server certificates."""
 
 from __future__ import annotations
 
@@ -117,7 +117,7 @@ def post(served: Served, tls: pem_files.TLSFiles, path: str, body: dict, **heade
 
 @pytest.mark.parametrize("name", ["root", "reader", "etcd-0"])
 @pytest.mark.slow
-def test_given_an_outside_authority_when_it_signs_a_client_then_the_port_refuses_it(served, name):
+def test_external_ca_clients_are_rejected(served, name):
     online = served.start()
     online.put("key", "value")
     attacker = served.of(served.outside, name)
@@ -130,7 +130,7 @@ def test_given_an_outside_authority_when_it_signs_a_client_then_the_port_refuses
 
 
 @pytest.mark.parametrize("name", ["root", "reader"])
-def test_given_the_option_when_an_outside_authority_signs_a_client_then_it_is_served(served, name):
+def test_option_trusts_external_ca_clients(served, name):
     served.believe(certificate.bundle(served.ours.client.ca, served.outside.ca))
     served.start()
     stranger = served.of(served.outside, name)
@@ -138,13 +138,13 @@ def test_given_the_option_when_an_outside_authority_signs_a_client_then_it_is_se
     assert served.ctl(served.of(served.ours.client, "ours"), "get", "key").returncode == 0
 
 
-def test_given_an_outside_authority_when_its_server_is_shown_then_it_is_no_client_either(served):
+def test_server_certificate_is_no_client(served):
     served.start()
     shown = dataclasses.replace(served.tls("server"), ca=served.of(served.outside, "x").ca)
     assert served.ctl(shown, "get", "key").returncode != 0
 
 
-def test_given_an_outside_authority_when_looked_at_then_the_charm_is_answered_and_none_refused(
+def test_charm_connects_with_external_ca(
     served,
 ):
     served.start()
@@ -154,7 +154,7 @@ def test_given_an_outside_authority_when_looked_at_then_the_charm_is_answered_an
     assert before == len(served.refusals()) == 0
 
 
-def test_given_authentication_when_the_gateway_is_asked_then_it_is_nobody(served):
+def test_gateway_has_no_user_with_auth(served):
     """etcd takes the name in the gateway's certificate for the user's, without `Accept`."""
     online = served.start()
     online.put("key", "value")
@@ -174,7 +174,7 @@ def test_given_authentication_when_the_gateway_is_asked_then_it_is_nobody(served
     assert served.ctl(served.of(served.ours.client, "etcd-0"), "get", "key").returncode != 0
 
 
-def test_given_the_gateway_off_when_closed_to_clients_then_units_are_answered_by_it(served):
+def test_gateway_serves_units_while_blocked(served):
     closed = etcd_config.closed_to_clients(served.node.config)
     founder = served.ours.peer.sign("root", (), Usage.CLIENT)
     served._publish("founder", founder, served.ours.peer.ca)
@@ -187,7 +187,7 @@ def test_given_the_gateway_off_when_closed_to_clients_then_units_are_answered_by
     assert not served.refusals()
 
 
-def test_given_an_etcd_of_an_earlier_charm_when_it_changes_over_then_ours_are_always_let_in(
+def test_our_clients_work_across_a_refresh(
     served,
 ):
     """Its file names `server/ca.pem`, in which our authority stays, for who is a client."""

@@ -14,7 +14,7 @@ def fill(online, mebibytes: int) -> None:
         online.put(f"filler/{number % 2}", b"x" * (1 << 19))
 
 
-def test_given_old_versions_when_compacted_and_defragmented_then_the_space_is_back_leader_last(
+def test_defrag_frees_space_leader_last(
     cluster,
 ):
     cluster.found(3)
@@ -32,34 +32,34 @@ def test_given_old_versions_when_compacted_and_defragmented_then_the_space_is_ba
     assert online.get("kept").value == b"1"
 
 
-def test_given_one_member_named_when_defragmented_then_no_other_is(cluster):
+def test_defrag_of_a_single_member(cluster):
     cluster.found(3)
     (done,) = compact_defrag.defragment(cluster.client(), "etcd-1")
     assert done.member.name == "etcd-1"
 
 
-def test_given_a_revision_when_compacted_then_it_stays_and_what_was_before_is_refused(cluster):
+def test_compact_checks_its_revision(cluster):
     cluster.found(1)
     online = cluster.client()
     for number in range(5):
         online.put("a", str(number))
     assert compact_defrag.compact(online, 4) == 4
-    with pytest.raises(membership.OperatorError, match="revision 3 was compacted before"):
+    with pytest.raises(membership.OperatorError, match="3 is already compacted"):
         compact_defrag.compact(online, 3)
-    with pytest.raises(membership.OperatorError, match="the newest revision is 6"):
+    with pytest.raises(membership.OperatorError, match="latest revision is 6"):
         compact_defrag.compact(online, 7)
     assert online.get("a").value == b"4"
 
 
-def test_given_a_dead_member_when_defragmented_then_refused_and_nothing_is_touched(cluster):
+def test_defrag_rejects_a_dead_member(cluster):
     cluster.found(3)
     cluster.nodes[2].stop()
     online = cluster.client(*cluster.nodes[:2])
-    with pytest.raises(membership.OperatorError, match="nothing was defragmented: etcd-2"):
+    with pytest.raises(membership.OperatorError, match=r"Nothing was defragmented.*etcd-2"):
         compact_defrag.defragment(online)
 
 
-def test_given_a_learner_when_defragmented_then_refused(cluster):
+def test_defrag_rejects_a_learner(cluster):
     cluster.found(1)
     online = cluster.client()
     online.add_learner([cluster.node().peer_url])
@@ -67,9 +67,7 @@ def test_given_a_learner_when_defragmented_then_refused(cluster):
         compact_defrag.defragment(online)
 
 
-def test_given_a_snapshot_under_way_when_defragmented_then_refused_until_its_end(
-    cluster, tmp_path
-):
+def test_defrag_rejects_a_running_snapshot(cluster, tmp_path):
     cluster.found(1)
     online, other = cluster.client(), cluster.client()
     fill(online, 8)
@@ -86,7 +84,7 @@ def test_given_a_snapshot_under_way_when_defragmented_then_refused_until_its_end
     assert compact_defrag.defragment(other)
 
 
-def test_given_a_backup_that_holds_the_member_when_defragmented_then_refused(cluster):
+def test_defrag_rejects_a_running_backup(cluster):
     cluster.found(1)
 
     def held(_):
@@ -96,7 +94,7 @@ def test_given_a_backup_that_holds_the_member_when_defragmented_then_refused(clu
         compact_defrag.defragment(cluster.client(), alone=held)
 
 
-def test_given_a_member_that_falls_ill_when_others_are_done_then_it_stops_and_names_them(cluster):
+def test_defrag_stops_when_a_member_fails(cluster):
     cluster.found(3)
     online = cluster.client()
     order = sorted(online.members().members, key=lambda m: (m.id == online.leader(), m.name))
@@ -106,5 +104,5 @@ def test_given_a_member_that_falls_ill_when_others_are_done_then_it_stops_and_na
         if last.process:
             last.stop()
 
-    with pytest.raises(membership.OperatorError, match=f"only {order[0].name} was defragmented"):
+    with pytest.raises(membership.OperatorError, match=f"after defragmenting {order[0].name},"):
         compact_defrag.defragment(online, say=kill)
