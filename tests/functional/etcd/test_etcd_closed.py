@@ -1,4 +1,4 @@
-"""Restored members that are closed to clients: real handshakes, a real quorum, and the opening."""
+"""Restored members with client access blocked, tested with real handshakes and a real quorum."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ class Restored:
         return made
 
     def await_members(self, tls: pem_files.TLSFiles, *nodes: etcd_cluster.Node) -> Client:
-        """A client of these members, by default of all, once they are healthy."""
+        """Return a client for these members, by default all, once they are healthy."""
         until = time.monotonic() + waiting.NEVER
         online = self.reach(tls, *nodes)
         names = {node.name for node in nodes or self.nodes}
@@ -106,7 +106,7 @@ def restored(cluster):
 
 
 def handshake(node: etcd_cluster.Node, tls: pem_files.TLSFiles | None) -> bytes:
-    """Shake hands as a client that would believe any server; what the server then sends."""
+    """Connect without verifying the server; return the first bytes that it sends."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     context.set_alpn_protocols(["h2"])
@@ -118,13 +118,13 @@ def handshake(node: etcd_cluster.Node, tls: pem_files.TLSFiles | None) -> bytes:
         context.wrap_socket(raw) as secured,
     ):
         secured.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0")
-        if sent := secured.recv(9):  # TLS 1.3 refuses a client only here
+        if sent := secured.recv(9):  # TLS 1.3 rejects a client only at this point
             return sent
     raise ConnectionError("EOF")
 
 
 def etcdctl(restored: Restored, tls: pem_files.TLSFiles, *arguments: str, patience: int = 60):
-    """What a client gets that was told whom to believe, and believes this server as well."""
+    """Return the result of a request from a client that also trusts this server."""
     believes = restored.cluster.folder / "believes.pem"
     believes.write_bytes(restored.ours.client.ca + restored.ours.peer.ca)
     return subprocess.run(
@@ -139,7 +139,7 @@ def etcdctl(restored: Restored, tls: pem_files.TLSFiles, *arguments: str, patien
 
 
 def is_refused(restored: Restored, *arguments: str) -> bool:
-    """Whether a client gets nothing; for some requests etcdctl tries again for ever."""
+    """Return whether a request fails. etcdctl retries some requests for ever."""
     try:
         answered = etcdctl(restored, restored.client, *arguments, patience=1)
     except subprocess.TimeoutExpired as waited:
@@ -148,7 +148,7 @@ def is_refused(restored: Restored, *arguments: str) -> bool:
 
 
 @pytest.mark.slow
-def test_given_closed_members_when_clients_come_then_only_units_are_let_in_until_opened(restored):
+def test_only_units_connect_until_unblocked(restored):
     for node in restored.nodes:
         restored.start(node, closed=True)
     units = restored.await_members(restored.founder)
@@ -197,7 +197,7 @@ def test_given_closed_members_when_clients_come_then_only_units_are_let_in_until
             handshake(node, restored.founder)
 
 
-def test_given_one_member_still_closed_when_others_opened_then_all_serve_as_one(restored):
+def test_partly_unblocked_cluster_serves(restored):
     for number, node in enumerate(restored.nodes):
         restored.start(node, closed=number == 2)
     late = restored.nodes[2]

@@ -1,4 +1,4 @@
-"""Data directories of real members: how far they got, swaps, snapshots, salvage."""
+"""Real members' data directories: inspection, snapshots, restores, salvage and exit reasons."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def restarted(cluster, directory, token="t-2", at="again", **options):
     return cluster.client(node), node
 
 
-def test_given_writes_when_read_from_disk_then_facts_are_what_the_member_said(one):
+def test_disk_facts_match_member_status(one):
     online = one.client()
     status, revision = online.status(), online.revision()
     membership = online.members()
@@ -76,13 +76,13 @@ def test_given_writes_when_read_from_disk_then_facts_are_what_the_member_said(on
     )
 
 
-def test_given_a_running_member_when_read_from_disk_then_it_does_not_mind(one):
+def test_reading_does_not_disturb_member(one):
     facts = inspection.disk_facts(one.nodes[0].data_dir)
     assert facts is not None and facts.index > 30
     one.client().put("still", "there")
 
 
-def test_given_a_torn_log_when_read_then_the_whole_records_count(one):
+def test_torn_wal_counts_complete_records(one):
     one.nodes[0].stop(signal.SIGKILL)
     log = sorted((one.nodes[0].data_dir / "member" / "wal").glob("*.wal"))[-1]
     before = inspection.disk_facts(one.nodes[0].data_dir)
@@ -95,7 +95,7 @@ def test_given_a_torn_log_when_read_then_the_whole_records_count(one):
     assert before.index - 2 <= after.index <= before.index
 
 
-def test_given_a_follower_behind_when_compared_then_the_other_disk_is_greater(cluster):
+def test_lagging_follower_compares_lower(cluster):
     cluster.found(3)
     cluster.nodes[2].stop()
     online = cluster.client(*cluster.nodes[:2])
@@ -107,13 +107,13 @@ def test_given_a_follower_behind_when_compared_then_the_other_disk_is_greater(cl
     assert facts[2] < min(facts[0], facts[1])  # type: ignore[operator,type-var]
 
 
-def test_given_no_data_when_read_then_there_are_no_facts(tmp_path):
+def test_missing_data_has_no_facts(tmp_path):
     assert inspection.disk_facts(tmp_path) is None
     assert storage_wal.member_ids(tmp_path) is None
     assert not inspection.has_data(tmp_path)
 
 
-def test_given_a_snapshot_when_verified_then_it_tells_what_it_holds(one):
+def test_verify_describes_snapshot(one):
     online = one.client()
     download = online.snapshot(one.folder / "taken.db")
     info = snapshot.verify(download.path)
@@ -123,7 +123,7 @@ def test_given_a_snapshot_when_verified_then_it_tells_what_it_holds(one):
     assert info.version == ".".join(str(part) for part in service.version()[:2])
 
 
-def test_given_a_snapshot_when_restored_then_a_new_cluster_holds_its_keys(one):
+def test_restored_cluster_has_the_keys(one):
     path = taken(one)
     online = one.client()
     old = online.members().cluster_id
@@ -147,7 +147,7 @@ def online_at(online, revision):
     return online.transport.call("KV/Range", request)
 
 
-def test_given_two_restored_founders_when_started_then_they_are_one_cluster(one):
+def test_restored_members_form_one_cluster(one):
     path = taken(one)
     founders = [etcd_cluster.Node(f"etcd-{i}", one.folder / f"new-{i}", one.tls) for i in range(2)]
     one.nodes += founders
@@ -175,7 +175,7 @@ def cut(path: pathlib.Path, size: int) -> None:
         file.truncate(size)
 
 
-def test_given_a_damaged_file_when_verified_then_one_sentence_says_how(one):
+def test_verify_names_the_damage(one):
     good = taken(one)
     size = good.stat().st_size
 
@@ -219,7 +219,7 @@ def test_given_a_damaged_file_when_verified_then_one_sentence_says_how(one):
         snapshot.verify(good, (3, 3, 0))
 
 
-def test_given_any_damage_when_verified_then_nothing_but_our_errors_come_out(one, monkeypatch):
+def test_verify_raises_only_charm_errors(one, monkeypatch):
     good = taken(one).read_bytes()[:-32]
     monkeypatch.setattr(snapshot, "_status", lambda _: {})
     dice = random.Random(7)
@@ -235,7 +235,7 @@ def test_given_any_damage_when_verified_then_nothing_but_our_errors_come_out(one
             snapshot.verify(bad, allow_missing_hash=True)
 
 
-def test_given_a_damaged_tree_when_verified_then_the_tool_finds_it(one):
+def test_verify_finds_damaged_tree(one):
     content = bytearray(taken(one).read_bytes()[:-32])
     with bbolt.File(one.folder / "taken.db") as file:
         leaf = content.index(file.bucket(b"key") or b"none")
@@ -247,12 +247,12 @@ def test_given_a_damaged_tree_when_verified_then_the_tool_finds_it(one):
 
 
 @pytest.mark.parametrize("allowed", [False, True])
-def test_given_a_database_copied_while_etcd_wrote_when_verified_then_no_leave_helps(one, allowed):
+def test_torn_database_is_always_rejected(one, allowed):
     content = bytearray(taken(one).read_bytes()[:-32])
     with bbolt.File(one.folder / "taken.db") as file:
         root, size = file.meta.root, file.meta.page_size
     torn = one.folder / "torn.db"
-    for page in (bytes(size), content[:size]):  # a page of another moment where the root was
+    for page in (bytes(size), content[:size]):  # a page from another transaction replaces the root
         content[root * size : (root + 1) * size] = page
         torn.write_bytes(content)
         with pytest.raises(errors.BadHashError, match="copied while etcd wrote") as caught:
@@ -260,7 +260,7 @@ def test_given_a_database_copied_while_etcd_wrote_when_verified_then_no_leave_he
         assert "allow-missing-hash" not in str(caught.value)
 
 
-def test_given_a_member_database_when_verified_then_it_needs_leave_and_restores(one):
+def test_member_database_restores_if_allowed(one):
     one.nodes[0].stop()
     copy = shutil.copy(one.nodes[0].data_dir / "member" / "snap" / "db", one.folder / "db")
     with pytest.raises(errors.BadHashError, match="copy of a member's database"):
@@ -271,7 +271,7 @@ def test_given_a_member_database_when_verified_then_it_needs_leave_and_restores(
     assert restored.get("key-29").value == b"value-29"
 
 
-def test_given_a_survivor_of_three_when_salvaged_then_all_it_acknowledged_is_there(cluster):
+def test_salvage_keeps_acknowledged_writes(cluster):
     cluster.found(3)
     online = cluster.client()
     for number in range(50):
@@ -289,7 +289,7 @@ def test_given_a_survivor_of_three_when_salvaged_then_all_it_acknowledged_is_the
     assert [m.name for m in restored.members().members] == ["etcd-0"]
 
 
-def test_given_a_broken_survivor_when_salvaged_then_the_reason_is_told(one):
+def test_salvage_reports_damaged_database(one):
     one.nodes[0].stop()
     database = one.nodes[0].data_dir / "member" / "snap" / "db"
     database.write_bytes(b"\0" * database.stat().st_size)
@@ -299,7 +299,7 @@ def test_given_a_broken_survivor_when_salvaged_then_the_reason_is_told(one):
         inspection.disk_facts(one.nodes[0].data_dir)
 
 
-def test_given_armed_alarms_when_snapshot_is_restored_then_they_are_seen_and_disarmed(cluster):
+def test_restored_alarms_can_be_disarmed(cluster):
     cluster.found(1, quota_bytes=16 * 1024 * 1024)
     online = cluster.client()
     with pytest.raises(errors.NoSpaceError):
@@ -313,7 +313,7 @@ def test_given_armed_alarms_when_snapshot_is_restored_then_they_are_seen_and_dis
     restored.put("a", "b")
 
 
-def test_given_etcds_files_when_read_then_the_bucket_reader_agrees_with_the_store(one):
+def test_bbolt_reader_agrees_with_etcd(one):
     path = taken(one)
     with bbolt.File(path) as file:
         rows = list(file.items(file.bucket(b"key")))
@@ -325,7 +325,7 @@ def test_given_etcds_files_when_read_then_the_bucket_reader_agrees_with_the_stor
         assert file.bucket(b"none") is None
 
 
-def test_given_a_removed_member_when_it_ends_then_the_reason_is_known(cluster):
+def test_removed_member_exit_is_recognised(cluster):
     cluster.found(2)
     joined = cluster.join()
     online = cluster.client(*cluster.nodes[:2])
@@ -341,7 +341,7 @@ def test_given_a_removed_member_when_it_ends_then_the_reason_is_known(cluster):
     assert not integrity.confirms(found, joined.data_dir, None)
 
 
-def test_given_broken_data_when_it_ends_then_each_reason_is_known(one):
+def test_damaged_data_exit_is_recognised(one):
     node = one.nodes[0]
     node.stop()
     wal = sorted((node.data_dir / "member" / "wal").glob("*.wal"))[-1]
@@ -367,13 +367,13 @@ def test_given_broken_data_when_it_ends_then_each_reason_is_known(one):
 
 
 @pytest.mark.slow
-def test_given_a_bad_byte_anywhere_in_a_record_when_it_ends_then_the_log_is_to_blame(one):
-    """Which words etcd dies with depends on the byte: the length, a tag, a type, a checksum."""
+def test_any_bad_wal_byte_is_recognised(one):
+    """etcd's error depends on the damaged byte: a length, a tag, a type or a checksum."""
     node = one.nodes[0]
     node.stop()
     (log,) = storage_wal.logs(node.data_dir)
     good, ends = log.read_bytes(), [0, *(record.end for record in storage_wal.records(log))]
-    owner, entry = ends[1], ends[-8]  # the second record says whose log it is
+    owner, entry = ends[1], ends[-8]  # the second record holds the member ID
     served = 0
     for at in (*range(owner + 8, owner + 16), *range(entry, entry + 24)):
         flip(log, at)
@@ -387,11 +387,11 @@ def test_given_a_bad_byte_anywhere_in_a_record_when_it_ends_then_the_log_is_to_b
             assert integrity.confirms(failure, node.data_dir, None), (at, failure)
         log.write_bytes(good)
         node.log.write_text("")
-    assert served < 12  # where etcd takes the byte for an end that was written in part
+    assert served < 12  # etcd treats some bad bytes as a torn write
 
 
 @pytest.mark.parametrize("damage", ["no log", "a gap", "no database", "an old database"])
-def test_given_data_with_a_part_missing_when_looked_at_then_it_is_broken(cluster, damage):
+def test_missing_or_old_file_is_damage(cluster, damage):
     cluster.found(1, snapshot_count=10, quota_bytes=2**30)
     node, online = cluster.nodes[0], cluster.client()
     old = None
@@ -420,10 +420,10 @@ def test_given_data_with_a_part_missing_when_looked_at_then_it_is_broken(cluster
     assert integrity.database_broken(node.data_dir) is not of_log
 
 
-def test_given_a_stranger_with_a_crafted_name_when_etcd_ends_for_another_cause_then_it_is_ignored(
+def test_crafted_server_name_is_ignored(
     one,
 ):
-    """No certificate is needed: etcd logs the name that a refused handshake asked for."""
+    """This needs no certificate: etcd logs the server name of a rejected handshake."""
     node = one.nodes[0]
     host, _, port = node.client_url.removeprefix("https://").rpartition(":")
     removed = "the member has been permanently removed from the cluster"
@@ -454,7 +454,7 @@ def eventually(check) -> None:
         time.sleep(0.05)
 
 
-def test_given_bad_certificates_when_it_ends_then_the_reason_is_known(one):
+def test_certificate_exit_is_recognised(one):
     node = one.nodes[0]
     node.stop()
     node.tls.cert.write_text("nonsense")
@@ -466,7 +466,7 @@ def test_given_bad_certificates_when_it_ends_then_the_reason_is_known(one):
     assert failure.kind is FailureKind.CERTIFICATE, failure
 
 
-def test_given_a_used_port_when_it_ends_then_the_reason_is_known(one):
+def test_port_in_use_exit_is_recognised(one):
     other = etcd_cluster.Node("other", one.folder / "other", one.tls)
     one.nodes.append(other)
     taken_url = (one.nodes[0].client_url,)
@@ -479,7 +479,7 @@ def test_given_a_used_port_when_it_ends_then_the_reason_is_known(one):
     assert found is not None and found.kind is FailureKind.ADDRESS, found
 
 
-def test_given_a_wrong_member_list_when_joining_then_the_reason_is_known(one):
+def test_member_mismatch_exit_is_recognised(one):
     other = one.node()
     other.start(
         initial_cluster=f"{other.name}={other.peer_url},etcd-0={one.nodes[0].peer_url}",
@@ -489,7 +489,7 @@ def test_given_a_wrong_member_list_when_joining_then_the_reason_is_known(one):
 
 
 def serves(cluster: etcd_cluster.Cluster) -> bool:
-    """Whether a member of one answers, and not ends."""
+    """Return True if the only member responds, or False if it exits."""
     process = cluster.nodes[0].process
     while process is not None and process.poll() is None:
         with contextlib.suppress(errors.EtcdError):
@@ -507,7 +507,7 @@ def ended(node: etcd_cluster.Node) -> Failure:
 
 
 @pytest.mark.parametrize("keys", [0, 1, 30, 300])
-def test_given_a_tool_that_cannot_bump_when_restored_then_the_result_is_as_if_it_could(
+def test_own_revision_bump_matches_etcdutl(
     cluster, monkeypatch, keys
 ):
     cluster.found(1)
@@ -545,20 +545,20 @@ def test_given_a_tool_that_cannot_bump_when_restored_then_the_result_is_as_if_it
 
 
 def watched(cluster, node, revision: int) -> str:
-    """What a watcher is told that goes on from this revision."""
+    """Return the response to a watch that resumes at this revision."""
     asked = [
         str(service.binary("etcdctl")), f"--endpoints={node.client_url}", "watch", "key-00",
         f"--rev={revision}", f"--cacert={cluster.tls.ca}", f"--cert={cluster.tls.cert}",
         f"--key={cluster.tls.key}",
     ]  # fmt: skip
-    told = subprocess.run(  # one that hears nothing waits
+    told = subprocess.run(  # a watch with no events blocks
         asked, capture_output=True, text=True, timeout=60, check=False,
         env={"PATH": "/usr/bin:/bin", "ETCDCTL_API": "3"},
     )  # fmt: skip
     return told.stdout + told.stderr
 
 
-def test_given_one_snapshot_restored_twice_when_watched_on_then_the_second_says_compacted(one):
+def test_second_restore_compacts_watchers(one):
     path = taken(one)
     snapshotted = snapshot.verify(path).revision
     begins = revision_bump.begin(snapshot=snapshotted, live=one.client().revision())
@@ -566,7 +566,7 @@ def test_given_one_snapshot_restored_twice_when_watched_on_then_the_second_says_
     assert first.revision() == begins
     newest = [first.put("key-00", f"of the first {number}") for number in range(3)][-1]
     assert newest == begins + 3
-    node.stop()  # nobody asks it any more: its record and its disk know
+    node.stop()  # from here on, only its record and its disk are used
 
     record = Generation(2, "t-2", generation.Source.BACKUP, (), Detail(high=begins))
     facts = inspection.disk_facts(node.data_dir)
@@ -579,9 +579,9 @@ def test_given_one_snapshot_restored_twice_when_watched_on_then_the_second_says_
         assert "required revision has been compacted" in watched(one, node, seen)
 
 
-def test_given_the_last_revision_that_programs_tell_apart_when_restored_then_etcd_goes_on(one):
+def test_highest_safe_revision_restores(one):
     path = taken(one)
-    for attempt in range(2):  # once more, from a snapshot of that
+    for attempt in range(2):  # the second time, from a snapshot of the first
         before = snapshot.verify(path).revision
         begins = revision_bump.LIMIT - (2 - attempt) * revision_bump.MARGIN
         online, node = restarted(one, path, at=f"far-{attempt}", bump=begins - before)
@@ -597,10 +597,10 @@ def test_given_the_last_revision_that_programs_tell_apart_when_restored_then_etc
         assert online.put("key-00", "later") == begins + 2
 
 
-def test_given_a_member_that_was_refused_when_looked_at_then_it_holds_no_data_yet(
+def test_rejected_joiner_has_no_data(
     cluster, tmp_path
 ):
-    """etcd has made an empty database by the time that it learns of a changed list of members."""
+    """etcd creates an empty database before it learns that the member list has changed."""
     cluster.found(1)
     root = Root(tmp_path / "root", owner=None)
     root.ensure()
@@ -616,7 +616,7 @@ def test_given_a_member_that_was_refused_when_looked_at_then_it_holds_no_data_ye
     assert not list(root.etcd_dir.iterdir())
 
 
-def test_given_a_database_that_lost_its_log_when_looked_at_then_it_is_data(cluster, tmp_path):
+def test_database_without_wal_counts_as_data(cluster, tmp_path):
     cluster.found(1)
     cluster.client().put("kept", "value")
     cluster.nodes[0].stop()

@@ -1,4 +1,4 @@
-"""The data root as etcd's user meets it: that user becomes nobody else by what it plants there.
+"""Ownership of the data root: files that the etcd user creates give it no other privileges.
 
 `nobody` stands for etcd's user; what it does is done by a process of its own.
 """
@@ -37,7 +37,7 @@ TWO = Stamp("b" * 32, 2, None, "etcd-0")
 
 @pytest.fixture
 def at():
-    """A directory that every user can pass into."""
+    """Return a directory that every user can enter."""
     made = pathlib.Path(tempfile.mkdtemp(prefix="owner-"))
     made.chmod(0o755)
     yield made
@@ -46,7 +46,7 @@ def at():
 
 @pytest.fixture
 def secret(at):
-    """A file of root's, that nobody else may read or write."""
+    """Return a file that only root can read or write."""
     folder = at / "roots"
     folder.mkdir(mode=0o755)
     path = folder / "gshadow"
@@ -68,7 +68,7 @@ def root(at):
 
 
 def begun(root, stamp=ONE, content="of etcd"):
-    """Current data that etcd has written in."""
+    """Return a data root with current data that etcd has written to."""
     directory = root.new_current(stamp)
     assert other_user.run(*other_user.WRITE, directory / "file", content) == ""
     return directory
@@ -79,7 +79,7 @@ def modes(path: pathlib.Path) -> dict[str, tuple[int, int]]:
     return {name: (d.st_uid, stat.S_IMODE(d.st_mode)) for name, d in found.items()}
 
 
-def test_given_a_data_root_when_made_then_etcd_has_what_it_runs_on_and_nothing_else(root):
+def test_etcd_user_owns_only_its_directory(root):
     begun(root)
     assert modes(root.path) == {
         ".": (0, 0o710),
@@ -107,7 +107,7 @@ def test_given_a_data_root_when_made_then_etcd_has_what_it_runs_on_and_nothing_e
         "current/stamp.json",
     ],
 )
-def test_given_etcds_user_when_it_plants_a_link_then_it_may_not(root, secret, name):
+def test_etcd_user_cannot_create_links(root, secret, name):
     begun(root)
     assert other_user.run(*other_user.LINK, secret, root.path / name) is None
     for each in (root.current, root.current / "stamp.json", root.etcd_dir):
@@ -115,13 +115,13 @@ def test_given_etcds_user_when_it_plants_a_link_then_it_may_not(root, secret, na
 
 
 def former(at: pathlib.Path) -> Root:
-    """A data root as earlier revisions left it: etcd's, with all that is in it."""
+    """Create a data root as earlier revisions left it, wholly owned by the etcd user."""
     path = at / "former"
     for folder in ("current/etcd", "kept/20260101T000000.000000Z-g1-cccccccc/etcd"):
         (path / folder).mkdir(parents=True)
         (path / folder / "file").write_text("data")
         (path / folder).parent.joinpath("stamp.json").write_text(ONE.to_json())
-    for mark in (inspection.CLOSED, stamp.FENCED):  # a full disk takes no content
+    for mark in (inspection.CLOSED, stamp.FENCED):  # empty, as on a full disk
         (path / "current" / mark).touch()
     (path / "prepared" / TWO.token / "etcd").mkdir(parents=True)
     (path / "prepared" / TWO.token / "stamp.json").write_text(TWO.to_json())
@@ -132,7 +132,7 @@ def former(at: pathlib.Path) -> Root:
     return Root(path, owner=other_user.NAME)
 
 
-def test_given_a_root_of_an_earlier_revision_when_guarded_then_it_is_taken_and_all_is_there(at):
+def test_old_data_root_is_reclaimed_intact(at):
     root = former(at)
     assert root.guard()
     assert not root.guard() and not root.ensure()
@@ -154,7 +154,7 @@ def test_given_a_root_of_an_earlier_revision_when_guarded_then_it_is_taken_and_a
 
 
 @pytest.mark.parametrize("name", ["fetched", "backup", "kept", "prepared", "current.part"])
-def test_given_links_in_an_earlier_revisions_root_when_guarded_then_none_is_followed(
+def test_reclaim_follows_no_link(
     at, secret, name
 ):
     root = former(at)
@@ -166,7 +166,7 @@ def test_given_links_in_an_earlier_revisions_root_when_guarded_then_none_is_foll
     root.set_aside("and go on")
 
 
-def test_given_a_stamp_that_is_a_link_or_still_open_when_guarded_then_it_is_not_believed(
+def test_linked_or_open_stamp_is_not_trusted(
     at, secret
 ):
     root = former(at)
@@ -179,7 +179,7 @@ def test_given_a_stamp_that_is_a_link_or_still_open_when_guarded_then_it_is_not_
     assert root.kept()[0].stamp is None and not (kept / "stamp.json").exists()
 
 
-def test_given_current_that_is_a_link_when_guarded_then_one_sentence_and_left_alone(at, secret):
+def test_linked_current_is_reported_and_kept(at, secret):
     root = former(at)
     shutil.rmtree(root.current)
     assert other_user.run(*other_user.LINK, secret.parent, root.current) == ""
@@ -192,7 +192,7 @@ PLANTS = ("link", "folder", "pipe", "hard")
 
 def plant(kind: str, secret: pathlib.Path, path: pathlib.Path) -> None:
     if kind == "hard":
-        os.link(secret, path)  # older kernels let etcd's user make one, too
+        os.link(secret, path)  # older kernels allow the etcd user to do this
     elif kind == "pipe":
         assert other_user.run("mkfifo", path) == ""
     else:
@@ -202,7 +202,7 @@ def plant(kind: str, secret: pathlib.Path, path: pathlib.Path) -> None:
 
 @pytest.mark.timeout(30)
 @pytest.mark.parametrize("kind", PLANTS)
-def test_given_a_plant_among_etcds_files_when_moved_to_storage_then_refused(
+def test_move_to_storage_rejects_special_files(
     at, root, secret, kind
 ):
     plant(kind, secret, begun(root) / "planted")
@@ -214,7 +214,7 @@ def test_given_a_plant_among_etcds_files_when_moved_to_storage_then_refused(
 @pytest.mark.timeout(30)
 @pytest.mark.parametrize("name", ["wal/0000000000000000-0000000000000000.wal", "snap/db"])
 @pytest.mark.parametrize("kind", ["pipe", "device"])
-def test_given_a_plant_in_the_place_of_data_when_looked_at_then_broken_and_no_hook_waits(
+def test_special_file_reads_as_damaged_data(
     root, name, kind
 ):
     path = begun(root) / "member" / name
@@ -227,7 +227,7 @@ def test_given_a_plant_in_the_place_of_data_when_looked_at_then_broken_and_no_ho
 
 @pytest.mark.timeout(30)
 @pytest.mark.parametrize("kind", PLANTS)
-def test_given_a_plant_among_kept_files_when_moved_elsewhere_then_refused_and_kept(
+def test_move_retained_rejects_special_files(
     at, root, secret, kind
 ):
     plant(kind, secret, begun(root) / "planted")
@@ -239,7 +239,7 @@ def test_given_a_plant_among_kept_files_when_moved_elsewhere_then_refused_and_ke
 
 @pytest.mark.timeout(30)
 @pytest.mark.parametrize("kind", PLANTS)
-def test_given_a_plant_on_a_survivors_disk_when_salvaged_then_refused(
+def test_salvage_rejects_special_files(
     at, root, secret, kind, monkeypatch
 ):
     plant(kind, secret, begun(root) / "planted")
@@ -250,10 +250,10 @@ def test_given_a_plant_on_a_survivors_disk_when_salvaged_then_refused(
 
 
 @pytest.mark.parametrize("what", ["salvage", "rehearsal"])
-def test_given_a_copy_of_a_members_data_when_etcd_runs_on_it_then_as_a_user_without_rights(
+def test_etcd_on_a_copy_runs_unprivileged(
     at, root, what, monkeypatch
 ):
-    """Whoever took over etcd's user has written that data."""
+    """An attacker who controls the etcd user could have written that data."""
     monkeypatch.setattr(processes, "WORKER", other_user.NAME)
     monkeypatch.setattr(service, "version", lambda *_: (3, 6, 16))
     program = at / "etcd-program"
@@ -274,10 +274,10 @@ def test_given_a_copy_of_a_members_data_when_etcd_runs_on_it_then_as_a_user_with
 
 
 @pytest.mark.parametrize("kind", PLANTS)
-def test_given_a_plant_in_what_was_prepared_when_it_is_given_then_refused(root, secret, kind):
+def test_prepare_rejects_special_files(root, secret, kind):
     folder = root.preparing(TWO)
     (folder / "etcd").mkdir(mode=0o777)
-    os.chmod(folder / "etcd", 0o777)  # as if some tool had made it so
+    os.chmod(folder / "etcd", 0o777)  # as a careless tool might leave it
     if kind == "hard":
         os.link(secret, folder / "etcd" / "planted")
     elif kind == "pipe":
@@ -289,7 +289,7 @@ def test_given_a_plant_in_what_was_prepared_when_it_is_given_then_refused(root, 
     assert root.prepared() == ()
 
 
-def test_given_kept_data_when_moved_where_another_user_works_then_it_is_complete_and_etcds(
+def test_move_to_shared_directory_is_complete(
     at, root
 ):
     begun(root)
@@ -303,7 +303,7 @@ def test_given_kept_data_when_moved_where_another_user_works_then_it_is_complete
 
 
 @pytest.mark.parametrize("planted", ["target", "part", "way"])
-def test_given_a_user_who_was_there_before_when_data_is_moved_then_nothing_is_lost(
+def test_move_survives_planted_target(
     at, root, secret, planted
 ):
     begun(root)
@@ -328,7 +328,7 @@ def test_given_a_user_who_was_there_before_when_data_is_moved_then_nothing_is_lo
     assert (root.kept()[0].path / "etcd" / "file").read_text() == "of etcd\n"
 
 
-def test_given_links_on_the_way_when_reached_then_only_roots_are_followed(at, secret):
+def test_only_root_owned_links_are_followed(at, secret):
     (at / "link").symlink_to(secret.parent)
     with files.reached(at / "link" / "below", create=True) as directory:
         assert files.path_of(directory) == secret.parent / "below"
@@ -347,7 +347,7 @@ def test_given_links_on_the_way_when_reached_then_only_roots_are_followed(at, se
         pass
 
 
-def test_given_a_program_for_bytes_from_outside_when_started_then_as_a_user_without_rights(
+def test_untrusted_work_runs_unprivileged(
     secret, monkeypatch
 ):
     monkeypatch.setattr(processes, "WORKER", other_user.NAME)
@@ -359,7 +359,7 @@ def test_given_a_program_for_bytes_from_outside_when_started_then_as_a_user_with
     out, _ = process.communicate(timeout=10)
     uid, groups, bound, refused = out.decode().splitlines()
     assert (uid, groups) == (str(other_user.UID), str(other_user.GID))
-    assert bound.split() == ["NoNewPrivs:", "1"]  # no program that belongs to root makes it root
+    assert bound.split() == ["NoNewPrivs:", "1"]  # setuid binaries cannot make it root
     assert "ermission denied" in refused
 
 
@@ -374,8 +374,8 @@ print(processes.start(["true"], outside=True).wait())
 """
 
 
-def test_given_a_program_for_bytes_from_outside_when_started_then_without_a_fork():
-    """What gRPC does in a forked child crashes one in fifty."""
+def test_untrusted_work_starts_without_fork():
+    """gRPC's fork handler crashes about one child process in fifty."""
     sources = pathlib.Path(processes.__file__).parents[1]
     done = subprocess.run(
         [sys.executable, "-c", _BESIDE_GRPC],

@@ -1,4 +1,4 @@
-"""A release on a copy of a running member's data: what it cannot read ends it there."""
+"""Dry runs of real releases on a copy of a running member's data."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ RELEASES = {
 
 
 def tried(cluster: etcd_cluster.Cluster, program: pathlib.Path, folder: pathlib.Path) -> str:
-    """Why a release cannot run a follower of three members that have taken writes."""
+    """Dry-run a release on a follower in a three-member cluster that has taken writes."""
     cluster.found(3)
     node = cluster.nodes[1]
     online = cluster.client(node)
@@ -41,20 +41,20 @@ def tried(cluster: etcd_cluster.Cluster, program: pathlib.Path, folder: pathlib.
         return dry_run.why_not(program, config, taken, folder / "rehearsal")
     finally:
         assert not (folder / "rehearsal").exists()
-        online.health()  # nobody noticed
+        online.health()  # the cluster is unaffected
         assert online.get("key-19")
 
 
-def test_given_a_running_member_when_its_own_release_is_tried_then_it_runs(
+def test_current_release_passes(
     cluster: etcd_cluster.Cluster, etcd: pathlib.Path, tmp_path: pathlib.Path
 ):
     assert tried(cluster, etcd / "etcd", tmp_path) == ""
 
 
-def test_given_raft_snapshots_since_the_database_was_taken_when_tried_then_it_runs(
+def test_newer_raft_snapshots_are_skipped(
     cluster: etcd_cluster.Cluster, etcd: pathlib.Path, tmp_path: pathlib.Path
 ):
-    """A large database takes minutes to be taken, in which a busy member snapshots its log."""
+    """Copying a large database takes minutes, in which a busy member takes raft snapshots."""
     cluster.found(1, snapshot_count=10)
     node, online, taken = cluster.nodes[0], cluster.client(), tmp_path / "taken.db"
     for number in range(25):
@@ -79,7 +79,7 @@ def test_given_raft_snapshots_since_the_database_was_taken_when_tried_then_it_ru
         ((3, 6), (3, 5), "written by a newer etcd"),
     ],
 )
-def test_given_another_minor_version_when_tried_then_it_shows_what_that_cannot_read(
+def test_other_minor_version_is_checked(
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: pathlib.Path,
     runs: tuple[int, int],
@@ -95,7 +95,7 @@ def test_given_another_minor_version_when_tried_then_it_shows_what_that_cannot_r
 
 
 def release(minor: tuple[int, int]) -> pathlib.Path:
-    """Where a release of a minor version is."""
+    """Return the directory of a release of this minor version."""
     if minor not in RELEASES:
         pytest.skip("needs the releases that `make releases` builds")
     return RELEASES[minor]
@@ -104,7 +104,7 @@ def release(minor: tuple[int, int]) -> pathlib.Path:
 def restarted(
     monkeypatch: pytest.MonkeyPatch, cluster: etcd_cluster.Cluster, programs: pathlib.Path
 ) -> None:
-    """Have all members run another release on their data."""
+    """Restart all members with another release."""
     monkeypatch.setattr(service, "INSTALLED", programs)
     for node in cluster.nodes:
         node.stop()
@@ -113,7 +113,7 @@ def restarted(
         cluster.await_healthy()
 
 
-def test_given_promoted_learners_of_an_early_patch_when_3_6_is_tried_then_the_database_tells(
+def test_stale_learner_records_are_found(
     monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path
 ):
     early = ROOT / "build" / "etcd-3.5"
@@ -134,7 +134,7 @@ def test_given_promoted_learners_of_an_early_patch_when_3_6_is_tried_then_the_da
         restarted(monkeypatch, cluster, release((3, 5)))
         online.snapshot(tmp_path / "after.db", cluster.nodes[0].client_url)
         assert dry_run.misread(tmp_path / "after.db", members) == []
-        last = cluster.client(cluster.nodes[2])  # it had the early patch when the others started
+        last = cluster.client(cluster.nodes[2])  # it ran the early patch release at the promotions
         last.snapshot(tmp_path / "last.db")
         assert dry_run.misread(tmp_path / "last.db", members) == ["etcd-1 as a learner"]
         last.rewrite_voters()
@@ -143,7 +143,7 @@ def test_given_promoted_learners_of_an_early_patch_when_3_6_is_tried_then_the_da
         assert last.members().members == members
 
 
-def test_given_entries_of_3_5_in_the_log_when_3_7_is_tried_then_3_6_has_to_snapshot_first(
+def test_upgrade_to_3_7_needs_raft_snapshot(
     monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path
 ):
     monkeypatch.setattr(service, "INSTALLED", release((3, 5)))
@@ -163,7 +163,7 @@ def test_given_entries_of_3_5_in_the_log_when_3_7_is_tried_then_3_6_has_to_snaps
 
 
 @pytest.mark.parametrize(("runs", "to"), [((3, 6), (3, 5)), ((3, 7), (3, 6))])
-def test_given_a_quiet_cluster_when_its_stores_are_lowered_then_the_earlier_version_runs_them(
+def test_idle_cluster_can_be_downgraded(
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: pathlib.Path,
     runs: tuple[int, int],
@@ -202,10 +202,10 @@ def test_given_a_quiet_cluster_when_its_stores_are_lowered_then_the_earlier_vers
         }
 
 
-def test_given_keys_of_the_v2_store_when_3_6_is_tried_then_it_is_refused(
+def test_v2_keys_block_upgrade_to_3_6(
     monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path
 ):
-    """The charm never turns that store on; whoever ran etcd on the disk by hand may have."""
+    """The charm never enables the v2 store, but an operator may have done so by hand."""
     monkeypatch.setattr(service, "INSTALLED", release((3, 5)))
     render = etcd_config.render
     with contextlib.closing(etcd_cluster.Cluster(tmp_path)) as cluster:

@@ -1,4 +1,4 @@
-"""A configuration is tried by etcd itself, where nobody is served, before it is put in place."""
+"""A real etcd test-starts a configuration before the charm installs it."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from hook.context import config_validation
 
 @pytest.fixture
 def config(cluster) -> etcd_config.Config:
-    """What a service would be told whose etcd does not run yet."""
+    """Return the configuration of a service that is not running yet."""
     return cluster.node().config
 
 
@@ -29,7 +29,7 @@ def _no_etcd_runs(monkeypatch, tmp_path):
     monkeypatch.setattr(etcd_config, "LISTENING", tmp_path / "listening")
 
 
-def test_given_a_usable_configuration_when_tried_then_nothing_speaks_against_it(config, tmp_path):
+def test_valid_configuration_passes(config, tmp_path):
     assert config_check.why_not(config, tmp_path / "trial") == ""
     assert not (tmp_path / "trial").exists()
     assert not config.data_dir.exists(), "what it is to run on was left alone"
@@ -45,7 +45,7 @@ def test_given_a_usable_configuration_when_tried_then_nothing_speaks_against_it(
         ({"log_level": "loud"}, "loud"),
     ],
 )
-def test_given_what_etcd_refuses_when_tried_then_its_own_words_say_why(
+def test_invalid_option_reports_etcd_error(
     config, tmp_path, change, words
 ):
     said = config_check.why_not(dataclasses.replace(config, **change), tmp_path / "trial")
@@ -53,7 +53,7 @@ def test_given_what_etcd_refuses_when_tried_then_its_own_words_say_why(
     assert not (tmp_path / "trial").exists()
 
 
-def test_given_a_port_of_another_program_when_tried_then_refused_and_etcds_own_is_not(
+def test_foreign_port_fails_but_own_port_passes(
     config, tmp_path
 ):
     with socket.socket() as other:
@@ -64,12 +64,12 @@ def test_given_a_port_of_another_program_when_tried_then_refused_and_etcds_own_i
         changed = dataclasses.replace(config, listen_client_urls=(taken,))
         said = config_check.why_not(changed, tmp_path / "trial")
         assert said == f"another program listens on port {port} of 127.0.0.1"
-        # As etcd's own unit notes at its start.
+        # The systemd unit records this at each start.
         etcd_config.LISTENING.write_text(f'listen-peer-urls: "{taken}"\n')
         assert config_check.why_not(changed, tmp_path / "trial") == ""
 
 
-def test_given_an_address_of_another_machine_when_tried_then_no_option_is_to_blame(
+def test_foreign_address_does_not_blame_options(
     config, tmp_path
 ):
     elsewhere = etcd_config.url("203.0.113.7", 2379)
@@ -79,7 +79,7 @@ def test_given_an_address_of_another_machine_when_tried_then_no_option_is_to_bla
 
 
 @pytest.mark.parametrize("what", ["room", "binary", "folder"])
-def test_given_a_unit_that_can_try_nothing_now_when_tried_then_that_refuses_no_configuration(
+def test_machine_fault_does_not_blame_options(
     config, tmp_path, monkeypatch, what
 ):
     if what == "room":
@@ -97,8 +97,8 @@ def test_given_a_unit_that_can_try_nothing_now_when_tried_then_that_refuses_no_c
 
 
 @pytest.mark.parametrize("forged", [True, False])
-def test_given_another_user_who_says_that_etcd_is_ready_when_it_refuses_then_not_believed(forged):
-    """Anybody finds the socket's name in `/proc/net/unix`; etcd's next start would have failed."""
+def test_forged_ready_message_is_ignored(forged):
+    """Any user can find the socket in `/proc/net/unix`, and so hide a bad configuration."""
     say = (
         "import socket, sys\n"
         "with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as one:\n"
@@ -114,8 +114,8 @@ def test_given_another_user_who_says_that_etcd_is_ready_when_it_refuses_then_not
         assert config_check._await_ready(told, ended, os.geteuid()) is not forged
 
 
-def test_ports_of_etcd_started_by_first_release_are_its_own(cluster, tmp_path, monkeypatch):
-    """The systemd unit of that release did not record where etcd listens."""
+def test_unrecorded_own_ports_are_accepted(cluster, tmp_path, monkeypatch):
+    """The systemd unit of the first charm release did not record where etcd listens."""
     node = cluster.found(1).nodes[0]
     assert "another program" in config_check.why_not(node.config, tmp_path / "trial")
     monkeypatch.setattr(service, "pids", lambda: [node.process.pid])
@@ -128,7 +128,7 @@ def test_ports_of_etcd_started_by_first_release_are_its_own(cluster, tmp_path, m
 
 
 @pytest.mark.parametrize("exists", [True, False])
-def test_configuration_check_lets_etcd_enter_the_data_root(config, tmp_path, monkeypatch, exists):
+def test_check_lets_etcd_enter_data_root(config, tmp_path, monkeypatch, exists):
     """The distribution's package leaves the data root closed to the group."""
     monkeypatch.setattr(etcd_config, "CONFIG", tmp_path / "etcd.conf.yaml")
     monkeypatch.setattr(config_validation, "TRIED", tmp_path / "tried")

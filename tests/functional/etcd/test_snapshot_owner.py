@@ -1,4 +1,4 @@
-"""Snapshots where a person works: what that person plants leads root nowhere."""
+"""Writing snapshots as root into a directory that another user controls."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ ROOT = Root(pathlib.Path("/var/lib/etcd"))
 
 @pytest.fixture
 def home(monkeypatch):
-    """A person's home, and beside it a directory of root's of which nothing may change."""
+    """Return a user's home, next to a root-owned directory that must stay unchanged."""
     at = pathlib.Path(tempfile.mkdtemp(prefix="home-"))
     at.chmod(0o755)
     made, roots = at / "person", at / "roots"
@@ -50,7 +50,7 @@ def node(cluster):
     return fake_unit.made(pathlib.Path("/nowhere"), online=online, root=ROOT)
 
 
-def test_given_a_persons_home_when_a_snapshot_is_taken_then_it_is_theirs_and_whole(node, home):
+def test_snapshot_in_home_belongs_to_user(node, home):
     info = restore.take(node, str(home / "taken"))
     assert info.path.parent == home / "taken" and [info.path] == list(info.path.parent.iterdir())
     details = info.path.stat()
@@ -58,7 +58,7 @@ def test_given_a_persons_home_when_a_snapshot_is_taken_then_it_is_theirs_and_who
     assert snapshot.verify(info.path) == info
 
 
-def test_given_a_way_through_a_persons_link_when_a_snapshot_is_taken_then_refused(node, home):
+def test_path_through_user_link_is_rejected(node, home):
     assert other_user.run(*other_user.LINK, home.parent / "roots", home / "link") == ""
     for target in (home / "link", home / "link" / "below"):
         with pytest.raises(errors.TargetError, match="No snapshot was saved"):
@@ -66,14 +66,14 @@ def test_given_a_way_through_a_persons_link_when_a_snapshot_is_taken_then_refuse
 
 
 @pytest.mark.parametrize("name", ["person2", "person-s", "person/../another"])
-def test_given_a_target_that_only_looks_like_the_home_when_taken_then_it_stays_roots(
+def test_lookalike_home_stays_root_owned(
     node, home, name
 ):
     info = restore.take(node, str(home.parent / name))
     assert info.path.stat().st_uid == 0
 
 
-def test_given_a_person_who_swaps_names_when_a_snapshot_is_taken_then_root_follows_none(
+def test_swapped_names_are_not_followed(
     node, home, monkeypatch
 ):
     place = home / "taken"
@@ -82,7 +82,7 @@ def test_given_a_person_who_swaps_names_when_a_snapshot_is_taken_then_root_follo
     verify = snapshot.verify
 
     def swap(path, **options):
-        """In the midst of it, everything that the person can change leads elsewhere."""
+        """Redirect every path that the user controls while the snapshot is written."""
         (own,) = place.iterdir()
         assert other_user.run("mv", own, f"{own}.away") == ""
         assert other_user.run(*other_user.LINK, home.parent / "roots", own) == ""
@@ -95,7 +95,7 @@ def test_given_a_person_who_swaps_names_when_a_snapshot_is_taken_then_root_follo
     assert verify(info.path).sha256 == info.sha256
 
 
-def test_given_a_damaged_stream_when_taken_then_the_sentence_names_the_file_and_nothing_is_left(
+def test_damaged_stream_leaves_no_file(
     node, home, monkeypatch
 ):
     def fail(path, **_):
@@ -109,13 +109,13 @@ def test_given_a_damaged_stream_when_taken_then_the_sentence_names_the_file_and_
     assert list((home / "taken").iterdir()) == []
 
 
-def test_given_a_target_for_replaced_data_when_checked_then_no_link_of_another_is_followed(home):
+def test_move_target_follows_no_user_link(home):
     assert other_user.run(*other_user.LINK, home.parent / "roots", home / "kept") == ""
     with pytest.raises(errors.TargetError, match="nothing was changed"):
         restore.check_keep(types.SimpleNamespace(root=ROOT), str(home / "kept" / "x"))
 
 
-def test_given_a_stranger_when_a_member_is_locked_then_they_cannot_hold_or_lead_it(home):
+def test_other_user_cannot_take_member_lock(home):
     lock = home.parent / "run" / "member.lock"
     with create.member_alone(lock) as had:
         assert had
@@ -125,7 +125,7 @@ def test_given_a_stranger_when_a_member_is_locked_then_they_cannot_hold_or_lead_
     assert create.LOCK.parent == pathlib.Path("/run/etcd-charm")
 
 
-def test_given_a_link_in_the_locks_place_when_locked_then_what_it_points_to_stays(home):
+def test_member_lock_follows_no_link(home):
     lock, victim = home / "member.lock", home.parent / "victim"
     victim.write_text("whole")
     assert other_user.run(*other_user.LINK, victim, lock) == ""

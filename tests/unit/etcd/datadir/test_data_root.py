@@ -1,4 +1,4 @@
-"""The data root: one rename at a time, nothing lost."""
+"""The data root: atomic renames, and no loss of data after crashes or read errors."""
 
 from __future__ import annotations
 
@@ -39,11 +39,11 @@ def prepare(root, stamp, content="x"):
     root.prepare_done(stamp.token)
 
 
-def test_given_an_empty_root_when_data_is_begun_then_it_is_stamped_once(root):
+def test_current_data_is_stamped_once(root):
     assert root.stamp() is None
     assert root.new_current(ONE) == root.etcd_dir
     assert root.etcd_dir.is_dir() and root.stamp() == ONE
-    assert root.disk().token is None  # a crash before etcd began leaves nothing to start from
+    assert root.disk().token is None  # after a crash before etcd's first start, there is no data
     assert root.new_current(ONE) == root.etcd_dir
     (root.etcd_dir / "file").write_text("written by etcd")
     assert root.disk().token == ONE.token
@@ -51,17 +51,17 @@ def test_given_an_empty_root_when_data_is_begun_then_it_is_stamped_once(root):
         root.new_current(TWO)
 
 
-def test_given_data_of_another_machine_when_the_hook_is_killed_that_takes_it_then_it_has_its_stamp(
+def test_killed_ownership_change_keeps_stamp(
     root, monkeypatch
 ):
-    """Nothing would start it again, and a disk that is full does the same."""
+    """Data without a stamp would never start again. A full disk has the same effect."""
     root.new_current(ONE)
     write, before = files.write, (root.current / stamp.STAMP).stat().st_ino
 
     def killed(*_):
         raise KeyboardInterrupt
 
-    root.current.chmod(0o700)  # as the group is another's there
+    root.current.chmod(0o700)  # on another machine, the group ID differs
     monkeypatch.setattr(files, "write", killed)
     with pytest.raises(KeyboardInterrupt):
         root.guard()
@@ -73,10 +73,10 @@ def test_given_data_of_another_machine_when_the_hook_is_killed_that_takes_it_the
     assert details.st_ino != before and details.st_mode & 0o777 == 0o600
 
 
-def test_given_storage_with_a_folder_of_somebodys_when_it_is_taken_then_that_has_another_name(
+def test_foreign_work_directory_is_renamed(
     tmp_path, monkeypatch
 ):
-    """Root works in folders of such names, and once the storage is its own it removes others'."""
+    """The charm uses these names itself, and later deletes such directories of other users."""
     (tmp_path / "storage" / "backup").mkdir(parents=True)
     (tmp_path / "storage" / "backup" / "mine").write_text("everything")
     monkeypatch.setattr(data_root.ownership, "is_ours", lambda _: False)
@@ -87,10 +87,10 @@ def test_given_storage_with_a_folder_of_somebodys_when_it_is_taken_then_that_has
     assert taken.guard() and not (taken.path / "backup").exists()
 
 
-def test_given_data_that_cannot_be_listed_now_when_asked_then_it_is_no_empty_place(
+def test_unlistable_data_is_not_empty(
     root, monkeypatch
 ):
-    """Else a disk that stumbles once, or a lack of memory, costs all of it."""
+    """Otherwise one I/O error or a memory shortage would cause the data to be deleted."""
     database = root.new_current(ONE) / "member" / "snap" / "db"
     database.parent.mkdir(parents=True)
     database.write_text("everything")
@@ -108,10 +108,10 @@ def test_given_data_that_cannot_be_listed_now_when_asked_then_it_is_no_empty_pla
         root.new_current(ONE)
 
 
-def test_given_data_that_an_operator_moved_behind_a_link_when_asked_then_it_is_no_empty_place(
+def test_data_behind_link_is_not_empty(
     root, tmp_path
 ):
-    """Etcd runs on it all the same, and nothing else says where it is."""
+    """etcd still runs on that data, and only the link records where it is."""
     (tmp_path / "faster").mkdir()
     (tmp_path / "faster" / "db").write_text("everything")
     (root.new_current(ONE) / "member").symlink_to(tmp_path / "faster")
@@ -120,7 +120,7 @@ def test_given_data_that_an_operator_moved_behind_a_link_when_asked_then_it_is_n
         root.new_current(ONE)
 
 
-def test_given_prepared_data_when_adopted_then_the_old_can_be_put_back(root):
+def test_adopted_data_can_be_rolled_back(root):
     (root.new_current(ONE) / "file").write_text("of one")
     prepare(root, TWO)
     assert root.prepared() == (TWO.token,)
@@ -140,7 +140,7 @@ def test_given_prepared_data_when_adopted_then_the_old_can_be_put_back(root):
     assert (disk.token, disk.prepared, disk.kept) == (ONE.token, (), (TWO.token,))
 
 
-def test_given_data_that_is_closed_when_it_moves_then_it_stays_so_until_it_is_opened(root):
+def test_client_block_survives_renames(root):
     (root.new_current(ONE, closed=True) / "file").write_text("joined a restore")
     assert root.is_closed() and root.disk().closed
     root.set_aside("restore")
@@ -155,17 +155,17 @@ def test_given_data_that_is_closed_when_it_moves_then_it_stays_so_until_it_is_op
     assert not root.is_closed(), "there is no way back from it"
 
 
-def test_given_closed_data_when_it_moves_to_storage_then_it_is_closed_there(root, tmp_path):
+def test_client_block_survives_move_to_storage(root, tmp_path):
     (root.new_current(ONE, closed=True) / "file").write_text("x")
     other = Root(tmp_path / "storage", owner=None)
     root.copy_to(other)
     assert other.is_closed()
 
 
-def test_given_data_that_moved_when_killed_while_the_old_goes_then_the_copy_is_the_data(
+def test_interrupted_delete_leaves_copy_current(
     root, tmp_path, monkeypatch
 ):
-    """Half of the old one would be taken for the unit's data, and started."""
+    """Otherwise etcd would be started on the partly deleted original."""
     (root.new_current(ONE) / "file").write_text("x")
     storage = Root(tmp_path / "storage", owner=None)
     root.copy_to(storage)
@@ -184,10 +184,10 @@ def test_given_data_that_moved_when_killed_while_the_old_goes_then_the_copy_is_t
     assert sorted(path.name for path in root.path.iterdir()) == ["kept", "prepared"]
 
 
-def test_given_a_move_that_was_cut_short_when_tried_again_then_its_half_takes_no_room(
+def test_interrupted_move_frees_its_space(
     root, tmp_path, monkeypatch
 ):
-    """Else storage of the right size is too small for good."""
+    """Otherwise storage that is just large enough would be rejected for ever."""
     (root.new_current(ONE) / "file").write_text("x")
     storage = Root(tmp_path / "storage", owner=None)
     half = storage.path / "current.part"
@@ -198,14 +198,14 @@ def test_given_a_move_that_was_cut_short_when_tried_again_then_its_half_takes_no
     assert storage.disk().token == ONE.token
 
 
-def test_given_nothing_kept_when_put_back_then_it_says_so(root):
+def test_rollback_without_retained_data_fails(root):
     with pytest.raises(errors.DataError, match="no data of generation"):
         root.put_back(ONE.token)
     assert root.set_aside("nothing there") is None
     assert not root.discard("none")
 
 
-def test_given_a_crash_while_preparing_when_prepared_again_then_it_starts_clean(root):
+def test_prepare_starts_clean_after_crash(root):
     folder = root.preparing(ONE)
     (folder / "half").write_text("x")
     assert root.prepared() == ()
@@ -215,7 +215,7 @@ def test_given_a_crash_while_preparing_when_prepared_again_then_it_starts_clean(
     assert not again.exists()
 
 
-def test_given_an_unreadable_stamp_when_asked_then_it_is_broken_but_kept(root):
+def test_malformed_stamp_is_reported_and_kept(root):
     root.new_current(ONE)
     (root.current / "stamp.json").write_text("{")
     with pytest.raises(errors.DataError, match="no readable stamp"):
@@ -227,10 +227,10 @@ def test_given_an_unreadable_stamp_when_asked_then_it_is_broken_but_kept(root):
     assert root.kept()[0].stamp is None
 
 
-def test_given_a_stamp_that_cannot_be_read_now_when_looked_then_the_data_is_not_anothers(
+def test_stamp_read_error_keeps_data_current(
     root, monkeypatch
 ):
-    """Else a voter is stopped, and its data put aside, because a disk stumbled once."""
+    """Otherwise one I/O error would stop a voter and move its data aside."""
     (root.new_current(ONE) / "file").write_text("everything")
 
     def stumbles(path):
@@ -241,10 +241,10 @@ def test_given_a_stamp_that_cannot_be_read_now_when_looked_then_the_data_is_not_
         root.disk()
 
 
-def test_given_a_package_that_took_the_data_when_its_stamp_cannot_be_read_now_then_it_stays(
+def test_ownership_change_keeps_unreadable_stamp(
     root, monkeypatch
 ):
-    """Files are written anew then, and one that was not read was removed."""
+    """Reclaiming rewrites each file, and must not remove a file that it could not read."""
     (root.new_current(ONE) / "file").write_text("everything")
     root.current.chmod(0o755)
     read = files.read
@@ -258,10 +258,10 @@ def test_given_a_package_that_took_the_data_when_its_stamp_cannot_be_read_now_th
     assert root.stamp() == ONE
 
 
-def test_given_data_that_cannot_be_seen_now_when_looked_then_it_is_not_called_gone(
+def test_stat_error_does_not_mean_missing_data(
     root, monkeypatch
 ):
-    """Else its etcd is stopped, and its member removed from the cluster."""
+    """Otherwise etcd would be stopped and its member removed from the cluster."""
     (root.new_current(ONE) / "file").write_text("everything")
     seen = os.stat
 
@@ -271,14 +271,14 @@ def test_given_data_that_cannot_be_seen_now_when_looked_then_it_is_not_called_go
         return seen(path, **how)
 
     monkeypatch.setattr(os, "stat", stumbles)
-    monkeypatch.setattr(pathlib.Path, "is_dir", os.path.isdir)  # as from Python 3.14 on
+    monkeypatch.setattr(pathlib.Path, "is_dir", os.path.isdir)  # the behaviour of Python 3.14
     monkeypatch.setattr(pathlib.Path, "exists", os.path.exists)
     for look in (root.disk, lambda: data_root.place(root.path, pathlib.Path("/storage"))):
         with pytest.raises(OSError, match="Input/output error"):
             look()
 
 
-def test_given_kept_data_when_moved_then_the_copy_is_whole_and_the_original_gone(root, tmp_path):
+def test_move_retained_copies_then_deletes(root, tmp_path):
     root.new_current(ONE)
     (root.etcd_dir / "file").write_text("content")
     root.set_aside("restore")
@@ -298,7 +298,7 @@ def test_given_kept_data_when_moved_then_the_copy_is_whole_and_the_original_gone
 
 
 @pytest.mark.parametrize("name", ["etcd/kept", "link"])
-def test_given_kept_data_when_its_new_place_is_where_it_is_then_it_stays(root, tmp_path, name):
+def test_move_retained_to_same_place_keeps_it(root, tmp_path, name):
     root.new_current(ONE)
     (root.etcd_dir / "file").write_text("content")
     root.set_aside("restore")
@@ -309,10 +309,10 @@ def test_given_kept_data_when_its_new_place_is_where_it_is_then_it_stays(root, t
     assert (target / "etcd" / "file").read_text() == "content"
 
 
-def test_given_kept_data_when_its_new_place_has_no_room_then_that_disk_is_not_filled(
+def test_move_retained_never_fills_target_disk(
     root, tmp_path, monkeypatch
 ):
-    """Etcd may run on it: a copy that ends at the last byte would end etcd, too."""
+    """etcd may use the target disk, and would exit if the copy filled it."""
     root.new_current(ONE)
     (root.etcd_dir / "db").write_bytes(b"x" * (1 << 20))
     root.set_aside("restore")
@@ -327,14 +327,14 @@ def test_given_kept_data_when_its_new_place_has_no_room_then_that_disk_is_not_fi
     def fills_up(*_: object) -> None:
         raise OSError(28, "No space left on device")
 
-    monkeypatch.setattr(files.shutil, "copyfileobj", fills_up)  # somebody else was faster
+    monkeypatch.setattr(files.shutil, "copyfileobj", fills_up)  # another process used the space
     with pytest.raises(errors.DataError, match="No space left on device; it stays in"):
         root.move(kept, elsewhere)
     assert list(elsewhere.iterdir()) == []
     assert root.kept() == (kept,)
 
 
-def test_given_a_file_when_written_again_then_only_a_change_counts(tmp_path):
+def test_write_reports_only_changes(tmp_path):
     path = tmp_path / "file"
     assert files.write(path, "a", 0o600)
     assert not files.write(path, "a", 0o600)
@@ -344,7 +344,7 @@ def test_given_a_file_when_written_again_then_only_a_change_counts(tmp_path):
     assert [p.name for p in tmp_path.iterdir()] == ["file"]
 
 
-def test_given_a_full_disk_when_writing_then_the_old_file_stays(tmp_path, monkeypatch):
+def test_write_on_full_disk_keeps_old_file(tmp_path, monkeypatch):
     path = tmp_path / "file"
     files.write(path, "old")
 
@@ -359,7 +359,7 @@ def test_given_a_full_disk_when_writing_then_the_old_file_stays(tmp_path, monkey
     shutil.rmtree(tmp_path)
 
 
-def test_given_no_room_when_restoring_then_it_says_how_much_is_missing(tmp_path, monkeypatch):
+def test_restore_reports_missing_space(tmp_path, monkeypatch):
     file = tmp_path / "snapshot.db"
     file.write_bytes(b"x" * 4096)
     full = os.statvfs_result((4096, 4096, 100, 0, 0, 0, 0, 0, 0, 255))
@@ -369,7 +369,7 @@ def test_given_no_room_when_restoring_then_it_says_how_much_is_missing(tmp_path,
     assert sorted(p.name for p in tmp_path.iterdir()) == ["snapshot.db"]
 
 
-def test_given_a_tool_that_fails_when_restoring_then_nothing_is_left(tmp_path, monkeypatch):
+def test_failed_restore_leaves_nothing(tmp_path, monkeypatch):
     file = tmp_path / "snapshot.db"
     file.write_bytes(b"x" * 4096)
     tool = tmp_path / "tool"
@@ -381,10 +381,10 @@ def test_given_a_tool_that_fails_when_restoring_then_nothing_is_left(tmp_path, m
     assert sorted(p.name for p in tmp_path.iterdir()) == ["snapshot.db", "tool"]
 
 
-def test_given_a_large_snapshot_when_restored_by_a_slow_disk_then_the_tool_may_read_and_write_it(
+def test_restore_timeout_grows_with_size(
     tmp_path, monkeypatch
 ):
-    """Else no backup of some size can be restored there, nor proven."""
+    """Otherwise a large backup could be neither restored nor verified on a slow disk."""
     file = tmp_path / "snapshot.db"
     file.touch()
     os.truncate(file, 8 * 10**9)
@@ -401,7 +401,7 @@ def test_given_a_large_snapshot_when_restored_by_a_slow_disk_then_the_tool_may_r
         snapshot.restore(file, tmp_path / "data", "etcd-0", "", "t", "")
 
 
-def test_given_storage_when_placed_then_data_on_the_machine_has_yet_to_move(tmp_path):
+def test_data_on_machine_must_move_to_storage(tmp_path):
     machine, storage = tmp_path / "machine", tmp_path / "storage"
     assert data_root.place(machine, None) == (machine, None)
     assert data_root.place(machine, storage) == (storage, None)

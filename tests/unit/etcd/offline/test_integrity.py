@@ -1,4 +1,4 @@
-"""What a look at the disk finds: what etcd's user could plant there, and damage."""
+"""Offline checks of damaged data, and of special files that the etcd user could create."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from fuzzing import targets
 
 @pytest.mark.parametrize("kind", [FailureKind.CORRUPT, FailureKind.BAD_WAL])
 @pytest.mark.parametrize("planted", ["pipe", "link"])
-def test_given_no_file_in_the_place_of_data_when_looked_at_then_nothing_is_confirmed_nor_waits(
+def test_special_files_confirm_nothing(
     tmp_path, kind, planted
 ):
     for name in ("wal/0000000000000000-0000000000000000.wal", "snap/db"):
@@ -40,7 +40,7 @@ WHOLE = (
     (wal.STATE, protowire.fields(2, 5, 1)),
     (wal.ENTRY, protowire.fields(0, 2, 1)),
 )
-"""A log that etcd can use."""
+"""A valid WAL."""
 
 
 @pytest.mark.parametrize(
@@ -51,10 +51,10 @@ WHOLE = (
         "echo 'Deprecated: Use `etcdutl snapshot status` instead.'; kill -9 $$",
     ],
 )
-def test_given_a_tool_that_lacks_memory_when_a_database_is_examined_then_it_is_not_called_broken(
+def test_memory_shortage_is_not_damage(
     tmp_path, monkeypatch, ends
 ):
-    """Else a member loses its data because the machine was short of something."""
+    """Otherwise a member would lose its data because the machine was short of resources."""
     database = tmp_path / "member" / "snap" / "db"
     database.parent.mkdir(parents=True)
     database.write_bytes(gzip.decompress((targets.SEEDS / "snapshot.gz").read_bytes()))
@@ -68,10 +68,10 @@ def test_given_a_tool_that_lacks_memory_when_a_database_is_examined_then_it_is_n
     assert integrity.confirms(corrupt, tmp_path, None)
 
 
-def test_given_a_database_that_cannot_be_examined_when_the_log_is_broken_then_that_is_confirmed(
+def test_wal_damage_confirmed_without_etcdutl(
     tmp_path, monkeypatch
 ):
-    """Else a machine that is short of memory keeps its member on data that nobody can use."""
+    """Otherwise a machine that is short of memory would keep its unusable data."""
     log, begins = log_of(tmp_path, *WHOLE)
 
     def lacks(_: pathlib.Path) -> bool:
@@ -88,7 +88,7 @@ def test_given_a_database_that_cannot_be_examined_when_the_log_is_broken_then_th
 
 
 def log_of(tmp_path: pathlib.Path, *records: tuple[int, bytes]) -> tuple[pathlib.Path, list[int]]:
-    """A log as etcd writes it, with zeros behind it; and where each record begins."""
+    """Write a WAL with trailing zeros, as etcd does; also return each record's offset."""
     folder = tmp_path / "member" / "wal"
     folder.mkdir(parents=True)
     path = folder / "0000000000000000-0000000000000000.wal"
@@ -106,10 +106,10 @@ def log_of(tmp_path: pathlib.Path, *records: tuple[int, bytes]) -> tuple[pathlib
 
 
 @pytest.mark.parametrize("place", ["wal", "snap"])
-def test_given_a_log_that_cannot_be_listed_now_when_looked_at_then_it_is_not_called_missing(
+def test_unlistable_wal_is_not_missing(
     tmp_path, monkeypatch, place
 ):
-    """Else the member's data is put aside, or another one's is taken for the newest."""
+    """Otherwise the data would be moved aside, or older data would be chosen as the newest."""
     owner = (wal.METADATA, protowire.fields(0x1234, 0x5678))
     state = (wal.STATE, protowire.fields(2, 5, 136))
     entry = (wal.ENTRY, protowire.fields(0, 2, 136))
@@ -122,7 +122,7 @@ def test_given_a_log_that_cannot_be_listed_now_when_looked_at_then_it_is_not_cal
     def stumbles(listed):
         def look(folder):
             if str(folder) == str(tmp_path / "member" / place):
-                # Python 3.12 passes over this kind in a glob, and later ones over all.
+                # Python 3.12 ignores this error in a glob, and later versions ignore all.
                 raise PermissionError(errno.ENOMEM, os.strerror(errno.ENOMEM), str(folder))
             return listed(folder)
 
@@ -137,12 +137,12 @@ def test_given_a_log_that_cannot_be_listed_now_when_looked_at_then_it_is_not_cal
             inspection.disk_facts(tmp_path)
 
 
-def test_given_a_length_without_its_padding_when_a_sector_ends_there_then_the_log_is_broken(
+def test_lost_padding_at_sector_end_is_damage(
     tmp_path,
 ):
-    """The next length is read seven zeros early: zeros up to the sector's end are no record."""
+    """The next length is read seven bytes early, and those zeros are not a torn write."""
     owner = (wal.METADATA, protowire.fields(0x1234, 0x5678))
-    state = (wal.STATE, b"\x08\x02\x10\x05\x18\x87\x01")  # needs seven zeros behind it
+    state = (wal.STATE, b"\x08\x02\x10\x05\x18\x87\x01")  # needs seven bytes of padding
     for filling in range(300, 900, 4):
         folder = tmp_path / str(filling)
         entry = (wal.ENTRY, protowire.fields(0, 2, 136) + b"\x22" + b"\x20" + b"x" * 32)
@@ -157,10 +157,10 @@ def test_given_a_length_without_its_padding_when_a_sector_ends_there_then_the_lo
         assert integrity.log_broken(folder), (filling, begins)
 
 
-def test_given_a_new_file_without_entries_when_it_marks_a_snapshot_then_the_last_entry_counts(
+def test_last_entry_wins_over_older_snapshot(
     tmp_path,
 ):
-    """Raft's snapshot is of what was applied, which may be behind the entries before it."""
+    """A raft snapshot covers applied entries, so it can be behind the last entry."""
     owner = (wal.METADATA, protowire.fields(0x1234, 0x5678))
     state = (wal.STATE, protowire.fields(2, 5, 136))
     entries = [(wal.ENTRY, protowire.fields(0, 2, index)) for index in (135, 136, 137)]

@@ -1,4 +1,4 @@
-"""A survivor's data made a snapshot of, without an etcd."""
+"""Making a snapshot from a stopped member's data, without a real etcd."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 
-def test_given_a_survivor_with_a_large_database_when_its_disk_is_slow_then_it_has_the_time(
+def test_salvage_timeout_grows_with_size(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Else the cluster is not recovered from the only disk that is left."""
+    """Otherwise a large cluster could not be recovered from its last disk."""
     database = tmp_path / "data" / "member" / "snap" / "db"
     database.parent.mkdir(parents=True)
     database.touch()

@@ -1,4 +1,4 @@
-"""When the way down is free."""
+"""Detecting that a storage downgrade has finished."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from etcd.release import downgrade
     ("cluster", "store", "free"),
     [("3.7.0", "3.6.0", False), ("3.6.0", "3.7.0", False), ("3.6.0", "3.6.0", True)],
 )
-def test_given_a_store_that_was_not_raised_yet_when_looked_at_then_it_is_not_lowered(
+def test_downgrade_needs_low_cluster_version(
     cluster: str, store: str, free: bool
 ):
     seen = types.SimpleNamespace(members=[types.SimpleNamespace(storage_version=store)])

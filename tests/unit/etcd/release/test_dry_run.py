@@ -1,4 +1,4 @@
-"""A release tried on a copy of the data, without one."""
+"""The dry run of a release, without a real etcd."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 
-def test_given_a_large_database_when_a_release_reads_it_then_it_has_the_time(
+def test_dry_run_timeout_grows_with_size(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Else no cluster of some size ever gets another release."""
+    """Otherwise a large cluster could never be upgraded."""
     database = tmp_path / "data" / "member" / "snap" / "db"
     database.parent.mkdir(parents=True)
     database.touch()
@@ -55,10 +55,10 @@ def test_given_a_large_database_when_a_release_reads_it_then_it_has_the_time(
         ("exec sleep 60", None),
     ],
 )
-def test_given_a_release_that_ceases_to_answer_when_tried_then_only_its_own_end_speaks_against_it(
+def test_only_a_crash_rejects_the_release(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch, does: str, found: str | None
 ) -> None:
-    """What the disk, the memory or a slow machine did is tried again, and takes nothing back."""
+    """A full disk, a memory shortage or a slow machine causes a retry, not a rollback."""
 
     def use(_: object) -> None:
         raise errors.UnreachableError("no member answered in time")
@@ -79,10 +79,10 @@ def test_given_a_release_that_ceases_to_answer_when_tried_then_only_its_own_end_
 
 
 @pytest.mark.parametrize("purged", [False, True])
-def test_given_a_busy_member_when_its_database_was_copied_then_raft_begins_where_it_did(
+def test_copy_keeps_earlier_raft_snapshot(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch, purged: bool
 ) -> None:
-    """Etcd keeps five snapshots of raft, which a large database outlasts."""
+    """etcd keeps five raft snapshots, and may replace all while a large database is copied."""
     member, taken = tmp_path / "data" / "member", tmp_path / "taken.db"
     for name in ("snap", "wal"):
         (member / name).mkdir(parents=True)
@@ -105,10 +105,10 @@ def test_given_a_busy_member_when_its_database_was_copied_then_raft_begins_where
     assert (found.name, found.read_bytes()) == (old.name, b"raft's")
 
 
-def test_given_what_etcd_never_wrote_among_rafts_snapshots_when_copied_then_it_is_refused(
+def test_oversized_raft_snapshot_is_rejected(
     tmp_path: pathlib.Path,
 ) -> None:
-    """Root reads what etcd's user has put there: the hook would end for want of memory."""
+    """Root reads a file that the etcd user controls, so the hook could run out of memory."""
     folder, secret = tmp_path / "member" / "snap", tmp_path / "secret"
     folder.mkdir(parents=True)
     (folder / "planted.snap").write_bytes(b"of nobody")
@@ -128,8 +128,8 @@ def test_given_what_etcd_never_wrote_among_rafts_snapshots_when_copied_then_it_i
         dry_run._copy_file(huge, tmp_path / "copy")
 
 
-def test_given_a_log_that_is_mostly_zeros_when_copied_then_they_are_not_written(tmp_path) -> None:
-    """The member that serves from the same disk would wait for them, and its clients with it."""
+def test_wal_is_copied_sparsely(tmp_path) -> None:
+    """Writing the zeros would slow the member on the same disk, and its clients."""
     log, content = tmp_path / "log", b"entry" * 20_000 + bytes(8 << 20) + b"end" + bytes(1 << 20)
     log.write_bytes(content)
     dry_run._copy_file(log, copy := tmp_path / "copy")

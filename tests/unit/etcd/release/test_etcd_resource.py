@@ -1,4 +1,4 @@
-"""The `etcd` resource that a maintainer publishes, made of a release as downloaded."""
+"""Building the `etcd` resource from an upstream release."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def script() -> Any:
 
 
 def downloaded(folder: pathlib.Path, version: str) -> tuple[pathlib.Path, pathlib.Path]:
-    """A release as upstream packs it, and the checksums that it publishes."""
+    """Create a release in upstream's format, with its published checksums."""
     tarball, sums = folder / f"etcd-v{version}-linux-amd64.tar.gz", folder / "SHA256SUMS"
     with tarfile.open(tarball, "w:gz") as tar:
         for name in ("README.md", "etcd", "etcdctl", "etcdutl"):
@@ -41,7 +41,7 @@ def downloaded(folder: pathlib.Path, version: str) -> tuple[pathlib.Path, pathli
     return tarball, sums
 
 
-def test_given_a_release_when_made_twice_then_units_take_it_and_it_is_the_same(
+def test_resource_is_reproducible_and_accepted(
     script: Any, tmp_path: pathlib.Path
 ) -> None:
     tarball, sums = downloaded(tmp_path, "3.6.99")
@@ -61,7 +61,7 @@ def test_given_a_release_when_made_twice_then_units_take_it_and_it_is_the_same(
         ("3.4.45", False, "support"),
     ],
 )
-def test_given_another_or_an_old_release_when_made_then_it_says_why_and_writes_nothing(
+def test_wrong_or_old_release_is_rejected(
     script: Any, tmp_path: pathlib.Path, version: str, damaged: bool, why: str
 ) -> None:
     tarball, sums = downloaded(tmp_path, version)

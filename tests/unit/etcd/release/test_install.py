@@ -1,4 +1,4 @@
-"""The machine's parts that can be shown without root and without Juju."""
+"""Installing, staging and unpacking releases, without root or Juju."""
 
 from __future__ import annotations
 
@@ -49,13 +49,13 @@ NEWER = {name: programs.program("3.6.1") for name in GOOD}
 
 
 def found(machine: pathlib.Path) -> list[str]:
-    """What is in the folder of releases."""
+    """List the directory of releases."""
     return sorted(path.name for path in (machine / "lib").iterdir())
 
 
 @pytest.fixture
 def machine(tmp_path, monkeypatch):
-    """Install below a temporary directory; users and systemd are there already."""
+    """Install into a temporary directory, without touching users or systemd."""
     lib, bin_ = tmp_path / "lib", tmp_path / "bin"
     bin_.mkdir()
     monkeypatch.setattr(staging, "COMMANDS", bin_)
@@ -68,7 +68,7 @@ def machine(tmp_path, monkeypatch):
     return tmp_path
 
 
-def test_given_a_unit_without_data_when_a_release_is_installed_then_it_is_what_runs(machine):
+def test_release_is_active_without_data(machine):
     for _ in range(2):
         install.install_etcd(release(machine / "etcd.tar.gz", GOOD))
         assert service.version() == (3, 5, 99)
@@ -80,7 +80,7 @@ def test_given_a_unit_without_data_when_a_release_is_installed_then_it_is_what_r
     assert service.version() == (3, 6, 1)
 
 
-def test_given_data_when_a_release_is_attached_then_the_next_start_runs_what_ran(machine):
+def test_release_is_only_staged_with_data(machine):
     install.install_etcd(release(machine / "etcd.tar.gz", GOOD))
     (machine / "data" / "current").mkdir(parents=True)
     install.install_etcd(release(machine / "newer.tar.gz", NEWER))
@@ -98,7 +98,7 @@ def test_given_data_when_a_release_is_attached_then_the_next_start_runs_what_ran
     assert found(machine) == ["etcd", f"etcd-{old}", "etcd.offered"]
 
 
-def test_given_an_installation_that_was_killed_when_tidied_then_its_half_release_goes(
+def test_partial_release_is_removed(
     machine, monkeypatch
 ):
     def killed(path, **_):
@@ -113,7 +113,7 @@ def test_given_an_installation_that_was_killed_when_tidied_then_its_half_release
     assert found(machine) == ["etcd", f"etcd-{staging.active()}", "etcd.offered"]
 
 
-def test_given_a_link_that_cannot_be_read_now_when_tidied_then_what_runs_stays(
+def test_unreadable_link_keeps_active_release(
     machine, monkeypatch
 ):
     install.install_etcd(release(machine / "etcd.tar.gz", GOOD))
@@ -131,17 +131,17 @@ def test_given_a_link_that_cannot_be_read_now_when_tidied_then_what_runs_stays(
     assert len(list((machine / "lib").glob("etcd-3.5.99-*/etcd"))) == 1
 
 
-def test_given_data_that_cannot_be_seen_now_when_a_release_is_attached_then_it_does_not_take_over(
+def test_unreadable_data_prevents_switch(
     machine, monkeypatch
 ):
-    """Nobody has tried it on the data, and there is no way back for all of it."""
+    """The release was not dry-run on the data, and a switch cannot always be undone."""
     install.install_etcd(release(machine / "etcd.tar.gz", GOOD))
     (machine / "data" / "current").mkdir(parents=True)
     seen, runs = os.stat, staging.active()
 
     def stumbles(path, **how):
         if str(path) == str(machine / "data" / "current"):
-            # Python 3.12 passes over this kind in a glob, and later ones over all.
+            # Python 3.12 ignores this error in a glob, and later versions ignore all.
             raise PermissionError(errno.ENOMEM, os.strerror(errno.ENOMEM), str(path))
         return seen(path, **how)
 
@@ -151,10 +151,10 @@ def test_given_data_that_cannot_be_seen_now_when_a_release_is_attached_then_it_d
     assert staging.active() == runs
 
 
-def test_given_a_disk_that_is_mounted_late_when_a_package_is_new_then_it_does_not_take_over(
+def test_unmounted_data_prevents_switch(
     machine, monkeypatch
 ):
-    """Machines upgrade packages and reboot by themselves, and a hook may come before the disk."""
+    """After an unattended upgrade and reboot, a hook may run before the disk is mounted."""
     package(machine, "3.5.16")
     install.install_etcd()
     monkeypatch.setattr(etcd_config, "CONFIG", machine / "etcd.conf.yaml")
@@ -165,8 +165,8 @@ def test_given_a_disk_that_is_mounted_late_when_a_package_is_new_then_it_does_no
     assert staging.offered().startswith("3.6.1-")
 
 
-def test_given_folders_that_others_made_when_releases_are_tidied_then_they_stay(machine):
-    """An operator's own release, or tools: the folder of releases is the machine's."""
+def test_cleanup_keeps_foreign_directories(machine):
+    """The parent directory is shared, and may hold an operator's own releases or tools."""
     install.install_etcd(release(machine / "etcd.tar.gz", GOOD))
     others = ["etcd-backup", "etcd-v3.5.9-linux-amd64"]
     for name in (*others, "etcd-3.5.16-0123456789ab"):
@@ -179,7 +179,7 @@ def test_given_folders_that_others_made_when_releases_are_tidied_then_they_stay(
 def package(
     machine: pathlib.Path, version: str, names: tuple[str, ...] = ("etcd", "etcdctl")
 ) -> None:
-    """Have dpkg put the distribution's etcd there: each file by a rename."""
+    """Install the distribution's etcd as dpkg does, renaming each file into place."""
     (machine / "packaged").mkdir(exist_ok=True)
     for name in names:
         (machine / "new").write_bytes(programs.program(version))
@@ -187,10 +187,10 @@ def package(
         (machine / "new").rename(machine / "packaged" / name)
 
 
-def test_given_dpkg_at_work_when_the_distributions_etcd_has_changed_then_it_waits_for_its_tools(
+def test_staging_waits_for_dpkg(
     machine, monkeypatch
 ):
-    """They are packages of their own: a release of both would stay as it was staged."""
+    """The tools are a separate package, so staging too early would mix two versions."""
     updates = machine / "updates"
     updates.mkdir()
     monkeypatch.setattr(apt, "_UNFINISHED", updates)
@@ -203,7 +203,7 @@ def test_given_dpkg_at_work_when_the_distributions_etcd_has_changed_then_it_wait
     assert staging.packaged_moved()
 
 
-def test_given_the_distributions_etcd_when_its_package_changes_then_what_runs_does_not(machine):
+def test_package_upgrade_keeps_active_release(machine):
     package(machine, "3.5.16")
     install.install_etcd()
     assert service.version() == (3, 5, 16)
@@ -221,8 +221,8 @@ def test_given_the_distributions_etcd_when_its_package_changes_then_what_runs_do
     assert service.version() == (3, 5, 30)
 
 
-def test_given_the_same_etcd_in_a_new_package_when_installed_then_it_is_not_done_for_ever(machine):
-    """Distributions build packages anew: the program has another date, and nothing else."""
+def test_rebuilt_package_is_staged_once(machine):
+    """A rebuilt package can have the same binary with a new mtime."""
     package(machine, "3.5.16")
     install.install_etcd()
     (machine / "data" / "current").mkdir(parents=True)
@@ -235,10 +235,10 @@ def test_given_the_same_etcd_in_a_new_package_when_installed_then_it_is_not_done
 
 
 @pytest.mark.parametrize("order", [("etcd", "etcdctl"), ("etcdctl", "etcd")])
-def test_given_packages_that_are_upgraded_one_by_one_when_staged_then_tools_go_with_their_etcd(
+def test_tools_stay_with_their_etcd_version(
     machine, order
 ):
-    """Unattended upgrades do so, and a hook may come between the two."""
+    """Unattended upgrades install the packages one by one, and a hook may run in between."""
     package(machine, "3.4.30")
     install.install_etcd()
     (machine / "data" / "current").mkdir(parents=True)
@@ -253,10 +253,10 @@ def test_given_packages_that_are_upgraded_one_by_one_when_staged_then_tools_go_w
             assert (staging.folder(release) / name).read_bytes() == programs.program(version)
 
 
-def test_given_a_server_without_its_tools_when_installed_then_they_are_fetched(
+def test_missing_tools_are_installed(
     machine, monkeypatch
 ):
-    """Apt may have been cut off between its two packages; nothing can be restored without."""
+    """apt may have been interrupted between the two packages, and a restore needs the tools."""
     package(machine, "3.5.16")
     (machine / "packaged" / "etcdctl").unlink()
     monkeypatch.setattr(apt, "known", lambda _: True)
@@ -266,8 +266,8 @@ def test_given_a_server_without_its_tools_when_installed_then_they_are_fetched(
 
 
 @pytest.mark.parametrize("by", ["package", "resource"])
-def test_given_an_earlier_charms_etcd_when_refreshed_then_it_need_not_restart(machine, by):
-    """Size and date of the program tell etcd's unit whether it has to."""
+def test_refresh_needs_no_etcd_restart(machine, by):
+    """The binary's size and mtime decide whether etcd needs a restart."""
     package(machine, "3.5.16")
     if by == "resource":
         old = machine / "lib" / "etcd-3.5.16"
@@ -285,8 +285,8 @@ def test_given_an_earlier_charms_etcd_when_refreshed_then_it_need_not_restart(ma
     assert staging.offered().startswith("3.5.99-")
 
 
-def test_given_programs_of_an_operator_that_run_when_refreshed_then_their_folder_stays(machine):
-    """It may be /usr/local/bin, with all that is in there."""
+def test_refresh_keeps_operator_directory(machine):
+    """The directory could be /usr/local/bin, with everything else in it."""
     package(machine, "3.5.16")
     (machine / "packaged" / "other").touch()
     service.INSTALLED.parent.mkdir()
@@ -319,7 +319,7 @@ def test_given_programs_of_an_operator_that_run_when_refreshed_then_their_folder
         ({"x/etcd": b"", "x/etcdctl": PROGRAM}, "of 0 bytes"),
     ],
 )
-def test_given_another_tarball_when_installed_then_nothing_changes(machine, members, sentence):
+def test_invalid_tarball_changes_nothing(machine, members, sentence):
     good = release(machine / "etcd.tar.gz", GOOD)
     install.install_etcd(good)
     before = found(machine)
@@ -331,7 +331,7 @@ def test_given_another_tarball_when_installed_then_nothing_changes(machine, memb
     assert found(machine) == before
 
 
-def test_given_no_tarball_when_installed_then_it_says_so(machine):
+def test_non_tarball_is_rejected(machine):
     path = machine / "x"
     path.write_bytes(b"this is no archive at all")
     with pytest.raises(errors.InstallError, match="not a tar archive"):
@@ -342,7 +342,7 @@ def test_given_no_tarball_when_installed_then_it_says_so(machine):
         install.install_etcd(path)
 
 
-def test_given_a_hostile_archive_when_unpacked_then_nothing_is_written_outside(tmp_path):
+def test_unpack_never_writes_outside(tmp_path):
     tarball = release(
         tmp_path / "x.tar.gz",
         {"../../etcd": PROGRAM, "/tmp/etcdctl": PROGRAM, "../evil": b"x"},
@@ -355,8 +355,8 @@ def test_given_a_hostile_archive_when_unpacked_then_nothing_is_written_outside(t
 
 
 @pytest.mark.parametrize("kind", [tarfile.XHDTYPE, tarfile.GNUTYPE_LONGNAME, tarfile.REGTYPE])
-def test_given_an_archive_that_unpacks_to_gigabytes_when_unpacked_then_refused(tmp_path, kind):
-    """One MiB of zeros in a header or a file that says to be of 8 GiB, and goes on."""
+def test_decompression_bomb_is_rejected(tmp_path, kind):
+    """The archive has a header or a file that claims 8 GiB and consists of zeros."""
     entry = tarfile.TarInfo("x")
     entry.type, entry.size = kind, 8 << 30
     packed = gzip.compress(b"\0" * (64 << 20), 1)
@@ -365,22 +365,22 @@ def test_given_an_archive_that_unpacks_to_gigabytes_when_unpacked_then_refused(t
         release_tarball.unpack(tmp_path / "x.tar.gz", tmp_path)
 
 
-def test_given_an_archive_packed_otherwise_when_unpacked_then_it_says_so(tmp_path):
+def test_other_compression_is_rejected(tmp_path):
     for mode in ("w:xz", "w:bz2"):
         with pytest.raises(errors.InstallError, match="packed by gzip"):
             release_tarball.unpack(release(tmp_path / "x.tar", GOOD, mode), tmp_path)
 
 
 def sums(members: dict[str, bytes], mark: str = " ") -> bytes:
-    """What `sha256sum` prints of them."""
+    """Return the output of `sha256sum` for these files."""
     lines = (f"{hashlib.sha256(data).hexdigest()} {mark}{name}" for name, data in members.items())
     return "\n".join(lines).encode() + b"\n"
 
 
-def test_given_no_checksum_at_all_when_unpacked_then_refused_and_with_sha256sums_it_goes_in(
+def test_plain_tar_needs_sha256sums(
     tmp_path,
 ):
-    """A tar archive has none of what its files hold."""
+    """A tar archive has no checksum of its file contents."""
     with pytest.raises(
         errors.InstallError, match="neither packed by gzip nor holds a file SHA256"
     ):
@@ -399,7 +399,7 @@ def test_given_no_checksum_at_all_when_unpacked_then_refused_and_with_sha256sums
     ],
     ids=["another checksum", "left out", "of archives"],
 )
-def test_given_sha256sums_that_do_not_fit_when_unpacked_then_refused(tmp_path, listed, mode):
+def test_wrong_sha256sums_are_rejected(tmp_path, listed, mode):
     members = {"x/SHA256SUMS": sums(listed), **GOOD}
     with pytest.raises(
         errors.InstallError, match=r"etcdctl .*of the etcd resource cannot be beli"
@@ -407,14 +407,14 @@ def test_given_sha256sums_that_do_not_fit_when_unpacked_then_refused(tmp_path, l
         release_tarball.unpack(release(tmp_path / "x.tar", members, mode), tmp_path)
 
 
-def test_given_any_bit_that_was_flipped_when_unpacked_then_refused(tmp_path):
-    """But for bits that say nothing of the content: gzip's head, and what fills its last byte."""
+def test_any_flipped_bit_is_rejected(tmp_path):
+    """The exceptions do not affect the contents: gzip's header and its final padding bits."""
     drawn = random.Random(7)
     filler = drawn.randbytes(40_000)
     members = {name: programs.program(filler=filler[:20_000]) + filler for name in GOOD}
     tarball = release(tmp_path / "x.tar.gz", members)
     good = tarball.read_bytes()
-    head = good.index(b"\0", 10) + 1  # ten bytes, and the name that Python writes
+    head = good.index(b"\0", 10) + 1  # ten fixed bytes, then the file name
     places = {*range(head + 8), *range(len(good) - 64, len(good))}
     places |= set(drawn.sample(range(head, len(good)), 120))
     accepted = []
@@ -432,7 +432,7 @@ def test_given_any_bit_that_was_flipped_when_unpacked_then_refused(tmp_path):
     assert {place for place in accepted if place >= head} <= {len(good) - 9}
 
 
-def test_given_something_behind_the_archive_when_unpacked_then_refused(tmp_path):
+def test_trailing_garbage_is_rejected(tmp_path):
     tarball = release(tmp_path / "x.tar.gz", GOOD)
     tarball.write_bytes(tarball.read_bytes() + b"more")
     with pytest.raises(errors.InstallError, match="is damaged"):
@@ -441,7 +441,7 @@ def test_given_something_behind_the_archive_when_unpacked_then_refused(tmp_path)
 
 @pytest.fixture
 def commands(tmp_path, monkeypatch):
-    """Programs that write down how they were called."""
+    """Install fake commands that record their arguments."""
     for name in ("systemctl", "systemd-run"):
         (tmp_path / name).write_text(
             f'#!/bin/sh\nfor a in "$@"; do echo "$a"; done >> {tmp_path}/{name}.calls\n'
@@ -451,7 +451,7 @@ def commands(tmp_path, monkeypatch):
     return tmp_path
 
 
-def test_given_a_wake_when_scheduled_then_it_replaces_the_one_before(commands):
+def test_scheduled_reconcile_replaces_previous(commands):
     juju_exec.wake(2.5, "etcd/0", pathlib.Path("/var/lib/juju/agents/unit-etcd-0/charm"))
     stopped = (commands / "systemctl.calls").read_text().splitlines()
     assert stopped == ["stop", "etcd-wake-etcd-0-*.timer"]
@@ -466,10 +466,10 @@ def test_given_a_wake_when_scheduled_then_it_replaces_the_one_before(commands):
     assert ran[-3].endswith("juju-exec")
 
 
-def test_given_a_service_without_privileges_when_it_wakes_then_systemd_watches_for_its_file(
+def test_unprivileged_trigger_uses_path_unit(
     commands, monkeypatch
 ):
-    """No call of systemd's, which may refuse it, is on the way of the keeper's wake."""
+    """The keeper triggers a hook without calling systemd, which could deny the request."""
     units, charm = commands / "units", pathlib.Path("/var/lib/juju/agents/unit-etcd-0/charm")
     units.mkdir()
     monkeypatch.setattr(systemd, "SYSTEM_UNITS", units)
@@ -499,14 +499,14 @@ def test_given_a_service_without_privileges_when_it_wakes_then_systemd_watches_f
         ("success", True, 7, False),
         ("exit-code", False, 7, False),
         ("exit-code", True, 7, True),
-        ("exit-code", False, 0, True),  # its disk came too late at the boot
+        ("exit-code", False, 0, True),  # its disk was mounted too late at boot
         ("success", False, 0, False),
     ],
 )
-def test_given_an_etcd_that_gave_up_when_juju_is_away_then_systemd_starts_it_again(
+def test_failed_etcd_restarts_without_juju(
     commands, monkeypatch, result, failed, begun, starts
 ):
-    """What ended it may be over long before a charm can be run: else a quorum waits for Juju."""
+    """The cause may clear long before a hook can run, and quorum must not wait for Juju."""
     (commands / "units").mkdir()
     monkeypatch.setattr(systemd, "SYSTEM_UNITS", commands / "units")
     juju_exec.ensure_wakes("etcd/0", pathlib.Path("/charm"))
@@ -529,22 +529,22 @@ def test_given_an_etcd_that_gave_up_when_juju_is_away_then_systemd_starts_it_aga
     assert ("--no-block start etcd.service" in called) is starts
 
 
-def test_given_no_room_for_the_file_when_woken_then_it_is_one_of_our_errors(tmp_path, monkeypatch):
+def test_trigger_on_full_disk_raises_etcd_error(tmp_path, monkeypatch):
     monkeypatch.setattr(juju_exec, "WAKE", tmp_path / "missing" / "wake")
     with pytest.raises(errors.ToolError, match="cannot be written"):
         juju_exec.wake_now()
 
 
-def test_given_jujus_directory_on_another_disk_when_asked_then_storage_below_it_is_a_mount(
+def test_mount_is_found_behind_link(
     tmp_path, monkeypatch
 ):
-    (tmp_path / "juju").symlink_to(tmp_path / "disk")  # as somebody has /var/lib/juju
+    (tmp_path / "juju").symlink_to(tmp_path / "disk")  # like a relocated /var/lib/juju
     monkeypatch.setattr(files, "_MOUNTS", tmp_path / "mountinfo")
     files._MOUNTS.write_text(f"57 28 8:1 / {tmp_path}/disk/data rw,relatime - ext4 /dev/sdb rw\n")
     assert files.is_mount(tmp_path / "juju" / "data")
 
 
-def test_given_a_mount_with_a_name_that_is_no_text_when_asked_then_others_are_seen(
+def test_undecodable_mount_name_is_tolerated(
     tmp_path, monkeypatch
 ):
     monkeypatch.setattr(files, "_MOUNTS", tmp_path / "mountinfo")
@@ -553,10 +553,10 @@ def test_given_a_mount_with_a_name_that_is_no_text_when_asked_then_others_are_se
     assert not files.is_mount(tmp_path)
 
 
-def test_given_a_source_whose_name_has_another_line_end_when_asked_then_mounts_are_seen(
+def test_mount_name_may_have_odd_line_breaks(
     tmp_path, monkeypatch
 ):
-    """The kernel writes blanks, tabs and line feeds of a name in another way, and nothing else."""
+    """The kernel escapes only spaces, tabs and newlines in a mount's name."""
     monkeypatch.setattr(files, "_MOUNTS", tmp_path / "mountinfo")
     line = "57 28 0:9 /{0} {1} rw - fuse.sshfs host:/a{0} rw\n"
     files._MOUNTS.write_text(
@@ -565,9 +565,9 @@ def test_given_a_source_whose_name_has_another_line_end_when_asked_then_mounts_a
     assert files.is_mount(tmp_path)
 
 
-def test_given_paths_when_asked_then_mounts_and_room_are_known(tmp_path, monkeypatch):
+def test_mounts_and_free_space_are_read(tmp_path, monkeypatch):
     assert files.is_mount(pathlib.Path("/proc")) and not files.is_mount(tmp_path)
-    monkeypatch.setattr(files, "_MOUNTS", tmp_path / "mountinfo")  # of a part of the same disk
+    monkeypatch.setattr(files, "_MOUNTS", tmp_path / "mountinfo")  # a bind mount from the same disk
     files._MOUNTS.write_text(f"57 28 8:1 /srv {tmp_path} rw,relatime - ext4 /dev/sda1 rw\n")
     assert files.is_mount(tmp_path)
     assert files.free_bytes(tmp_path / "not" / "there") > 0
@@ -575,11 +575,11 @@ def test_given_paths_when_asked_then_mounts_and_room_are_known(tmp_path, monkeyp
     assert not files.ensure_dir(tmp_path / "a" / "b", 0o750)
 
 
-def test_given_another_platform_when_imported_then_the_module_does_not_mind():
+def test_import_works_on_other_platforms():
     assert "charmhelpers.fetch" not in vars(apt)
 
 
-def test_given_a_file_when_kept_in_memory_then_what_is_written_goes_there(tmp_path, monkeypatch):
+def test_file_can_be_kept_in_memory(tmp_path, monkeypatch):
     monkeypatch.setattr(files, "MEMORY", tmp_path / "run")
     path, file = tmp_path / "state.db", tmp_path / "run" / "etcd-0.db"
     path.write_text("old")
@@ -596,7 +596,7 @@ def test_given_a_file_when_kept_in_memory_then_what_is_written_goes_there(tmp_pa
     assert not file.parent.exists()
 
 
-def test_given_an_installation_that_fails_when_tried_again_then_its_problem_is_gone(
+def test_successful_retry_clears_problem(
     tmp_path, monkeypatch
 ):
     refuse = _packages(tmp_path, monkeypatch)
@@ -610,10 +610,10 @@ def test_given_an_installation_that_fails_when_tried_again_then_its_problem_is_g
     assert install.install_problem() == ""
 
 
-def test_given_a_tool_that_does_not_answer_when_installed_then_the_installation_is_still_owed(
+def test_tool_timeout_leaves_install_pending(
     tmp_path, monkeypatch
 ):
-    """No later hook would install etcd where other units are on the machine."""
+    """Otherwise no later hook would install etcd on a machine shared with other units."""
     _packages(tmp_path, monkeypatch)
 
     def busy(*_):
@@ -624,7 +624,7 @@ def test_given_a_tool_that_does_not_answer_when_installed_then_the_installation_
     assert install.install_problem() == "apt-cache could not be run: it took 30 s"
 
 
-def test_given_an_installation_that_fails_when_noted_then_keys_can_be_made_and_a_boot_knows(
+def test_failed_install_survives_reboot(
     tmp_path, monkeypatch
 ):
     _packages(tmp_path, monkeypatch)
@@ -636,11 +636,11 @@ def test_given_an_installation_that_fails_when_noted_then_keys_can_be_made_and_a
     assert "tried again" in install.install_problem()
 
 
-def test_given_an_installation_that_was_cut_off_when_looked_at_then_it_is_to_be_tried_again(
+def test_interrupted_install_is_retried(
     tmp_path, monkeypatch
 ):
     refuse = _packages(tmp_path, monkeypatch)
-    monkeypatch.setattr(processes, "checked", lambda command: "")  # began, and never ended
+    monkeypatch.setattr(processes, "checked", lambda command: "")  # it starts and never finishes
     install.begin_install(None, tmp_path)
     monkeypatch.setattr(systemd, "service_active", lambda name: False)
     install.await_install()
@@ -651,7 +651,7 @@ def test_given_an_installation_that_was_cut_off_when_looked_at_then_it_is_to_be_
     assert install.install_problem() == ""
 
 
-def test_given_an_installation_that_goes_on_when_awaited_then_not_for_ever(tmp_path, monkeypatch):
+def test_wait_for_install_is_bounded(tmp_path, monkeypatch):
     _packages(tmp_path, monkeypatch)
     monkeypatch.setattr(processes, "checked", lambda command: "")
     monkeypatch.setattr(install, "_INSTALL_WAIT", 0.1)
@@ -662,10 +662,10 @@ def test_given_an_installation_that_goes_on_when_awaited_then_not_for_ever(tmp_p
     assert not install.await_packages()
 
 
-def test_given_an_archive_without_rclone_when_installed_then_etcd_goes_in_and_the_tools_are_owed(
+def test_etcd_installs_without_rclone(
     machine, monkeypatch
 ):
-    """Apt installs nothing of what it is asked for together where it does not know one."""
+    """apt installs none of the requested packages if one of them is unknown."""
     monkeypatch.setattr(install, "_PROBLEM", machine / "run" / "problem")
     monkeypatch.setattr(install, "_BEGUN", machine / "var" / "installing")
     monkeypatch.setattr(apt, "known", lambda name: name != "rclone")
@@ -688,7 +688,7 @@ def test_given_an_archive_without_rclone_when_installed_then_etcd_goes_in_and_th
 
 
 @pytest.mark.parametrize("fails", [False, True])
-def test_given_packages_that_are_here_when_awaited_then_they_need_not_be_unpacked(
+def test_wait_for_packages_ends_at_download(
     tmp_path, monkeypatch, fails
 ):
     archive = _Archive(fails=fails)
@@ -705,13 +705,13 @@ def test_given_packages_that_are_here_when_awaited_then_they_need_not_be_unpacke
         install._packages("etcd-server")
     assert install.await_packages() is not fails
     monkeypatch.setattr(systemd, "service_active", lambda name: False)
-    assert not install.await_packages()  # it ended, and there is no etcd
+    assert not install.await_packages()  # it finished without installing etcd
 
 
-def test_given_a_reboot_in_the_middle_when_installed_again_then_dpkg_finishes_first(
+def test_interrupted_dpkg_is_finished_first(
     tmp_path, monkeypatch
 ):
-    """Apt refuses to install anything before: `dpkg was interrupted`."""
+    """Until then, apt fails with `dpkg was interrupted`."""
     updates, bin_ = tmp_path / "updates", tmp_path / "bin"
     for folder in (updates, bin_):
         folder.mkdir()
@@ -735,7 +735,7 @@ def test_given_a_reboot_in_the_middle_when_installed_again_then_dpkg_finishes_fi
     assert (tmp_path / "said").read_text() == "--force-confold --configure -a\n"
 
 
-def test_given_no_systemd_to_ask_when_begun_then_it_is_installed_at_once(tmp_path, monkeypatch):
+def test_install_runs_directly_without_systemd(tmp_path, monkeypatch):
     _packages(tmp_path, monkeypatch).sentence = ""
     monkeypatch.setattr(processes, "checked", _no_systemd)
     install.begin_install(None, tmp_path)
@@ -748,7 +748,7 @@ def _no_systemd(_: object) -> str:
 
 
 def _packages(tmp_path, monkeypatch) -> _Refusing:
-    """Packages that cannot be installed until its sentence is emptied."""
+    """A fake installer that fails until its error message is cleared."""
     monkeypatch.setattr(install, "_PROBLEM", tmp_path / "run" / "problem")
     monkeypatch.setattr(install, "_BEGUN", tmp_path / "lib" / "installing")
     monkeypatch.setattr(apt, "install", lambda *names, **_: True)
@@ -762,7 +762,7 @@ def _packages(tmp_path, monkeypatch) -> _Refusing:
 
 
 class _Archive:
-    """The archive and apt, which tells when all is fetched, unless the archive does not answer."""
+    """A fake apt that reports the end of the download, unless the archive is unreachable."""
 
     def __init__(self, fails):
         self.fails = fails

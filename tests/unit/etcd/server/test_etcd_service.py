@@ -1,4 +1,4 @@
-"""Configuration, unit file, state and reasons, without systemd."""
+"""etcd's configuration, unit file, service state and exit reasons, without systemd."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ CONFIG = etcd_config.Config(
 
 
 @pytest.mark.parametrize("version", [(3, 4, 23), (3, 5, 16), (3, 6, 11), (3, 7, 1)])
-def test_given_a_version_when_rendered_then_only_its_options_are_used(version):
+def test_config_uses_options_of_its_version(version):
     text = etcd_config.render(dataclasses.replace(CONFIG, version=version))
     told = yaml.safe_load(text)
     experimental = [key for key in told if key.startswith("experimental-")]
@@ -52,7 +52,7 @@ def test_given_a_version_when_rendered_then_only_its_options_are_used(version):
     assert "http://" not in text
 
 
-def test_given_a_founding_when_rendered_then_the_initial_cluster_is_told():
+def test_bootstrap_config_has_initial_cluster():
     founding = dataclasses.replace(
         CONFIG,
         token="abc",
@@ -65,19 +65,19 @@ def test_given_a_founding_when_rendered_then_the_initial_cluster_is_told():
     assert told["initial-cluster-state"] == "new"
 
 
-def test_given_a_plaintext_url_when_configured_then_it_is_refused():
+def test_plaintext_url_is_rejected():
     with pytest.raises(errors.EtcdError, match="only serves TLS"):
         dataclasses.replace(CONFIG, metrics_urls=("http://127.0.0.1:2381",))
 
 
-def test_given_addresses_when_made_urls_then_ipv6_gets_brackets():
+def test_ipv6_url_has_brackets():
     assert etcd_config.url("198.18.0.10", 2379) == "https://198.18.0.10:2379"
     assert etcd_config.url("fd00::1", 2379) == "https://[fd00::1]:2379"
 
 
 @pytest.fixture
 def machine(tmp_path, monkeypatch):
-    """A machine whose systemctl is a script that answers from a file and writes down its calls."""
+    """Fake systemctl and journalctl with scripts that print a file and record their calls."""
     bin_ = tmp_path / "bin"
     bin_.mkdir()
     for name in ("systemctl", "journalctl"):
@@ -100,13 +100,13 @@ def machine(tmp_path, monkeypatch):
     return tmp_path
 
 
-def test_given_a_configuration_when_ensured_twice_then_only_the_first_changes(machine):
+def test_ensure_config_reports_changes(machine):
     assert etcd_config.ensure_config(CONFIG)
     assert not etcd_config.ensure_config(CONFIG)
     assert etcd_config.ensure_config(dataclasses.replace(CONFIG, heartbeat_ms=200))
 
 
-def test_given_a_unit_file_when_ensured_then_it_is_hardened_and_cannot_start_unconfigured(machine):
+def test_unit_is_hardened_and_conditional(machine):
     assert service.unit_root() is None
     assert service.ensure_unit(pathlib.Path("/srv/etcd"))
     assert service.unit_root() == pathlib.Path("/srv/etcd")
@@ -131,10 +131,10 @@ def test_given_a_unit_file_when_ensured_then_it_is_hardened_and_cannot_start_unc
     assert (machine / "systemctl.calls").read_text().splitlines().count("daemon-reload") == 1
 
 
-def test_given_jujus_directory_on_another_disk_when_booted_then_etcd_and_the_keeper_wait_for_it(
+def test_services_wait_for_juju_directory(
     machine,
 ):
-    """Else systemd passes over both, and no hook starts them while Juju's controller is away."""
+    """Otherwise systemd skips both, and no hook starts them while the controller is down."""
     service.ensure_unit(pathlib.Path("/srv/etcd"))
     charm = service.HOME / "charm"
     keeper = systemd_unit.unit_text(charm, 1 << 30, "/srv/etcd/backup")
@@ -143,10 +143,10 @@ def test_given_jujus_directory_on_another_disk_when_booted_then_etcd_and_the_kee
         assert str(service.HOME) in line.partition("=")[2].split()
 
 
-def test_given_data_behind_a_link_when_booted_then_etcd_waits_for_the_disk_that_it_is_on(
+def test_unit_waits_for_disk_behind_link(
     tmp_path, machine
 ):
-    """Systemd follows no link there, and knows a mount by where it is."""
+    """systemd does not follow links in `RequiresMountsFor`."""
     link = tmp_path / "etcd"
     link.symlink_to("/srv/disk/etcd")
     service.ensure_unit(link)
@@ -156,10 +156,10 @@ def test_given_data_behind_a_link_when_booted_then_etcd_waits_for_the_disk_that_
     assert service.unit_root() == link
 
 
-def test_given_a_package_that_is_upgraded_when_it_restarts_etcd_then_that_reaches_its_data(
+def test_unit_repairs_mode_after_package_upgrade(
     tmp_path, machine
 ):
-    """Its postinst does `chmod 700 /var/lib/etcd`, also where no hook comes to put that right."""
+    """The package's postinst runs `chmod 700 /var/lib/etcd`, and no hook may follow."""
     root = Root(tmp_path / "data", owner=None)
     root.ensure()
     mode = root.path.stat().st_mode
@@ -172,16 +172,16 @@ def test_given_a_package_that_is_upgraded_when_it_restarts_etcd_then_that_reache
     assert root.path.stat().st_mode == mode
 
 
-def test_given_a_trial_whose_hook_is_killed_when_it_goes_on_then_systemd_ends_it(machine):
-    """Else an etcd that nobody knows of keeps its memory until the next boot."""
+def test_config_check_has_a_time_limit(machine):
+    """Otherwise the test etcd of a killed hook would use memory until the next boot."""
     service.ensure_unit(machine)
     told = config_check._as_the_service("etcd-trial-x", machine)
     (ends,) = (x.rpartition("=")[2] for x in told if x.startswith("--property=RuntimeMaxSec="))
     assert int(ends) > config_check.WAIT
 
 
-def test_given_a_port_that_another_program_takes_when_a_trial_ends_then_no_option_is_blamed():
-    """All units would refuse the options until Juju has others; a proof takes such ports, too."""
+def test_config_check_ignores_stolen_port():
+    """Otherwise all units would reject valid options. Backup verification uses such ports too."""
     line = {"level": "fatal", "msg": "discovery failed", "error": "bind: address already in use"}
     with pytest.raises(errors.ToolError, match="the new one is tried again"):
         config_check._reason([json.dumps(line)], 1)
@@ -189,8 +189,8 @@ def test_given_a_port_that_another_program_takes_when_a_trial_ends_then_no_optio
     assert "invalid value" in config_check._reason([json.dumps(line)], 1)
 
 
-def test_given_a_release_that_no_package_brought_when_ensured_then_etcd_starts_at_boot(machine):
-    """Juju's hooks come later, and none while its controller is away."""
+def test_unit_is_enabled_at_boot(machine):
+    """Hooks run later, and not at all while the controller is down."""
     service.ensure_unit(machine)
     calls = machine / "systemctl.calls"
     assert calls.read_text().splitlines() == ["daemon-reload", "enable etcd.service"]
@@ -202,10 +202,10 @@ def test_given_a_release_that_no_package_brought_when_ensured_then_etcd_starts_a
     assert not calls.exists()
 
 
-def test_given_a_systemd_that_did_not_read_a_unit_when_ensured_again_then_it_is_asked_again(
+def test_failed_daemon_reload_is_retried(
     machine, monkeypatch
 ):
-    """It goes by the old one until then: after a move of the data it would start no etcd."""
+    """systemd would keep the old unit, which cannot start etcd after the data has moved."""
     calls, script = machine / "systemctl.calls", machine / "bin" / "systemctl"
     service.ensure_unit(machine)
     text = script.read_text()
@@ -239,7 +239,7 @@ def test_given_a_systemd_that_did_not_read_a_unit_when_ensured_again_then_it_is_
         ("deactivating", 0, Service.RUNNING),
     ],
 )
-def test_given_what_systemd_says_when_asked_then_the_state_is_named(
+def test_service_state_follows_systemd(
     machine, active, restarts, state
 ):
     assert service.state() is Service.ABSENT
@@ -248,8 +248,8 @@ def test_given_what_systemd_says_when_asked_then_the_state_is_named(
     assert service.state() is state
 
 
-def test_given_a_systemd_that_does_not_answer_when_stopped_then_etcd_may_still_run(machine):
-    """Else its data is moved away under it."""
+def test_stop_fails_if_systemd_does_not_respond(machine):
+    """Otherwise the data could be moved while etcd is still running on it."""
     service.ensure_unit(machine)
     said = "Failed to get properties: Transport endpoint is not connected"
     (machine / "bin" / "systemctl").write_text(f"#!/bin/sh\necho '{said}' >&2\nexit 1\n")
@@ -257,7 +257,7 @@ def test_given_a_systemd_that_does_not_answer_when_stopped_then_etcd_may_still_r
         service.stop()
 
 
-def test_given_a_failed_service_when_started_then_the_limits_are_reset_first(machine):
+def test_start_resets_failure_count(machine):
     service.ensure_unit(machine)
     (machine / "systemctl.says").write_text("ActiveState=failed\nNRestarts=6\n")
     (machine / "systemctl.calls").unlink()
@@ -267,12 +267,12 @@ def test_given_a_failed_service_when_started_then_the_limits_are_reset_first(mac
 
 
 @pytest.mark.parametrize("late", [False, True])
-def test_given_a_cluster_that_ends_when_stopped_then_killed_if_that_takes_long(
+def test_last_stop_kills_slow_etcd(
     machine, monkeypatch, late
 ):
     service.ensure_unit(machine)
     (machine / "systemctl.says").write_text("ActiveState=active\n")
-    if late:  # it waits for an end that only the kill brings
+    if late:  # the stop finishes only after the kill
         script = machine / "bin" / "systemctl"
         wait = f"[ $1 != stop ] || grep -q ^kill {machine}/systemctl.calls || exec sleep 5"
         script.write_text(script.read_text().replace("exit 0", f"{wait}\nexit 0"))
@@ -286,7 +286,7 @@ def test_given_a_cluster_that_ends_when_stopped_then_killed_if_that_takes_long(
 
 
 def exec_start() -> str:
-    """The shell text of ExecStart, as systemd would run it here."""
+    """Return the shell code of ExecStart, adapted to run here."""
     text = service.UNIT_FILE.read_text()
     line = next(x for x in text.splitlines() if x.startswith("ExecStart="))
     shell = line.partition("/bin/sh -c '")[2].rstrip("'")
@@ -295,13 +295,13 @@ def exec_start() -> str:
 
 
 def started(machine) -> str:
-    """What ExecStart does; the configuration that etcd is given."""
+    """Run ExecStart; return the path of the configuration that etcd is given."""
     shell = exec_start().replace("exec ", "echo ")
     made = subprocess.run(["/bin/sh", "-c", shell], check=True, capture_output=True, text=True)
     return made.stdout.split()[-1]
 
 
-def test_given_a_machines_environment_when_etcd_starts_then_nothing_of_it_is_passed_on(machine):
+def test_etcd_gets_a_clean_environment(machine):
     (service.INSTALLED / "etcd").write_text("#!/bin/sh\n/usr/bin/env\n")
     service.ensure_unit(machine)
     poison = {"NOTIFY_SOCKET": "@/systemd/1 2", "PATH": "/usr/bin:/bin", "LD_PRELOAD": ""}
@@ -319,7 +319,7 @@ def test_given_a_machines_environment_when_etcd_starts_then_nothing_of_it_is_pas
 
 
 @pytest.mark.parametrize("obeys", [True, False])
-def test_given_etcd_that_must_end_when_systemd_does_not_obey_then_it_is_killed(
+def test_force_stop_kills_without_systemd(
     machine, monkeypatch, obeys
 ):
     bin_ = machine / "bin"
@@ -335,7 +335,7 @@ def test_given_etcd_that_must_end_when_systemd_does_not_obey_then_it_is_killed(
 
 
 def closed_root(machine) -> Root:
-    """A unit with restored data that nobody has confirmed yet."""
+    """Return a data root with unconfirmed restored data."""
     root = Root(machine / "root", owner=None)
     root.new_current(Stamp("t", 2, None, "etcd-0"), closed=True)
     service.ensure_unit(root.path)
@@ -343,7 +343,7 @@ def closed_root(machine) -> Root:
     return root
 
 
-def test_given_closed_data_when_etcd_starts_then_only_peers_are_believed_at_its_client_port(
+def test_blocked_member_trusts_only_peers(
     machine,
 ):
     assert not service.is_closed(), "no unit file yet"
@@ -365,7 +365,7 @@ def test_given_closed_data_when_etcd_starts_then_only_peers_are_believed_at_its_
 
 
 @pytest.mark.parametrize("ran", [True, False])
-def test_given_closed_data_when_opened_then_what_ran_is_started_anew(machine, ran):
+def test_unblocking_restarts_running_etcd(machine, ran):
     root = closed_root(machine)
     says, script = machine / "systemctl.says", machine / "bin" / "systemctl"
     says.write_text(f"ActiveState={'active' if ran else 'inactive'}\n")
@@ -381,7 +381,7 @@ def test_given_closed_data_when_opened_then_what_ran_is_started_anew(machine, ra
 
 
 @pytest.mark.parametrize("version", [(3, 4, 23), (3, 5, 16), (3, 6, 11), (3, 7, 1)])
-def test_given_a_first_start_when_the_usual_config_returns_then_it_is_not_stale(machine, version):
+def test_first_start_options_need_no_restart(machine, version):
     usual = dataclasses.replace(CONFIG, version=version)
     first = dataclasses.replace(usual, compare=False)
     service.ensure_unit(machine)
@@ -393,7 +393,7 @@ def test_given_a_first_start_when_the_usual_config_returns_then_it_is_not_stale(
     assert service.stale()
 
 
-def test_given_a_running_etcd_when_config_or_trust_changes_then_it_is_stale(machine):
+def test_config_or_ca_change_needs_restart(machine):
     for name in ("peer", "server"):
         (etcd_config.TLS / name).mkdir(parents=True)
         (etcd_config.TLS / name / "ca.pem").write_text("CA 1")
@@ -426,7 +426,7 @@ def test_given_a_running_etcd_when_config_or_trust_changes_then_it_is_stale(mach
     assert not service.stale()
 
 
-def test_given_a_binary_when_asked_for_its_version_then_it_is_three_numbers(machine):
+def test_version_is_parsed(machine):
     assert service.version() == (3, 5, 16)
     assert service.binary("etcd") == machine / "lib" / "etcd"
     with pytest.raises(errors.ToolError):
@@ -490,13 +490,13 @@ def zap(level: str, message: str, **more: str | list[str]) -> str:
         ([zap("fatal", "something nobody knows")], FailureKind.OTHER),
     ],
 )  # fmt: skip
-def test_given_last_lines_when_reduced_then_the_reason_is_named(lines, kind):
+def test_exit_reason_is_classified(lines, kind):
     chatter = [zap("info", "established TCP streaming connection")]
     found = exit_reason.reason([*chatter, *lines, *chatter])
     assert found is not None and found.kind is kind and found.sentence
 
 
-def test_given_a_quiet_journal_when_reduced_then_there_is_no_reason():
+def test_log_without_fatal_line_has_no_reason():
     assert exit_reason.reason([zap("info", "no space left on device is only mentioned")]) is None
     assert exit_reason.reason([]) is None
 
@@ -514,7 +514,7 @@ FORGED = (
 
 @pytest.mark.parametrize("text", FORGED)
 @pytest.mark.parametrize("level", ["warn", "error"])
-def test_given_a_strangers_words_in_a_field_when_reduced_then_only_the_real_cause_counts(
+def test_client_text_cannot_forge_a_reason(
     level, text
 ):
     rejected = zap(
@@ -528,7 +528,7 @@ def test_given_a_strangers_words_in_a_field_when_reduced_then_only_the_real_caus
     assert found is not None and found.kind is FailureKind.ADDRESS
 
 
-def test_given_etcds_words_on_other_members_keys_when_reduced_then_they_are_counted():
+def test_differing_peers_are_counted():
     differs = "found different hash values from remote peer"
     lines = [
         zap("warn", differs, **{"remote-peer-endpoints": ["https://a:2380"]}),
@@ -554,7 +554,7 @@ def told_by(machine, *lines: str) -> Failure | None:
     return exit_reason.why_failed()
 
 
-def test_given_two_starts_in_the_journal_when_asked_then_only_the_last_counts(machine):
+def test_only_the_last_start_counts(machine):
     full = zap("fatal", "x", error="no space left on device")
     taken = zap("fatal", "listen", error="bind: address already in use")
     found = told_by(machine, full, STARTING, taken)
@@ -562,14 +562,14 @@ def test_given_two_starts_in_the_journal_when_asked_then_only_the_last_counts(ma
 
 
 @pytest.mark.parametrize("since", [[], [zap("info", "opened backend db")]])
-def test_given_a_start_under_way_when_asked_then_the_one_before_says_why(machine, since):
-    """systemd starts it every few seconds, and an upgrade keeps the reason of one look."""
+def test_retry_reports_previous_failure(machine, since):
+    """systemd restarts etcd every few seconds, and an upgrade records the first reason it sees."""
     words = "panic: this release cannot read the data"
     found = told_by(machine, STARTING, words, *ENDED, *AGAIN, *since)
     assert found is not None and found.sentence == words
 
 
-def test_given_a_start_under_way_when_a_port_was_in_use_then_options_may_be_why(machine):
+def test_retry_reports_address_failure(machine):
     words = zap("fatal", "listen", error="bind: address already in use")
     found = told_by(machine, STARTING, words, *ENDED, *AGAIN)
     assert found is not None and found.kind is FailureKind.ADDRESS
@@ -586,10 +586,10 @@ def test_given_a_start_under_way_when_a_port_was_in_use_then_options_may_be_why(
         ],
     ],
 )
-def test_given_a_start_under_way_when_the_one_before_blamed_the_data_then_it_is_only_told(
+def test_retry_does_not_condemn_data(
     machine, words
 ):
-    """An etcd has the data open, and may come up on it: nobody reads it or gives it up now."""
+    """The new attempt has the data open and may succeed, so the failure is only reported."""
     ended = told_by(machine, STARTING, *words, *ENDED)
     assert ended is not None and (ended.data_broken or ended.differs)
     found = told_by(machine, STARTING, *words, *ENDED, *AGAIN)
@@ -597,16 +597,16 @@ def test_given_a_start_under_way_when_the_one_before_blamed_the_data_then_it_is_
     assert not found.data_broken and not found.differs
 
 
-def test_given_a_start_that_ended_without_a_word_when_asked_then_no_earlier_one_is_blamed(machine):
+def test_silent_exit_hides_earlier_failure(machine):
     words = zap("fatal", "x", error="no space left on device")
     assert told_by(machine, STARTING, words, *ENDED, *AGAIN, *ENDED) is None
     assert told_by(machine, STARTING, words, *ENDED, *AGAIN, *ENDED, *AGAIN) is None
 
 
-def test_given_a_journal_that_does_not_answer_when_asked_then_etcd_is_seen_to_all_the_same(
+def test_journal_timeout_is_not_an_error(
     monkeypatch,
 ):
-    """The hook would end there, and nobody would start an etcd that gave up."""
+    """Otherwise the hook would end there and never restart the failed etcd."""
 
     def late(arguments, timeout):
         raise errors.ToolError(f"{arguments[0]} could not be run: it timed out")
@@ -615,7 +615,7 @@ def test_given_a_journal_that_does_not_answer_when_asked_then_etcd_is_seen_to_al
     assert exit_reason.why_failed() is None
 
 
-def test_given_our_own_servers_when_they_speak_tls_then_the_ciphers_are_those_of_etcd():
+def test_own_servers_use_etcd_ciphers():
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.set_ciphers(etcd_config.OPENSSL_CIPHERS)
     older = {c["name"] for c in context.get_ciphers() if c["protocol"] != "TLSv1.3"}
@@ -631,8 +631,8 @@ def test_given_our_own_servers_when_they_speak_tls_then_the_ciphers_are_those_of
         ((3, 6, 8), "7da7c77cbe43e0b7"),
     ],
 )
-def test_given_a_refresh_when_no_option_changed_then_etcds_file_is_what_it_was(version, digest):
-    """Whatever differs in it, a comment as well, restarts every etcd at a refresh."""
+def test_rendered_config_is_stable(version, digest):
+    """Any change to the file, even a comment, restarts every etcd during a refresh."""
     config = etcd_config.Config(
         name="etcd-0",
         data_dir=pathlib.Path("/var/lib/etcd/current/etcd"),

@@ -19,7 +19,7 @@ def _port_change_is_pending(tmp_path, monkeypatch):
     etcd_config.CONFIG.write_text('listen-client-urls: "https://127.0.0.1:12379"\n')
 
 
-def test_client_port_is_the_one_in_use_until_etcd_restarts(monkeypatch):
+def test_client_port_is_the_one_in_use(monkeypatch):
     sockets = {("127.0.0.1", 2379), ("fd00::1", 2379), ("fd00::1", 2380)}
     monkeypatch.setattr(service, "pids", lambda: [1234])
     monkeypatch.setattr(procfs, "listening_sockets", lambda _: sockets)
@@ -27,7 +27,7 @@ def test_client_port_is_the_one_in_use_until_etcd_restarts(monkeypatch):
     assert "https://[fd00::1]:2380" in listeners.urls()
 
 
-def test_client_port_is_the_configured_one_while_etcd_is_stopped(monkeypatch):
+def test_stopped_etcd_uses_configured_port(monkeypatch):
     monkeypatch.setattr(service, "pids", list)
     assert listeners.client_port() == 12379
     assert listeners.urls() == frozenset()

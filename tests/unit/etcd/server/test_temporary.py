@@ -1,4 +1,4 @@
-"""What root does in the folder of a proof, in which another user works on bytes from outside."""
+"""Starting a temporary etcd in a directory that an unprivileged user can write to."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ if TYPE_CHECKING:
     import pytest
 
 
-def test_given_links_of_a_hostile_backup_when_its_etcd_starts_then_root_follows_none(
+def test_start_follows_no_planted_link(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Whatever the restore was made to do there, it ends with the user who ran it."""
+    """A malicious backup must gain no more than the rights of the user who restored it."""
     monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
     place, secret = tmp_path / "proof" / "etcd", tmp_path / "secret"
     place.mkdir(parents=True)

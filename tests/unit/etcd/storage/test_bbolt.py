@@ -1,4 +1,4 @@
-"""Pages of a database that nobody honest wrote."""
+"""The bbolt reader and writer on malformed pages."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from fuzzing import targets
 
 
 def leaf(count: int, size: int, length: int) -> bytes:
-    """A page with elements that all have the same long value."""
+    """Return a leaf page whose elements all overlap one long value."""
     page = bytearray(size)
     page[:16] = struct.pack("<QHHI", 3, 2, count, 0)
     for index in range(count):
@@ -22,7 +22,7 @@ def leaf(count: int, size: int, length: int) -> bytes:
     return bytes(page)
 
 
-def test_given_elements_that_lie_on_each_other_when_read_then_memory_is_not_what_they_add_up_to():
+def test_overlapping_elements_use_bounded_memory():
     assert len(bbolt.read_leaf(leaf(2, 80_000, 10_000))) == 2
     with pytest.raises(FormatError, match="longer than the page"):
         bbolt.read_leaf(leaf(2000, 80_000, 40_000))
@@ -31,7 +31,7 @@ def test_given_elements_that_lie_on_each_other_when_read_then_memory_is_not_what
 @pytest.mark.parametrize(
     ("at", "value"), [(8, 1 << 40), (8, 0), (12, 0xFFFFFFFF)], ids=["flags", "none", "overflow"]
 )
-def test_given_a_root_page_with_other_numbers_when_written_then_refused_and_no_larger(
+def test_writer_rejects_malformed_root_page(
     tmp_path, at, value
 ):
     path = tmp_path / "db"

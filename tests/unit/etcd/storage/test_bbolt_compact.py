@@ -1,4 +1,4 @@
-"""Copying live pages alone: the same rows, and a refusal of what is no database of etcd."""
+"""Copying only the live pages of a snapshot."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def rows(path) -> list[list[tuple[bytes, bytes]]]:
         return [list(file.items(file.bucket(name))) for name in BUCKETS]
 
 
-def test_given_a_snapshot_when_copied_then_every_row_is_there_and_its_hash_is_at_the_end(
+def test_copy_keeps_rows_and_appends_hash(
     snapshot, tmp_path
 ):
     size, sha256 = bbolt_compact.copy(snapshot, tmp_path / "live.db")
@@ -42,7 +42,7 @@ def test_given_a_snapshot_when_copied_then_every_row_is_there_and_its_hash_is_at
     assert again == size
 
 
-def test_given_a_bucket_that_is_none_of_etcds_when_copied_then_refused(snapshot, tmp_path):
+def test_unknown_bucket_is_rejected(snapshot, tmp_path):
     changed = snapshot.read_bytes().replace(b"members_removed", b"members_renamed")
     snapshot.write_bytes(changed)
     with pytest.raises(FormatError, match="members_renamed"):
@@ -50,7 +50,7 @@ def test_given_a_bucket_that_is_none_of_etcds_when_copied_then_refused(snapshot,
 
 
 @pytest.mark.parametrize(("at", "value"), [(0, 7), (8, 4), (12, 1 << 30)])
-def test_given_a_root_page_that_is_not_right_when_copied_then_refused(
+def test_malformed_root_page_is_rejected(
     snapshot, tmp_path, at, value
 ):
     with bbolt.File(snapshot) as file:
