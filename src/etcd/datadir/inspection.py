@@ -1,4 +1,4 @@
-"""What a data directory holds, read while no etcd runs on it."""
+"""Read facts about a data directory from its files, without asking etcd."""
 
 from __future__ import annotations
 
@@ -16,21 +16,22 @@ from etcd.storage.bbolt import FormatError
 from machine import files
 
 CLOSED = "closed"
-"""Lies beside `etcd/` in data that no client may reach yet: the systemd unit looks for it."""
+"""A file next to `etcd/` that makes the systemd unit start etcd with client access blocked."""
 ETCD = "etcd"
-_LACKS = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN, errno.EINTR)
-"""What the machine lacked for a moment, whatever the disk holds."""
+_TRANSIENT_ERRNOS = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN, errno.EINTR)
+"""Errors that come from a temporary shortage on the machine, not from damaged data."""
 
 
 def has_data(data_dir: pathlib.Path) -> bool:
-    """There is a write-ahead log: etcd knows who it is and ignores `initial-*`."""
+    """Return whether there is a WAL. If so, etcd ignores its `initial-*` options."""
     return bool(wal.logs(data_dir))
 
 
 def is_untouched(data_dir: pathlib.Path) -> bool:
-    """Whether etcd has not begun with a data directory yet.
+    """Return whether etcd has not yet stored anything in a data directory.
 
-    It makes an empty database before it asks to join. What cannot be listed may hold all.
+    An empty database does not count, because etcd creates one before it tries to join. A directory
+    that cannot be listed is assumed to hold data.
     """
     unread: list[OSError] = []
     walk = os.walk(data_dir, onerror=unread.append)
@@ -43,9 +44,9 @@ def is_untouched(data_dir: pathlib.Path) -> bool:
 
 
 def cluster_version(data_dir: pathlib.Path) -> str:
-    """Version of its cluster as a member's database has it, `3.5.0`; "" where that is not known.
+    """Return the cluster version in a member's database, such as `3.5.0`, or "" if unreadable.
 
-    No earlier etcd starts with this data. A running one may change pages under our eyes.
+    An older etcd cannot start on this data. The read can fail while etcd is writing.
     """
     with contextlib.suppress(OSError, ValueError), bbolt.File(_database(data_dir)) as file:
         return (file.get(file.bucket(b"cluster"), b"clusterVersion") or b"").decode()
@@ -53,7 +54,7 @@ def cluster_version(data_dir: pathlib.Path) -> str:
 
 
 def database_size(data_dir: pathlib.Path) -> int:
-    """Bytes of a member's database, 0 without one."""
+    """Return the size of a member's database file in bytes, or 0 if there is none."""
     with contextlib.suppress(OSError):
         return _database(data_dir).lstat().st_size
     return 0
@@ -64,7 +65,7 @@ def _database(data_dir: pathlib.Path) -> pathlib.Path:
 
 
 def is_empty(database: pathlib.Path) -> bool:
-    """Whether a database without a log holds nothing; one that cannot be read may hold all."""
+    """Return whether a database has no revisions. An unreadable one is assumed to hold data."""
     try:
         if not stat.S_ISREG(database.lstat().st_mode):
             return False
@@ -75,20 +76,20 @@ def is_empty(database: pathlib.Path) -> bool:
 
 
 def disk_facts(data_dir: pathlib.Path) -> DiskFacts | None:
-    """How far a data directory got: its log, and revision and size of its store.
+    """Return the last raft term and index, the revision and the database size of a data directory.
 
-    It only reads. Beside a running etcd the answer may be slightly old. A log that ends in the
-    middle of a record is read up to there, as etcd does.
+    If etcd is running, the result may be slightly out of date. Like etcd, this ignores a partly
+    written record at the end of the WAL.
 
     Args:
         data_dir: etcd's `--data-dir`.
 
     Returns:
-        None when there is no data.
+        None if there is no data.
 
     Raises:
-        errors.DataError: the log or the database cannot be read.
-        errors.UnreadError: the machine lacks what it takes to read them.
+        errors.DataError: the WAL or the database cannot be read.
+        errors.UnreadError: the machine lacks the resources to read them.
     """
     database = _database(data_dir)
     try:
@@ -96,7 +97,7 @@ def disk_facts(data_dir: pathlib.Path) -> DiskFacts | None:
             return None
         term, index = wal.last_entry(data_dir)
     except (ValueError, OSError) as error:
-        raise _unread(f"the log of {data_dir}", error) from error
+        raise _read_error(f"the write-ahead log in {data_dir}", error) from error
     return DiskFacts(term, index, _revision(database), database_size(data_dir))
 
 
@@ -115,7 +116,7 @@ def database_facts(data_dir: pathlib.Path) -> DiskFacts:
 def _revision(database: pathlib.Path) -> int:
     """Return the revision in a database file, or 0 if there is no such file."""
     revision = 0
-    for attempt in range(3):  # a running etcd may change pages under our eyes
+    for attempt in range(3):  # a running etcd may change pages during the read
         try:
             with bbolt.File(database) as file:
                 revision = bbolt.revision(file)
@@ -124,18 +125,20 @@ def _revision(database: pathlib.Path) -> int:
             break
         except (FormatError, OSError, struct.error) as error:
             if attempt == 2:
-                raise _unread(f"the database {database}", error) from error
+                raise _read_error(f"the database {database}", error) from error
     return revision
 
 
-def _unread(what: str, error: Exception) -> errors.EtcdError:
-    """What cannot be read counts as unusable, unless the machine is to blame."""
-    lacks = isinstance(error, OSError) and error.errno in _LACKS
-    return (errors.UnreadError if lacks else errors.DataError)(f"{what} cannot be read: {error}")
+def _read_error(what: str, error: Exception) -> errors.EtcdError:
+    """Return the error for a failed read. It blames the data unless resources were short."""
+    transient = isinstance(error, OSError) and error.errno in _TRANSIENT_ERRNOS
+    return (errors.UnreadError if transient else errors.DataError)(
+        f"{what} cannot be read: {error}"
+    )
 
 
 def opened(folder: pathlib.Path) -> bool:
-    """Take the mark of closed data away, for good."""
+    """Unblock client access to the data in `folder`; return whether it was blocked."""
     try:
         (folder / CLOSED).unlink()
     except FileNotFoundError:

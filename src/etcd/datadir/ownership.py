@@ -1,7 +1,7 @@
-"""Whose the folders of the data root are: root's, but for the `etcd/` in which etcd works.
+"""Ownership in the data root: root owns everything except the `etcd/` directories.
 
-Everything goes by descriptors, and no link is followed: what etcd's user may have put there is
-somebody else's.
+These functions work on directory descriptors and never follow links, because the etcd user may
+have created them.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ if TYPE_CHECKING:
     import pathlib
 
 PASSED = 0o710
-"""A folder of root's that etcd's group passes through."""
+"""The mode of a root-owned directory that the etcd group may traverse."""
 OURS = 0o700
-"""A folder of root's."""
+"""The mode of a directory that only root may enter."""
 
 
 def take_all(folder: pathlib.Path, root: int, owner: str | None) -> bool:
-    """Take a folder of the root with the data in it."""
+    """Reclaim `prepared/` or `kept/` and the data in it; return whether anything changed."""
     details = lstat(folder.name, root)
     if details is None:
         return False
@@ -42,10 +42,11 @@ def take_all(folder: pathlib.Path, root: int, owner: str | None) -> bool:
 
 
 def take(path: pathlib.Path, parent: int, owner: str | None) -> bool:
-    """Take stamped data but for `etcd/`; True when it was another's.
+    """Make root the owner of stamped data, except its `etcd/`; return whether anything changed.
 
-    Files are written anew: somebody may still have the old ones open. One that cannot be read now
-    stays as it is: without its stamp, data is nobody's.
+    Files are rewritten, because the previous owner may still have them open. A file that is
+    temporarily unreadable only gets a new owner: it may be the stamp, and data without a stamp
+    belongs to no generation.
     """
     with files.folder(path.name, parent) as descriptor:
         if not seize(descriptor, PASSED, owner):
@@ -66,16 +67,19 @@ def take(path: pathlib.Path, parent: int, owner: str | None) -> bool:
             if text is None:
                 files.remove(path / name)
                 continue
-            # By one rename: data that has lost its stamp is nobody's.
-            anew = path / f".{name}.anew"
-            files.remove(anew)
-            files.write(anew, text, 0o600)
-            files.rename(anew, path / name)
+            # Replace the file by one rename, so that a crash cannot lose the stamp.
+            replacement = path / f".{name}.anew"
+            files.remove(replacement)
+            files.write(replacement, text, 0o600)
+            files.rename(replacement, path / name)
     return True
 
 
 def seize(descriptor: int, mode: int, owner: str | None) -> bool:
-    """Make an open directory ours, and etcd's group's to pass where `mode` says so."""
+    """Give an open directory this process's user and `mode`; return whether that changed it.
+
+    With `GROUP_TRAVERSE`, its group becomes that of `owner`.
+    """
     details = os.fstat(descriptor)
     uid, gid = os.geteuid(), files.ids(owner)[1] if mode == PASSED else -1
     if details.st_uid == uid and details.st_mode & 0o7777 == mode and gid in (-1, details.st_gid):
@@ -86,7 +90,7 @@ def seize(descriptor: int, mode: int, owner: str | None) -> bool:
 
 
 def give(part: pathlib.Path, owner: str | None) -> None:
-    """Let etcd pass into data and change what it runs on, and flush all of it."""
+    """Let the etcd user traverse `part` and own its `etcd/`, then flush everything to disk."""
     with files.folder(part) as descriptor:
         seize(descriptor, PASSED, owner)
         if lstat(inspection.ETCD, descriptor):
@@ -95,7 +99,7 @@ def give(part: pathlib.Path, owner: str | None) -> None:
 
 
 def lstat(name: str, directory: int) -> os.stat_result | None:
-    """What `name` is in an open directory, itself where it is a link; None without it."""
+    """Return the status of `name` in an open directory without following links, or None."""
     try:
         return os.stat(name, dir_fd=directory, follow_symlinks=False)
     except FileNotFoundError:
@@ -103,5 +107,5 @@ def lstat(name: str, directory: int) -> os.stat_result | None:
 
 
 def is_ours(details: os.stat_result) -> bool:
-    """Whether it is a directory of this process's user."""
+    """Return whether the entry is a directory that this process's user owns."""
     return stat.S_ISDIR(details.st_mode) and details.st_uid == os.geteuid()

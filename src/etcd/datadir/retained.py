@@ -1,4 +1,4 @@
-"""Data that was set aside: what says so of it, and its way into another directory."""
+"""Retained data, which was moved aside: its metadata, and copying it to another directory."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ if TYPE_CHECKING:
     import pathlib
 
 NOTE = "kept.json"
-"""The file in the data that tells when and why."""
-_SPARE = 64 << 20  # bytes that a copy leaves to others, an etcd among them
+"""The file that records when and why the data was moved aside."""
+_SPARE = 64 << 20  # bytes that a copy leaves free, because etcd may use the same disk
 
 
 @dataclasses.dataclass(frozen=True)
 class Kept:
-    """Data that was set aside: where, what, when (UTC, ISO 8601) and why."""
+    """Data that was moved aside. `at` is the time of the move, in UTC and ISO 8601."""
 
     path: pathlib.Path
     stamp: Stamp | None
@@ -35,7 +35,7 @@ class Kept:
 
 
 def label(folder: pathlib.Path, stamp: Stamp | None, reason: str) -> str:
-    """Note in data that is about to be set aside why it is; answers the name to keep it under."""
+    """Record when and why `folder` is moved aside; return its new directory name."""
     now = datetime.datetime.now(datetime.timezone.utc)
     note = {"at": now.isoformat(timespec="seconds"), "reason": reason}
     files.write(folder / NOTE, json.dumps(note), 0o600)
@@ -44,7 +44,7 @@ def label(folder: pathlib.Path, stamp: Stamp | None, reason: str) -> str:
 
 
 def read(path: pathlib.Path) -> Kept:
-    """What is known of kept data; a note or a stamp that cannot be read is left out."""
+    """Return the description of retained data, omitting an unreadable stamp or metadata file."""
     note: dict[str, Any] = {}
     with contextlib.suppress(OSError, ValueError):
         note = untrusted.json_object(files.read(path / NOTE))
@@ -54,33 +54,33 @@ def read(path: pathlib.Path) -> Kept:
     return Kept(path, stamp, str(note.get("at", "")), str(note.get("reason", "")))
 
 
-def copy(source: pathlib.Path, there: int, owner: str | None) -> None:
-    """Copy kept data into an open directory, which others may be able to change.
+def copy(source: pathlib.Path, directory_fd: int, owner: str | None) -> None:
+    """Copy retained data into an open directory that other users may be able to modify.
 
     Args:
-        source: the kept data.
-        there: descriptor of the directory.
-        owner: user that etcd runs as.
+        source: the retained data.
+        directory_fd: a descriptor of the target directory.
+        owner: the user that etcd runs as.
 
     Raises:
-        OSError: it is not there now, whole.
+        OSError: the copy could not be completed.
     """
     name, part = source.name, f"{source.name}.part"
-    if (found := ownership.lstat(name, there)) and ownership.is_ours(found):
-        return  # the hook that copied it died before it could remove the original
-    files.remove(files.through(there) / part)
-    if files.free_bytes(files.through(there)) < files.used_bytes(source) + _SPARE:
+    if (found := ownership.lstat(name, directory_fd)) and ownership.is_ours(found):
+        return  # an earlier hook made the copy but died before it removed the original
+    files.remove(files.through(directory_fd) / part)
+    if files.free_bytes(files.through(directory_fd)) < files.used_bytes(source) + _SPARE:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), name)
     try:
-        files.copy_tree(source, part, target_fd=there)
+        files.copy_tree(source, part, target_fd=directory_fd)
     except (OSError, errors.DataError):
-        files.remove(files.through(there) / part)  # etcd may write on that disk, too
+        files.remove(files.through(directory_fd) / part)  # free the space: etcd may use this disk
         raise
-    with files.folder(part, there) as made:
+    with files.folder(part, directory_fd) as made:
         files.give_tree(inspection.ETCD, owner, made)
-        files.give_tree(part, None, there)
-        os.rename(part, name, src_dir_fd=there, dst_dir_fd=there)
-        found = ownership.lstat(name, there)
+        files.give_tree(part, None, directory_fd)
+        os.rename(part, name, src_dir_fd=directory_fd, dst_dir_fd=directory_fd)
+        found = ownership.lstat(name, directory_fd)
         if found is None or found.st_ino != os.fstat(made).st_ino:
-            raise OSError(errno.EBUSY, "somebody changes the directory meanwhile", name)
-    os.fsync(there)
+            raise OSError(errno.EBUSY, "another process changed the directory", name)
+    os.fsync(directory_fd)

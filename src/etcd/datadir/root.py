@@ -1,12 +1,15 @@
-"""Data on disk: the root with current, prepared and kept data, and what a directory holds.
+"""The data root, which holds a unit's current, prepared and retained etcd data.
 
-Layout: `current/` is live, `prepared/<token>/` is built ahead of adoption, and
-`kept/<utc>-g<generation>-<token8>/` was set aside. Each holds `etcd/` (etcd's `--data-dir`) and
-`stamp.json`, which says which generation it belongs to. Every swap is one rename inside the root,
-flushed to disk; a crash leaves either the old or the new name.
+- `current/` is the data that etcd runs on.
+- `prepared/<token>/` is restored data that waits to become current.
+- `kept/<utc>-g<generation>-<token8>/` is retained data that was moved aside.
 
-All of it is root's but `etcd/`: etcd's user can pass through to `current/etcd` and change nothing
-else. What is in an `etcd/` is handled as somebody else's: no link there is followed.
+Each of these contains `etcd/` (etcd's `--data-dir`) and `stamp.json`, which names the generation
+that the data belongs to. Data changes its role by one rename within the root, flushed to disk, so
+a crash leaves either the old name or the new one.
+
+Root owns everything except the `etcd/` directories. The etcd user can reach `current/etcd` and can
+change nothing else. The contents of `etcd/` are untrusted, so links there are never followed.
 """
 
 from __future__ import annotations
@@ -30,17 +33,17 @@ if TYPE_CHECKING:
 
 _PART = ".part"
 WORK = ("fetched", "backup", "trial")
-"""Folders of the root in which root works: what is in them is made anew."""
+"""Directories for temporary files in the data root. Their contents can always be recreated."""
 
 
 def place(
     machine: pathlib.Path, storage: pathlib.Path | None
 ) -> tuple[pathlib.Path, pathlib.Path | None]:
-    """Where the data is, and the storage that it has yet to move to, None when there is none.
+    """Return the data root in use, and the storage that the data must still move to, if any.
 
     Args:
         machine: the data root on the machine's own disk.
-        storage: attached storage.
+        storage: the attached Juju storage, if any.
     """
     if storage is None or files.is_folder(machine / "current"):
         return machine, storage
@@ -51,11 +54,11 @@ class Root:
     """The data root of a unit."""
 
     def __init__(self, path: pathlib.Path, owner: str | None = "etcd") -> None:
-        """Name the root; nothing is touched yet.
+        """Set up the paths without touching the disk.
 
         Args:
-            path: the root, `/var/lib/etcd` or a mounted storage.
-            owner: user that etcd runs as; None keeps the owner (in tests).
+            path: `/var/lib/etcd`, or the mount point of the storage.
+            owner: the user that etcd runs as. None leaves ownership unchanged, for tests.
         """
         self.path = path
         self.owner = owner
@@ -66,9 +69,10 @@ class Root:
         self.kept_dir = path / "kept"
 
     def ensure(self) -> bool:
-        """Create the root and its folders; True when something was missing.
+        """Create the root and its directories; return whether anything changed.
 
-        What a crash left unfinished is removed: one thing at a time is made here.
+        This also removes unfinished `.part` directories. Only one is built at a time, so any that
+        exists was left by a crash.
         """
         changed = self.guard()
         for folder in (self.path, self.prepared_dir, self.kept_dir):
@@ -77,29 +81,30 @@ class Root:
                 files.fsync(folder.parent)
                 changed = True
         changed = self.guard() or changed
-        self._drop_parts()
+        self._remove_unfinished()
         return changed
 
-    def _drop_parts(self) -> None:
+    def _remove_unfinished(self) -> None:
         for leftover in (self._current_part, *_folders(self.prepared_dir)):
             if leftover.suffix == _PART:
                 files.remove(leftover)
 
     def sweep(self) -> None:
-        """Remove what killed hooks fetched or restored, for when nothing is restored or tried."""
+        """Remove files left by killed hooks. No restore or configuration check may be running."""
         with contextlib.suppress(OSError):
-            self._drop_parts()
+            self._remove_unfinished()
             for name in ("fetched", "trial"):
                 files.remove(self.path / name)
 
     def guard(self) -> bool:
-        """Take what is not etcd's to change; True when something was.
+        """Make root the owner of all but the `etcd/` directories; return whether that changed any.
 
-        Earlier revisions gave all of the root to etcd's user, and so does the distribution's
-        package whenever it is configured: what that user may have put there is not believed.
+        Earlier charm revisions gave the whole data root to the etcd user, and the distribution's
+        package does so whenever it is configured. Files that this user may have added are not
+        trusted.
 
         Raises:
-            errors.DataError: the current data is a link, or no directory.
+            errors.DataError: `current` is a link or is not a directory.
         """
         try:
             descriptor = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
@@ -115,15 +120,15 @@ class Root:
                     changed = True
                     if known:
                         files.remove(self.path / name)
-                    else:  # storage came with it: it may be all that somebody has
+                    else:  # it came with the storage and may be someone's only copy
                         files.rename(self.path / name, self.path / f"{name}.found")
             for folder in (self.prepared_dir, self.kept_dir):
                 changed = ownership.take_all(folder, descriptor, self.owner) or changed
             details = ownership.lstat(self.current.name, descriptor)
             if details and not stat.S_ISDIR(details.st_mode):
                 raise errors.DataError(
-                    f"{self.current} is a link, or no directory, and was left alone: find out who "
-                    "made it, and remove it"
+                    f"{self.current} is a link or not a directory. It was left unchanged. "
+                    "Find out who created it, then remove it"
                 )
             return (
                 bool(details) and ownership.take(self.current, descriptor, self.owner)
@@ -132,22 +137,26 @@ class Root:
             os.close(descriptor)
 
     def stamp(self) -> Stamp | None:
-        """Stamp of the current data, None without current data.
+        """Return the stamp of the current data, or None if there is no current data.
 
         Raises:
-            errors.EtcdError: there is current data without a readable stamp, see `read_stamp`.
+            errors.EtcdError: the stamp is missing or unreadable; see `read_stamp`.
         """
         if not files.is_folder(self.current):
             return None
         return data_stamp.read_stamp(self.current)
 
     def fence(self, token: str, fence: Fence) -> bool:
-        """Keep systemd from starting the current data; False when it is not that of `token`.
+        """Prevent systemd from starting etcd on the current data, if it belongs to `token`.
 
-        What is stamped and what is marked is one directory, wherever it is moved meanwhile.
+        The stamp is read and the fence file is written through one directory descriptor, so a
+        concurrent rename cannot cause other data to be fenced.
+
+        Returns:
+            False if the current data belongs to another generation.
 
         Raises:
-            OSError: there is no current data, or the disk refuses.
+            OSError: there is no current data, or the fence file cannot be created.
         """
         folder = os.open(self.current, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
         try:
@@ -158,7 +167,7 @@ class Root:
                     return False
             flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW
             marker = os.open(data_stamp.FENCED, flags, 0o644, dir_fd=folder)
-            with contextlib.suppress(OSError):  # on a full disk: that it is there is enough
+            with contextlib.suppress(OSError):  # on a full disk, an empty file is enough
                 os.write(marker, fence.to_json().encode())
                 os.fsync(marker)
             os.close(marker)
@@ -168,7 +177,7 @@ class Root:
             os.close(folder)
 
     def fenced(self) -> Fence | None:
-        """What keeps the current data from running, None when nothing does."""
+        """Return the fence on the current data, or None if it is not fenced."""
         path = self.current / data_stamp.FENCED
         try:
             return Fence.from_json(path.read_text())
@@ -176,36 +185,36 @@ class Root:
             return None
         except (OSError, ValueError):
             stamp = data_stamp.read_stamp(self.current)
-            return Fence(stamp.generation + 1, "", "")  # any later one may have been met
+            return Fence(stamp.generation + 1, "", "")  # assume the next generation
 
     def unfence(self) -> None:
-        """Let systemd start the current data: the record, and a later one, says that it may."""
+        """Remove the fence. Only a newer generation record may allow the data to run again."""
         (self.current / data_stamp.FENCED).unlink(missing_ok=True)
 
     def new_current(self, stamp: Stamp, *, closed: bool = False) -> pathlib.Path:
-        """An empty, stamped `current/`; answers etcd's directory in it.
+        """Create an empty, stamped `current/` and return etcd's directory in it.
 
-        One that etcd never began to write in is replaced.
+        An existing `current/` is replaced only if etcd never wrote data there.
 
         Args:
-            stamp: what it is for.
-            closed: no client may reach it until `open`.
+            stamp: the generation and member that the data is for.
+            closed: block client access until `unblock_clients` is called.
 
         Raises:
             errors.DataError: there is current data.
         """
         if files.is_folder(self.current) and inspection.is_untouched(self.etcd_dir):
             files.remove(self.current)
-        self._refuse_current()
-        part = self._fresh(self._current_part, stamp, closed)
+        self._check_no_current()
+        part = self._create_stamped(self._current_part, stamp, closed)
         files.rename(part, self.current)
         return self.etcd_dir
 
     def give(self) -> bool:
-        """Give etcd its directory in the current data; True when it was another's.
+        """Make the etcd user the owner of `current/etcd`; return whether the owner changed.
 
-        Storage comes with the number that etcd's user has on the machine before, which here may be
-        anybody's.
+        Reattached storage has the etcd user ID of its previous machine, which may belong to
+        another user here.
         """
         self.guard()
         uid = files.ids(self.owner)[0]
@@ -215,50 +224,48 @@ class Root:
         return True
 
     def is_closed(self) -> bool:
-        """Whether no client may reach the current data yet."""
+        """Return whether client access to the current data is blocked."""
         return (self.current / inspection.CLOSED).exists()
 
     def open(self) -> bool:
-        """Let clients reach the current data from etcd's next start on; answers what changed."""
+        """Allow client access from etcd's next start; return whether it was blocked."""
         return inspection.opened(self.current)
 
     def copy_to(self, other: Root) -> None:
-        """Copy the current data to another root, complete or not at all.
-
-        What is current there is kept aside first.
+        """Copy the current data to another root atomically, moving that root's data aside first.
 
         Raises:
-            errors.TargetError: there is no room.
+            errors.TargetError: the other root has too little free space.
         """
         other.ensure()
         if not files.is_folder(self.current):
             return
         self.refuse_small(other)
-        other.set_aside("this unit's own data moved here")
+        other.set_aside("replaced by this unit's data when the storage was attached")
         part = other._current_part
         files.copy_tree(self.current, part)
         ownership.give(part, other.owner)
         files.rename(part, other.current)
 
     def refuse_small(self, other: Root) -> None:
-        """Refuse another root that has no room for the current data.
+        """Check that another root has enough free space for the current data.
 
         Raises:
-            errors.TargetError: it has none.
+            errors.TargetError: it does not.
         """
         with contextlib.suppress(OSError):
-            files.remove(other._current_part)  # of a move that was cut short
+            files.remove(other._current_part)  # left by an interrupted move
         free, needed = other.free_bytes(), self.used_bytes()
         if free < needed:
             raise errors.TargetError(
                 f"{other.path} has {free // 2**20} MiB free, but the data needs "
-                f"{needed // 2**20 + 1} MiB: it stays in {self.path}; attach a larger storage"
+                f"{needed // 2**20 + 1} MiB. It stays in {self.path}. Attach a larger storage"
             )
 
     def forget(self) -> None:
-        """Delete the current data: there is a copy of it in another root.
+        """Delete the current data after it was copied to another root.
 
-        It loses its name first: half of it is never taken for data.
+        The directory is renamed first, so that partly deleted data is never taken as current.
         """
         with contextlib.suppress(OSError):
             files.remove(self._current_part)
@@ -266,41 +273,41 @@ class Root:
             files.remove(self._current_part)
 
     def prepared(self) -> tuple[str, ...]:
-        """Tokens of complete prepared data."""
+        """Return the generation tokens of all completely prepared data."""
         return tuple(sorted(p.name for p in _folders(self.prepared_dir) if p.suffix != _PART))
 
     def preparing(self, stamp: Stamp) -> pathlib.Path:
-        """A fresh, stamped working folder for `stamp.token`, closed until `open`.
+        """Create and return a stamped directory to restore into, with client access blocked.
 
-        Etcd's directory, `etcd/` in it, does not exist yet, as restoring wants it.
-        `prepare_done` completes the folder, `discard` gives it up.
+        Its `etcd/` does not exist yet, as the restore tool requires. Follow with `finish_prepare`
+        or `discard_prepared`.
         """
-        part = self._fresh(self._part(stamp.token), stamp, closed=True)
+        part = self._create_stamped(self._part(stamp.token), stamp, closed=True)
         (part / inspection.ETCD).rmdir()
         return part
 
     def is_preparing(self, within: float) -> bool:
-        """Whether a restore fetches its data here, or has it ready.
+        """Return whether a restore is downloading data to this root or has data ready.
 
         Args:
-            within: seconds that it may take: what a killed hook left counts no longer than that.
+            within: ignore files older than this many seconds, which a killed hook left behind.
         """
         fetched = self.path / "fetched"
         for path in (fetched, *fetched.glob("*"), *_folders(self.prepared_dir)):
-            with contextlib.suppress(OSError):  # it is gone meanwhile
+            with contextlib.suppress(OSError):  # it was just removed
                 if time.time() - path.lstat().st_mtime < within:
                     return True
         return False
 
     def prepare_done(self, token: str) -> None:
-        """Complete prepared data: owner, flush, and its final name in one rename."""
+        """Set the owner of prepared data, flush it, and rename it to its final name."""
         part, final = self._part(token), self.prepared_dir / token
         files.remove(final)
         ownership.give(part, self.owner)
         files.rename(part, final)
 
     def discard(self, token: str) -> bool:
-        """Remove prepared data, complete or not; True when there was some."""
+        """Remove prepared data, complete or not; return whether there was any."""
         self.guard()
         found = [files.remove(path) for path in (self.prepared_dir / token, self._part(token))]
         if any(found):
@@ -308,10 +315,10 @@ class Root:
         return any(found)
 
     def set_aside(self, reason: str) -> pathlib.Path | None:
-        """Rename `current/` into `kept/`; answers where it is, None without current data.
+        """Move `current/` into `kept/`; return its new path, or None if there is no current data.
 
         Args:
-            reason: why, for people who find it.
+            reason: stored with the data, for the operator who finds it.
         """
         self.ensure()
         if not files.is_folder(self.current):
@@ -325,75 +332,76 @@ class Root:
         return path
 
     def adopt(self, token: str) -> bool:
-        """Rename `prepared/<token>/` to `current/`; False when it is current already.
+        """Rename `prepared/<token>/` to `current/`; return False if it is already current.
 
         Raises:
-            errors.DataError: other current data is in the way, or nothing was prepared.
+            errors.DataError: other data is current, or nothing was prepared.
         """
-        return self._promote(self.prepared_dir / token, token)
+        return self._make_current(self.prepared_dir / token, token)
 
     def put_back(self, token: str) -> bool:
-        """Rename the newest kept data of `token` to `current/`; False when it is current.
+        """Make the newest retained data of `token` current; return False if it already is.
 
-        It is open: there is no way back from it.
+        Client access is unblocked, because a rollback is never rolled back itself.
 
         Raises:
-            errors.DataError: other current data is in the way, or none was kept.
+            errors.DataError: other data is current, or no such data was retained.
         """
         kept = next((k for k in self.kept() if k.stamp and k.stamp.token == token), None)
         if kept is not None:
             inspection.opened(kept.path)
-        return self._promote(kept.path if kept else None, token)
+        return self._make_current(kept.path if kept else None, token)
 
     def kept(self) -> tuple[Kept, ...]:
-        """All data that was set aside, newest first."""
+        """Return all retained data, newest first."""
         return tuple(map(retained.read, sorted(_folders(self.kept_dir), reverse=True)))
 
     def drop(self, kept: Kept) -> None:
-        """Delete kept data for good."""
+        """Delete retained data permanently."""
         if kept.path.parent != self.kept_dir:
-            raise errors.DataError(f"{kept.path} is not kept data of {self.path}")
+            raise errors.DataError(f"{kept.path} is not retained data of {self.path}")
         self.guard()
         files.remove(kept.path)
         files.fsync(self.kept_dir)
 
     def move(self, kept: Kept, directory: pathlib.Path) -> pathlib.Path:
-        """Move kept data into another directory, across file systems if need be.
+        """Move retained data into a directory, possibly on another file system; return its path.
 
-        The copy is complete and on disk before the original goes; what is there already stays.
+        The original is deleted only after the copy is complete and flushed. The other contents of
+        the directory are left unchanged.
 
         Raises:
             errors.DataError: the directory cannot be written to.
         """
         self.guard()
         try:
-            with files.reached(directory, create=True) as there:
-                if os.path.samestat(os.fstat(there), self.kept_dir.stat()):
+            with files.reached(directory, create=True) as target:
+                if os.path.samestat(os.fstat(target), self.kept_dir.stat()):
                     return kept.path
-                retained.copy(kept.path, there, self.owner)
+                retained.copy(kept.path, target, self.owner)
         except OSError as error:
             raise errors.DataError(
-                f"the replaced data cannot be moved to {directory}: {error.strerror}; "
-                f"it stays in {kept.path}"
+                f"Cannot move the replaced data to {directory}: {error.strerror}. "
+                f"It stays in {kept.path}"
             ) from error
         self.drop(kept)
         return directory / kept.path.name
 
     def free_bytes(self) -> int:
-        """Bytes that etcd may still write."""
+        """Return the free space available to the etcd user, in bytes."""
         details = os.statvfs(self.path if self.path.exists() else self.path.parent)
         return details.f_bavail * details.f_frsize
 
     def used_bytes(self) -> int:
-        """Bytes that the current data takes."""
+        """Return the disk space that the current data uses, in bytes."""
         return files.used_bytes(self.current) if files.is_folder(self.current) else 0
 
     def disk(self, broken: str = "", facts: bool = False) -> Disk:
-        """The picture of this root for the planner.
+        """Return the planner's view of this root.
 
         Args:
-            broken: why etcd cannot use the current data, "" when nothing is known.
-            facts: read how far the data got, too.
+            broken: why etcd cannot use the current data, or "" if no problem is known.
+            facts: also read the raft term, raft index and revision of the data.
         """
         token, member = None, ""
         try:
@@ -426,23 +434,25 @@ class Root:
     def _part(self, token: str) -> pathlib.Path:
         return self.prepared_dir / f"{token}{_PART}"
 
-    def _refuse_current(self) -> None:
+    def _check_no_current(self) -> None:
         if self.current.exists():
-            raise errors.DataError(f"there is data in {self.current} already; it was left alone")
+            raise errors.DataError(f"{self.current} already holds data. It was left unchanged")
 
-    def _promote(self, source: pathlib.Path | None, token: str) -> bool:
+    def _make_current(self, source: pathlib.Path | None, token: str) -> bool:
         self.guard()
         stamp = self.stamp()
         if stamp is not None and stamp.token == token:
             return False
-        self._refuse_current()
+        self._check_no_current()
         if source is None or not source.is_dir():
-            raise errors.DataError(f"there is no data of generation token {token[:8]} to use")
+            raise errors.DataError(f"There is no data for generation token {token[:8]}")
         files.rename(source, self.current)
         (self.current / retained.NOTE).unlink(missing_ok=True)
         return True
 
-    def _fresh(self, part: pathlib.Path, stamp: Stamp, closed: bool = False) -> pathlib.Path:
+    def _create_stamped(
+        self, part: pathlib.Path, stamp: Stamp, closed: bool = False
+    ) -> pathlib.Path:
         self.ensure()
         (part / inspection.ETCD).mkdir(mode=ownership.OURS, parents=True)
         if closed:
@@ -453,5 +463,5 @@ class Root:
 
 
 def _folders(path: pathlib.Path) -> list[pathlib.Path]:
-    there = files.is_folder(path) and not path.is_symlink()
-    return [p for p in path.iterdir() if p.is_dir() and not p.is_symlink()] if there else []
+    target = files.is_folder(path) and not path.is_symlink()
+    return [p for p in path.iterdir() if p.is_dir() and not p.is_symlink()] if target else []

@@ -1,4 +1,4 @@
-"""The stamp of a data directory: whose data it is. And what keeps it from being started."""
+"""The stamp, which names a data directory's generation, and the fence file that disables it."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ if TYPE_CHECKING:
 
 STAMP = "stamp.json"
 FENCED = "fenced"
-"""What keeps systemd from starting the data beside it; see `keeper.fence`."""
+"""While this file exists, systemd does not start etcd on the data; see `keeper.fencing`."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Stamp:
-    """Which generation some data belongs to.
+    """The generation and member that a data directory belongs to.
 
     Attributes:
         token: the generation's token.
-        generation: its number.
-        cluster_id: etcd's cluster ID, None until known.
-        member: the member name that the data was made for.
+        generation: the generation's number.
+        cluster_id: etcd's cluster ID, or None until it is known.
+        member: the name of the member that the data was created for.
     """
 
     token: str
@@ -33,23 +33,23 @@ class Stamp:
     member: str = ""
 
     def to_json(self) -> str:
-        """The stamp as `stamp.json` holds it."""
+        """Return the contents of `stamp.json`."""
         return _STAMP.to_json(self)
 
     @classmethod
     def from_json(cls, text: str) -> Stamp:
-        """Read a stamp; ValueError when it is none."""
+        """Parse `stamp.json`; raise ValueError if it is malformed."""
         return _STAMP.read_json(text)
 
 
 @dataclasses.dataclass(frozen=True)
 class Fence:
-    """Why some data must not run any more.
+    """The reason why etcd must no longer run on a data directory.
 
     Attributes:
-        number: of the generation that replaces it, 0 where the unit is gone from the machine.
-        where: the peer URL that serves that one, "" for none.
-        at: when it was found, UTC, ISO 8601.
+        number: the generation that replaces the data, or 0 if the unit was removed.
+        where: a peer URL that serves that generation, or "".
+        at: when the data was fenced, in UTC and ISO 8601.
     """
 
     number: int
@@ -57,12 +57,12 @@ class Fence:
     at: str
 
     def to_json(self) -> str:
-        """What the file holds that keeps systemd from starting the data."""
+        """Return the contents of the fence file."""
         return _FENCE.to_json(self)
 
     @classmethod
     def from_json(cls, text: str) -> Fence:
-        """Read that; ValueError when it is none."""
+        """Parse the fence file; raise ValueError if it is malformed."""
         return _FENCE.read_json(text)
 
 
@@ -71,17 +71,17 @@ _FENCE = codec.Codec(Fence)
 
 
 def read_stamp(folder: pathlib.Path) -> Stamp:
-    """The stamp of what lies in `folder`.
+    """Return the stamp of the data in `folder`.
 
     Raises:
-        errors.DataError: there is none, or what is there is none.
-        errors.UnreadError: it cannot be read now; data without a stamp is put aside.
+        errors.DataError: the stamp is missing or malformed, so the data will be moved aside.
+        errors.UnreadError: the stamp is temporarily unreadable, so the data must stay in place.
     """
     try:
         return Stamp.from_json(files.read(folder / STAMP))
     except (OSError, ValueError) as error:
         if isinstance(error, OSError) and error.errno not in files.NO_FILE:
             raise errors.UnreadError(
-                f"{folder / STAMP} cannot be read now ({error.strerror}), the data was left alone"
+                f"Cannot read {folder / STAMP}: {error.strerror}. The data is unchanged"
             ) from error
         raise errors.DataError(f"the data in {folder} has no readable stamp") from error

@@ -1,4 +1,4 @@
-"""The tool for offline work: `etcdutl`, or `etcdctl` where that does not exist yet (3.4)."""
+"""Run `etcdutl`, or `etcdctl` on etcd 3.4, which has no `etcdutl`."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from cluster.analysis import queries
 from etcd.server import service
 from machine import processes
 
-_PASSES = 4  # a restore reads the file and writes it, and reads that for its hash and its keys
+_PASSES = 4  # a restore reads and writes the file, then reads the copy for its hash and its keys
 
 
 def program() -> list[str]:
-    """`etcdutl` from 3.5 on, `etcdctl` before."""
+    """Return the start of a command line: `etcdutl` from etcd 3.5 on, otherwise `etcdctl`."""
     if service.version() >= (3, 5, 0):
         with contextlib.suppress(errors.ToolError):
             return [str(service.binary("etcdutl"))]
@@ -29,17 +29,17 @@ def run(
     descriptors: tuple[int, ...] = (),
     outside: bool = False,
 ) -> subprocess.CompletedProcess[str]:
-    """Run the tool; the timeout allows for a slow disk.
+    """Run the tool with a timeout that allows for a slow disk.
 
     Args:
-        command: `program` and its arguments.
-        failure: what an error begins with.
-        size: bytes of the file that it works on.
+        command: `program()` followed by the arguments.
+        failure: the start of the error message.
+        size: the size of the file that the tool works on, in bytes.
         descriptors: as for `processes.run`.
-        outside: likewise.
+        outside: as for `processes.run`.
 
     Raises:
-        errors.ToolError: it failed; without any output where it did not end by itself.
+        errors.ToolError: the tool failed. `output` is empty if it was killed or never ran.
     """
     timeout = 120 + _PASSES * size / queries.READ
     try:
@@ -52,9 +52,9 @@ def run(
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         raise errors.ToolError(f"{failure}: {command[0]} could not be run: {error}") from error
-    if completed.returncode < 0:  # for want of memory, as a rule: what it said was no reason
+    if completed.returncode < 0:  # usually out of memory, so the output does not show the cause
         raise errors.ToolError(
-            f"{failure}: {command[0]} was ended by signal {-completed.returncode}"
+            f"{failure}: {command[0]} was killed by signal {-completed.returncode}"
         )
     if completed.returncode:
         output = (completed.stdout + completed.stderr).strip()
@@ -63,7 +63,7 @@ def run(
 
 
 def told(output: str) -> str:
-    """The line of a failed tool's output that tells most: its error or panic, else the last."""
+    """Return the error or panic line of a failed tool's output, or else its last line."""
     lines = output.splitlines()
     for line in lines:
         if line.startswith(("Error:", "panic:", "fatal error:")):
@@ -72,6 +72,6 @@ def told(output: str) -> str:
 
 
 def can_bump() -> bool:
-    """The installed tool can raise revisions on restore (3.4.27, 3.5.10, 3.6)."""
+    """Return whether the installed tool has `--bump-revision` (from 3.4.27 and 3.5.10)."""
     version = service.version()
     return version >= (3, 5, 10) or (3, 4, 27) <= version < (3, 5, 0)

@@ -1,7 +1,7 @@
-"""Whether the disk says what etcd's last words say, before anybody acts on them.
+"""Check a data directory for damage without running etcd.
 
-etcd writes into its log what strangers send, and its own words may have a cause that passes. So
-data counts as unusable only when a look at it, without etcd, finds the same.
+etcd's log is not enough to condemn data: it can contain text that clients sent, and an error can
+have a temporary cause. Data counts as unusable only if these checks find the damage too.
 """
 
 from __future__ import annotations
@@ -24,23 +24,23 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Collection
 
-_SECONDS = 60.0  # for the checksums of a log
-_SECTOR = 512  # bytes that a disk writes at once or not at all (etcd, wal/decoder.go)
-_LARGEST_ENTRY = 10 << 20  # bytes: etcd 3.4 reads no longer record
-_LOG = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")
+_CHECKSUM_TIMEOUT = 60.0  # seconds for verifying the WAL's checksums
+_SECTOR = 512  # bytes that a disk writes atomically (etcd, wal/decoder.go)
+_LARGEST_ENTRY = 10 << 20  # bytes; etcd 3.4 rejects longer records
+_WAL_FILE = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")
 _RAFT_SNAPSHOT = re.compile(r"[0-9a-f]{16}-([0-9a-f]{16})\.snap")
 
 
 def confirms(failure: Failure, data_dir: pathlib.Path, listed: Collection[int] | None) -> bool:
-    """Whether the member list or the disk says the same as this failure.
+    """Return whether the member list or the data on disk confirms the failure.
 
     Args:
-        failure: one whose `data_broken` is true.
-        data_dir: etcd's `--data-dir`; etcd does not run on it, unless `failure.retrying`.
-        listed: IDs of all members, None when no quorum tells.
+        failure: a failure whose `blames_data` is true.
+        data_dir: etcd's `--data-dir`. etcd must not be running on it, unless `failure.retrying`.
+        listed: the IDs of all members, or None if no quorum responds.
 
     Raises:
-        errors.ToolError: the database could not be examined, which says nothing of it.
+        errors.ToolError: the database could not be checked, so its state is unknown.
     """
     if failure.kind is FailureKind.REMOVED:
         try:
@@ -64,22 +64,22 @@ def confirms(failure: Failure, data_dir: pathlib.Path, listed: Collection[int] |
     return False
 
 
-def unconfirmed(failure: Failure, unseen: str = "") -> Failure:
-    """The same failure, told as what etcd says and nothing else does.
+def unconfirmed(failure: Failure, check_error: str = "") -> Failure:
+    """Return a copy of the failure that no longer blames the data.
 
     Args:
-        failure: which one.
-        unseen: why nobody could look whether that is so, "" where somebody did.
+        failure: the failure that could not be confirmed.
+        check_error: why the check could not run, or "" if it ran and found nothing.
     """
-    other = unseen or "the member list does not say so"
-    if failure.kind is not FailureKind.REMOVED and not unseen:
-        other = "a check of its data finds nothing wrong"
-    sentence = f"etcd says that {failure.sentence}, but {other}"
+    other = check_error or "the member list does not confirm that"
+    if failure.kind is not FailureKind.REMOVED and not check_error:
+        other = "a check of its data found nothing wrong"
+    sentence = f"etcd reports that {failure.sentence}, but {other}"
     return dataclasses.replace(failure, kind=FailureKind.OTHER, sentence=sentence)
 
 
 def mark(data_dir: pathlib.Path) -> str:
-    """Changes when the database or the log does: what was found holds as long as this."""
+    """Return a value that changes whenever the database or the WAL does, for caching checks."""
     member = data_dir / "member"
     paths = [member / "snap" / "db"]
     with contextlib.suppress(OSError):
@@ -93,10 +93,10 @@ def mark(data_dir: pathlib.Path) -> str:
 
 
 def database_broken(data_dir: pathlib.Path) -> bool:
-    """Whether the database is missing, has a bad page, or is older than raft's snapshot.
+    """Return whether the database is missing, has a bad page, or predates raft's snapshot.
 
     Raises:
-        errors.ToolError: it could not be examined.
+        errors.ToolError: the database could not be checked.
     """
     path = data_dir / "member" / "snap" / "db"
     try:
@@ -108,42 +108,48 @@ def database_broken(data_dir: pathlib.Path) -> bool:
     except (FileNotFoundError, FormatError, errors.SnapshotError):
         return True
     newest = _newest_snapshot(path.parent)
-    beside = path.with_name(f"{newest:016x}.snap.db")
-    return int.from_bytes(applied[:8], "big") < newest and not beside.exists()
+    received_database = path.with_name(f"{newest:016x}.snap.db")
+    return int.from_bytes(applied[:8], "big") < newest and not received_database.exists()
 
 
 def _newest_snapshot(folder: pathlib.Path) -> int:
-    """Raft index of the newest raft snapshot, 0 without one."""
+    """Return the index of the newest raft snapshot, or 0 if there is none."""
     found = (_RAFT_SNAPSHOT.fullmatch(path.name) for path in files.listed(folder, ".snap"))
     return max((int(match[1], 16) for match in found if match), default=0)
 
 
-def log_broken(data_dir: pathlib.Path, said_last: int | None = None) -> bool:
-    """Whether the write-ahead log is missing, has a gap, a bad checksum, or lost its end or owner.
+def log_broken(data_dir: pathlib.Path, reported_last_index: int | None = None) -> bool:
+    """Return whether the WAL is damaged.
+
+    It is damaged if a file is missing, a checksum is wrong, it has no member ID, or it has lost
+    committed entries at its end.
 
     Args:
         data_dir: etcd's `--data-dir`.
-        said_last: last index by the words of an etcd that was told of later, committed ones.
+        reported_last_index: the index at which etcd said that its WAL ends too early, if it did.
     """
     logs = wal.logs(data_dir)
-    first = _first_read(logs, _newest_snapshot(data_dir / "member" / "snap"))
+    first = _first_needed_file(logs, _newest_snapshot(data_dir / "member" / "snap"))
     if first is None:
         return True
-    until = time.monotonic() + _SECONDS
+    until = time.monotonic() + _CHECKSUM_TIMEOUT
     try:
-        if not all(_is_whole(path, until) for path in logs[first:]):
+        if not all(_checksums_match(path, until) for path in logs[first:]):
             return True
         if not (wal.member_ids(data_dir) or (0, 0))[0]:
             return True
         _, last = wal.last_entry(data_dir)
-        return last < _committed(logs[first:]) or last == said_last
-    except ValueError:  # a record is whole, but no entry or state
+        return last < _commit_index(logs[first:]) or last == reported_last_index
+    except ValueError:  # a record has a valid checksum but cannot be parsed
         return True
 
 
-def _first_read(logs: list[pathlib.Path], index: int) -> int | None:
-    """Position of the file that etcd begins to read at, None when it or a later one is missing."""
-    names = [_LOG.fullmatch(path.name) for path in logs]
+def _first_needed_file(logs: list[pathlib.Path], index: int) -> int | None:
+    """Return the position of the first WAL file that etcd reads after the snapshot at `index`.
+
+    Return None if that file or a later one is missing.
+    """
+    names = [_WAL_FILE.fullmatch(path.name) for path in logs]
     parts = [(int(match[1], 16), int(match[2], 16)) for match in names if match]
     if len(parts) != len(logs):
         return None
@@ -155,10 +161,10 @@ def _first_read(logs: list[pathlib.Path], index: int) -> int | None:
     return begins[-1] if whole else None
 
 
-def _is_whole(path: pathlib.Path, until: float) -> bool:
-    """Whether the checksums of a log agree up to its end; those not reached in time are believed.
+def _checksums_match(path: pathlib.Path, until: float) -> bool:
+    """Return whether the checksums of a WAL file match. Records not reached by `until` pass.
 
-    A record at the end that was written in part is no damage: etcd cuts it off.
+    A partly written last record is not damage, because etcd truncates it.
     """
     crc, end = 0, 0
     for record in wal.records(path):
@@ -171,7 +177,7 @@ def _is_whole(path: pathlib.Path, until: float) -> bool:
         else:
             crc = wal.crc32c(crc, record.data)
             if crc != record.crc:
-                return _is_torn(path, end + 8, record.end)  # etcd looks behind the length, too
+                return _is_torn(path, end + 8, record.end)  # like etcd, skip the length field
         end = record.end
     with open(path, "rb", opener=files.regular) as file:
         file.seek(end)
@@ -182,7 +188,7 @@ def _is_whole(path: pathlib.Path, until: float) -> bool:
 
 
 def _is_torn(path: pathlib.Path, begin: int, end: int) -> bool:
-    """Whether a sector of these bytes holds zeros only: it never reached the disk."""
+    """Return whether a sector in this byte range is all zeros, so it was never written."""
     with open(path, "rb", opener=files.regular) as file:
         file.seek(begin)
         while begin < end:
@@ -193,8 +199,8 @@ def _is_torn(path: pathlib.Path, begin: int, end: int) -> bool:
     return False
 
 
-def _committed(logs: list[pathlib.Path]) -> int:
-    """The last index that the log says is committed, 0 when it does not say."""
+def _commit_index(logs: list[pathlib.Path]) -> int:
+    """Return the last commit index recorded in the WAL, or 0 if there is none."""
     for path in reversed(logs):
         states = [record.data for record in wal.records(path) if record.kind == wal.STATE]
         if states:

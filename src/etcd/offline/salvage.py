@@ -1,4 +1,4 @@
-"""A snapshot of data whose etcd does not run."""
+"""Make a snapshot from the data directory of a stopped member."""
 
 from __future__ import annotations
 
@@ -29,27 +29,27 @@ def salvage(
     *,
     allow_damaged_log: bool = False,
 ) -> SnapshotInfo:
-    """Make a snapshot of a stopped member's data, its log included; the original is only read.
+    """Make a snapshot of a stopped member's data, including its WAL. The data is only read.
 
-    A copy is started as a cluster of one on loopback, over TLS with certificates that live as
-    long as it, and asked for a snapshot. Nothing that the survivor acknowledged, or knew from
-    the leader, is left out (`wal.commit_tail`).
+    This starts a copy of the data as a one-member cluster on loopback, with temporary
+    certificates, and takes a snapshot of it. The snapshot has every entry that the member
+    acknowledged or received from the raft leader (see `wal.commit_tail`).
 
     Args:
-        data_dir: a survivor's `--data-dir`; no etcd runs on it.
-        workdir: where to work; the snapshot is `salvage.db` in it. Needs room for two copies.
-        timeout: seconds for the copy to come up, beside reading its database, and for the snapshot
-            beside reading and writing it.
-        allow_damaged_log: if the write-ahead log is damaged or missing, use the database file
-            alone. That loses the writes which had reached only the log.
+        data_dir: the member's `--data-dir`. etcd must not be running on it.
+        workdir: the directory for the result, `salvage.db`. It needs space for two copies.
+        timeout: seconds for the copy to start, and again for the snapshot. Time for reading and
+            writing the database is added.
+        allow_damaged_log: if the WAL is damaged or missing, use the database file alone. That
+            loses the writes which had reached only the WAL.
 
     Raises:
-        errors.EtcdError: the data cannot be started from.
+        errors.EtcdError: no snapshot can be made from the data.
     """
     if allow_damaged_log and inspection.database_size(data_dir) and integrity.log_broken(data_dir):
         return _copy_database(data_dir, workdir)
     if not inspection.has_data(data_dir):
-        raise errors.DataError(f"there is no etcd data in {data_dir} to recover from")
+        raise errors.DataError(f"There is no etcd data to recover in {data_dir}")
     workdir.mkdir(mode=0o700, parents=True, exist_ok=True)
     folder = workdir / "scratch"
     if folder.exists():
@@ -65,8 +65,8 @@ def salvage(
         try:
             wal.commit_tail(place / "data")
         except ValueError as error:
-            raise errors.DataError(f"{data_dir} cannot be recovered from: {error}") from error
-        with _alone(place, timeout) as online:
+            raise errors.DataError(f"Cannot recover the data in {data_dir}: {error}") from error
+        with _single_member_cluster(place, timeout) as online:
             online.snapshot(target, timeout=timeout)
     finally:
         shutil.rmtree(folder, ignore_errors=True)
@@ -97,18 +97,18 @@ def _copy_database(data_dir: pathlib.Path, workdir: pathlib.Path) -> SnapshotInf
 
 
 @contextlib.contextmanager
-def _alone(folder: pathlib.Path, timeout: float) -> Generator[Client]:
-    """A running etcd on `folder/data`, forced to be a cluster of one, and a client of it."""
+def _single_member_cluster(folder: pathlib.Path, timeout: float) -> Generator[Client]:
+    """Run etcd on `folder/data` as a one-member cluster, and yield a client for it."""
     until = time.monotonic() + timeout
 
-    def in_time() -> None:
+    def check_deadline() -> None:
         if time.monotonic() > until:
-            raise errors.DataError(f"the copied data did not come up within {timeout:.0f} s")
+            raise errors.DataError(f"etcd did not start on a copy of the data in {timeout:.0f} s")
 
     config = temporary.config("salvage", folder)
     try:
         with temporary.on_copy(config) as member, member.client() as online:
-            member.await_healthy(online, in_time)
+            member.await_healthy(online, check_deadline)
             yield online
     except ScratchError as error:
-        raise errors.DataError(f"the data cannot be recovered from: {error}") from error
+        raise errors.DataError(f"etcd cannot start on a copy of the data: {error}") from error

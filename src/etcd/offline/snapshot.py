@@ -1,6 +1,6 @@
-"""Snapshot files, offline: proving them, restoring them, and making one from a survivor's disk.
+"""Verify and restore snapshot files.
 
-A snapshot is etcd's bbolt database followed by the sha256 of it (32 bytes).
+A snapshot is etcd's bbolt database followed by its SHA-256 (32 bytes).
 """
 
 from __future__ import annotations
@@ -28,29 +28,29 @@ if TYPE_CHECKING:
     from collections.abc import Generator
 
 _CHUNK = 1024 * 1024
-SLOW_DISK = queries.READ  # bytes per second that a timeout allows for
-_TORN = (
-    "{path} has no hash at its end and is no whole database of etcd: it is damaged, or was copied "
-    "while etcd wrote to it; nothing was changed; restore a snapshot (`juju run etcd/leader "
-    "snapshot` takes one), or a copy that is made while etcd is stopped"
+SLOW_DISK = queries.READ  # the disk speed that timeouts assume, in bytes per second
+_INCOMPLETE_DATABASE = (
+    "{path} has no trailing hash and is not a complete etcd database. It is damaged, or was "
+    "copied while etcd was writing. Nothing was changed. Restore a snapshot (`juju run "
+    "etcd/leader snapshot` takes one), or a copy made while etcd was stopped"
 )
 
 
 @dataclasses.dataclass(frozen=True)
 class SnapshotInfo:
-    """A file that was proven to be a snapshot.
+    """A verified snapshot file.
 
     Attributes:
         path: the file.
-        size: bytes.
-        sha256: of the whole file.
-        revision: of the store in it.
-        hash: the tool's checksum over its buckets, hexadecimal.
-        version: etcd's cluster version in it, `3.5`, "" when it has none.
-        storage_version: of the file's schema, from etcd 3.6 on.
-        hashed: it ends with its own sha256, which matched.
-        alarms: it carries armed alarms.
-        auth_enabled: it carries authentication that is on, with its passwords.
+        size: the file's size in bytes.
+        sha256: the digest of the whole file.
+        revision: the revision of the key-value store.
+        hash: the checksum from `etcdutl snapshot status`, in hexadecimal.
+        version: the cluster version, such as `3.5`, or "" if it has none.
+        storage_version: the schema version, which etcd records from 3.6 on.
+        hashed: the file ends with its own SHA-256, and that matched.
+        alarms: the snapshot has active alarms.
+        auth_enabled: authentication is enabled, so a restore brings back its users and passwords.
     """
 
     path: pathlib.Path
@@ -66,19 +66,19 @@ class SnapshotInfo:
 
     @property
     def carries(self) -> str:
-        """What it brings along besides keys, see `carries`."""
-        return _carried(self.auth_enabled, self.alarms)
+        """The state that a restore brings back in addition to keys; see `read_extra_state`."""
+        return _format_extra_state(self.auth_enabled, self.alarms)
 
 
 def carries(file: bbolt.File) -> str:
-    """What an open snapshot brings along besides keys: `authentication`, `alarms`, both or ""."""
+    """Return `authentication`, `alarms`, both joined by a comma, or "" if it has neither."""
     facts = _facts(file)
-    return _carried(facts.auth_enabled, facts.alarms) if facts else ""
+    return _format_extra_state(facts.auth_enabled, facts.alarms) if facts else ""
 
 
-def _carried(auth_enabled: bool, alarms: bool) -> str:
+def _format_extra_state(auth_enabled: bool, alarms: bool) -> str:
     words = {"authentication": auth_enabled, "alarms": alarms}
-    return ",".join(word for word, there in words.items() if there)
+    return ",".join(word for word, present in words.items() if present)
 
 
 def verify(
@@ -89,18 +89,18 @@ def verify(
     *,
     empty: bool = False,
 ) -> SnapshotInfo:
-    """Prove that a file is a whole snapshot that this etcd can restore. It is only read.
+    """Verify that a file is a complete snapshot that this etcd can restore. The file is only read.
 
     Args:
         path: the file.
-        binary_version: of the etcd to restore it with, by default the installed one.
-        allow_missing_hash: accept a copy of a data directory's `member/snap/db`.
-        sha256: of the whole file, by whoever has just written it and matched the hash at its end
-            (`client.Client.snapshot`): it is not read for that again.
-        empty: no unit has data, see `versions.road_to_restore`.
+        binary_version: the etcd version that will restore it. The default is the installed one.
+        allow_missing_hash: accept a copy of `member/snap/db`, which has no trailing hash.
+        sha256: the file's digest, if the caller has just written the file and checked its trailing
+            hash, as `Client.snapshot` does. This saves reading it again.
+        empty: no unit has data, which changes the advice for a snapshot that is too new.
 
     Raises:
-        errors.SnapshotError: one of its kinds, with the sentence for the operator.
+        errors.SnapshotError: the file cannot be restored. The message is for the operator.
     """
     details = _stat(path)
     binary_version = binary_version or service.version()
@@ -114,18 +114,18 @@ def verify(
         if not hashed and details.st_size % snapshot_stream.SNAPSHOT_BLOCK:
             raise errors.SnapshotError(f"{path} is truncated: it ends within its hash")
         sha256 = sha256 or _hash(path, details.st_size, hashed)
-        facts = _facts_of(path, file) if hashed else _unproven_facts(path, file)
-    _refuse_newer(path, facts, binary_version, empty)
+        facts = _facts_of(path, file) if hashed else _facts_without_hash(path, file)
+    _check_version(path, facts, binary_version, empty)
     try:
         status = _status(path)
     except errors.BadHashError as error:
         if hashed:
             raise
-        raise errors.BadHashError(_TORN.format(path=path)) from error
+        raise errors.BadHashError(_INCOMPLETE_DATABASE.format(path=path)) from error
     if not hashed and not allow_missing_hash:
         raise errors.BadHashError(
-            f"{path} has no hash at its end: it lost it, or is a copy of a member's database; "
-            "allow-missing-hash restores it without one"
+            f"{path} has no trailing hash. It is truncated, or is a copy of a member's database. "
+            "To restore it anyway, add `allow-missing-hash=true`"
         )
     return SnapshotInfo(
         path=path,
@@ -142,23 +142,23 @@ def verify(
 
 
 def examine(path: pathlib.Path) -> int:
-    """Have the tool read every page of a database, with or without a hash at its end.
+    """Check every page of a database with `etcdutl`. A trailing hash is optional.
 
     Returns:
-        Its checksum over all keys and values, wherever in the file they are.
+        The checksum of all keys and values, which does not depend on the page layout.
 
     Raises:
-        errors.BadHashError: it found something wrong.
-        errors.ToolError: it could not be run.
+        errors.BadHashError: the database is damaged.
+        errors.ToolError: `etcdutl` could not run.
     """
     return int(_status(path).get("hash", 0))
 
 
 def revision(path: pathlib.Path) -> int:
-    """The revision of the store in a snapshot that is known to be whole.
+    """Return the revision of a snapshot that was already verified.
 
     Raises:
-        errors.SnapshotError: it is no database of etcd.
+        errors.SnapshotError: the file is not an etcd database.
     """
     with _opened(path) as file:
         return _facts_of(path, file).revision
@@ -175,18 +175,18 @@ def database_size(path: pathlib.Path) -> int:
 
 
 def refuse_newer(path: pathlib.Path, *, empty: bool = False) -> None:
-    """Refuse a file, known to be whole, that the installed etcd cannot restore.
+    """Check that the installed etcd is new enough to restore an already verified snapshot.
 
     Args:
         path: the file.
-        empty: no unit has data, see `versions.road_to_restore`.
+        empty: as for `verify`.
 
     Raises:
-        errors.SnapshotError: no database of etcd, or of a newer one.
+        errors.SnapshotError: the file is not an etcd database, or a newer etcd wrote it.
     """
     with _opened(path) as file:
         facts = _facts_of(path, file)
-    _refuse_newer(path, facts, service.version(), empty)
+    _check_version(path, facts, service.version(), empty)
 
 
 def restore(
@@ -199,25 +199,25 @@ def restore(
     bump: int = 0,
     skip_hash_check: bool = False,
 ) -> pathlib.Path:
-    """Restore a snapshot into a new data directory, which appears only when complete.
+    """Restore a snapshot into a new data directory, which appears only when it is complete.
 
     Args:
-        snapshot: the file, verified before.
-        directory: etcd's `--data-dir` to be; it does not exist or is empty.
+        snapshot: a verified snapshot file.
+        directory: the new `--data-dir`. It must be empty or not exist.
         name: this member's name.
-        initial_cluster: all founders, `etcd-0=https://...,etcd-1=https://...`.
-        token: the generation's, fresh for each restore.
-        peer_url: this member's.
-        bump: raise the revision by this and mark older ones compacted; 0 not to.
-        skip_hash_check: the file has no hash, or it was checked before.
+        initial_cluster: all initial members, as `etcd-0=https://...,etcd-1=https://...`.
+        token: the generation's token, which is new for each restore.
+        peer_url: this member's peer URL.
+        bump: raise the revision by this amount and mark older revisions compacted, unless 0.
+        skip_hash_check: the file has no trailing hash, or it was already checked.
 
     Raises:
-        errors.TargetError: the directory is in use, or has no room.
-        errors.ToolError: the tool failed.
+        errors.TargetError: the directory is not empty, or its disk has too little space.
+        errors.ToolError: `etcdutl` failed.
     """
     size = _stat(snapshot).st_size
     if directory.exists() and any(directory.iterdir()):
-        raise errors.TargetError(f"{directory} is not empty; it was left as it is")
+        raise errors.TargetError(f"{directory} is not empty. It was left unchanged")
     part = directory.with_name(directory.name + ".part")
     if part.exists():
         shutil.rmtree(part)
@@ -255,26 +255,26 @@ def restore(
 def restore_outside(
     snapshot: pathlib.Path, folder: int, name: str, token: str, peer_url: str
 ) -> None:
-    """Restore a snapshot that came from outside into `data` in an open directory, to look at it.
+    """Restore an untrusted snapshot into `data` within an open directory, for inspection.
 
-    A user without any rights does it, who is given the file and the directory and nothing else;
-    what comes of it is that user's.
+    The restore runs as an unprivileged user that is given only the file and the directory. That
+    user owns the result.
 
     Args:
         snapshot: the file.
-        folder: the open directory, which anybody who is in it may write to.
+        folder: a descriptor of a directory that the unprivileged user can write to.
         name: the member's name.
         token: as for `restore`.
-        peer_url: this member's.
+        peer_url: the member's peer URL.
 
     Raises:
-        errors.TargetError: the directory has no room.
-        errors.ToolError: the tool failed.
+        errors.TargetError: the disk has too little space.
+        errors.ToolError: `etcdutl` failed.
     """
     size = _stat(snapshot).st_size
     refuse_full(files.through(folder), size)
     with snapshot.open("rb") as file:
-        os.fchmod(file.fileno(), 0o644)  # its folder is ours alone
+        os.fchmod(file.fileno(), 0o644)  # safe: only root can enter its directory
         command = [
             *etcdutl.program(), "snapshot", "restore", f"/proc/self/fd/{file.fileno()}",
             f"--data-dir=/proc/self/fd/{folder}/data",
@@ -317,27 +317,27 @@ def _facts_of(path: pathlib.Path, file: bbolt.File) -> _Facts:
     except (FormatError, ValueError) as error:
         raise errors.BadHashError(f"{path} is damaged: {error}") from error
     if facts is None:
-        raise errors.ForeignFileError(f"{path} is a database, but not one of etcd")
+        raise errors.ForeignFileError(f"{path} is a bbolt database, but not an etcd database")
     return facts
 
 
-def _unproven_facts(path: pathlib.Path, file: bbolt.File) -> _Facts:
-    """Those of a file without a hash, in which nothing says that its pages are of one moment."""
+def _facts_without_hash(path: pathlib.Path, file: bbolt.File) -> _Facts:
+    """Read the facts of a file without a hash, which may have been copied during a write."""
     try:
         return _facts_of(path, file)
     except (errors.BadHashError, errors.ForeignFileError) as error:
-        raise errors.BadHashError(_TORN.format(path=path)) from error
+        raise errors.BadHashError(_INCOMPLETE_DATABASE.format(path=path)) from error
 
 
-def _refuse_newer(
+def _check_version(
     path: pathlib.Path, facts: _Facts, installed: tuple[int, int, int], empty: bool
 ) -> None:
-    taken = max(versions.minor_of(facts.version), versions.minor_of(facts.storage_version))
-    if taken > installed[:2]:
+    written_by = max(versions.minor_of(facts.version), versions.minor_of(facts.storage_version))
+    if written_by > installed[:2]:
         raise errors.SnapshotError(
-            f"{path} was taken from etcd {versions.dotted(taken)}, but etcd "
-            f"{versions.dotted(installed)} is installed: before you restore it, "
-            f"{versions.road_to_restore(installed, taken, empty=empty)}"
+            f"{path} was taken from etcd {versions.dotted(written_by)}, but etcd "
+            f"{versions.dotted(installed)} is installed. Before you restore it, "
+            f"{versions.road_to_restore(installed, written_by, empty=empty)}"
         )
 
 
@@ -349,7 +349,7 @@ def _stat(path: pathlib.Path) -> os.stat_result:
         with path.open("rb"):
             pass
     except FileNotFoundError as error:
-        raise errors.SnapshotError(f"there is no file {path}") from error
+        raise errors.SnapshotError(f"{path} does not exist") from error
     except OSError as error:
         raise errors.SnapshotError(f"{path} cannot be read: {error.strerror}") from error
     return details
@@ -368,7 +368,7 @@ def _opened(path: pathlib.Path) -> Generator[bbolt.File]:
 
 
 def _hash(path: pathlib.Path, size: int, hashed: bool) -> str:
-    """The sha256 of the whole file; the one at its end is compared when it has one."""
+    """Return the SHA-256 of the whole file, and check its trailing hash if it has one."""
     left = size - snapshot_stream.SNAPSHOT_HASH if hashed else size
     digest = hashlib.sha256()
     with path.open("rb") as file:
@@ -379,24 +379,24 @@ def _hash(path: pathlib.Path, size: int, hashed: bool) -> str:
     if left > 0:
         raise errors.SnapshotError(f"{path} became shorter while it was read")
     if hashed and digest.digest() != tail:
-        raise errors.BadHashError(f"{path} does not match its hash: it is damaged")
+        raise errors.BadHashError(f"{path} is damaged: it does not match its hash")
     digest.update(tail)
     return digest.hexdigest()
 
 
 def _status(path: pathlib.Path) -> dict[str, Any]:
-    """What the tool says after reading every page."""
+    """Return the output of `etcdutl snapshot status`, which reads every page."""
     command = [*etcdutl.program(), "snapshot", "status", str(path.absolute()), "--write-out=json"]
     try:
-        completed = etcdutl.run(command, f"{path} could not be examined", path.stat().st_size)
+        completed = etcdutl.run(command, f"Cannot check {path}", path.stat().st_size)
     except errors.ToolError as error:
-        if not error.output or temporary.lacks(error.output):  # which says nothing of the file
+        if not error.output or temporary.lacks(error.output):  # not the file's fault
             raise
         raise errors.BadHashError(f"{path} is damaged: {etcdutl.told(error.output)}") from error
     try:
         return untrusted.json_object(completed.stdout)
     except OutsideError as error:
-        raise errors.ToolError(f"{path} could not be examined", completed.stdout) from error
+        raise errors.ToolError(f"Cannot check {path}", completed.stdout) from error
 
 
 def refuse_full(folder: pathlib.Path, needed: int) -> None:

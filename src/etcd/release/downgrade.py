@@ -1,7 +1,8 @@
-"""The way down: etcd writes its stores as the minor version before reads them.
+"""Downgrade etcd's storage version, so that the previous minor release can read the data.
 
-A member does that only once a raft snapshot has put behind it what its own version wrote. Etcd
-takes one every `snapshot-count` entries: a quiet cluster needs help.
+A member downgrades its storage only after a raft snapshot covers every entry that the newer
+version wrote. etcd takes one every `snapshot-count` entries, so this module generates entries to
+move an idle cluster along.
 """
 
 from __future__ import annotations
@@ -22,22 +23,22 @@ if TYPE_CHECKING:
 
 _ENABLE, _CANCEL = 1, 2  # DowngradeRequest.DowngradeAction
 _WRITERS = 8
-"""Connections that write at the same time: what comes together goes to the disk at once."""
+"""The number of concurrent writers. etcd flushes concurrent writes to disk together."""
 
 if TYPE_CHECKING:
     Connect = Callable[[], contextlib.AbstractContextManager[Client]]
 
 
 def lower(connect: Connect, version: str, wait: float) -> bool:
-    """Begin the way down, or go on with it; True once every member's store is written so.
+    """Start or continue the downgrade; return whether every member has finished it.
 
     Args:
         connect: opens a connection to the cluster.
-        version: of the release that is to read the stores, `3.5.0`.
-        wait: seconds.
+        version: the target version, such as `3.5.0`.
+        wait: seconds to wait for the members.
 
     Raises:
-        errors.EtcdError: etcd refuses it, and why.
+        errors.EtcdError: etcd rejected the downgrade.
     """
     until = time.monotonic() + wait
     with connect() as online:
@@ -46,23 +47,23 @@ def lower(connect: Connect, version: str, wait: float) -> bool:
         except errors.RefusedError as error:
             if "in progress" not in error.reason:
                 raise
-        enough = threading.Event()
+        stop = threading.Event()
         with concurrent.futures.ThreadPoolExecutor(_WRITERS) as pool:
             try:
                 for _ in range(_WRITERS):
-                    pool.submit(_write, connect, enough)
-                while not (done := _is_lowered(online, version)) and time.monotonic() < until:
+                    pool.submit(_generate_entries, connect, stop)
+                while not (done := _is_downgraded(online, version)) and time.monotonic() < until:
                     time.sleep(1)
             finally:
-                enough.set()
+                stop.set()
     return done
 
 
 def cancel(online: Client) -> None:
-    """Have etcd write its stores as its own version does; nothing where no way down has begun.
+    """Cancel the downgrade, if one is in progress.
 
     Raises:
-        errors.EtcdError: etcd refuses it, and why.
+        errors.EtcdError: etcd rejected the request.
     """
     try:
         online.downgrade(_CANCEL)
@@ -71,8 +72,12 @@ def cancel(online: Client) -> None:
             raise
 
 
-def _is_lowered(online: Client, version: str) -> bool:
-    """Stores follow the cluster's version by seconds: low ones may be about to be raised."""
+def _is_downgraded(online: Client, version: str) -> bool:
+    """Return whether the cluster version and every member's storage version are downgraded.
+
+    Check both: storage versions lag the cluster version by a few seconds, so low ones may be about
+    to rise.
+    """
     wanted = versions.minor_of(version)
     if versions.minor_of(online.cluster_version()) != wanted:
         return False
@@ -80,8 +85,8 @@ def _is_lowered(online: Client, version: str) -> bool:
     return all(store and versions.minor_of(store) <= wanted for store in stores)
 
 
-def _write(connect: Connect, enough: threading.Event) -> None:
-    """Write entries that no client sees."""
+def _generate_entries(connect: Connect, stop: threading.Event) -> None:
+    """Grant and revoke leases until `stop` is set. This adds raft entries but changes no key."""
     with contextlib.suppress(errors.EtcdError), connect() as online:
-        while not enough.is_set():
+        while not stop.is_set():
             online.revoke(online.grant(60))

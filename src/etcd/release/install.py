@@ -1,7 +1,7 @@
-"""Etcd on this machine: the distribution's package or a release, installed beside the hooks.
+"""Install etcd from the distribution's package or from a release tarball.
 
-`python -m etcd.install [RELEASE]` is what `begin_install` runs as a service: a tarball of an etcd
-release, else the distribution's package. Functions that change something answer whether they did.
+`begin_install` runs this module as a transient systemd service, so that hooks need not wait for
+apt. Its optional argument is the path of a tarball.
 """
 
 from __future__ import annotations
@@ -22,20 +22,24 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 INSTALL_UNIT = "etcd-install.service"
-_PROBLEM = files.MEMORY / "install-problem"  # why etcd could not be installed
-_BEGUN = pathlib.Path("/var/lib/etcd-charm/installing")  # it outlives a reboot
-_INSTALL_WAIT = 900.0  # seconds that a hook waits for packages
-_UPGRADE = 600  # seconds for which a new machine may upgrade itself
-_AGAIN = 240.0  # seconds until what failed is tried again: less than Juju's tick
+_PROBLEM = files.MEMORY / "install-problem"  # holds the error of the last attempt
+_PENDING = pathlib.Path("/var/lib/etcd-charm/installing")  # survives a reboot
+_INSTALL_WAIT = 900.0  # seconds that a hook waits for the installation
+_APT_LOCK_TIMEOUT = (
+    600  # seconds to wait for apt's lock, because a new machine may be upgrading itself
+)
+_RETRY_SECONDS = 240.0  # seconds before a retry; less than the default update-status interval
 _TOOLS = ("rclone", "zstd")
 _NO_HOME = pathlib.Path("/nonexistent")
 
 
 def install(release: pathlib.Path | None, waits: int = apt.LOCKED) -> bool:
-    """Install etcd and what backups need; when it cannot be, `install_problem` says why.
+    """Install etcd and the backup tools; return whether that succeeded.
+
+    After a failure, `install_problem` returns the reason.
 
     Args:
-        release: a tarball of an etcd release, instead of the distribution's package.
+        release: an etcd release tarball, or None for the distribution's package.
         waits: as for `apt.install`.
     """
     with contextlib.suppress(OSError):  # a full disk is reported by the steps below
@@ -43,31 +47,31 @@ def install(release: pathlib.Path | None, waits: int = apt.LOCKED) -> bool:
     try:
         users.ensure_user(processes.WORKER, _NO_HOME)
         install_etcd(release, waits)
-        _packages(*_TOOLS, waits=waits)
+        _install_packages(*_TOOLS, waits=waits)
     except errors.EtcdError as error:
         put_off(str(error))
         return False
     _PROBLEM.unlink(missing_ok=True)
-    _BEGUN.unlink(missing_ok=True)
+    _PENDING.unlink(missing_ok=True)
     return True
 
 
 def put_off(why: str) -> None:
-    """Note what keeps etcd from being installed: each tick tries it again, and so does a boot."""
-    users.ensure_user(service.USER, service.DATA_ROOT)  # keys are made for it meanwhile
+    """Record why etcd cannot be installed. The charm retries on `update-status` and at boot."""
+    users.ensure_user(service.USER, service.DATA_ROOT)  # hooks create its TLS keys meanwhile
     owe_install()
     files.ensure_dir(_PROBLEM.parent)
     files.write(_PROBLEM, why)
 
 
 def begin_install(release: pathlib.Path | None, charm_dir: pathlib.Path) -> None:
-    """Install beside the hooks that follow: what they do without etcd need not wait for it.
+    """Start the installation in the background, or run it directly if `systemd-run` fails.
 
     Args:
         release: as for `install`.
-        charm_dir: where the charm is.
+        charm_dir: the charm's directory.
     """
-    users.ensure_user(service.USER, service.DATA_ROOT)  # keys are made for it meanwhile
+    users.ensure_user(service.USER, service.DATA_ROOT)  # hooks create its TLS keys meanwhile
     owe_install()
     try:
         processes.checked(
@@ -87,39 +91,39 @@ def begin_install(release: pathlib.Path | None, charm_dir: pathlib.Path) -> None
 
 
 def failed_lately() -> bool:
-    """Whether an attempt has just failed: the charm is woken more often than one is made."""
+    """Return whether the last attempt failed too recently to retry in this hook."""
     with contextlib.suppress(OSError):
-        return 0 <= time.time() - _PROBLEM.stat().st_mtime < _AGAIN
+        return 0 <= time.time() - _PROBLEM.stat().st_mtime < _RETRY_SECONDS
     return False
 
 
 def owe_install() -> None:
-    """Note that etcd has yet to be installed: the unit could not have this machine before."""
-    files.ensure_dir(_BEGUN.parent)
-    files.write(_BEGUN, "")
+    """Record that etcd still has to be installed on this machine."""
+    files.ensure_dir(_PENDING.parent)
+    files.write(_PENDING, "")
 
 
 def installing() -> bool:
-    """Whether somebody installs beside this hook."""
-    return _BEGUN.exists() and systemd.service_active(INSTALL_UNIT)
+    """Return whether the background installation is running."""
+    return _PENDING.exists() and systemd.service_active(INSTALL_UNIT)
 
 
 def await_packages() -> bool:
-    """Wait until the packages are here, unpacked or not; False when they cannot be had."""
+    """Wait until the packages are downloaded; return False if they could not be."""
     _await_install(_fetched)
     return (_fetched() and installing()) or service.installed()
 
 
 def await_install() -> None:
-    """Wait until nobody installs any more, within bounds."""
+    """Wait for the background installation to finish, for at most `_INSTALL_WAIT` seconds."""
     _await_install(lambda: False)
 
 
 def _await_install(enough: Callable[[], bool]) -> None:
     until = time.monotonic() + _INSTALL_WAIT
     asked = 0.0
-    while _BEGUN.exists() and not enough() and (now := time.monotonic()) < until:
-        if now > asked + 1:  # systemd takes longer to answer
+    while _PENDING.exists() and not enough() and (now := time.monotonic()) < until:
+        if now > asked + 1:  # asking systemd is slow, so do it only once a second
             asked = now
             if not systemd.service_active(INSTALL_UNIT):
                 return
@@ -128,49 +132,49 @@ def _await_install(enough: Callable[[], bool]) -> None:
 
 def _fetched() -> bool:
     with contextlib.suppress(OSError):
-        return bool(_BEGUN.read_text())
+        return bool(_PENDING.read_text())
     return False
 
 
 def install_problem() -> str:
-    """Why etcd could not be installed at the last attempt, "" when it was."""
+    """Return why the last installation attempt failed, or "" if it succeeded."""
     if _PROBLEM.exists():
         return _PROBLEM.read_text()
-    if _BEGUN.exists():
-        return "the installation of etcd was interrupted: it is tried again"
+    if _PENDING.exists():
+        return "The installation of etcd was interrupted. The charm will retry"
     return ""
 
 
-def _packages(*names: str, waits: int = apt.LOCKED) -> bool:
-    marks = f"test ! -e {_BEGUN} || echo fetched > {_BEGUN}"
-    return apt.install(*names, fetched=marks, waits=waits)
+def _install_packages(*names: str, waits: int = apt.LOCKED) -> bool:
+    on_download = f"test ! -e {_PENDING} || echo fetched > {_PENDING}"
+    return apt.install(*names, fetched=on_download, waits=waits)
 
 
 def install_etcd(resource: pathlib.Path | None = None, waits: int = apt.LOCKED) -> None:
-    """Have a release of etcd here, from the distribution or from the resource.
+    """Install an etcd release from the resource or from the distribution.
 
-    Our systemd unit goes in first, so that no package can start etcd on a default configuration.
-    Where there is data, what is new is staged beside what runs: `cluster.upgrading` says when it
-    takes over.
+    The charm's systemd unit is written first, so that a package cannot start etcd with a default
+    configuration. If the unit has data, the release is only staged, and the rolling upgrade
+    activates it later.
 
     Args:
-        resource: an upstream release tarball; None or an empty file for the distribution's.
+        resource: an upstream release tarball. None or an empty file selects the distribution.
         waits: as for `apt.install`.
 
     Raises:
-        errors.InstallError: with the reason; what was installed before still is.
+        errors.InstallError: the installation failed. The previous release is still installed.
     """
     data_root = service.unit_root() or service.DATA_ROOT
-    if in_use := _is_used(data_root):
+    if in_use := _may_hold_data(data_root):
         staging.keep_active()
     service.ensure_unit(data_root)
     if resource is not None and resource.is_file() and resource.stat().st_size > 0:
         release = staging.stage(resource)
     else:
-        # Where apt was cut off, or somebody installed the server alone, nothing could be restored.
+        # A restore needs etcdctl, which is missing if apt was interrupted or installed only etcd.
         if not all((staging.PACKAGED / name).exists() for name in ("etcd", "etcdctl")):
-            # Together, but for what the archive lacks: backups alone wait for that.
-            _packages(*_etcd_packages(), *filter(apt.known, _TOOLS), waits=waits)
+            # Add the backup tools to this apt run if apt has them. etcd can run without them.
+            _install_packages(*_etcd_packages(), *filter(apt.known, _TOOLS), waits=waits)
         release = staging.stage_packaged()
     if not in_use or not staging.active():
         staging.switch(release)
@@ -178,25 +182,25 @@ def install_etcd(resource: pathlib.Path | None = None, waits: int = apt.LOCKED) 
     service.ensure_unit(data_root)
 
 
-def _is_used(data_root: pathlib.Path) -> bool:
-    """Whether a data root is more than a place for data.
+def _may_hold_data(data_root: pathlib.Path) -> bool:
+    """Return whether a data root holds etcd data, or may hold it.
 
-    One without its folders, where etcd was configured, is on a disk that is mounted later.
+    If etcd was configured but the root's directories are missing, its disk is not mounted yet.
 
     Raises:
-        errors.InstallError: that cannot be seen now: etcd's data may be in it.
+        errors.InstallError: the root cannot be read.
     """
     try:
-        beside = (files.listed(data_root / name, "") for name in ("prepared", "kept"))
+        other_data = (files.listed(data_root / name, "") for name in ("prepared", "kept"))
         if etcd_config.CONFIG.exists() and not files.is_folder(data_root / "kept"):
             return True
-        return files.is_folder(data_root / "current") or any(beside)
+        return files.is_folder(data_root / "current") or any(other_data)
     except OSError as error:
-        raise errors.InstallError(f"{data_root} cannot be read now: {error.strerror}") from error
+        raise errors.InstallError(f"Cannot read {data_root}: {error.strerror}") from error
 
 
 def _etcd_packages() -> tuple[str, ...]:
-    """What the distribution calls etcd: two packages, or one in older ones."""
+    """Return the distribution's package names for etcd. Older distributions have one package."""
     two = ("etcd-server", "etcd-client")
     if not all(apt.known(name) for name in two) and not apt.known("etcd"):
         apt.update()
@@ -204,9 +208,9 @@ def _etcd_packages() -> tuple[str, ...]:
 
 
 def main() -> int:
-    """Install; 1 when it could not be done, which `install_problem` tells the hooks."""
+    """Install etcd and return the exit code. Hooks read any error through `install_problem`."""
     release = pathlib.Path(sys.argv[1]) if sys.argv[1:] else None
-    if not install(release, _UPGRADE):
+    if not install(release, _APT_LOCK_TIMEOUT):
         print(install_problem())
         return 1
     print("etcd is installed")

@@ -1,8 +1,9 @@
-"""Releases of etcd on this machine: the one that runs, the one that is offered, the one before.
+"""The etcd releases on this machine: the active, the staged and the previous one.
 
-Each lies in a folder of its own beside the others, named by its version and the digest of its
-`etcd`. Links say which is which. Etcd's service starts what `etcd` names, and that link moves only
-while etcd is stopped for it: a crash or a reboot starts what ran before.
+Each release has its own directory, named after its version and the digest of its `etcd` binary.
+Symbolic links mark the three roles. The service runs the release that the `etcd` link points to.
+That link changes only while etcd is stopped for an upgrade, so a crash or a reboot starts the same
+release as before.
 """
 
 from __future__ import annotations
@@ -29,46 +30,46 @@ if TYPE_CHECKING:
 COMMANDS = pathlib.Path("/usr/local/bin")
 PACKAGED = pathlib.Path("/usr/bin")
 _PROGRAMS = ("etcd", "etcdctl", "etcdutl")
-_MARK = "release.sha256"
-"""Holds the digest of the resource that a release came in; the distribution's has none."""
-_SEEN = "package.seen"
-"""Holds size and date of the package's programs when they were staged last."""
-_DIGEST = 12  # characters of it in a name
+_RESOURCE_DIGEST = "release.sha256"
+"""Holds the digest of the resource that a release came from. Packaged releases lack this file."""
+_PACKAGE_STATE = "package.seen"
+"""Holds the sizes and mtimes that the package's binaries had when they were last staged."""
+_DIGEST_LENGTH = 12  # characters of the digest in a release name
 _FOLDER = re.compile(r"etcd-\d+\.\d+\.\d+-[0-9a-f]+")
-_HALF = ".etcd-release-"  # begins the name of a folder in which one is made
+_PARTIAL_PREFIX = ".etcd-release-"  # prefix of the directories in which releases are assembled
 
 
 def active() -> str:
-    """What etcd's next start runs, `3.5.16-0123456789ab`; "" where nothing is installed."""
-    return _named(service.INSTALLED)
+    """Return the release that etcd starts with, such as `3.5.16-0123456789ab`, or "" if none."""
+    return _linked_release(service.INSTALLED)
 
 
 def offered() -> str:
-    """What the resource holds, or the distribution's package; "" before anything was staged."""
-    return _named(_offered())
+    """Return the release last staged from the resource or the package, or "" if none."""
+    return _linked_release(_staged_link())
 
 
 def before() -> str:
-    """What ran before the present one, as long as it is kept."""
-    return _named(_before())
+    """Return the release that was active before this one, or "" if it is no longer retained."""
+    return _linked_release(_previous_link())
 
 
 def age() -> float:
-    """Seconds since another release ran than the present one, 0 where none is kept."""
+    """Return the seconds since the last release switch, or 0 without a previous release."""
     with contextlib.suppress(OSError):
-        return max(0.0, time.time() - _before().lstat().st_mtime)
+        return max(0.0, time.time() - _previous_link().lstat().st_mtime)
     return 0.0
 
 
 def folder(release: str) -> pathlib.Path:
-    """Where the programs of a release are."""
+    """Return the directory that holds a release's binaries."""
     return service.INSTALLED.parent / f"etcd-{release}"
 
 
 def keep_active() -> None:
-    """Give the release that runs a folder of its own, where a package or an earlier charm put it.
+    """Give the running release its own directory, if a package or an earlier charm installed it.
 
-    What then is put over the package's files changes nothing for etcd. Etcd runs on.
+    After that, a package upgrade no longer changes the binary that etcd runs. etcd keeps running.
     """
     link = service.INSTALLED
     if link.exists() and active().count("-"):
@@ -76,107 +77,109 @@ def keep_active() -> None:
     old = link.resolve() if link.exists() else None
     if old is None and not (PACKAGED / "etcd").exists():
         return
-    release = _set_aside(old or PACKAGED)
+    release = _preserve_binaries(old or PACKAGED)
     files.switch(link, folder(release))
     link_commands()
-    if old is not None and (old / _MARK).exists():  # else an operator put the link there
+    if (
+        old is not None and (old / _RESOURCE_DIGEST).exists()
+    ):  # otherwise an operator created the link
         shutil.rmtree(old, ignore_errors=True)
 
 
 def stage_packaged() -> str:
-    """Stage what the distribution's package holds now; answers with its name."""
-    if not _is_packaged(_offered()):
-        files.switch(_offered(), folder(_set_aside(PACKAGED)))
+    """Stage the binaries of the distribution's package; return the release name."""
+    if not _is_packaged(_staged_link()):
+        files.switch(_staged_link(), folder(_preserve_binaries(PACKAGED)))
     return offered()
 
 
 def packaged_moved() -> bool:
-    """Whether the package's programs are others than were staged last, and all of them here.
+    """Return whether the package's binaries changed since they were staged and dpkg has finished.
 
-    The server and its tools are packages of their own, which are unpacked one after the other.
+    The server and the tools are separate packages, which dpkg unpacks one after the other.
     """
-    by_resource = (_offered() / _MARK).exists()
-    moved = not by_resource and (PACKAGED / "etcd").exists() and not _is_packaged(_offered())
-    return moved and not apt.unpacks()
+    by_resource = (_staged_link() / _RESOURCE_DIGEST).exists()
+    changed = not by_resource and (PACKAGED / "etcd").exists() and not _is_packaged(_staged_link())
+    return changed and not apt.unpacks()
 
 
 def stage(tarball: pathlib.Path) -> str:
-    """Unpack a release beside the others and prove that it runs here; answers with its name.
+    """Unpack and check a release tarball, and mark it as staged; return the release name.
 
     Raises:
-        errors.InstallError: it cannot be used; nothing was changed.
+        errors.InstallError: the release is unusable. Nothing was changed.
     """
     digest = files.sha256(tarball)
     for known in _folders():
         with contextlib.suppress(OSError):
-            if (known / _MARK).read_text().strip() == digest:
-                files.switch(_offered(), known)
-                return _named(_offered())
+            if (known / _RESOURCE_DIGEST).read_text().strip() == digest:
+                files.switch(_staged_link(), known)
+                return _linked_release(_staged_link())
     release = unpack(tarball, digest)
-    files.switch(_offered(), folder(release))
+    files.switch(_staged_link(), folder(release))
     return release
 
 
 def unpack(tarball: pathlib.Path, digest: str = "") -> str:
-    """Give a release its folder once it is proven to run here; answers with its name.
+    """Unpack a release into its own directory if it runs on this machine; return its name.
 
     Args:
-        tarball: of the release.
-        digest: its sha256, where it is the resource.
+        tarball: the release tarball.
+        digest: the tarball's SHA-256, if it is the Juju resource.
 
     Raises:
-        errors.InstallError: it cannot be used; nothing was changed.
+        errors.InstallError: the release is unusable. Nothing was changed.
     """
-    with _working() as working:
+    with _working_directory() as working:
         release_tarball.unpack(tarball, working)
         version = release_tarball.check(working)
         if digest:
-            (working / _MARK).write_text(f"{digest}\n")
+            (working / _RESOURCE_DIGEST).write_text(f"{digest}\n")
         files.fsync_tree(working)
-        return _put(working, version)
+        return _finish_release(working, version)
 
 
 def lent() -> pathlib.Path:
-    """Where the tarball of a release lies while other units fetch it."""
+    """Return the path of the release tarball that this unit serves to other units."""
     return service.INSTALLED.with_name("etcd.lent")
 
 
 def switch(release: str) -> None:
-    """Have etcd's next start run another release; etcd is stopped.
+    """Make a release active from etcd's next start. etcd must be stopped.
 
     Raises:
-        errors.DataError: it is not here any more; nothing was changed.
+        errors.DataError: the release is no longer on this machine. Nothing was changed.
     """
     if release == active():
         return
     if not (folder(release) / "etcd").exists():
-        raise errors.DataError(f"etcd {release} is not on this machine any more")
+        raise errors.DataError(f"etcd {release} is no longer on this machine")
     if active():
-        files.switch(_before(), folder(active()))
+        files.switch(_previous_link(), folder(active()))
     files.switch(service.INSTALLED, folder(release))
     link_commands()
 
 
 def tidy(*, forget: bool) -> None:
-    """Remove what no link names, and what was half made when its process was killed.
+    """Remove releases that no link points to, and partial ones left by killed processes.
 
     Args:
-        forget: what ran before is not wanted back any more.
+        forget: also remove the previous release, because no rollback needs it any more.
     """
     if forget:
-        _before().unlink(missing_ok=True)
+        _previous_link().unlink(missing_ok=True)
     wanted = {folder(name) for name in (active(), offered(), before()) if name}
     for each in _folders():
         if each not in wanted:
             shutil.rmtree(each, ignore_errors=True)
-    for half in service.INSTALLED.parent.glob(f"{_HALF}*"):
-        shutil.rmtree(half, ignore_errors=True)
+    for partial in service.INSTALLED.parent.glob(f"{_PARTIAL_PREFIX}*"):
+        shutil.rmtree(partial, ignore_errors=True)
 
 
 def link_commands() -> None:
-    """Give people who are logged in the programs that run, where the package has others.
+    """Link the active binaries into `/usr/local/bin` where they differ from the package's.
 
-    What somebody else put there stays.
+    Files there that the charm did not create are left unchanged.
     """
     for name in _PROGRAMS:
         link, target = COMMANDS / name, service.INSTALLED / name
@@ -191,56 +194,56 @@ def link_commands() -> None:
 
 
 def _is_packaged(release: pathlib.Path) -> bool:
-    """Whether it was staged of the package's programs as they are now."""
+    """Return whether a release was staged from the package's current binaries."""
     with contextlib.suppress(OSError):
-        return (release / _SEEN).read_text() == _packaged()
+        return (release / _PACKAGE_STATE).read_text() == _package_state()
     return False
 
 
-def _packaged() -> str:
-    """The size and date of each of the package's programs."""
+def _package_state() -> str:
+    """Return the size and mtime of each of the package's binaries."""
     paths = [path for name in _PROGRAMS if (path := PACKAGED / name).exists()]
     details = [(path.name, path.stat()) for path in paths]
     return "".join(f"{name} {each.st_size} {each.st_mtime_ns}\n" for name, each in details)
 
 
-def _offered() -> pathlib.Path:
+def _staged_link() -> pathlib.Path:
     return service.INSTALLED.with_name("etcd.offered")
 
 
-def _before() -> pathlib.Path:
+def _previous_link() -> pathlib.Path:
     return service.INSTALLED.with_name("etcd.before")
 
 
-def _named(link: pathlib.Path) -> str:
-    """The release that a link names, "" where there is no link.
+def _linked_release(link: pathlib.Path) -> str:
+    """Return the name of the release that a link points to, or "" if there is no link.
 
     Raises:
-        errors.UnreadError: it cannot be read now: what no link names is removed.
+        errors.UnreadError: the link cannot be read. Returning "" would get its release removed.
     """
     try:
         return pathlib.Path(os.readlink(link)).name.removeprefix("etcd-")
     except OSError as error:
         if error.errno in (errno.ENOENT, errno.ENOTDIR, errno.EINVAL):
             return ""
-        raise errors.UnreadError(f"{link} cannot be read now: {error.strerror}") from error
+        raise errors.UnreadError(f"Cannot read {link}: {error.strerror}") from error
 
 
 def _folders() -> Iterator[pathlib.Path]:
-    """Those of our releases, by their names or by the mark that earlier charms left, too."""
+    """Yield the charm's release directories. Earlier revisions' are recognised by their marker."""
     for path in service.INSTALLED.parent.glob("etcd-*"):
-        if _FOLDER.fullmatch(path.name) or (path / _MARK).exists():
+        if _FOLDER.fullmatch(path.name) or (path / _RESOURCE_DIGEST).exists():
             yield path
 
 
-def _set_aside(programs: pathlib.Path) -> str:
-    """Give programs that are here a folder of their own; answers with the release's name.
+def _preserve_binaries(programs: pathlib.Path) -> str:
+    """Give installed binaries their own release directory; return the release name.
 
-    dpkg replaces files by renames, so that a second name keeps the old ones, and takes no room.
+    dpkg replaces files by renaming, so hard links preserve the old binaries without using space.
     """
-    with _working() as working:
-        seen = _packaged()
-        for name in (*_PROGRAMS, _MARK):
+    with _working_directory() as working:
+        seen = _package_state()
+        for name in (*_PROGRAMS, _RESOURCE_DIGEST):
             path = (programs / name).resolve()
             if path.is_file():
                 try:
@@ -248,15 +251,15 @@ def _set_aside(programs: pathlib.Path) -> str:
                 except OSError:  # another file system
                     shutil.copy2(path, working / name)
                     files.fsync(working / name)
-        release = _put(working, service.version(working / "etcd"))
+        release = _finish_release(working, service.version(working / "etcd"))
         if programs == PACKAGED:
-            files.write(folder(release) / _SEEN, seen)
+            files.write(folder(release) / _PACKAGE_STATE, seen)
         return release
 
 
-def _put(working: pathlib.Path, version: tuple[int, ...]) -> str:
-    """Put a complete release in its place, where it is not there already."""
-    digest = files.sha256(working / "etcd")[:_DIGEST]
+def _finish_release(working: pathlib.Path, version: tuple[int, ...]) -> str:
+    """Move an assembled release to its directory, unless that exists; return the release name."""
+    digest = files.sha256(working / "etcd")[:_DIGEST_LENGTH]
     release = f"{versions.dotted(version)}-{digest}"
     target = folder(release)
     if not target.exists():
@@ -264,18 +267,18 @@ def _put(working: pathlib.Path, version: tuple[int, ...]) -> str:
         files.fsync(working)
         files.rename(working, target)
         return release
-    if (working / _MARK).exists():  # the same programs, packed in another way
-        files.write(target / _MARK, (working / _MARK).read_text())
-    _renew_tools(working, target)
+    if (working / _RESOURCE_DIGEST).exists():  # the same binaries from a different tarball
+        files.write(target / _RESOURCE_DIGEST, (working / _RESOURCE_DIGEST).read_text())
+    _update_tools(working, target)
     return release
 
 
-def _renew_tools(working: pathlib.Path, target: pathlib.Path) -> None:
-    """Give a release the tools that came after its etcd, in a package of their own.
+def _update_tools(working: pathlib.Path, target: pathlib.Path) -> None:
+    """Update a release's `etcdctl` and `etcdutl`, whose package can be upgraded after etcd's.
 
-    Its etcd stays the file that it is: by another date it would count as one to restart for.
+    The `etcd` file is left alone, because a new mtime would trigger a restart.
     """
-    with contextlib.suppress(errors.InstallError):  # tools of a version whose etcd is yet to come
+    with contextlib.suppress(errors.InstallError):  # the tools are newer than the etcd package
         release_tarball.check(working)
         for name in _PROGRAMS[1:]:
             if (working / name).exists():
@@ -283,22 +286,21 @@ def _renew_tools(working: pathlib.Path, target: pathlib.Path) -> None:
 
 
 @contextlib.contextmanager
-def _working() -> Generator[pathlib.Path]:
-    """A folder to make a release in.
+def _working_directory() -> Generator[pathlib.Path]:
+    """Yield a temporary directory in which to assemble a release.
 
     Raises:
-        errors.InstallError: there is no room for it.
+        errors.InstallError: writing failed, for example on a full disk.
     """
     parent = service.INSTALLED.parent
     working: pathlib.Path | None = None
     try:
         parent.mkdir(parents=True, exist_ok=True)
-        working = pathlib.Path(tempfile.mkdtemp(dir=parent, prefix=_HALF))
+        working = pathlib.Path(tempfile.mkdtemp(dir=parent, prefix=_PARTIAL_PREFIX))
         yield working
     except OSError as error:
         raise errors.InstallError(
-            f"the installation of etcd cannot write in {parent}: {error.strerror}; nothing was "
-            "changed"
+            f"Cannot install etcd in {parent}: {error.strerror}. Nothing was changed"
         ) from error
     finally:
         if working is not None:

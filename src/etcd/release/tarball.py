@@ -1,4 +1,4 @@
-"""An upstream release of etcd, unpacked without trusting the archive."""
+"""Unpack and check an etcd release tarball, which is untrusted input."""
 
 from __future__ import annotations
 
@@ -19,43 +19,51 @@ from machine import files, processes
 
 _PROGRAMS = ("etcd", "etcdctl", "etcdutl")
 _REQUIRED = ("etcd", "etcdctl")
-_ETCDUTL_SINCE = (3, 6)  # etcdctl restores and reads snapshots no more
+_ETCDUTL_SINCE = (3, 6)  # from this version, etcdctl cannot restore or inspect snapshots
 _SUMS = "SHA256SUMS"
 _LARGEST_SUMS = 64 << 10  # bytes
-_ANSWER = 30.0  # seconds that a program may take to tell its version
-_VERSION = {"etcd": "--version", "etcdctl": "version", "etcdutl": "version"}
+_VERSION_TIMEOUT = 30.0  # seconds for a binary to print its version
+_VERSION_ARGUMENT = {"etcd": "--version", "etcdctl": "version", "etcdutl": "version"}
 _ARCHITECTURES = {
     3: "386", 21: "ppc64le", 22: "s390x", 40: "arm", 62: "amd64", 183: "arm64", 243: "riscv64",
 }  # fmt: skip
-"""By the machine of an ELF header (elf.h), as releases call them."""
+"""The architecture names that etcd releases use, by ELF machine number (elf.h)."""
 _LARGEST_PROGRAM = 512 << 20  # bytes; releases have 15 to 30 MiB
 _LARGEST_ARCHIVE = 2 << 30  # bytes, unpacked
 _LARGEST_READ = 4 << 20  # bytes at once
 _BLOCK = 1 << 20  # bytes
-_DAMAGED = (tarfile.TarError, gzip.BadGzipFile, zlib.error, EOFError, ValueError, OverflowError)
+_ARCHIVE_ERRORS = (
+    tarfile.TarError,
+    gzip.BadGzipFile,
+    zlib.error,
+    EOFError,
+    ValueError,
+    OverflowError,
+)
 
 
 def unpack(tarball: pathlib.Path, folder: pathlib.Path) -> None:
-    """Unpack etcd's programs, and nothing else, from a release into a folder.
+    """Extract only the etcd binaries from a release tarball.
 
-    Only regular files called `etcd`, `etcdctl` or `etcdutl` are read; no path of the archive is
-    used, so it cannot write anywhere else. It is read to its end: gzip's checksum stands there.
-    Where it holds a file `SHA256SUMS`, as `sha256sum` writes it, each program has to be in it.
+    Only regular files named `etcd`, `etcdctl` or `etcdutl` are read. Paths in the archive are
+    ignored, so it cannot write outside `folder`. The archive is read to its end, where gzip checks
+    its checksum. If it contains `SHA256SUMS`, in the format of `sha256sum`, every binary must
+    match.
 
     Args:
-        tarball: a tar archive, packed by gzip, or one that holds `SHA256SUMS`.
-        folder: where to; it exists.
+        tarball: a tar archive that is gzip-compressed or contains `SHA256SUMS`.
+        folder: an existing directory for the binaries.
 
     Raises:
-        errors.InstallError: it is not a release of etcd, or not as it was made.
-        OSError: it cannot be read, or a program cannot be written.
+        errors.InstallError: the archive is not an etcd release, or is damaged.
+        OSError: the archive cannot be read, or a binary cannot be written.
     """
     found: dict[str, str] = {}
     sums: dict[str, str] | None = None
     try:
         with tarball.open("rb", buffering=0) as file:
-            packed = _is_packed(file)
-            raw = cast("io.RawIOBase", gzip.GzipFile(fileobj=file)) if packed else file
+            compressed = _is_gzip(file)
+            raw = cast("io.RawIOBase", gzip.GzipFile(fileobj=file)) if compressed else file
             with (
                 _Bounded(raw) as content,
                 tarfile.open(fileobj=cast("IO[bytes]", content), mode="r:") as archive,
@@ -71,30 +79,30 @@ def unpack(tarball: pathlib.Path, folder: pathlib.Path) -> None:
                         found[name] = _write(reader, entry.size, folder / name)
                 while content.read(_BLOCK):
                     pass
-    except _DAMAGED as error:
+    except _ARCHIVE_ERRORS as error:
         raise errors.InstallError(
-            "the etcd resource is not a tar archive packed by gzip, or is damaged; "
-            "nothing was changed"
+            "The etcd resource is damaged or is not a gzip-compressed tar archive. "
+            "Nothing was changed"
         ) from error
     missing = [name for name in _REQUIRED if name not in found]
     if missing:
         raise errors.InstallError(
-            f"the etcd resource is not an etcd release: it has no {' and no '.join(missing)}; "
-            "nothing was changed"
+            f"The etcd resource is not an etcd release: it has no {' and no '.join(missing)}. "
+            "Nothing was changed"
         )
-    if sums is None and not packed:
+    if sums is None and not compressed:
         raise errors.InstallError(
-            "the etcd resource is neither packed by gzip nor holds a file SHA256SUMS, so that "
-            "damage could not be seen; nothing was changed"
+            "The etcd resource cannot be checked for damage: it is not gzip-compressed and has "
+            "no SHA256SUMS file. Nothing was changed"
         )
-    _compare(found, sums)
+    _check_sums(found, sums)
 
 
 def pack(folder: pathlib.Path, tarball: pathlib.Path) -> None:
-    """Write the programs of a folder, and their checksums, as a release that `unpack` takes.
+    """Write the binaries in `folder` and their checksums as a tarball that `unpack` accepts.
 
     Raises:
-        OSError: they cannot be read, or it cannot be written.
+        OSError: a binary cannot be read, or the tarball cannot be written.
     """
     programs = [folder / name for name in _PROGRAMS if (folder / name).exists()]
     sums = "".join(f"{files.sha256(path)}  {path.name}\n" for path in programs).encode()
@@ -107,45 +115,45 @@ def pack(folder: pathlib.Path, tarball: pathlib.Path) -> None:
 
 
 def check(folder: pathlib.Path) -> tuple[int, int, int]:
-    """Whether the programs in a folder are of one etcd, for this machine; answers its version.
+    """Check that the binaries in `folder` run here and share one version; return that version.
 
     Raises:
-        errors.InstallError: they are not.
+        errors.InstallError: they do not, or a required binary is missing.
     """
     paths = {name: folder / name for name in _PROGRAMS if (folder / name).exists()}
-    _check_architectures({name: _machine(path) for name, path in paths.items()})
+    _check_architectures({name: _elf_machine(path) for name, path in paths.items()})
     found = {name: _version(path) for name, path in paths.items()}
     if len(set(found.values())) > 1:
-        told = ", ".join(f"{name} {versions.dotted(version)}" for name, version in found.items())
+        output = ", ".join(f"{name} {versions.dotted(version)}" for name, version in found.items())
         raise errors.InstallError(
-            f"the programs of the etcd resource are of several versions ({told}); "
-            "nothing was changed"
+            f"The binaries in the etcd resource have different versions ({output}). "
+            "Nothing was changed"
         )
     version = found["etcd"]
     if version[:2] >= _ETCDUTL_SINCE and "etcdutl" not in paths:
         raise errors.InstallError(
-            f"the etcd resource has no etcdutl, which etcd {versions.dotted(version)} needs to "
-            "restore; nothing was changed"
+            f"The etcd resource has no etcdutl, which etcd {versions.dotted(version)} needs for "
+            "restores. Nothing was changed"
         )
     return version
 
 
 def _check_architectures(machines: dict[str, int]) -> None:
-    here = _machine(pathlib.Path("/proc/self/exe"))
+    here = _elf_machine(pathlib.Path("/proc/self/exe"))
     if set(machines.values()) == {here}:
         return
-    told = ", ".join(
-        f"{name} is for {_ARCHITECTURES.get(machine, 'no known machine')}"
+    output = ", ".join(
+        f"{name} is for {_ARCHITECTURES.get(machine, 'an unknown architecture')}"
         for name, machine in machines.items()
     )
     raise errors.InstallError(
-        f"the etcd resource does not run on this machine ({_ARCHITECTURES.get(here, here)}): "
-        f"{told}; nothing was changed"
+        f"The etcd resource does not run on this machine ({_ARCHITECTURES.get(here, here)}): "
+        f"{output}. Nothing was changed"
     )
 
 
-def _machine(path: pathlib.Path) -> int:
-    """The machine that a program is for, by its ELF header; 0 for what is no program."""
+def _elf_machine(path: pathlib.Path) -> int:
+    """Return the machine number in a binary's ELF header, or 0 if it is not an ELF file."""
     with path.open("rb") as file:
         header = file.read(20)
     if len(header) < 20 or header[:4] != b"\x7fELF" or header[5] not in (1, 2):
@@ -155,82 +163,75 @@ def _machine(path: pathlib.Path) -> int:
 
 def _version(path: pathlib.Path) -> tuple[int, int, int]:
     try:
-        command = [str(path), _VERSION[path.name]]
-        done = processes.run(command, _ANSWER, environment=service.environment())
-        told = done.stdout if done.returncode == 0 else ""
+        command = [str(path), _VERSION_ARGUMENT[path.name]]
+        done = processes.run(command, _VERSION_TIMEOUT, environment=service.environment())
+        output = done.stdout if done.returncode == 0 else ""
     except (OSError, subprocess.SubprocessError):
-        told = ""
+        output = ""
     number = r"(\d{1,9})"
     match = re.search(
-        rf"^{path.name} version: {number}\.{number}\.{number}", told, re.I | re.MULTILINE
+        rf"^{path.name} version: {number}\.{number}\.{number}", output, re.I | re.MULTILINE
     )
     if match is None:
         raise errors.InstallError(
-            f"the {path.name} of the etcd resource does not run on this machine, or does not say "
-            "its version; nothing was changed"
+            f"The {path.name} binary in the etcd resource does not run on this machine or does "
+            "not print its version. Nothing was changed"
         )
     return int(match[1]), int(match[2]), int(match[3])
 
 
 def _read_sums(reader: IO[bytes], size: int) -> dict[str, str]:
-    """Names, without their folders, and sha256 of a file that `sha256sum` wrote."""
+    """Parse the output of `sha256sum` into a map from base name to digest."""
     if size > _LARGEST_SUMS:
-        raise ValueError("it is no file of checksums")
+        raise ValueError("the checksum file is too large")
     lines = (line.split(maxsplit=1) for line in reader.read(size).decode().splitlines())
     pairs = [(words[1], words[0].lower()) for words in lines if len(words) == 2]
     return {pathlib.PurePosixPath(name.lstrip("*")).name: digest for name, digest in pairs}
 
 
-def _compare(found: dict[str, str], sums: dict[str, str] | None) -> None:
+def _check_sums(found: dict[str, str], sums: dict[str, str] | None) -> None:
     wrong = [
         name for name, digest in found.items() if sums is not None and sums.get(name) != digest
     ]
     if wrong:
         raise errors.InstallError(
-            f"the {' and the '.join(wrong)} of the etcd resource cannot be believed: its "
-            "SHA256SUMS names another checksum, or none; nothing was changed"
+            f"SHA256SUMS in the etcd resource has a wrong or missing checksum for "
+            f"{' and '.join(wrong)}. Nothing was changed"
         )
 
 
 class _Bounded(io.BufferedReader):
-    """A file that hands out little at once, and not for ever.
+    """A reader that limits the size of each read and the total size.
 
-    A header that an archive says to be long is read whole, and one of zeros packs well.
+    `tarfile` reads a header whole, however long the archive says it is, and a huge header of zeros
+    compresses to almost nothing.
     """
 
     def read(self, size: int | None = -1, /) -> bytes:
-        """The next bytes.
-
-        Raises:
-            ValueError: too many at once, or in all.
-        """
+        """Read bytes; raise ValueError if the read or the total exceeds its limit."""
         if size is None or not 0 <= size <= _LARGEST_READ or self.tell() > _LARGEST_ARCHIVE:
-            raise ValueError("it holds more than a release")
+            raise ValueError("the archive is too large for an etcd release")
         return super().read(size)
 
     def seek(self, target: int, whence: int = 0, /) -> int:
-        """Go to an offset.
-
-        Raises:
-            ValueError: no release reaches so far.
-        """
+        """Seek to an offset; raise ValueError if it exceeds the total limit."""
         if target > _LARGEST_ARCHIVE:
-            raise ValueError("it holds more than a release")
+            raise ValueError("the archive is too large for an etcd release")
         return super().seek(target, whence)
 
 
-def _is_packed(file: io.FileIO) -> bool:
-    packed = file.read(2) == b"\x1f\x8b"
+def _is_gzip(file: io.FileIO) -> bool:
+    compressed = file.read(2) == b"\x1f\x8b"
     file.seek(0)
-    return packed
+    return compressed
 
 
 def _write(program: IO[bytes], size: int, path: pathlib.Path) -> str:
-    """Write a program of an archive; answers its sha256."""
+    """Write a binary from the archive to `path`; return its SHA-256."""
     if not 0 < size <= _LARGEST_PROGRAM:
         raise errors.InstallError(
-            f"the etcd resource holds a {path.name} of {size} bytes, which is none; "
-            "nothing was changed"
+            f"The {path.name} binary in the etcd resource has an implausible size of {size} "
+            "bytes. Nothing was changed"
         )
     digest = hashlib.sha256()
     with path.open("wb") as file:

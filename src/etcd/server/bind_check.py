@@ -1,6 +1,6 @@
-"""Whether whoever runs this may listen: `bindable HOST PORT HOST PORT...` prints what may not.
+"""Check that ports can be bound. The arguments are `HOST PORT [HOST PORT ...]`.
 
-It imports nothing of ours, and is run by a user who may do no more than etcd.
+This runs as a user with no more privileges than etcd, and imports nothing from the charm.
 """
 
 from __future__ import annotations
@@ -9,16 +9,16 @@ import errno
 import socket
 import sys
 
-NO_ADDRESS = "is no address of this machine"
-_WHY = {
+NO_ADDRESS = "is not an address of this machine"
+_MESSAGES = {
     errno.EADDRINUSE: "another program listens on port {port} of {host}",
-    errno.EACCES: "etcd may not listen on port {port}, which is the system's own",
+    errno.EACCES: "etcd may not listen on port {port}, which is a privileged port",
     errno.EADDRNOTAVAIL: f"{{host}} {NO_ADDRESS}",
 }
 
 
 def problem(host: str, port: int) -> str:
-    """Why nobody can listen there now, "" where one can."""
+    """Return why this process cannot listen on the address, or "" if it can."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     with socket.socket(family) as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -26,15 +26,18 @@ def problem(host: str, port: int) -> str:
             probe.bind((host, port))
             probe.listen()
         except OSError as error:
-            why = _WHY.get(error.errno or 0, "{host} port {port} cannot be listened on")
+            why = _MESSAGES.get(error.errno or 0, "cannot listen on port {port} of {host}")
             return why.format(host=host, port=port)
     return ""
 
 
 def main() -> None:
     """Print the first problem."""
-    words = sys.argv[1:]
-    found = (problem(host, int(port)) for host, port in zip(words[::2], words[1::2], strict=True))
+    arguments = sys.argv[1:]
+    found = (
+        problem(host, int(port))
+        for host, port in zip(arguments[::2], arguments[1::2], strict=True)
+    )
     print(next(filter(None, found), ""))
 
 

@@ -1,8 +1,8 @@
-"""Etcd tried with a configuration before the running one's is replaced.
+"""Test-start etcd with a new configuration before it replaces the current one.
 
-It starts on a scratch directory and on loopback, as the service's user and with the service's
-limits, and says itself that it is ready. Where it will listen is tried apart: nothing may serve
-there that is not the cluster.
+The test member uses an empty directory and loopback ports, runs with the service's user and
+sandbox, and reports readiness as it would to systemd. The real listen addresses are checked
+separately, because clients must never reach a test member there.
 """
 
 from __future__ import annotations
@@ -32,15 +32,17 @@ from machine import files, processes
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable, Sequence
 
-WAIT = 60.0  # seconds for it to be ready; a loaded machine may take many
-_BIND = 20.0  # seconds
+WAIT = 60.0  # seconds; a busy machine can be slow to start etcd
+_BIND_TIMEOUT = 20.0  # seconds
 _POLL = 0.1  # seconds
-_LOG = 1 << 20  # bytes
-_ROOM = 256 << 20  # bytes: etcd lays out two segments of its log beforehand
-_ELECTION = 1000  # milliseconds, at most: one member waits that long before it leads
+_MAX_LOG_BYTES = 1 << 20  # bytes
+_REQUIRED_BYTES = 256 << 20  # bytes; etcd preallocates two WAL files
+_MAX_ELECTION_MS = (
+    1000  # maximum election timeout in ms; a lone member waits that long to become leader
+)
 _SENDER = struct.Struct("3i")  # unix(7): process, user, group
 _SYSTEMD = pathlib.Path("/run/systemd/system")
-_NOT_FOR_A_TRIAL = (
+_SKIPPED_DIRECTIVES = (
     "Exec",
     "Restart",
     "RuntimeDirectory",
@@ -51,37 +53,40 @@ _NOT_FOR_A_TRIAL = (
 
 
 def why_not(config: etcd_config.Config, folder: pathlib.Path) -> str:
-    """Why etcd could not start on this unit with this configuration, "" where it can.
+    """Return why etcd cannot start with this configuration, or "" if it can.
 
     Args:
-        config: what the service would be told.
-        folder: a directory to make, on the disk of the data; it is removed again.
+        config: the configuration to check.
+        folder: a temporary directory on the data disk. It is created and removed.
 
     Raises:
-        errors.EtcdError: that cannot be told now, for reasons that are not the configuration's.
+        errors.EtcdError: the check could not run, for a reason unrelated to the configuration.
     """
-    if problem := _not_bindable((*config.listen_client_urls, *config.listen_peer_urls)):
+    if problem := _bind_problem((*config.listen_client_urls, *config.listen_peer_urls)):
         return problem
     try:
         files.remove(folder)
         folder.mkdir(mode=0o700, parents=True)
-        if shutil.disk_usage(folder).free < _ROOM:
+        if shutil.disk_usage(folder).free < _REQUIRED_BYTES:
             raise errors.DataError(
-                f"{folder.parent} has less than {_ROOM >> 20} MiB free, too little to try etcd's "
-                "new configuration: the one of before stays in use"
+                f"Cannot check etcd's new configuration: {folder.parent} has less than "
+                f"{_REQUIRED_BYTES >> 20} MiB free. The previous configuration stays in use"
             )
-        return _started(config, folder)
+        return _test_start(config, folder)
     except OSError as error:
         raise errors.DataError(
-            f"etcd's new configuration cannot be tried in {folder}: {error.strerror}; the one of "
-            "before stays in use"
+            f"Cannot check etcd's new configuration in {folder}: {error.strerror}. "
+            "The previous configuration stays in use"
         ) from error
     finally:
         shutil.rmtree(folder, ignore_errors=True)
 
 
-def _not_bindable(urls: Iterable[str]) -> str:
-    """Which of these cannot be listened on by a user without rights; etcd's own places count."""
+def _bind_problem(urls: Iterable[str]) -> str:
+    """Return why an unprivileged user cannot listen on one of these URLs, or "".
+
+    URLs that the running etcd already listens on are skipped.
+    """
     wanted: list[str] = []
     for url in sorted(set(urls) - listeners.urls()):
         parts = urllib.parse.urlsplit(url)
@@ -95,18 +100,18 @@ def _not_bindable(urls: Iterable[str]) -> str:
             outside=True,
         )
         with process:
-            said, _ = process.communicate(timeout=_BIND)
+            received, _ = process.communicate(timeout=_BIND_TIMEOUT)
     except (OSError, subprocess.TimeoutExpired) as error:
-        raise errors.ToolError(f"whether ports are free could not be tried: {error}") from error
+        raise errors.ToolError(f"Cannot check whether etcd's ports are free: {error}") from error
     if process.returncode:
-        raise errors.ToolError("whether ports are free could not be tried")
-    problem = said.decode(errors="replace").strip()
+        raise errors.ToolError("Cannot check whether etcd's ports are free")
+    problem = received.decode(errors="replace").strip()
     if problem.endswith(NO_ADDRESS):
-        raise errors.DataError(f"{problem}: etcd's configuration of before stays in use")
+        raise errors.DataError(f"{problem}. etcd's previous configuration stays in use")
     return problem
 
 
-def _started(config: etcd_config.Config, folder: pathlib.Path) -> str:
+def _test_start(config: etcd_config.Config, folder: pathlib.Path) -> str:
     trial = _on_loopback(config, folder)
     text = folder / "etcd.conf.yaml"
     files.write(text, etcd_config.render(trial), 0o644)
@@ -115,29 +120,29 @@ def _started(config: etcd_config.Config, folder: pathlib.Path) -> str:
     command = processes.alone([str(service.binary("etcd")), "--config-file", str(text)], **own)
     by_systemd = not os.geteuid() and _SYSTEMD.is_dir() and service.UNIT_FILE.exists()
     with (
-        _listening(name) as told,
-        (folder / "log").open("w+b") as log,  # what has this name later may be another's
+        _notify_socket(name) as notify,
+        (folder / "log").open("w+b") as log,  # keep it open: the etcd user could replace the path
     ):
         if by_systemd:
             files.chown(folder, service.USER)
-            command = [*_as_the_service(name, folder), *command]
+            command = [*_systemd_run_prefix(name, folder), *command]
         process = processes.start(command, stdout=log.fileno(), stderr=processes.STDOUT)
         try:
-            ready = _await_ready(told, process, folder.stat().st_uid)
+            ready = _await_ready(notify, process, folder.stat().st_uid)
         finally:
             if by_systemd:
                 with contextlib.suppress(OSError, subprocess.SubprocessError):
                     processes.run(["systemctl", "stop", f"{name}.service"], 60)
-            _end(process)
+            _terminate(process)
         log.seek(0)
-        lines = exit_reason.lines(log.read(_LOG).decode(errors="replace"))
-        return "" if ready else _reason(lines, process.returncode)
+        lines = exit_reason.lines(log.read(_MAX_LOG_BYTES).decode(errors="replace"))
+        return "" if ready else _rejection_reason(lines, process.returncode)
 
 
 def _on_loopback(config: etcd_config.Config, folder: pathlib.Path) -> etcd_config.Config:
-    """The same, for a member that is alone and that nobody reaches."""
+    """Return the configuration adapted for a single member that listens only on loopback."""
     client_url, peer_url = (etcd_config.url("127.0.0.1", port) for port in temporary.free_ports(2))
-    election = min(config.election_ms, _ELECTION)
+    election = min(config.election_ms, _MAX_ELECTION_MS)
     return dataclasses.replace(
         config,
         data_dir=folder / "data",
@@ -146,7 +151,7 @@ def _on_loopback(config: etcd_config.Config, folder: pathlib.Path) -> etcd_confi
         listen_peer_urls=(peer_url,),
         advertise_peer_urls=(peer_url,),
         metrics_urls=(),
-        token="trial",  # noqa: S106 - nobody joins it
+        token="trial",  # noqa: S106 - a cluster token, not a password
         initial=Initial.NEW,
         initial_cluster=f"{config.name}={peer_url}",
         heartbeat_ms=min(config.heartbeat_ms, election // 5),
@@ -155,17 +160,17 @@ def _on_loopback(config: etcd_config.Config, folder: pathlib.Path) -> etcd_confi
     )
 
 
-def _as_the_service(name: str, folder: pathlib.Path) -> list[str]:
-    """What has systemd run a command as it runs etcd, with its user and its limits."""
+def _systemd_run_prefix(name: str, folder: pathlib.Path) -> list[str]:
+    """Return a `systemd-run` prefix that applies the user and sandbox of `etcd.service`."""
     unit = service.UNIT_FILE.read_text()
     limits = [
         line.strip()
         for line in unit.partition("[Service]")[2].partition("[Install]")[0].splitlines()
-        if "=" in line and not line.startswith(("#", *_NOT_FOR_A_TRIAL))
+        if "=" in line and not line.startswith(("#", *_SKIPPED_DIRECTIVES))
     ]
-    # It is not among the hook's processes, and would outlive one that is killed.
-    ends = f"RuntimeMaxSec={WAIT + _BIND:.0f}"
-    limits += [f"ReadWritePaths={folder}", "TimeoutStopSec=10", ends]
+    # systemd owns the process, so without a time limit it would outlive a killed hook.
+    time_limit = f"RuntimeMaxSec={WAIT + _BIND_TIMEOUT:.0f}"
+    limits += [f"ReadWritePaths={folder}", "TimeoutStopSec=10", time_limit]
     return [
         *("systemd-run", "--quiet", "--collect", "--wait", "--pipe", f"--unit={name}"),
         *(f"--property={limit}" for limit in limits),
@@ -173,41 +178,41 @@ def _as_the_service(name: str, folder: pathlib.Path) -> list[str]:
 
 
 @contextlib.contextmanager
-def _listening(name: str) -> Generator[socket.socket]:
-    """Where etcd says that it is ready; Linux tells of each message whose it is."""
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as told:
-        told.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
-        told.bind(f"\0{name}")
-        yield told
+def _notify_socket(name: str) -> Generator[socket.socket]:
+    """Open a notify socket that receives the sender's credentials with each message."""
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notify:
+        notify.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
+        notify.bind(f"\0{name}")
+        yield notify
 
 
-def _says_ready(told: socket.socket, user: int) -> bool:
-    """Whether the next message says so and is that user's: anybody can send one."""
-    said, beside, *_ = told.recvmsg(4096, socket.CMSG_SPACE(_SENDER.size))
-    users = [_SENDER.unpack(d)[1] for _, kind, d in beside if kind == socket.SCM_CREDENTIALS]
-    return b"READY=1" in said and users == [user]
+def _receive_ready(notify: socket.socket, user: int) -> bool:
+    """Return whether the next message is `READY=1` from `user`. Any user can send messages."""
+    received, ancillary, *_ = notify.recvmsg(4096, socket.CMSG_SPACE(_SENDER.size))
+    users = [_SENDER.unpack(d)[1] for _, kind, d in ancillary if kind == socket.SCM_CREDENTIALS]
+    return b"READY=1" in received and users == [user]
 
 
-def _await_ready(told: socket.socket, process: subprocess.Popen[bytes], user: int) -> bool:
-    """Whether it says that it is ready, as the user with that number; False when it ends instead.
+def _await_ready(notify: socket.socket, process: subprocess.Popen[bytes], user: int) -> bool:
+    """Return True once etcd, running with the user ID `user`, is ready, or False if it exits.
 
     Raises:
-        errors.ToolError: neither in time.
+        errors.ToolError: neither happened within `READY_TIMEOUT`.
     """
     until = time.monotonic() + WAIT
     while time.monotonic() < until:
-        if select.select([told], [], [], _POLL)[0]:
-            if _says_ready(told, user):
+        if select.select([notify], [], [], _POLL)[0]:
+            if _receive_ready(notify, user):
                 return True
         elif process.poll() is not None:
             return False
     raise errors.ToolError(
-        f"etcd was not ready within {WAIT:.0f} s with its new configuration: the one of before "
-        "stays in use, and the new one is tried again"
+        f"etcd did not become ready within {WAIT:.0f} s in a check of its new configuration. "
+        "The previous configuration stays in use. The charm will retry"
     )
 
 
-def _end(process: subprocess.Popen[bytes]) -> None:
+def _terminate(process: subprocess.Popen[bytes]) -> None:
     process.terminate()
     try:
         process.wait(10)
@@ -216,28 +221,28 @@ def _end(process: subprocess.Popen[bytes]) -> None:
         process.wait()
 
 
-_ELSEWHERE = (
+_UNRELATED_FAILURES = (
     FailureKind.DISK_FULL,
     FailureKind.MEMORY,
     FailureKind.CERTIFICATE,
     FailureKind.ADDRESS,
 )
-"""Kinds of failure that the options have no part in: where it listens was tried apart, and a port
-of loopback that was free for the trial may be another program's a moment later."""
+"""Failures that the options cannot cause. The real addresses were checked separately, so an
+address error here means that another program took the temporary loopback port."""
 
 
-def _reason(lines: Sequence[str], code: int) -> str:
-    """What etcd died of, in its own words.
+def _rejection_reason(lines: Sequence[str], code: int) -> str:
+    """Return the error with which etcd rejected the configuration.
 
     Raises:
-        errors.ToolError: it was not the configuration, or etcd did not say.
+        errors.ToolError: etcd logged no cause, or one unrelated to the configuration.
     """
     failure = exit_reason.reason(lines) or exit_reason.last_complaint(lines)
-    if failure is None or failure.kind in _ELSEWHERE:
-        why = failure.sentence if failure else f"it ends with {code}"
+    if failure is None or failure.kind in _UNRELATED_FAILURES:
+        why = failure.sentence if failure else f"etcd exited with code {code}"
         raise errors.ToolError(
-            f"etcd could not be tried with its new configuration: {why}; the one of before stays "
-            "in use, and the new one is tried again",
+            f"Cannot check etcd's new configuration: {why}. The previous configuration stays in "
+            "use. The charm will retry",
             "\n".join(lines[-20:]),
         )
     return failure.sentence

@@ -1,4 +1,4 @@
-"""Why etcd ended: what its last lines in the journal say, in our words."""
+"""Find out from etcd's log why it exited."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ if TYPE_CHECKING:
 
 
 class FailureKind(enum.Enum):
-    """Why etcd does not run."""
+    """The cause of an etcd exit."""
 
-    REMOVED = "removed"  # the cluster removed this member: its data is of no use
-    CORRUPT = "corrupt"  # the database, or it differs from the peers'
-    BAD_WAL = "bad-wal"  # the log cannot be read, or lost entries that were committed
-    MISMATCH = "mismatch"  # the initial cluster is not the member list, or is bootstrapped
-    FOREIGN = "foreign"  # its peers are of another cluster
-    NEWER = "newer"  # the data is of a newer etcd
+    REMOVED = "removed"  # the cluster removed this member, so its data is useless
+    CORRUPT = "corrupt"  # the database is damaged, or differs from the other members'
+    BAD_WAL = "bad-wal"  # the WAL is unreadable, or has lost committed entries
+    MISMATCH = "mismatch"  # the initial cluster does not match, or was already bootstrapped
+    FOREIGN = "foreign"  # the peers belong to another cluster
+    NEWER = "newer"  # a newer etcd wrote the data
     DISK_FULL = "disk-full"
     CERTIFICATE = "certificate"
     ADDRESS = "address"  # cannot listen
@@ -34,15 +34,16 @@ class FailureKind(enum.Enum):
 
 @dataclasses.dataclass(frozen=True)
 class Failure:
-    """A reason with the sentence for the operator.
+    """The cause of an etcd exit, with a message for the operator.
 
     Attributes:
-        differs: how many members etcd found to hold other keys, which says nothing of whose are
-            wrong: it gives up for one.
-        last_index: the last one of its log by etcd's words, where it was told of later ones.
-        retrying: systemd has started etcd again since. That one has the data open and may come
-            up on it, so this is told to people and is no verdict on the data, except where
-            `last_index` is set.
+        differing_members: how many members had a different hash in etcd's start-up check. One is
+            enough to make etcd exit, so this does not show which side is wrong.
+        last_index: the last index in the WAL, if etcd exited because the raft leader reported a
+            higher commit index.
+        retrying: systemd has already started etcd again. That attempt has the data open and may
+            succeed, so the failure is reported but does not condemn the data, unless `last_index`
+            is set.
     """
 
     kind: FailureKind
@@ -53,7 +54,10 @@ class Failure:
 
     @property
     def data_broken(self) -> bool:
-        """No etcd can use the data any more, if the disk says the same (`offline.confirms`)."""
+        """Whether etcd says that its data is unusable.
+
+        Confirm this with `integrity.confirm_failure` before acting on it.
+        """
         # A log that lost acknowledged entries stays unsafe, even if a later start succeeds.
         undecided = self.retrying and self.last_index is None
         return not (self.differs or undecided) and self.kind in (
@@ -69,7 +73,7 @@ class Failure:
 
 
 _REASONS: tuple[tuple[str, FailureKind, str], ...] = (
-    # First: their errors repeat URLs that others chose.
+    # These come first: their errors quote URLs that other parties chose.
     (r"member count is unequal|unmatched member while checking PeerURLs|"
      r"error validating peerURLs|couldn't find local name|has different advertised",
      FailureKind.MISMATCH, "the initial cluster differs from the member list"),
@@ -80,16 +84,16 @@ _REASONS: tuple[tuple[str, FailureKind, str], ...] = (
     (r"bind: address already in use", FailureKind.ADDRESS,
      "another program listens on etcd's port"),
     (r"cannot assign requested address", FailureKind.ADDRESS,
-     "the address to listen on is not one of this machine"),
+     "the listen address does not belong to this machine"),
     (r"cannot be downgraded|is lower than determined cluster version|"
      r"invalid downgrade|storage version.*(?:higher|unsupported)", FailureKind.NEWER,
      "the data was written by a newer etcd than the one installed"),
     (r"has already been bootstrapped", FailureKind.MISMATCH,
-     "a member of this name and address was founded before"),
+     "a member with this name and address was already bootstrapped"),
     (r"listen tcp\S* .*permission denied|bind: permission denied", FailureKind.ADDRESS,
-     "the etcd user may not listen on its port"),
+     "the etcd user is not allowed to listen on its port"),
     (r"permission denied", FailureKind.OTHER,
-     "the etcd user may not read or write one of its files"),
+     "the etcd user cannot read or write one of its files"),
     (r"another etcd process is using", FailureKind.OTHER,
      "another etcd process uses the same data"),
     (r"data inconsistency|checkInitialHashKV failed|alarm raised.*\bCORRUPT\b|"
@@ -102,36 +106,39 @@ _REASONS: tuple[tuple[str, FailureKind, str], ...] = (
      FailureKind.CORRUPT, "its database is corrupt"),
     (r"crc mismatch|failed to (?:open|read|repair|create) WAL|wal: |walpb|tocommit\(|"
      r"cannot be repaired|Was the raft log corrupted|unexpected EOF.*wal|"
-     r"discovery failed: proto:\W|cannot use none as id",  # in some builds a no-break space
-     FailureKind.BAD_WAL, "its write-ahead log cannot be used"),
+     r"discovery failed: proto:\W|cannot use none as id",  # some builds print a no-break space
+     FailureKind.BAD_WAL, "its write-ahead log is damaged"),
     (r"cluster ID mismatch", FailureKind.FOREIGN, "its peers belong to another cluster"),
     (r"private key does not match|failed to find any PEM data|x509: |"
      r"open \S*\.(?:pem|crt|key): |no such file or directory.*\.pem|tls: failed",
      FailureKind.CERTIFICATE, "its certificates cannot be used"),
 )  # fmt: skip
 _REMOVED = "the member has been permanently removed from the cluster"
-_COMPARED = re.compile(r"data inconsistency|checkInitialHashKV failed")
-_BEHIND = re.compile(r"tocommit\(\d+\) is out of range \[lastIndex\((\d{1,20})\)\]")
-_DYING = ("panic: ", "fatal error: ", "unexpected fault address", "[signal ")
-_KILLED = re.compile(r"etcd\.service: .*(oom-kill|killed by the OOM killer)")
-_ATTEMPT = 10.0  # seconds to wait for a start that is in progress
+_HASH_MISMATCH = re.compile(r"data inconsistency|checkInitialHashKV failed")
+_LOST_ENTRIES = re.compile(r"tocommit\(\d+\) is out of range \[lastIndex\((\d{1,20})\)\]")
+_GO_CRASH = ("panic: ", "fatal error: ", "unexpected fault address", "[signal ")
+_OOM_KILL = re.compile(r"etcd\.service: .*(oom-kill|killed by the OOM killer)")
+_ATTEMPT_TIMEOUT = 10.0  # seconds to wait for a start that is in progress
 _STARTING = ("Starting etcd", f"Starting {service.UNIT}")
-_ENDED = (f"{service.UNIT}: Main process exited", f"{service.UNIT}: Failed with result")
+_EXITED = (f"{service.UNIT}: Main process exited", f"{service.UNIT}: Failed with result")
 
 
 def lines(log: str) -> list[str]:
-    """The lines of etcd's log; `splitlines` ends some where a stranger's words stand in them."""
+    """Split etcd's log at newlines only.
+
+    `str.splitlines` also splits at other characters, which a client could use to forge a line.
+    """
     return log.split("\n")
 
 
 def reason(lines: Sequence[str]) -> Failure | None:
-    """What etcd died of by its last log lines (zap's JSON), None when they do not say.
+    """Return the cause of an exit from etcd's JSON log lines, or None if they show none.
 
-    Only its own last words count: what strangers send stands in the fields of other lines.
+    Only fatal messages count, because other lines can contain text that clients sent.
     """
     fallback = ""
     for line in reversed(lines):
-        text = _last_words(line)
+        text = _fatal_message(line)
         if not text:
             continue
         for pattern, kind, sentence in _REASONS:
@@ -141,35 +148,36 @@ def reason(lines: Sequence[str]) -> Failure | None:
     return Failure(FailureKind.OTHER, _printable(fallback)) if fallback else None
 
 
-_PLAIN = re.compile(r"[0-9-]{10} [0-9:.]+ [CE] \| (?:[a-z/]+: )?(.+)")
-"""What etcd 3.4 prints before it has its logger."""
+_PLAIN_ERROR = re.compile(r"[0-9-]{10} [0-9:.]+ [CE] \| (?:[a-z/]+: )?(.+)")
+"""The format that etcd 3.4 uses before its JSON logger is set up."""
 
 
 def last_complaint(lines: Sequence[str]) -> Failure | None:
-    """What etcd complained of last, of whatever level, where no stranger can write into its log.
+    """Return the last error that etcd logged at any level.
 
-    Of a file that it cannot read it says no more than a warning before it ends.
+    If etcd cannot read a file, it logs only a warning before it exits. Use this only for an etcd
+    that no client can reach, because clients can influence warnings.
     """
     for line in reversed(lines):
-        entry = _entry(line)
+        entry = _parse_entry(line)
         if entry.get("error"):
-            words = f"{entry.get('msg', '')}: {entry['error']}"
-            return Failure(FailureKind.OTHER, _printable(words))
-        if plain := _PLAIN.match(line):
+            text = f"{entry.get('msg', '')}: {entry['error']}"
+            return Failure(FailureKind.OTHER, _printable(text))
+        if plain := _PLAIN_ERROR.match(line):
             return Failure(FailureKind.OTHER, _printable(plain[1]))
     return None
 
 
 def _failure(kind: FailureKind, sentence: str, text: str, lines: Sequence[str]) -> Failure:
-    if _COMPARED.search(text) and (differs := _differing(lines)):
-        return Failure(kind, "members hold other keys", differs)
-    behind = _BEHIND.search(text)
+    if _HASH_MISMATCH.search(text) and (differs := _count_differing_peers(lines)):
+        return Failure(kind, "members hold different data", differs)
+    behind = _LOST_ENTRIES.search(text)
     return Failure(kind, sentence, last_index=int(behind[1]) if behind else None)
 
 
-def _differing(lines: Sequence[str]) -> int:
-    """How many peers etcd says in these lines to hold other keys, by their endpoints."""
-    entries = (_entry(line) for line in lines)
+def _count_differing_peers(lines: Sequence[str]) -> int:
+    """Return how many distinct peers etcd logged as having a different hash."""
+    entries = (_parse_entry(line) for line in lines)
     return len(
         {
             json.dumps(entry.get("remote-peer-endpoints"))
@@ -179,23 +187,23 @@ def _differing(lines: Sequence[str]) -> int:
     )
 
 
-def _last_words(line: str) -> str:
-    """What a line says of etcd's end, "" when it is about anything else.
+def _fatal_message(line: str) -> str:
+    """Return the fatal message in a log line, or "" if it has none.
 
-    zap's message and the error that belongs to it, at a level that etcd does not survive; what
-    Go's runtime and systemd print; and how a member ends that was removed, which is a warning.
+    A fatal message is a JSON entry at the fatal or panic level, a crash report from the Go
+    runtime, systemd's out-of-memory notice, or the warning that a removed member exits with.
     """
-    entry = _entry(line)
+    entry = _parse_entry(line)
     if not entry:
-        return line if line.startswith(_DYING) or _KILLED.match(line) else ""
+        return line if line.startswith(_GO_CRASH) or _OOM_KILL.match(line) else ""
     message, error = str(entry.get("msg", "")), str(entry.get("error", ""))
     if entry.get("level") in ("fatal", "panic"):
         return f"{message}: {error}" if error else message
     return _REMOVED if (message, error) == ("server error", _REMOVED) else ""
 
 
-def _entry(line: str) -> dict[str, Any]:
-    """A line of zap's JSON, {} when it is none."""
+def _parse_entry(line: str) -> dict[str, Any]:
+    """Parse a JSON log line; return {} for any other line."""
     if not line.startswith("{"):
         return {}
     try:
@@ -210,9 +218,10 @@ def _printable(text: str) -> str:
 
 
 def why_failed() -> Failure | None:
-    """Why etcd ended the last time, from its journal; None when the journal does not tell.
+    """Return why etcd last exited, or None if the journal does not show it.
 
-    A large one on a slow disk may not tell in time: etcd is started again all the same.
+    Reading a large journal on a slow disk can time out. The result is then None too, and the charm
+    starts etcd again.
 
     If etcd blamed its data and systemd is already starting it again, wait briefly for the outcome.
     Each crash triggers a hook, which takes about as long to begin as systemd takes to restart
@@ -223,7 +232,7 @@ def why_failed() -> Failure | None:
         return found
     if not dataclasses.replace(found, retrying=False).data_broken:
         return found
-    return _read_journal() if service.await_exit(_ATTEMPT) else found
+    return _read_journal() if service.await_exit(_ATTEMPT_TIMEOUT) else found
 
 
 def _read_journal() -> Failure | None:
@@ -233,15 +242,15 @@ def _read_journal() -> Failure | None:
         completed = processes.completed([*command, "--lines", "300"], timeout=20)
     except errors.ToolError:
         return None
-    before, last = _last_start(lines(completed.stdout))
+    before, last = _split_at_last_start(lines(completed.stdout))
     found = reason(last)
-    if found is not None or any(line.startswith(_ENDED) for line in last):
+    if found is not None or any(line.startswith(_EXITED) for line in last):
         return found
-    found = reason(_last_start(before)[1])  # the last is under way, and has yet to say anything
+    found = reason(_split_at_last_start(before)[1])  # the last attempt is still in progress
     return found and dataclasses.replace(found, differs=0, retrying=True)
 
 
-def _last_start(told: Sequence[str]) -> tuple[Sequence[str], Sequence[str]]:
-    """The journal's lines before etcd's last start, and those from there on."""
-    begun = max((at for at, line in enumerate(told) if line.startswith(_STARTING)), default=0)
-    return told[:begun], told[begun:]
+def _split_at_last_start(journal: Sequence[str]) -> tuple[Sequence[str], Sequence[str]]:
+    """Split the journal into the lines before etcd's last start and the remaining lines."""
+    begun = max((at for at, line in enumerate(journal) if line.startswith(_STARTING)), default=0)
+    return journal[:begun], journal[begun:]

@@ -1,8 +1,4 @@
-"""The local etcd as a systemd service: its configuration, its unit, its state, why it failed.
-
-Functions that change something answer whether they did. Paths are those of a unit of the charm;
-nothing here knows Juju.
-"""
+"""Control the local `etcd.service`, and locate the etcd binaries."""
 
 from __future__ import annotations
 
@@ -30,17 +26,17 @@ UNIT = "etcd.service"
 USER = "etcd"
 UNIT_FILE = pathlib.Path("/etc/systemd/system/etcd.service")
 STARTED = pathlib.Path("/run/etcd/started")
-INSTALLED = pathlib.Path("/usr/local/lib/etcd")  # symlink to the release that runs, see `staging`
+INSTALLED = pathlib.Path("/usr/local/lib/etcd")  # a link to the active release; see `staging`
 HOME = pathlib.Path(__file__).resolve().parents[4]
-"""Holds the charm, and goes from the machine with its unit, whoever removes that."""
+"""The Juju unit's directory. It disappears when the unit is removed, even by force."""
 DATA_ROOT = pathlib.Path("/var/lib/etcd")
-GRACE = 1.0  # seconds for an etcd to end by itself whose cluster ends with it
-STOP_SECONDS = 120  # over 5 s and two elections of 50 s, the longest that etcd allows
+GRACE = 1.0  # seconds that etcd gets to exit before it is killed, when the whole cluster stops
+STOP_SECONDS = 120  # above etcd's longest request timeout: 5 s plus two elections of 50 s
 _STARTING = ("condition", "start-pre", "start")  # systemd's substates before etcd is ready
 
 
 def is_closed() -> bool:
-    """Whether the current data of this unit is closed to clients."""
+    """Return whether client access to this unit's current data is blocked."""
     root = unit_root()
     with contextlib.suppress(OSError):
         return root is not None and Root(root).is_closed()
@@ -48,17 +44,17 @@ def is_closed() -> bool:
 
 
 def open_to_clients(root: Root, wait: float = 0.0) -> bool:
-    """Let clients reach the data of this unit, now and from now on; True when they could not.
+    """Unblock client access and restart etcd if it was running; return whether it was blocked.
 
-    What they are told is taken back where the charm rolls the cluster back after all.
+    If the charm later rolls the restore back, the writes of those clients are lost.
 
     Args:
         root: this unit's data root.
-        wait: seconds for etcd to be ready again.
+        wait: seconds to wait for etcd to become ready.
     """
     if not root.is_closed():
         return False
-    # Stopped first: whoever dies in between leaves an etcd that the charm starts again.
+    # Stop first: if this process dies midway, the charm finds etcd stopped and starts it.
     ran = stop(last=True)
     root.open()
     if ran:
@@ -67,10 +63,10 @@ def open_to_clients(root: Root, wait: float = 0.0) -> bool:
 
 
 def ensure_unit(data_root: pathlib.Path) -> bool:
-    """Write the systemd unit, let systemd read it, have it start at boot; True when it changed.
+    """Write, load and enable the systemd unit; return whether the unit file changed.
 
     Args:
-        data_root: the only place that etcd may write to.
+        data_root: the only directory that etcd may write to.
     """
     text = etcd_config.template("etcd.service.j2").render(
         data_root=data_root,
@@ -85,14 +81,14 @@ def ensure_unit(data_root: pathlib.Path) -> bool:
         stop_seconds=STOP_SECONDS,
     )
     changed = systemd.ensure_files({UNIT_FILE: text})
-    # The distribution's package sees to that where it is installed anew, and a release never does.
+    # The distribution's package enables the unit only on a first install; a tarball never does.
     if not os.path.lexists(UNIT_FILE.parent / "multi-user.target.wants" / UNIT):
         _systemctl("enable", UNIT, check=False)
     return changed
 
 
 def _command() -> list[str]:
-    """Etcd with an environment of its own; systemd is told by it when it is ready."""
+    """Return the command that runs etcd in a clean environment, with systemd's notify socket."""
     own = {**environment(), "NOTIFY_SOCKET": "$$NOTIFY_SOCKET"}
     return processes.alone([str(binary("etcd", must_exist=False))], **own)
 
@@ -105,7 +101,7 @@ def environment() -> dict[str, str]:
 
 
 def unit_root() -> pathlib.Path | None:
-    """The data root that the unit file lets etcd write to, None without our unit file."""
+    """Return the data root named in the systemd unit, or None if the charm has written no unit."""
     with contextlib.suppress(OSError):
         for line in UNIT_FILE.read_text().splitlines():
             if line.startswith("ReadWritePaths="):
@@ -114,10 +110,10 @@ def unit_root() -> pathlib.Path | None:
 
 
 def start(wait: float = 0.0) -> bool:
-    """Start etcd, whatever earlier failures systemd counted; True when it was not running.
+    """Start etcd, resetting systemd's failure count; return whether it was not running.
 
     Args:
-        wait: seconds to wait for it to be ready (to have a quorum); 0 returns at once.
+        wait: seconds to wait for etcd to be ready, which needs a quorum. 0 returns at once.
     """
     until = time.monotonic() + wait
     changed = state() is not Service.RUNNING
@@ -126,24 +122,27 @@ def start(wait: float = 0.0) -> bool:
         if not wait:
             _systemctl("start", "--no-block", UNIT)
     if wait:
-        with contextlib.suppress(errors.ToolError):  # not in time: it goes on starting
+        with contextlib.suppress(errors.ToolError):  # on a timeout, etcd continues to start
             if _systemctl("start", UNIT, timeout=wait, check=False).returncode:
-                await_active(until - time.monotonic())  # systemd tries again what failed
+                await_active(until - time.monotonic())  # systemd retries a failed start
     return changed
 
 
 def stop(*, last: bool = False) -> bool:
-    """Stop etcd and wait for its end; True when it ran. etcd hands leadership on, if it can.
+    """Stop etcd and wait for it to exit; return whether it was running or had failed.
+
+    If it is the raft leader, etcd first tries to transfer leadership.
 
     Args:
-        last: nobody is to take over. A leader that looks for somebody, until its request timeout,
-            is killed after a moment: all that it acknowledged is in its log on the disk.
+        last: no other member can take over. A leader would look for one until its request timeout,
+            so kill etcd after `KILL_GRACE_SECONDS`. That is safe, because every acknowledged write
+            is in the WAL.
     """
     changed = state() in (Service.RUNNING, Service.FAILED)
     if changed and last:
         try:
             _systemctl("stop", UNIT, timeout=GRACE)
-        except errors.ToolError:  # not in time
+        except errors.ToolError:  # timed out
             _systemctl("kill", "--signal=KILL", UNIT, check=False)
     _systemctl("stop", UNIT, timeout=STOP_SECONDS + 30, check=changed)
     _systemctl("reset-failed", UNIT, check=False)
@@ -151,9 +150,10 @@ def stop(*, last: bool = False) -> bool:
 
 
 def end() -> None:
-    """Stop etcd at once, also where systemd does not obey: an older one asks for more rights.
+    """Stop etcd at once, and kill it directly if `systemctl` fails.
 
-    What its unit's conditions then see keeps it from coming back.
+    Older versions of systemd require more privileges than the caller may have. The conditions in
+    the unit file then prevent a restart.
     """
     try:
         stop(last=True)
@@ -164,24 +164,24 @@ def end() -> None:
 
 
 def restart(wait: float = 0.0) -> None:
-    """Restart etcd with what is on disk now."""
+    """Restart etcd, so that it loads the configuration and binary now on disk."""
     stop()
     start(wait)
 
 
 def state() -> Service:
-    """What systemd says of etcd.
+    """Return the state of the etcd service.
 
-    One that is up but waits for its peers runs; one that was restarted three times without
-    becoming ready has failed, as one that systemd gave up on.
+    An etcd that is waiting for its peers counts as running. It counts as failed if systemd stopped
+    retrying, or has restarted it three times and it is still not ready.
 
     Raises:
-        errors.ToolError: systemd does not say.
+        errors.ToolError: `systemctl` failed.
     """
     if not installed() or not UNIT_FILE.exists():
         return Service.ABSENT
-    shown = _properties("ActiveState", "NRestarts")
-    active, restarts = shown.get("ActiveState", ""), int(shown.get("NRestarts") or 0)
+    properties = _properties("ActiveState", "NRestarts")
+    active, restarts = properties.get("ActiveState", ""), int(properties.get("NRestarts") or 0)
     if active == "failed":
         return Service.FAILED
     if active in ("activating", "reloading"):
@@ -198,7 +198,7 @@ def stale() -> bool:
     Certificates and keys do not count: etcd reads them again at every handshake.
     """
     try:
-        started = files.read(STARTED).split()[0]  # etcd's user may put anything there
+        started = files.read(STARTED).split()[0]  # untrusted: the etcd user writes this file
     except (OSError, ValueError, IndexError):
         return False
     return started != _fingerprint() or bool(libraries.outdated(pids()))
@@ -210,10 +210,10 @@ def pids() -> list[int]:
 
 
 def binary(name: str, must_exist: bool = True) -> pathlib.Path:
-    """Path of `etcd`, `etcdctl` or `etcdutl`: of the release that runs, else the distribution's.
+    """Return the path of `etcd`, `etcdctl` or `etcdutl`, preferring the active release.
 
     Raises:
-        errors.ToolError: there is none.
+        errors.ToolError: the binary is not installed and `must_exist` is set.
     """
     own = INSTALLED / name
     if own.exists():
@@ -230,15 +230,15 @@ def binary(name: str, must_exist: bool = True) -> pathlib.Path:
 
 
 def installed() -> bool:
-    """Whether this machine has an etcd."""
+    """Return whether an etcd binary is installed."""
     return binary("etcd", must_exist=False).exists()
 
 
 def version(program: pathlib.Path | None = None) -> tuple[int, int, int]:
-    """Version of an etcd binary, by default the installed one: (3, 5, 16).
+    """Return the version of an etcd binary, such as (3, 5, 16). The default is the installed one.
 
     Raises:
-        errors.ToolError: it does not run, or does not say.
+        errors.ToolError: the binary does not run or prints no version.
     """
     path = program or binary("etcd")
     try:
@@ -250,24 +250,24 @@ def version(program: pathlib.Path | None = None) -> tuple[int, int, int]:
 
 @functools.lru_cache(maxsize=8)
 def _version(path: str, changed_ns: int, size: int) -> tuple[int, int, int]:
-    del changed_ns, size  # part of the key: another file is asked again
+    del changed_ns, size  # only part of the cache key, so that a replaced binary is run again
     completed = processes.completed([path, "--version"], environment=environment())
     match = re.search(r"etcd Version: (\d{1,9})\.(\d{1,9})\.(\d{1,9})", completed.stdout)
     if completed.returncode or not match:
         raise errors.ToolError(
-            f"{path} does not say its version", completed.stdout + completed.stderr
+            f"{path} did not print its version", completed.stdout + completed.stderr
         )
     return int(match[1]), int(match[2]), int(match[3])
 
 
-def _once() -> tuple[pathlib.Path, ...]:
-    """Files that etcd reads once, at its start, beside its configuration."""
+def _trusted_ca_files() -> tuple[pathlib.Path, ...]:
+    """Return the CA files, which etcd reads only at start-up."""
     return tuple(etcd_config.tls_files(name).ca for name in ("peer", etcd_config.GATEWAY))
 
 
 def _fingerprint_command() -> str:
-    """Shell text, for a systemd unit, that prints what `_fingerprint` answers for file `$c`."""
-    trust = " ".join(str(path) for path in _once())
+    """Return shell code for the unit file that computes `_fingerprint` for the file `$c`."""
+    trust = " ".join(str(path) for path in _trusted_ca_files())
     program = binary("etcd", must_exist=False)
     return (
         f'( sed -E "/{etcd_config.FOUNDING}/d; s/{etcd_config.COMPARING}//" $$c; cat {trust}; '
@@ -276,15 +276,15 @@ def _fingerprint_command() -> str:
 
 
 def _fingerprint() -> str:
-    """Digest of the configuration, the trusted CAs, and the binary's size and date.
+    """Return a digest of the configuration, the trusted CAs, and the binary's size and mtime.
 
-    `initial-*` and whether to compare keys are left out: they are for one start.
+    The `initial-*` options and the start-up hash check are excluded: they affect one start only.
     """
     digest = hashlib.sha256()
     config = etcd_config.CLOSED_CONFIG if is_closed() else etcd_config.CONFIG
     with contextlib.suppress(OSError):
         digest.update(etcd_config.lasting(config.read_text()).encode())
-    for path in _once():
+    for path in _trusted_ca_files():
         with contextlib.suppress(OSError):
             digest.update(path.read_bytes())
     with contextlib.suppress(OSError):
@@ -294,13 +294,13 @@ def _fingerprint() -> str:
 
 
 def _properties(*names: str) -> dict[str, str]:
-    """What systemd says of etcd: no answer is an error, and no etcd that is stopped."""
-    shown = _systemctl("show", UNIT, f"--property={','.join(names)}").stdout
-    return dict(line.split("=", 1) for line in shown.splitlines() if "=" in line)
+    """Return systemd properties of the service. A failure raises, so it never reads as stopped."""
+    properties = _systemctl("show", UNIT, f"--property={','.join(names)}").stdout
+    return dict(line.split("=", 1) for line in properties.splitlines() if "=" in line)
 
 
 def await_active(wait: float) -> None:
-    """Wait until etcd is ready (has a quorum) or has failed, `wait` seconds at most."""
+    """Wait up to `wait` seconds for etcd to become ready, which needs a quorum, or to fail."""
     until = time.monotonic() + wait
     while time.monotonic() < until:
         if _properties("ActiveState").get("ActiveState") in ("active", "failed"):

@@ -1,6 +1,6 @@
-"""Etcd for a moment: a member on loopback, over TLS, that no other machine can reach.
+"""Run a temporary etcd on loopback, with its own short-lived TLS certificate.
 
-A backup is proven in one and a survivor's data is read by one. Its certificate lives as long.
+It is used to verify backups, to read a stopped member's data, and to dry-run a release.
 """
 
 from __future__ import annotations
@@ -28,23 +28,23 @@ from tls.ca import Authority
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
-_POLL = 0.1  # seconds between two looks at a member that starts
-_STOP = 30  # seconds for it to end
-_ENDS = 1  # seconds between its last answer and its end
-_MACHINES = (
+_POLL = 0.1  # seconds between health checks during start-up
+_STOP_TIMEOUT = 30  # seconds to wait for an exit before killing the process
+_EXIT_TIMEOUT = 1  # seconds that a crashing etcd may take to exit after a request failed
+_MACHINE_FAULTS = (
     FailureKind.DISK_FULL, FailureKind.MEMORY, FailureKind.ADDRESS
 )  # fmt: skip
-_LACKS = re.compile(
+_RESOURCE_ERROR = re.compile(
     r"no space left on device|[Dd]isk quota exceeded|out of memory|cannot allocate memory|"
     r"too many open files|resource temporarily unavailable"
 )
 
 
 class ScratchError(errors.EtcdError):
-    """It does not start; the text is the reason.
+    """The temporary etcd exited. The message gives the cause.
 
     Attributes:
-        machine: the disk or the memory of the machine is to blame, and not the data.
+        machine: the cause is a lack of disk space, memory or ports, and not the data.
     """
 
     def __init__(self, sentence: str, machine: bool = False) -> None:
@@ -54,13 +54,7 @@ class ScratchError(errors.EtcdError):
 
 @dataclasses.dataclass(frozen=True)
 class Member:
-    """A started member.
-
-    Attributes:
-        config: what it was told.
-        process: the process.
-        log: where it writes.
-    """
+    """A running temporary etcd."""
 
     config: etcd_config.Config
     process: subprocess.Popen[bytes]
@@ -68,22 +62,22 @@ class Member:
 
     @property
     def endpoint(self) -> str:
-        """Its client URL."""
+        """The client URL."""
         return self.config.advertise_client_urls[0]
 
     def client(self, timeout: float = 5.0) -> Client:
-        """A client of it; the caller closes it."""
+        """Return a new client for this member. The caller must close it."""
         return Client([self.endpoint], self.config.server_tls, timeout=timeout)
 
     def await_healthy(self, online: Client, check: Callable[[], object]) -> None:
-        """Wait until it has a quorum and answers.
+        """Wait until the member passes a health check.
 
         Args:
-            online: a client of it.
-            check: called at every look; what it raises ends the waiting.
+            online: a client for this member.
+            check: called before each attempt. It can raise an exception to end the wait.
 
         Raises:
-            ScratchError: it ended.
+            TemporaryEtcdError: etcd exited.
         """
         while True:
             check()
@@ -97,20 +91,20 @@ class Member:
                 return
 
     def refuse_ended(self, error: errors.UnfinishedError) -> None:
-        """Say what it died of, where that is why it does not answer.
+        """After a failed request, raise the cause of etcd's exit if it has exited or is exiting.
 
         Raises:
-            ScratchError: it ended, or does so now.
+            TemporaryEtcdError: etcd exited.
         """
         with contextlib.suppress(subprocess.TimeoutExpired):
-            self.process.wait(_ENDS)
+            self.process.wait(_EXIT_TIMEOUT)
             raise self._failure() from error
 
     def stop(self, how: signal.Signals = signal.SIGTERM) -> None:
-        """End it, if it has not ended, and wait for that."""
+        """Signal etcd and wait for it to exit; kill it if that takes too long."""
         self.process.send_signal(how)
         try:
-            self.process.wait(_STOP)
+            self.process.wait(_STOP_TIMEOUT)
         except subprocess.TimeoutExpired:
             self.process.kill()
             self.process.wait()
@@ -118,14 +112,14 @@ class Member:
     def _failure(self) -> ScratchError:
         code = self.process.returncode
         found = exit_reason.reason(exit_reason.lines(self.log.read_text(errors="replace")))
-        sentence = found.sentence if found else f"etcd ends with {code}"
-        machine = found is not None and found.kind in _MACHINES
+        sentence = found.sentence if found else f"etcd exited with code {code}"
+        machine = found is not None and found.kind in _MACHINE_FAULTS
         return ScratchError(sentence, machine or code == -signal.SIGKILL or lacks(sentence))
 
 
-def lacks(said: str) -> bool:
-    """Whether a program ended for want of disk or memory, by what it said (Go, Linux)."""
-    return bool(_LACKS.search(said))
+def lacks(output: str) -> bool:
+    """Return whether a program's output shows a lack of disk space, memory or other resources."""
+    return bool(_RESOURCE_ERROR.search(output))
 
 
 def config(
@@ -135,14 +129,14 @@ def config(
     urls: tuple[str, str] | None = None,
     **options: Any,
 ) -> etcd_config.Config:
-    """A configuration for `start`, with its data in `folder/data`.
+    """Return a configuration for `start`, with the data in `folder/data`.
 
     Args:
         name: the member's name.
-        folder: a directory of its own, which exists.
-        tls: for clients and peers alike, by default a certificate made in `folder`.
-        urls: for clients and for peers, by default ports of loopback that are free now.
-        options: further fields of `service.Config`.
+        folder: an existing directory for this member alone.
+        tls: the files for both client and peer TLS. By default they are created in `folder`.
+        urls: the client URL and the peer URL. The default is two free loopback ports.
+        options: other fields of `Config`.
     """
     client_url, peer_url = urls or (etcd_config.url("127.0.0.1", port) for port in free_ports(2))
     tls = tls or certificate(folder)
@@ -170,30 +164,33 @@ def start(
     folder: int | None = None,
     program: pathlib.Path | None = None,
 ) -> Member:
-    """Start etcd on `config.data_dir`; its configuration lies beside that.
+    """Start etcd on `config.data_dir`, and write its configuration and log next to that directory.
 
-    Its log, too, but where another user works there: nothing that this one made is followed.
+    With `folder`, the log goes one level higher, where the unprivileged user cannot plant a link.
 
     Args:
-        config: what to tell it, see the function `config`.
-        force_new_cluster: make a cluster of one of what the data says.
-        memory: bytes that it shall try to stay under, None for no such wish.
-        folder: the open directory of all that, for data that comes from outside: a user without
-            any rights works on it, and reaches nothing but what is in there. That one has to be
-            able to read the certificate and its key.
-        program: `etcd`, by default the installed one.
+        config: see `make_config`.
+        force_new_cluster: start as a one-member cluster, whatever members the data lists.
+        memory: a soft memory limit in bytes, or None.
+        folder: for untrusted data, a descriptor of the parent of `config.data_dir`. etcd then runs
+            as an unprivileged user and reaches its files through this descriptor. That user must
+            be able to read the certificate and its key.
+        program: the `etcd` binary. The default is the installed one.
     """
-    place = config.data_dir.parent
-    seen = place.absolute() if folder is None else pathlib.Path(f"/proc/self/fd/{folder}")
-    configuration = place / "etcd.conf.yaml"
-    log = (place if folder is None else place.parent) / "log"
-    files.write(configuration, etcd_config.render(_moved(config, place, seen), force_new_cluster))
+    directory = config.data_dir.parent
+    alias = directory.absolute() if folder is None else pathlib.Path(f"/proc/self/fd/{folder}")
+    configuration = directory / "etcd.conf.yaml"
+    log = (directory if folder is None else directory.parent) / "log"
+    files.write(
+        configuration,
+        etcd_config.render(_rebase_paths(config, directory, alias), force_new_cluster),
+    )
     program = program or service.binary("etcd")
-    command = [str(program), "--config-file", str(seen / configuration.name)]
+    command = [str(program), "--config-file", str(alias / configuration.name)]
     if folder is not None:
-        # The first to go when memory is short, and nobody but itself may say so.
-        order = 'echo 1000 >/proc/self/oom_score_adj; exec "$@"'
-        command = ["/bin/sh", "-c", order, "sh", *command]
+        # Be the OOM killer's first choice. Only the process itself is allowed to set this.
+        script = 'echo 1000 >/proc/self/oom_score_adj; exec "$@"'
+        command = ["/bin/sh", "-c", script, "sh", *command]
     environment = service.environment()
     if memory is not None:
         environment["GOMEMLIMIT"] = f"{memory >> 20}MiB"
@@ -211,17 +208,17 @@ def start(
 
 @contextlib.contextmanager
 def on_copy(config: etcd_config.Config, program: pathlib.Path | None = None) -> Generator[Member]:
-    """Etcd on a copy of a member's data, as a cluster of one, until nobody needs it any more.
+    """Run etcd as a one-member cluster on a copy of a member's data, and stop it afterwards.
 
-    Etcd's user wrote that data, and may have written anything: who reads it has no rights.
+    The etcd user wrote that data, so it is untrusted and etcd runs as an unprivileged user.
 
     Args:
-        config: as for `start`; its data and its certificate are alone in a folder of root's, below
-            one that nobody else enters.
+        config: as for `start`. The data and the certificate must be alone in a root-owned
+            directory whose parent only root can enter.
         program: as for `start`.
 
     Raises:
-        ScratchError: it ended while it was used, and why.
+        TemporaryEtcdError: etcd exited while it was in use.
     """
     worker = processes.worker()
     files.give_tree(config.data_dir, worker.pw_name if worker else None)
@@ -239,21 +236,21 @@ def on_copy(config: etcd_config.Config, program: pathlib.Path | None = None) -> 
             member.stop()
 
 
-def _moved(
-    config: etcd_config.Config, place: pathlib.Path, seen: pathlib.Path
+def _rebase_paths(
+    config: etcd_config.Config, directory: pathlib.Path, alias: pathlib.Path
 ) -> etcd_config.Config:
-    """The same, as a process writes its paths to which the folder has another name."""
-    if seen == place.absolute():
+    """Return the configuration for a process that reaches `folder` under the path `alias`."""
+    if alias == directory.absolute():
         return config
     tls = pem_files.TLSFiles(
-        *(seen / path.name for path in dataclasses.astuple(config.server_tls))
+        *(alias / path.name for path in dataclasses.astuple(config.server_tls))
     )
-    data_dir = seen / config.data_dir.name
+    data_dir = alias / config.data_dir.name
     return dataclasses.replace(config, data_dir=data_dir, server_tls=tls, peer_tls=tls)
 
 
 def free_ports(count: int) -> list[int]:
-    """Ports of loopback that nobody uses now."""
+    """Return loopback ports that are free at the moment."""
     with contextlib.ExitStack() as stack:
         sockets = [stack.enter_context(socket.socket()) for _ in range(count)]
         for each in sockets:
@@ -262,7 +259,7 @@ def free_ports(count: int) -> list[int]:
 
 
 def certificate(folder: pathlib.Path) -> pem_files.TLSFiles:
-    """A key and a certificate for loopback and CN=root, good for two days, and who signed it."""
+    """Create a CA and a certificate for CN=root on loopback, both valid for two days."""
     signer = Authority.create("scratch", days=2)
     pair = signer.sign("root", ["127.0.0.1"], days=2)
     paths = pem_files.TLSFiles(folder / "ca.pem", folder / "cert.pem", folder / "key.pem")

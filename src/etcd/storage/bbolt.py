@@ -1,18 +1,19 @@
-"""Bbolt files, etcd's database format, read mapped; `etcd.splice` writes them.
+"""Read bbolt files, etcd's database format, through a memory map.
 
-The layout of bbolt 1.3, the same in 1.4 (`page.go`, `meta.go`, `node.go`), little endian:
+The layout is that of bbolt 1.3 and 1.4 (`page.go`, `meta.go`, `node.go`). It is little endian.
 
-- A file is pages of one size, the operating system's of where it was made. A page begins with its
-  number u64, kind u16, count of elements u16, and how many more pages it takes u32.
-- Pages 0 and 1 are metas, written in turns; the valid one with the highest transaction counts. It
-  names the page of the root bucket, and how many pages there are in all.
-- A bucket is a tree. A branch has for each child its first key and its page; a leaf has keys and
-  values. Elements stand in a table behind the page's head, their bytes behind the table, each
-  found from its own element on, in order and without gaps.
-- The root bucket's values are the other buckets: root page u64 and sequence u64. Where that page
-  is 0, the bucket is one small leaf, and follows at once ("inline").
-- What no page leads to is free. A file may list its free pages; etcd's do not (`NoFreelistSync`):
-  it looks for them at its start.
+- A file consists of equal-sized pages, using the page size of the system that created it. A page
+  header has the page number (u64), the kind (u16), the element count (u16) and the number of
+  overflow pages (u32).
+- Pages 0 and 1 are meta pages, written alternately. The valid one with the higher transaction ID
+  is current. It holds the root bucket's page number and the total number of pages.
+- A bucket is a B+tree. A branch page holds each child's first key and page number. A leaf page
+  holds keys and values. A table of elements follows the page header, and their data follows the
+  table, in order and without gaps. Each element gives the offset of its data relative to itself.
+- The root bucket's values are the other buckets: a root page (u64) and a sequence (u64). If the
+  root page is 0, the bucket is inline: one small leaf follows within the value.
+- Unreachable pages are free. etcd stores no free list (`NoFreelistSync`) and finds the free pages
+  at start-up.
 """
 
 from __future__ import annotations
@@ -32,16 +33,16 @@ if TYPE_CHECKING:
 
 MAGIC, VERSION = 0xED0CDAED, 2
 PAGE = struct.Struct("<QHHI")
-"""Number, kind, elements, further pages."""
+"""Page header: page number, kind, element count, overflow pages."""
 META = struct.Struct("<IIIIQQQQQQ")
-"""Magic, version, page size, flags, root page and its sequence, page of the list of free pages,
-number of pages, transaction, and the FNV-1a of all that."""
+"""Magic, version, page size, flags, root page, root sequence, free-list page, page count,
+transaction ID, and the FNV-1a checksum of those fields."""
 BRANCH_ELEMENT = struct.Struct("<IIQ")
-"""Where the key is, counted from this element; its size; the child's page."""
+"""Key offset relative to this element, key size, child page."""
 LEAF_ELEMENT = struct.Struct("<IIII")
-"""Flags, where the key is, counted from this element, its size, the value's size."""
+"""Flags, key offset relative to this element, key size, value size."""
 HEADER = struct.Struct("<QQ")
-"""Of a bucket: its root page, and its sequence."""
+"""Bucket header: root page, sequence."""
 BRANCH, LEAF, META_PAGE = 1, 2, 4  # kinds of pages
 BUCKET = 1  # an element's flag: its value is a bucket
 ETCD_BUCKETS = frozenset(
@@ -50,20 +51,16 @@ ETCD_BUCKETS = frozenset(
         b"members_removed", b"meta",
     )
 )  # fmt: skip
-"""Those of etcd 3.4 to 3.7. None of them has a bucket within."""
-_DEPTH = 40
+"""The buckets of etcd 3.4 to 3.7. None has nested buckets."""
+_MAX_DEPTH = 40
 
 
 class FormatError(ValueError):
-    """The file is not a bbolt file, or its pages contradict each other."""
+    """The file is not a bbolt file, or its pages are inconsistent."""
 
 
 def _unpack(form: struct.Struct, data: mmap.mmap | bytes, at: int) -> tuple[Any, ...]:
-    """What stands at an offset.
-
-    Raises:
-        FormatError: it is outside the data.
-    """
+    """Unpack a structure at an offset; raise FormatError if it lies outside the data."""
     if not 0 <= at <= len(data) - form.size:
         raise FormatError("the file ends before one of its pages")
     return form.unpack_from(data, at)
@@ -71,7 +68,7 @@ def _unpack(form: struct.Struct, data: mmap.mmap | bytes, at: int) -> tuple[Any,
 
 @dataclasses.dataclass(frozen=True)
 class Meta:
-    """The newest valid meta page: bytes per page, root page, number of pages, transaction."""
+    """The current meta page: page size in bytes, root page, page count and transaction ID."""
 
     page_size: int
     root: int
@@ -80,18 +77,12 @@ class Meta:
 
     @property
     def size(self) -> int:
-        """Bytes that the file must have at least."""
+        """The minimum size of the file in bytes."""
         return self.page_size * self.pages
 
 
 class Element(NamedTuple):
-    """One element of a leaf.
-
-    Attributes:
-        flags: `BUCKET`, or 0.
-        key: its key.
-        value: its value.
-    """
+    """One element of a leaf page. `flags` is `BUCKET` or 0."""
 
     flags: int
     key: bytes
@@ -99,7 +90,7 @@ class Element(NamedTuple):
 
 
 class File:
-    """An open bbolt file; other processes may write to it meanwhile, then reads may fail."""
+    """An open bbolt file. Reads can fail if another process is writing to it."""
 
     def __init__(self, path: pathlib.Path) -> None:
         """Map the file.
@@ -120,7 +111,7 @@ class File:
             raise
 
     def __enter__(self) -> File:
-        """Use as a context manager, so that the map is closed."""
+        """Return the file, which is unmapped when the block exits."""
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -128,28 +119,28 @@ class File:
         self._map.close()
 
     def __len__(self) -> int:
-        """Bytes of the file."""
+        """Return the file's size in bytes."""
         return len(self._map)
 
     def bucket(self, name: bytes) -> bytes | None:
-        """The root page of the top-level bucket `name`, None when there is none."""
+        """Return the root page of a top-level bucket, or None if there is no such bucket."""
         found = self._find(self.page(self.meta.root), name)
         return self.root(found) if found is not None and found.flags & BUCKET else None
 
     def root(self, bucket: Element) -> bytes:
-        """The root page of a bucket, from its element in the root bucket."""
+        """Return a bucket's root page, given its element in the root bucket."""
         number, _ = _unpack(HEADER, bucket.value, 0)
         return self.page(number) if number else bucket.value[HEADER.size :]
 
     def get(self, bucket: bytes | None, key: bytes) -> bytes | None:
-        """A key's value, None without one."""
+        """Return a key's value, or None if the key or the bucket does not exist."""
         found = self._find(bucket, key) if bucket is not None else None
         return found.value if found is not None and not found.flags & BUCKET else None
 
     def last(self, bucket: bytes | None) -> tuple[bytes, bytes] | None:
-        """The last key with its value, None in an empty bucket."""
+        """Return a bucket's last key and value, or None if it is empty."""
         page = bucket
-        for _ in range(_DEPTH):
+        for _ in range(_MAX_DEPTH):
             if page is None:
                 return None
             if is_leaf(page):
@@ -158,21 +149,21 @@ class File:
         raise FormatError("the tree is too deep")
 
     def items(self, bucket: bytes | None) -> Iterator[tuple[bytes, bytes]]:
-        """All keys with their values in order."""
+        """Yield a bucket's keys and values in key order."""
         for page in self.leaves(bucket):
             for _, key, value in read_leaf(page):
                 yield key, value
 
     def leaves(self, bucket: bytes | None) -> Iterator[bytes]:
-        """All leaves of a bucket in order, for `read_leaf`."""
+        """Yield a bucket's leaf pages in key order, for `read_leaf`."""
         if bucket is not None:
             yield from self._leaves(bucket, iter(range(self.meta.pages)), 0)
 
     def page(self, number: int) -> bytes:
-        """A branch or a leaf, with the pages that it takes behind its first one.
+        """Return a branch or leaf page, including its overflow pages.
 
         Raises:
-            FormatError: there is none of this number.
+            FormatError: the file has no such branch or leaf.
         """
         size = self.meta.page_size
         if not 0 < number < self.meta.pages:
@@ -190,12 +181,12 @@ class File:
             yield page
             return
         for _, child in read_branch(page):
-            if depth > _DEPTH or next(left, None) is None:  # more pages than the file has
-                raise FormatError("the tree is too deep, or has a page twice")
+            if depth > _MAX_DEPTH or next(left, None) is None:  # more pages than the file has
+                raise FormatError("the tree is too deep or refers to a page twice")
             yield from self._leaves(self.page(child), left, depth + 1)
 
     def _find(self, page: bytes, wanted: bytes) -> Element | None:
-        for _ in range(_DEPTH):
+        for _ in range(_MAX_DEPTH):
             if is_leaf(page):
                 return next((found for found in read_leaf(page) if found.key == wanted), None)
             children = read_branch(page)
@@ -219,7 +210,7 @@ class File:
     def _meta_at(self, offset: int) -> Meta:
         raw = _unpack(META, self._map, offset + PAGE.size)
         magic, version, page_size, _, root, _, _, pages, transaction, checksum = raw
-        if magic != MAGIC or version != VERSION or page_size not in _SIZES:
+        if magic != MAGIC or version != VERSION or page_size not in _PAGE_SIZES:
             raise FormatError("not a meta page")
         start = offset + PAGE.size
         if checksum != fnv(self._map[start : start + META.size - 8]):
@@ -227,11 +218,11 @@ class File:
         return Meta(page_size, root, pages, transaction)
 
 
-_SIZES = (1024, 2048, 4096, 8192, 16384, 32768, 65536)
+_PAGE_SIZES = (1024, 2048, 4096, 8192, 16384, 32768, 65536)
 
 
 def fnv(data: bytes) -> int:
-    """FNV-1a, 64 bits."""
+    """Return the 64-bit FNV-1a hash of the data."""
     result = 0xCBF29CE484222325
     for byte in data:
         result = ((result ^ byte) * 0x100000001B3) & 0xFFFFFFFFFFFFFFFF
@@ -239,10 +230,10 @@ def fnv(data: bytes) -> int:
 
 
 def revision(file: File) -> int:
-    """The store's revision as etcd finds it at its start; 1 for a fresh one.
+    """Return the revision that etcd would start at; 1 for an empty store.
 
-    It is the greatest of the last row and the compaction marks: a compaction may have removed
-    the last row.
+    This is the higher of the last row's revision and the compacted revision, because a compaction
+    may have removed the last row.
     """
     newest = compacted(file)
     last = file.last(file.bucket(b"key"))
@@ -252,12 +243,12 @@ def revision(file: File) -> int:
 
 
 def auth_revision(file: File) -> int:
-    """What moves with every change of users and roles; 0 before the first."""
+    """Return the revision that rises with each change to users or roles; 0 before the first."""
     return int.from_bytes(file.get(file.bucket(b"auth"), b"authRevision") or b"", "big")
 
 
 def compacted(file: File) -> int:
-    """The oldest revision that the store still has whole; 1 where nothing was compacted."""
+    """Return the oldest revision that can still be read; 1 if the store was never compacted."""
     newest = 1
     meta = file.bucket(b"meta")
     for name in (b"finishedCompactRev", b"scheduledCompactRev"):
@@ -268,15 +259,15 @@ def compacted(file: File) -> int:
 
 
 def is_leaf(page: bytes) -> bool:
-    """Whether a page is a leaf; otherwise it is a branch."""
+    """Return whether a page is a leaf rather than a branch."""
     return _unpack(PAGE, page, 0)[1] == LEAF
 
 
 def read_branch(page: bytes) -> list[tuple[bytes, int]]:
-    """Of each child of a branch, its first key and its page's number.
+    """Return the first key and the page number of each child of a branch page.
 
     Raises:
-        FormatError: it is no branch, or is too short for its elements.
+        FormatError: the page is not a branch, or is too short for its elements.
     """
     _, kind, count, _ = _unpack(PAGE, page, 0)
     if kind != BRANCH:
@@ -289,15 +280,15 @@ def read_branch(page: bytes) -> list[tuple[bytes, int]]:
 
 
 def read_leaf(page: bytes) -> list[Element]:
-    """The elements of a leaf, which together are no longer than it is.
+    """Return the elements of a leaf page.
 
     Raises:
-        FormatError: they are, or one of them is outside.
+        FormatError: the page is not a leaf, or its elements do not fit within it.
     """
     _, kind, count, _ = _unpack(PAGE, page, 0)
     end = PAGE.size + count * LEAF_ELEMENT.size
     if kind != LEAF or end > len(page):
-        raise FormatError("a page is no leaf, or is too short for its elements")
+        raise FormatError("a page is not a leaf, or is too short for its elements")
     found: list[Element] = []
     at, left = PAGE.size, len(page) - end
     for flags, position, key, value in LEAF_ELEMENT.iter_unpack(page[PAGE.size : end]):

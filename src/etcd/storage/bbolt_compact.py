@@ -1,9 +1,9 @@
-"""A snapshot without its free pages: what `defrag` gains, with no load on a member.
+"""Copy a snapshot without its free pages. This shrinks it like `defrag`, with no load on etcd.
 
-bbolt never gives a page back to the disk: a database that was large once stays so, and each of its
-snapshots is. Here the pages that its trees lead to are copied one behind the other, as they are,
-and only the numbers by which they name each other change: every key, revision and lease stays.
-Memory does not depend on the size. Layout of bbolt as in `etcd.bolt`.
+bbolt never shrinks its file, so a database that was once large produces large snapshots. This
+module copies the reachable pages consecutively and changes only their page numbers. Every key,
+revision and lease is preserved. Memory use does not depend on the file size. See the `bbolt`
+module for the layout.
 """
 
 from __future__ import annotations
@@ -18,21 +18,21 @@ if TYPE_CHECKING:
     import pathlib
     from typing import BinaryIO
 
-_NUMBER = struct.Struct("<Q")  # of a page: the first of its head, and of a bucket's
-_DEPTH = 40
+_PAGE_NUMBER = struct.Struct("<Q")  # a page number: the first field of page and bucket headers
+_MAX_DEPTH = 40
 _BLOCK = 1 << 20
 
 
 def copy(source: pathlib.Path, target: pathlib.Path) -> tuple[int, str]:
-    """Write a snapshot anew with nothing but its live pages; its size in bytes, and its sha256.
+    """Copy only the live pages of a snapshot; return the copy's size in bytes and its SHA-256.
 
     Args:
-        source: as etcd streamed it.
+        source: a snapshot as etcd streamed it.
         target: the file to write.
 
     Raises:
-        bolt.FormatError: it has something that is not known here.
-        OSError: it cannot be read or written.
+        FormatError: the snapshot is damaged or has a structure that etcd does not use.
+        OSError: reading or writing failed.
     """
     with bbolt.File(source) as file:
         if len(file) < file.meta.size:
@@ -47,21 +47,21 @@ def copy(source: pathlib.Path, target: pathlib.Path) -> tuple[int, str]:
 
 
 class _Copy:
-    """One copy under way: children are written before the branch that names them."""
+    """A copy in progress. Children are written before the branch that refers to them."""
 
     def __init__(self, file: bbolt.File, out: BinaryIO) -> None:
         self._file = file
         self._meta = file.meta
         self._out = out
-        self._next = 2  # behind the metas
+        self._next = 2  # after the two meta pages
         out.seek(2 * file.meta.page_size)
 
     def root(self) -> int:
-        """Copy all buckets, and the one that names them."""
+        """Copy every bucket, then the root bucket; return the new root page number."""
         page = bytearray(self._read(self._meta.root))
         _, kind, count, _ = bbolt.PAGE.unpack_from(page)
         if kind != bbolt.LEAF:
-            raise FormatError("it has more buckets than etcd makes")
+            raise FormatError("the file has more buckets than etcd creates")
         for index in range(count):
             at = bbolt.PAGE.size + index * bbolt.LEAF_ELEMENT.size
             flags, position, key, value = bbolt.LEAF_ELEMENT.unpack_from(page, at)
@@ -72,21 +72,21 @@ class _Copy:
                 or name not in bbolt.ETCD_BUCKETS
                 or value < bbolt.HEADER.size
             ):
-                raise FormatError(f"{name[:40]!r} is no bucket that is known here")
-            (number,) = _NUMBER.unpack_from(page, start + key)
-            if number:  # a small one stands in the value itself
-                _NUMBER.pack_into(page, start + key, self._tree(number, 0))
+                raise FormatError(f"{name[:40]!r} is not a known etcd bucket")
+            (number,) = _PAGE_NUMBER.unpack_from(page, start + key)
+            if number:  # 0 is an inline bucket, which needs no change
+                _PAGE_NUMBER.pack_into(page, start + key, self._tree(number, 0))
         return self._write(page)
 
     def finish(self, root: int) -> None:
-        """Write both metas, as bbolt's own copy has them."""
+        """Write both meta pages, with the transaction IDs that bbolt's own copy would have."""
         newest = self._meta.transaction
         size, transactions = self._meta.page_size, (newest, newest - 1)
         bbolt_writer.write_metas(self._out, size, root, self._next, transactions)
 
     def _tree(self, number: int, depth: int) -> int:
-        """Copy a page and all below it; its new number."""
-        if depth > _DEPTH:
+        """Copy a page and all its descendants; return its new page number."""
+        if depth > _MAX_DEPTH:
             raise FormatError("the tree is too deep")
         page = self._read(number)
         if bbolt.is_leaf(page):
@@ -101,15 +101,15 @@ class _Copy:
 
     def _read(self, number: int) -> bytes:
         page = self._file.page(number)
-        if _NUMBER.unpack_from(page)[0] != number:
-            raise FormatError(f"page {number} is not what it should be")
+        if _PAGE_NUMBER.unpack_from(page)[0] != number:
+            raise FormatError(f"page {number} has the wrong number in its header")
         return page
 
     def _write(self, page: bytes | bytearray) -> int:
         number = self._next
         self._next += len(page) // self._meta.page_size
         if self._next > self._meta.pages:
-            raise FormatError("a page is named twice")
-        self._out.write(_NUMBER.pack(number))
-        self._out.write(memoryview(page)[_NUMBER.size :])
+            raise FormatError("the file refers to a page twice")
+        self._out.write(_PAGE_NUMBER.pack(number))
+        self._out.write(memoryview(page)[_PAGE_NUMBER.size :])
         return number

@@ -1,12 +1,12 @@
-"""Changing a bbolt file that nobody has open, a few pages for any size; see `etcd.bolt`.
+"""Edit a bbolt file that no process has open, writing few pages whatever its size.
 
-Nothing is changed where it is. A bucket is cut, or goes on, at the right edge of its tree: the
-last leaf and the branches above it, one for each level. These are read, changed and written behind
-the last page of the file; all pages to the left stay as they are. At last both metas name the new
-root. Pages that nothing leads to any more are free: etcd finds them at its start.
+A bucket is truncated or extended at the right edge of its tree: the last leaf and the one branch
+above it on each level. These pages are read, changed and appended to the file. No data page is
+changed in place. Finally, both meta pages are pointed at the new root. Pages that became
+unreachable are free, and etcd finds them at start-up. See the `bbolt` module for the layout.
 
-A branch must not be left with one child. Every tool of etcd accepts such a file, and etcd ends at
-its next compaction: "parent must have at least 2 children" (bbolt, `node.go`, `rebalance`).
+A branch must never be left with one child. etcd's tools accept such a file, but etcd crashes at
+its next compaction with "parent must have at least 2 children" (bbolt, `node.go`, `rebalance`).
 """
 
 from __future__ import annotations
@@ -26,33 +26,33 @@ if TYPE_CHECKING:
     from typing import BinaryIO
 
 _NO_FREE_LIST = (1 << 64) - 1
-_LAST = b"\xff" * 32  # behind every key of etcd's own
+_LAST = b"\xff" * 32  # sorts after every key that etcd writes
 _BLOCK = 1 << 20
 
 
 @contextlib.contextmanager
 def opened(path: pathlib.Path) -> Generator[Splice]:
-    """Change a file; what was changed counts once this is left without an error.
+    """Yield an editor for a file, and commit its changes if the block succeeds.
 
-    Where it is left with one, the file is to be thrown away.
+    After an exception, the caller must discard the file.
 
     Raises:
-        bolt.FormatError: it is no bbolt file, or is shorter than it says.
-        OSError: it cannot be read or written.
+        FormatError: the file is not a bbolt file, or is truncated.
+        OSError: reading or writing failed.
     """
     with bbolt.File(path) as file, path.open("r+b", buffering=_BLOCK) as raw:
         if len(file) < file.meta.size:
             raise FormatError("the file is shorter than its meta page says")
-        splice = Splice(file, raw)
-        yield splice
-        splice.finish()
+        editor = Splice(file, raw)
+        yield editor
+        editor.finish()
 
 
 class Splice:
-    """A change under way, see `opened`.
+    """An edit in progress; see `edit`.
 
     Attributes:
-        file: as it was.
+        file: the file as it was before the edit.
     """
 
     def __init__(self, file: bbolt.File, raw: BinaryIO) -> None:
@@ -63,10 +63,10 @@ class Splice:
         self._trees: dict[bytes, Tree] = {}
 
     def edge(self, name: bytes, before: bytes = _LAST) -> Tree:
-        """The bucket `name` without its keys from `before` on, to be gone on with.
+        """Remove the keys from `before` onwards from a bucket, and return it for appending.
 
         Raises:
-            bolt.FormatError: there is no such bucket.
+            FormatError: there is no such bucket.
         """
         page = self.file.bucket(name)
         if page is None:
@@ -75,13 +75,13 @@ class Splice:
         return self._trees[name]
 
     def replace(self, name: bytes, items: Iterable[tuple[bytes, bytes]]) -> None:
-        """Let the bucket `name` hold these and nothing else, in the order of their keys."""
+        """Replace a bucket's contents with `items`, which must be in key order."""
         tree = self._trees[name] = Tree(self)
         for key, value in items:
             tree.append(key, value)
 
     def write(self, kind: int, table: bytes, data: bytes, count: int) -> int:
-        """Write a page behind all others; answers its number."""
+        """Append a page to the file; return its page number."""
         size = self.file.meta.page_size
         number, pages = self._next, -(-(bbolt.PAGE.size + len(table) + len(data)) // size)
         head = bbolt.PAGE.pack(number, kind, count, pages - 1)
@@ -90,7 +90,7 @@ class Splice:
         return number
 
     def finish(self) -> None:
-        """Write the edges, the root bucket and both metas."""
+        """Write the edited trees, the root bucket and both meta pages."""
         root = Tree(self)
         for page in self.file.leaves(self.file.page(self.file.meta.root)):
             for flags, name, value in bbolt.read_leaf(page):
@@ -102,14 +102,14 @@ class Splice:
         top = root.finish()
         size = self.file.meta.page_size
         self._raw.truncate(self._next * size)
-        transaction = self.file.meta.transaction + 2 & ~1  # bbolt writes the odd ones to page 1
+        transaction = self.file.meta.transaction + 2 & ~1  # bbolt keeps even IDs on page 0
         write_metas(self._raw, size, top, self._next, (transaction, transaction + 1))
 
 
 def write_metas(
     raw: BinaryIO, size: int, root: int, pages: int, transactions: tuple[int, int]
 ) -> None:
-    """Write both metas of a file of so many pages, each of `size` bytes."""
+    """Write both meta pages for a file of `pages` pages of `size` bytes each."""
     for number, transaction in enumerate(transactions):
         body = bbolt.META.pack(
             bbolt.MAGIC, bbolt.VERSION, size, 0, root, 0, _NO_FREE_LIST, pages, transaction, 0
@@ -120,57 +120,57 @@ def write_metas(
 
 
 class Tree:
-    """A bucket that is gone on with at its right edge, in the memory of a page for each level.
+    """A bucket that is extended at its right edge. It holds one page per level in memory.
 
-    What is held of a level is what stands left of the edge there. Each branch has something there,
-    and so two children once the edge is written.
+    For each level, it holds the children to the left of the edge. Every level has at least one, so
+    every branch has at least two children once the edge is written.
     """
 
-    def __init__(self, splice: Splice, root: bytes | None = None, before: bytes = _LAST) -> None:
-        """Begin an empty tree, or take the one below `root` without its keys from `before` on."""
-        self._splice = splice
-        self._full = splice.file.meta.page_size - bbolt.PAGE.size
+    def __init__(self, editor: Splice, root: bytes | None = None, before: bytes = _LAST) -> None:
+        """Start an empty tree, or open the tree at `root` without its keys from `before` on."""
+        self._editor = editor
+        self._full = editor.file.meta.page_size - bbolt.PAGE.size
         self._rows: list[Element] = []
-        self._levels: list[list[tuple[bytes, int]]] = []  # from the branches above the leaves up
+        self._levels: list[list[tuple[bytes, int]]] = []  # branch levels, lowest first
         if root is not None:
             self._open(root, before)
         self._size = sum(_row_size(row.key, row.value) for row in self._rows)
 
     def append(self, key: bytes, value: bytes, flags: int = 0) -> None:
-        """Put a key that is greater than all others."""
+        """Append a key, which must sort after all existing keys."""
         size = _row_size(key, value)
         if self._size + size > self._full and len(self._rows) > 1:
-            self._rise(0, *self._write_leaf())
+            self._add_child(0, *self._write_leaf())
             self._rows, self._size = [], 0
         self._rows.append(Element(flags, key, value))
         self._size += size
 
     def finish(self) -> int:
-        """Write the edge; answers the tree's root page."""
+        """Write the right edge; return the tree's root page number."""
         key, page = self._write_leaf()
         for siblings in self._levels:
             key, page = self._write_branch([*siblings, (key, page)])
         return page
 
     def _open(self, page: bytes, before: bytes) -> None:
-        """Descend to the last key before another one."""
+        """Descend to the last key that sorts before `before`, and make that path the edge."""
         while not bbolt.is_leaf(page):
             children = bbolt.read_branch(page)
             inside = [child for child in children if child[0] < before] or children[:1]
             self._levels.insert(0, inside[:-1])
-            page = self._splice.file.page(inside[-1][1])
+            page = self._editor.file.page(inside[-1][1])
         self._rows = [row for row in bbolt.read_leaf(page) if row.key < before]
-        while self._levels and self._borrow():
+        while self._levels and self._rebalance():
             pass
 
-    def _borrow(self) -> bool:
-        """Mend one level that has nothing left of the edge; False when there is none."""
-        levels, file = self._levels, self._splice.file
+    def _rebalance(self) -> bool:
+        """Fix one level that has nothing to the left of the edge; return False if none needs it."""
+        levels, file = self._levels, self._editor.file
         if not levels[-1]:  # a root with one child: the child is the root
             levels.pop()
             return True
         for upper, lower in zip(levels[::-1], levels[-2::-1], strict=False):
-            if not lower:  # its left neighbour takes the edge in
+            if not lower:  # merge the edge into its left sibling
                 lower += bbolt.read_branch(file.page(upper.pop()[1]))
                 return True
         if not self._rows:
@@ -178,8 +178,8 @@ class Tree:
             return True
         return False
 
-    def _rise(self, level: int, key: bytes, page: int) -> None:
-        """Tell a branch of a child; a full one is written, but for its last child."""
+    def _add_child(self, level: int, key: bytes, page: int) -> None:
+        """Add a child to a branch. If the branch is full, write all of it but the last child."""
         if level == len(self._levels):
             self._levels.append([])
         siblings = self._levels[level]
@@ -187,7 +187,7 @@ class Tree:
         size = (len(siblings) + 1) * (bbolt.BRANCH_ELEMENT.size + len(key))
         if size > self._full and len(siblings) > 2:
             self._levels[level] = [siblings.pop()]
-            self._rise(level + 1, *self._write_branch(siblings))
+            self._add_child(level + 1, *self._write_branch(siblings))
 
     def _write_leaf(self) -> tuple[bytes, int]:
         rows, form = self._rows, bbolt.LEAF_ELEMENT
@@ -196,7 +196,7 @@ class Tree:
             table += form.pack(flags, distance, len(key), len(value))
             data += (key, value)
             distance += len(key) + len(value) - form.size
-        page = self._splice.write(bbolt.LEAF, bytes(table), b"".join(data), len(rows))
+        page = self._editor.write(bbolt.LEAF, bytes(table), b"".join(data), len(rows))
         return rows[0].key if rows else b"", page
 
     def _write_branch(self, children: list[tuple[bytes, int]]) -> tuple[bytes, int]:
@@ -206,7 +206,7 @@ class Tree:
             table += form.pack(distance, len(key), page)
             distance += len(key) - form.size
         data = b"".join(key for key, _ in children)
-        return children[0][0], self._splice.write(bbolt.BRANCH, bytes(table), data, len(children))
+        return children[0][0], self._editor.write(bbolt.BRANCH, bytes(table), data, len(children))
 
 
 def _row_size(key: bytes, value: bytes) -> int:
@@ -214,10 +214,10 @@ def _row_size(key: bytes, value: bytes) -> int:
 
 
 def check(path: pathlib.Path) -> None:
-    """Look at every branch: it has two children at least, in the order of their keys.
+    """Check that every branch has at least two children, in key order.
 
     Raises:
-        bolt.FormatError: one is not as etcd needs it.
+        FormatError: a branch does not.
     """
     with bbolt.File(path) as file:
         root = file.page(file.meta.root)
@@ -229,17 +229,17 @@ def check(path: pathlib.Path) -> None:
 
 
 def _check_branch(file: bbolt.File, page: bytes, depth: int) -> None:
-    """Look at a branch and those below it, `depth` levels in all; leaves are not read."""
+    """Check a branch and its descendants, `depth` levels in all. Leaves are not read."""
     if depth:
         children = bbolt.read_branch(page)
         if len(children) < 2 or any(a[0] >= b[0] for a, b in itertools.pairwise(children)):
-            raise FormatError("a branch has one child, or has them out of order")
+            raise FormatError("a branch has only one child, or its children are out of order")
         for _, child in children if depth > 1 else ():
             _check_branch(file, file.page(child), depth - 1)
 
 
 def seal(path: pathlib.Path) -> tuple[int, str]:
-    """Put the sha256 of all pages behind them, as etcd does; the file's size, and its sha256."""
+    """Append the file's SHA-256, as etcd does; return the new size and the new file's SHA-256."""
     digest = hashlib.sha256()
     with path.open("r+b", buffering=0) as file:
         while block := file.read(_BLOCK):
@@ -251,28 +251,28 @@ def seal(path: pathlib.Path) -> tuple[int, str]:
 
 
 def bump(path: pathlib.Path, amount: int) -> int:
-    """Raise the revision of a restored database and mark all before it compacted.
+    """Raise the revision of a restored database, and mark all earlier revisions compacted.
 
-    What `etcdutl snapshot restore --bump-revision --mark-compacted` writes, for the tools that
-    lack it: an empty row at the new revision, and `scheduledCompactRev`. Only for a file that no
-    etcd has open and that is thrown away when this fails half way.
+    For older tools, this does what `etcdutl snapshot restore --bump-revision --mark-compacted`
+    does: it writes an empty row at the new revision and sets `scheduledCompactRev`. etcd must not
+    have the file open. After a failure, the caller must discard the file.
 
     Args:
         path: `member/snap/db` of a restored data directory.
-        amount: how far to raise it.
+        amount: the amount to add to the revision.
 
     Returns:
         The new revision.
 
     Raises:
-        FormatError: the file is not a database of etcd.
+        FormatError: the file is not an etcd database, or the revision would overflow.
     """
-    with opened(path) as splice:
-        new = bbolt.revision(splice.file) + amount
-        if new >= 1 << 63:  # etcd counts in signed numbers
-            raise FormatError(f"revision {new} is none")
+    with opened(path) as editor:
+        new = bbolt.revision(editor.file) + amount
+        if new >= 1 << 63:  # revisions are signed 64-bit integers
+            raise FormatError(f"revision {new} is too large")
         row = struct.pack(">QcQ", new, b"_", 0)
-        splice.edge(b"key").append(row, b"")
-        marks = dict(splice.file.items(splice.file.bucket(b"meta")))
-        splice.replace(b"meta", sorted({**marks, b"scheduledCompactRev": row}.items()))
+        editor.edge(b"key").append(row, b"")
+        marks = dict(editor.file.items(editor.file.bucket(b"meta")))
+        editor.replace(b"meta", sorted({**marks, b"scheduledCompactRev": row}.items()))
     return new

@@ -1,9 +1,10 @@
-"""The write-ahead log, offline: who wrote it, how far it got, and committing its tail.
+"""Read etcd's write-ahead log (WAL) offline, and mark its last entries as committed.
 
-Files are `<sequence>-<first index>.wal`. A frame is 8 bytes little endian, of which the low 56
-bits are the record's length and, when the top bit is set, the low 3 bits of the top byte the
-padding behind it; then a `walpb.Record`: type = 1, crc = 2, data = 3. Each crc is CRC-32C over all
-data so far, so a record continues from the one before (etcd, wal/encoder.go).
+Files are named `<sequence>-<first index>.wal`. Each frame starts with 8 bytes, little endian. The
+low 56 bits are the record's length. If the top bit is set, the low 3 bits of the top byte are the
+length of the padding after the record. The record is a `walpb.Record`: type = 1, crc = 2, data =
+3. Each crc is the CRC-32C of all data so far, so it continues from the previous record (etcd,
+wal/encoder.go).
 """
 
 from __future__ import annotations
@@ -28,12 +29,12 @@ crc32c = cast(
     "Callable[[int, bytes | memoryview], int]",
     google_crc32c.extend,  # pyright: ignore[reportUnknownMemberType]
 )
-"""CRC-32C (Castagnoli) of data, continuing from that of what came before; 0 to begin."""
+"""Extend a CRC-32C (Castagnoli) with more data. The initial value is 0."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Record:
-    """One record: its type, the running checksum behind it, its data, and where it ends."""
+    """A WAL record: its type, the running checksum, its data, and the offset where it ends."""
 
     kind: int
     crc: int
@@ -43,7 +44,7 @@ class Record:
 
 @dataclasses.dataclass(frozen=True)
 class State:
-    """raft's hard state: current term, vote of that term, last index known to be committed."""
+    """Raft's hard state: the current term, the vote in that term, and the commit index."""
 
     term: int
     vote: int
@@ -51,16 +52,16 @@ class State:
 
 
 def logs(data_dir: pathlib.Path) -> list[pathlib.Path]:
-    """The log files of a data directory in order; empty when etcd never ran on it.
+    """Return the WAL files of a data directory in order; empty if etcd never ran on it.
 
     Raises:
-        OSError: they cannot be listed now.
+        OSError: the directory cannot be listed.
     """
     return files.listed(data_dir / "member" / "wal", ".wal")
 
 
 def records(log: pathlib.Path) -> Iterator[Record]:
-    """The whole records of one file, up to its end or to a torn tail, as etcd reads it."""
+    """Yield the records of a WAL file up to the first incomplete one, ignoring checksums."""
     at = 0
     with open(log, "rb", opener=files.regular) as file:
         while len(head := file.read(8)) == 8:
@@ -93,7 +94,7 @@ def _record(raw: memoryview, end: int) -> Record:
 
 
 def member_ids(data_dir: pathlib.Path) -> tuple[int, int] | None:
-    """(member ID, cluster ID) that wrote the log, None without one."""
+    """Return the member ID and cluster ID recorded in the WAL, or None if there are none."""
     for log in logs(data_dir):
         for record in records(log):
             if record.kind == METADATA:
@@ -102,35 +103,36 @@ def member_ids(data_dir: pathlib.Path) -> tuple[int, int] | None:
 
 
 def last_entry(data_dir: pathlib.Path) -> tuple[int, int]:
-    """(term, index) of the last entry, or of the last snapshot mark when that is further.
+    """Return the term and index of the last entry, or of a later snapshot record.
 
-    An entry that was written again under another leader replaces those behind it.
+    An entry that a new leader rewrote supersedes the higher entries written before it.
     """
-    mark = (0, 0)
-    for log in reversed(logs(data_dir)):  # a new one has no entry yet, but may have a mark
+    snapshot_position = (0, 0)
+    for log in reversed(logs(data_dir)):  # the newest file may have only a snapshot record
         entry = (0, 0)
         for record in records(log):
             if record.kind == ENTRY:
                 entry = (protowire.number(record.data, 2), protowire.number(record.data, 3))
             elif record.kind == SNAPSHOT:
-                mark = max(
-                    mark, (protowire.number(record.data, 2), protowire.number(record.data, 1))
+                snapshot_position = max(
+                    snapshot_position,
+                    (protowire.number(record.data, 2), protowire.number(record.data, 1)),
                 )
         if entry[1]:
-            return entry if entry[1] >= mark[1] else mark
-    return mark
+            return entry if entry[1] >= snapshot_position[1] else snapshot_position
+    return snapshot_position
 
 
 def commit_tail(data_dir: pathlib.Path) -> int:
-    """Mark every entry of the log committed; answers how many were not known to be.
+    """Mark every entry in the WAL as committed; return how many were not marked before.
 
-    A member learns that an entry is committed after it wrote it, and writes that knowledge only
-    with the next one. Killed in between, its log ends in an entry that was acknowledged but not
-    known as committed, and `--force-new-cluster` throws such entries away. Only for a copy of the
-    survivor's data: what nobody acknowledged may be among them, and is kept too.
+    A member learns that an entry is committed after writing it, and records that only with its
+    next write. If it is killed in between, its WAL ends with an acknowledged entry that
+    `--force-new-cluster` would discard. Entries that were never acknowledged become committed too,
+    so use this only on a copy of the data.
 
     Raises:
-        ValueError: there is no log.
+        ValueError: the WAL is missing or has no hard state.
     """
     found = logs(data_dir)
     state: State | None = None
@@ -144,7 +146,7 @@ def commit_tail(data_dir: pathlib.Path) -> int:
         if state is not None:
             break
     if tail is None or state is None:
-        raise ValueError("the write-ahead log has no state")
+        raise ValueError("the write-ahead log has no raft state")
     term, index = last_entry(data_dir)
     if index <= state.commit:
         return 0
