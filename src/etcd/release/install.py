@@ -23,11 +23,9 @@ if TYPE_CHECKING:
 
 INSTALL_UNIT = "etcd-install.service"
 _PROBLEM = files.MEMORY / "install-problem"  # holds the error of the last attempt
-_PENDING = pathlib.Path("/var/lib/etcd-charm/installing")  # survives a reboot
+_BEGUN = pathlib.Path("/var/lib/etcd-charm/installing")  # survives a reboot
 _INSTALL_WAIT = 900.0  # seconds that a hook waits for the installation
-_APT_LOCK_TIMEOUT = (
-    600  # seconds to wait for apt's lock, because a new machine may be upgrading itself
-)
+_APT_LOCK_TIMEOUT = 600  # seconds; a new machine may be upgrading itself
 _RETRY_SECONDS = 240.0  # seconds before a retry; less than the default update-status interval
 _TOOLS = ("rclone", "zstd")
 _NO_HOME = pathlib.Path("/nonexistent")
@@ -52,7 +50,7 @@ def install(release: pathlib.Path | None, waits: int = apt.LOCKED) -> bool:
         put_off(str(error))
         return False
     _PROBLEM.unlink(missing_ok=True)
-    _PENDING.unlink(missing_ok=True)
+    _BEGUN.unlink(missing_ok=True)
     return True
 
 
@@ -99,13 +97,13 @@ def failed_lately() -> bool:
 
 def owe_install() -> None:
     """Record that etcd still has to be installed on this machine."""
-    files.ensure_dir(_PENDING.parent)
-    files.write(_PENDING, "")
+    files.ensure_dir(_BEGUN.parent)
+    files.write(_BEGUN, "")
 
 
 def installing() -> bool:
     """Return whether the background installation is running."""
-    return _PENDING.exists() and systemd.service_active(INSTALL_UNIT)
+    return _BEGUN.exists() and systemd.service_active(INSTALL_UNIT)
 
 
 def await_packages() -> bool:
@@ -122,7 +120,7 @@ def await_install() -> None:
 def _await_install(enough: Callable[[], bool]) -> None:
     until = time.monotonic() + _INSTALL_WAIT
     asked = 0.0
-    while _PENDING.exists() and not enough() and (now := time.monotonic()) < until:
+    while _BEGUN.exists() and not enough() and (now := time.monotonic()) < until:
         if now > asked + 1:  # asking systemd is slow, so do it only once a second
             asked = now
             if not systemd.service_active(INSTALL_UNIT):
@@ -132,7 +130,7 @@ def _await_install(enough: Callable[[], bool]) -> None:
 
 def _fetched() -> bool:
     with contextlib.suppress(OSError):
-        return bool(_PENDING.read_text())
+        return bool(_BEGUN.read_text())
     return False
 
 
@@ -140,13 +138,13 @@ def install_problem() -> str:
     """Return why the last installation attempt failed, or "" if it succeeded."""
     if _PROBLEM.exists():
         return _PROBLEM.read_text()
-    if _PENDING.exists():
+    if _BEGUN.exists():
         return "The installation of etcd was interrupted. The charm will retry"
     return ""
 
 
 def _install_packages(*names: str, waits: int = apt.LOCKED) -> bool:
-    on_download = f"test ! -e {_PENDING} || echo fetched > {_PENDING}"
+    on_download = f"test ! -e {_BEGUN} || echo fetched > {_BEGUN}"
     return apt.install(*names, fetched=on_download, waits=waits)
 
 

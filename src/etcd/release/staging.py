@@ -80,9 +80,8 @@ def keep_active() -> None:
     release = _preserve_binaries(old or PACKAGED)
     files.switch(link, folder(release))
     link_commands()
-    if (
-        old is not None and (old / _RESOURCE_DIGEST).exists()
-    ):  # otherwise an operator created the link
+    # Without the digest file, an operator created the link and owns its target.
+    if old is not None and (old / _RESOURCE_DIGEST).exists():
         shutil.rmtree(old, ignore_errors=True)
 
 

@@ -37,9 +37,7 @@ _BIND_TIMEOUT = 20.0  # seconds
 _POLL = 0.1  # seconds
 _MAX_LOG_BYTES = 1 << 20  # bytes
 _REQUIRED_BYTES = 256 << 20  # bytes; etcd preallocates two WAL files
-_MAX_ELECTION_MS = (
-    1000  # maximum election timeout in ms; a lone member waits that long to become leader
-)
+_MAX_ELECTION_MS = 1000  # a lone member waits one election timeout before it becomes leader
 _SENDER = struct.Struct("3i")  # unix(7): process, user, group
 _SYSTEMD = pathlib.Path("/run/systemd/system")
 _SKIPPED_DIRECTIVES = (

@@ -164,7 +164,7 @@ class Tree:
             pass
 
     def _rebalance(self) -> bool:
-        """Fix one level that has nothing to the left of the edge; return False if none needs it."""
+        """Fix one level that has nothing left of the edge; return False if there is none."""
         levels, file = self._levels, self._editor.file
         if not levels[-1]:  # a root with one child: the child is the root
             levels.pop()

@@ -182,7 +182,7 @@ def test_verify_names_the_damage(one):
     def copy() -> pathlib.Path:
         return pathlib.Path(shutil.copy(good, one.folder / "bad.db"))
 
-    with pytest.raises(errors.SnapshotError, match="no file"):
+    with pytest.raises(errors.SnapshotError, match="does not exist"):
         snapshot.verify(one.folder / "none")
     with pytest.raises(errors.SnapshotError, match="not a file"):
         snapshot.verify(one.folder)
@@ -196,7 +196,7 @@ def test_verify_names_the_damage(one):
         snapshot.verify(bad)
     bad = copy()
     cut(bad, size - 32)
-    with pytest.raises(errors.BadHashError, match="no hash"):
+    with pytest.raises(errors.BadHashError, match="allow-missing-hash"):
         snapshot.verify(bad)
     assert snapshot.verify(bad, allow_missing_hash=True).revision == 31
     bad = copy()
@@ -212,9 +212,7 @@ def test_verify_names_the_damage(one):
     bad.write_bytes(b"not a snapshot" * 4000)
     with pytest.raises(errors.ForeignFileError, match="not an etcd snapshot"):
         snapshot.verify(bad)
-    road = (
-        r"taken from etcd 3\.\d.*but etcd 3\.3\.0 .*: before you restore it, attach etcd 3\.4\.45"
-    )
+    road = r"taken from etcd 3\.\d.*but etcd 3\.3\.0 .* attach etcd 3\.4\.45"
     with pytest.raises(errors.SnapshotError, match=road):
         snapshot.verify(good, (3, 3, 0))
 
@@ -255,7 +253,7 @@ def test_torn_database_is_always_rejected(one, allowed):
     for page in (bytes(size), content[:size]):  # a page from another transaction replaces the root
         content[root * size : (root + 1) * size] = page
         torn.write_bytes(content)
-        with pytest.raises(errors.BadHashError, match="copied while etcd wrote") as caught:
+        with pytest.raises(errors.BadHashError, match="copied while etcd") as caught:
             snapshot.verify(torn, allow_missing_hash=allowed)
         assert "allow-missing-hash" not in str(caught.value)
 
@@ -293,7 +291,7 @@ def test_salvage_reports_damaged_database(one):
     one.nodes[0].stop()
     database = one.nodes[0].data_dir / "member" / "snap" / "db"
     database.write_bytes(b"\0" * database.stat().st_size)
-    with pytest.raises(errors.DataError, match="cannot be recovered from: its database"):
+    with pytest.raises(errors.DataError, match="its database is corrupt"):
         salvage.salvage(one.nodes[0].data_dir, one.folder / "work", timeout=30)
     with pytest.raises(errors.DataError, match="cannot be read"):
         inspection.disk_facts(one.nodes[0].data_dir)
@@ -507,9 +505,7 @@ def ended(node: etcd_cluster.Node) -> Failure:
 
 
 @pytest.mark.parametrize("keys", [0, 1, 30, 300])
-def test_own_revision_bump_matches_etcdutl(
-    cluster, monkeypatch, keys
-):
+def test_own_revision_bump_matches_etcdutl(cluster, monkeypatch, keys):
     cluster.found(1)
     online = cluster.client()
     batch = "x" * 2000
@@ -597,9 +593,7 @@ def test_highest_safe_revision_restores(one):
         assert online.put("key-00", "later") == begins + 2
 
 
-def test_rejected_joiner_has_no_data(
-    cluster, tmp_path
-):
+def test_rejected_joiner_has_no_data(cluster, tmp_path):
     """etcd creates an empty database before it learns that the member list has changed."""
     cluster.found(1)
     root = Root(tmp_path / "root", owner=None)

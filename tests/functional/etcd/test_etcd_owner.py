@@ -154,9 +154,7 @@ def test_old_data_root_is_reclaimed_intact(at):
 
 
 @pytest.mark.parametrize("name", ["fetched", "backup", "kept", "prepared", "current.part"])
-def test_reclaim_follows_no_link(
-    at, secret, name
-):
+def test_reclaim_follows_no_link(at, secret, name):
     root = former(at)
     shutil.rmtree(root.path / name, ignore_errors=True)
     assert other_user.run(*other_user.LINK, secret.parent, root.path / name) == ""
@@ -166,9 +164,7 @@ def test_reclaim_follows_no_link(
     root.set_aside("and go on")
 
 
-def test_linked_or_open_stamp_is_not_trusted(
-    at, secret
-):
+def test_linked_or_open_stamp_is_not_trusted(at, secret):
     root = former(at)
     kept = next(root.kept_dir.iterdir())
     assert other_user.run("ln", "-sf", secret, kept / "stamp.json") == ""
@@ -183,7 +179,7 @@ def test_linked_current_is_reported_and_kept(at, secret):
     root = former(at)
     shutil.rmtree(root.current)
     assert other_user.run(*other_user.LINK, secret.parent, root.current) == ""
-    with pytest.raises(errors.DataError, match="is a link, or no directory, and was left alone"):
+    with pytest.raises(errors.DataError, match="is a link"):
         root.ensure()
 
 
@@ -202,9 +198,7 @@ def plant(kind: str, secret: pathlib.Path, path: pathlib.Path) -> None:
 
 @pytest.mark.timeout(30)
 @pytest.mark.parametrize("kind", PLANTS)
-def test_move_to_storage_rejects_special_files(
-    at, root, secret, kind
-):
+def test_move_to_storage_rejects_special_files(at, root, secret, kind):
     plant(kind, secret, begun(root) / "planted")
     with pytest.raises(errors.DataError, match="planted is a link or a special file"):
         root.copy_to(Root(at / "storage", owner=other_user.NAME))
@@ -214,9 +208,7 @@ def test_move_to_storage_rejects_special_files(
 @pytest.mark.timeout(30)
 @pytest.mark.parametrize("name", ["wal/0000000000000000-0000000000000000.wal", "snap/db"])
 @pytest.mark.parametrize("kind", ["pipe", "device"])
-def test_special_file_reads_as_damaged_data(
-    root, name, kind
-):
+def test_special_file_reads_as_damaged_data(root, name, kind):
     path = begun(root) / "member" / name
     assert other_user.run("mkdir", "-p", path.parent) == ""
     plant = ["mkfifo", path] if kind == "pipe" else [*other_user.LINK, "/dev/zero", path]
@@ -227,9 +219,7 @@ def test_special_file_reads_as_damaged_data(
 
 @pytest.mark.timeout(30)
 @pytest.mark.parametrize("kind", PLANTS)
-def test_move_retained_rejects_special_files(
-    at, root, secret, kind
-):
+def test_move_retained_rejects_special_files(at, root, secret, kind):
     plant(kind, secret, begun(root) / "planted")
     root.set_aside("restore")
     with pytest.raises(errors.DataError, match="planted is a link or a special file"):
@@ -239,9 +229,7 @@ def test_move_retained_rejects_special_files(
 
 @pytest.mark.timeout(30)
 @pytest.mark.parametrize("kind", PLANTS)
-def test_salvage_rejects_special_files(
-    at, root, secret, kind, monkeypatch
-):
+def test_salvage_rejects_special_files(at, root, secret, kind, monkeypatch):
     plant(kind, secret, begun(root) / "planted")
     monkeypatch.setattr(inspection, "has_data", lambda _: True)
     with pytest.raises(errors.DataError, match="planted is a link or a special file"):
@@ -250,16 +238,14 @@ def test_salvage_rejects_special_files(
 
 
 @pytest.mark.parametrize("what", ["salvage", "rehearsal"])
-def test_etcd_on_a_copy_runs_unprivileged(
-    at, root, what, monkeypatch
-):
+def test_etcd_on_a_copy_runs_unprivileged(at, root, what, monkeypatch):
     """An attacker who controls the etcd user could have written that data."""
     monkeypatch.setattr(processes, "WORKER", other_user.NAME)
     monkeypatch.setattr(service, "version", lambda *_: (3, 6, 16))
     program = at / "etcd-program"
     program.write_text('#!/bin/sh\n: <"$2" && : >"${2%/*}/data/new" && exit "$(id -u | wc -c)"\n')
     program.chmod(0o755)
-    ends = f"etcd ends with {len(str(other_user.UID)) + 1}"
+    ends = f"etcd exited with code {len(str(other_user.UID)) + 1}"
     begun(root)
     if what == "salvage":
         monkeypatch.setattr(service, "binary", lambda _: program)
@@ -289,9 +275,7 @@ def test_prepare_rejects_special_files(root, secret, kind):
     assert root.prepared() == ()
 
 
-def test_move_to_shared_directory_is_complete(
-    at, root
-):
+def test_move_to_shared_directory_is_complete(at, root):
     begun(root)
     root.set_aside("restore")
     place = at / "home"
@@ -303,9 +287,7 @@ def test_move_to_shared_directory_is_complete(
 
 
 @pytest.mark.parametrize("planted", ["target", "part", "way"])
-def test_move_survives_planted_target(
-    at, root, secret, planted
-):
+def test_move_survives_planted_target(at, root, secret, planted):
     begun(root)
     root.set_aside("restore")
     kept, place = root.kept()[0], at / "home"
@@ -323,7 +305,7 @@ def test_move_survives_planted_target(
     else:
         assert other_user.run(*other_user.LINK, secret.parent, place / "data") == ""
         place /= "data"
-    with pytest.raises(errors.DataError, match=f"it stays in {kept.path}"):
+    with pytest.raises(errors.DataError, match=f"stays in {kept.path}"):
         root.move(kept, place)
     assert (root.kept()[0].path / "etcd" / "file").read_text() == "of etcd\n"
 
@@ -347,9 +329,7 @@ def test_only_root_owned_links_are_followed(at, secret):
         pass
 
 
-def test_untrusted_work_runs_unprivileged(
-    secret, monkeypatch
-):
+def test_untrusted_work_runs_unprivileged(secret, monkeypatch):
     monkeypatch.setattr(processes, "WORKER", other_user.NAME)
     process = processes.start(
         ["sh", "-c", f"id -u; id -G; grep NoNewPrivs /proc/self/status; cat {secret} 2>&1"],

@@ -113,9 +113,7 @@ def restarted(
         cluster.await_healthy()
 
 
-def test_stale_learner_records_are_found(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path
-):
+def test_stale_learner_records_are_found(monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path):
     early = ROOT / "build" / "etcd-3.5"
     if not (early / "etcd").exists():
         pytest.skip("the distribution has no etcd 3.5")
@@ -202,9 +200,7 @@ def test_idle_cluster_can_be_downgraded(
         }
 
 
-def test_v2_keys_block_upgrade_to_3_6(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path
-):
+def test_v2_keys_block_upgrade_to_3_6(monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path):
     """The charm never enables the v2 store, but an operator may have done so by hand."""
     monkeypatch.setattr(service, "INSTALLED", release((3, 5)))
     render = etcd_config.render

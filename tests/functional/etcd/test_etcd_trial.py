@@ -45,17 +45,13 @@ def test_valid_configuration_passes(config, tmp_path):
         ({"log_level": "loud"}, "loud"),
     ],
 )
-def test_invalid_option_reports_etcd_error(
-    config, tmp_path, change, words
-):
+def test_invalid_option_reports_etcd_error(config, tmp_path, change, words):
     said = config_check.why_not(dataclasses.replace(config, **change), tmp_path / "trial")
     assert words in said and "\n" not in said
     assert not (tmp_path / "trial").exists()
 
 
-def test_foreign_port_fails_but_own_port_passes(
-    config, tmp_path
-):
+def test_foreign_port_fails_but_own_port_passes(config, tmp_path):
     with socket.socket() as other:
         other.bind(("127.0.0.1", 0))
         other.listen()
@@ -69,21 +65,19 @@ def test_foreign_port_fails_but_own_port_passes(
         assert config_check.why_not(changed, tmp_path / "trial") == ""
 
 
-def test_foreign_address_does_not_blame_options(
-    config, tmp_path
-):
+def test_foreign_address_does_not_blame_options(config, tmp_path):
     elsewhere = etcd_config.url("203.0.113.7", 2379)
     changed = dataclasses.replace(config, listen_peer_urls=(elsewhere,))
-    with pytest.raises(errors.DataError, match=r"203\.0\.113\.7 is no address of this machine"):
+    with pytest.raises(
+        errors.DataError, match=r"203\.0\.113\.7 is not an address of this machine"
+    ):
         config_check.why_not(changed, tmp_path / "trial")
 
 
 @pytest.mark.parametrize("what", ["room", "binary", "folder"])
-def test_machine_fault_does_not_blame_options(
-    config, tmp_path, monkeypatch, what
-):
+def test_machine_fault_does_not_blame_options(config, tmp_path, monkeypatch, what):
     if what == "room":
-        monkeypatch.setattr(config_check, "_ROOM", 1 << 60)
+        monkeypatch.setattr(config_check, "_REQUIRED_BYTES", 1 << 60)
     elif what == "folder":
         (tmp_path / "file").touch()
         tmp_path /= "file"
@@ -91,7 +85,7 @@ def test_machine_fault_does_not_blame_options(
         (tmp_path / "etcd").write_text("#!/bin/sh\nexit 3\n")
         (tmp_path / "etcd").chmod(0o755)
         monkeypatch.setattr(service, "INSTALLED", tmp_path)
-    with pytest.raises(errors.EtcdError, match="of before stays in use"):
+    with pytest.raises(errors.EtcdError, match="stays in use"):
         config_check.why_not(config, tmp_path / "trial")
     assert what == "folder" or not (tmp_path / "trial").exists()
 
@@ -106,7 +100,7 @@ def test_forged_ready_message_is_ignored(forged):
     )
     name = f"etcd-trial-{secrets.token_hex(8)}"
     command = ("/usr/bin/python3", "-Ic", say, name)
-    with config_check._listening(name) as told, subprocess.Popen(["false"]) as ended:
+    with config_check._notify_socket(name) as told, subprocess.Popen(["false"]) as ended:
         if forged:
             assert other_user.run(*command) == ""
         else:

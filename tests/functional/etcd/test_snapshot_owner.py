@@ -66,16 +66,12 @@ def test_path_through_user_link_is_rejected(node, home):
 
 
 @pytest.mark.parametrize("name", ["person2", "person-s", "person/../another"])
-def test_lookalike_home_stays_root_owned(
-    node, home, name
-):
+def test_lookalike_home_stays_root_owned(node, home, name):
     info = restore.take(node, str(home.parent / name))
     assert info.path.stat().st_uid == 0
 
 
-def test_swapped_names_are_not_followed(
-    node, home, monkeypatch
-):
+def test_swapped_names_are_not_followed(node, home, monkeypatch):
     place = home / "taken"
     place.mkdir()
     os.chown(place, other_user.UID, other_user.GID)
@@ -95,9 +91,7 @@ def test_swapped_names_are_not_followed(
     assert verify(info.path).sha256 == info.sha256
 
 
-def test_damaged_stream_leaves_no_file(
-    node, home, monkeypatch
-):
+def test_damaged_stream_leaves_no_file(node, home, monkeypatch):
     def fail(path, **_):
         raise errors.BadHashError(f"{path} does not match its hash: it is damaged")
 

@@ -51,9 +51,7 @@ def test_current_data_is_stamped_once(root):
         root.new_current(TWO)
 
 
-def test_killed_ownership_change_keeps_stamp(
-    root, monkeypatch
-):
+def test_killed_ownership_change_keeps_stamp(root, monkeypatch):
     """Data without a stamp would never start again. A full disk has the same effect."""
     root.new_current(ONE)
     write, before = files.write, (root.current / stamp.STAMP).stat().st_ino
@@ -73,9 +71,7 @@ def test_killed_ownership_change_keeps_stamp(
     assert details.st_ino != before and details.st_mode & 0o777 == 0o600
 
 
-def test_foreign_work_directory_is_renamed(
-    tmp_path, monkeypatch
-):
+def test_foreign_work_directory_is_renamed(tmp_path, monkeypatch):
     """The charm uses these names itself, and later deletes such directories of other users."""
     (tmp_path / "storage" / "backup").mkdir(parents=True)
     (tmp_path / "storage" / "backup" / "mine").write_text("everything")
@@ -87,9 +83,7 @@ def test_foreign_work_directory_is_renamed(
     assert taken.guard() and not (taken.path / "backup").exists()
 
 
-def test_unlistable_data_is_not_empty(
-    root, monkeypatch
-):
+def test_unlistable_data_is_not_empty(root, monkeypatch):
     """Otherwise one I/O error or a memory shortage would cause the data to be deleted."""
     database = root.new_current(ONE) / "member" / "snap" / "db"
     database.parent.mkdir(parents=True)
@@ -108,9 +102,7 @@ def test_unlistable_data_is_not_empty(
         root.new_current(ONE)
 
 
-def test_data_behind_link_is_not_empty(
-    root, tmp_path
-):
+def test_data_behind_link_is_not_empty(root, tmp_path):
     """etcd still runs on that data, and only the link records where it is."""
     (tmp_path / "faster").mkdir()
     (tmp_path / "faster" / "db").write_text("everything")
@@ -162,9 +154,7 @@ def test_client_block_survives_move_to_storage(root, tmp_path):
     assert other.is_closed()
 
 
-def test_interrupted_delete_leaves_copy_current(
-    root, tmp_path, monkeypatch
-):
+def test_interrupted_delete_leaves_copy_current(root, tmp_path, monkeypatch):
     """Otherwise etcd would be started on the partly deleted original."""
     (root.new_current(ONE) / "file").write_text("x")
     storage = Root(tmp_path / "storage", owner=None)
@@ -184,9 +174,7 @@ def test_interrupted_delete_leaves_copy_current(
     assert sorted(path.name for path in root.path.iterdir()) == ["kept", "prepared"]
 
 
-def test_interrupted_move_frees_its_space(
-    root, tmp_path, monkeypatch
-):
+def test_interrupted_move_frees_its_space(root, tmp_path, monkeypatch):
     """Otherwise storage that is just large enough would be rejected for ever."""
     (root.new_current(ONE) / "file").write_text("x")
     storage = Root(tmp_path / "storage", owner=None)
@@ -199,7 +187,7 @@ def test_interrupted_move_frees_its_space(
 
 
 def test_rollback_without_retained_data_fails(root):
-    with pytest.raises(errors.DataError, match="no data of generation"):
+    with pytest.raises(errors.DataError, match="no data for generation"):
         root.put_back(ONE.token)
     assert root.set_aside("nothing there") is None
     assert not root.discard("none")
@@ -227,9 +215,7 @@ def test_malformed_stamp_is_reported_and_kept(root):
     assert root.kept()[0].stamp is None
 
 
-def test_stamp_read_error_keeps_data_current(
-    root, monkeypatch
-):
+def test_stamp_read_error_keeps_data_current(root, monkeypatch):
     """Otherwise one I/O error would stop a voter and move its data aside."""
     (root.new_current(ONE) / "file").write_text("everything")
 
@@ -237,13 +223,11 @@ def test_stamp_read_error_keeps_data_current(
         raise OSError(errno.EIO, os.strerror(errno.EIO), str(path))
 
     monkeypatch.setattr(files, "read", stumbles)
-    with pytest.raises(errors.UnreadError, match="left alone"):
+    with pytest.raises(errors.UnreadError, match="unchanged"):
         root.disk()
 
 
-def test_ownership_change_keeps_unreadable_stamp(
-    root, monkeypatch
-):
+def test_ownership_change_keeps_unreadable_stamp(root, monkeypatch):
     """Reclaiming rewrites each file, and must not remove a file that it could not read."""
     (root.new_current(ONE) / "file").write_text("everything")
     root.current.chmod(0o755)
@@ -258,9 +242,7 @@ def test_ownership_change_keeps_unreadable_stamp(
     assert root.stamp() == ONE
 
 
-def test_stat_error_does_not_mean_missing_data(
-    root, monkeypatch
-):
+def test_stat_error_does_not_mean_missing_data(root, monkeypatch):
     """Otherwise etcd would be stopped and its member removed from the cluster."""
     (root.new_current(ONE) / "file").write_text("everything")
     seen = os.stat
@@ -288,7 +270,7 @@ def test_move_retained_copies_then_deletes(root, tmp_path):
     root.new_current(TWO)
     root.set_aside("again")
     (tmp_path / "file").write_text("")
-    with pytest.raises(errors.DataError, match="it stays in"):
+    with pytest.raises(errors.DataError, match="stays in"):
         root.move(root.kept()[0], tmp_path / "file")
     kept = root.kept()[0]
     root.drop(kept)
@@ -309,9 +291,7 @@ def test_move_retained_to_same_place_keeps_it(root, tmp_path, name):
     assert (target / "etcd" / "file").read_text() == "content"
 
 
-def test_move_retained_never_fills_target_disk(
-    root, tmp_path, monkeypatch
-):
+def test_move_retained_never_fills_target_disk(root, tmp_path, monkeypatch):
     """etcd may use the target disk, and would exit if the copy filled it."""
     root.new_current(ONE)
     (root.etcd_dir / "db").write_bytes(b"x" * (1 << 20))
@@ -320,7 +300,7 @@ def test_move_retained_never_fills_target_disk(
     elsewhere = tmp_path / "elsewhere"
     monkeypatch.setattr(files, "free_bytes", lambda _: 2 << 20)
     monkeypatch.setattr(files, "copy_tree", lambda *_, **__: pytest.fail("it was copied"))
-    with pytest.raises(errors.DataError, match="No space left on device; it stays in"):
+    with pytest.raises(errors.DataError, match="No space left on device"):
         root.move(kept, elsewhere)
     monkeypatch.undo()
 
@@ -328,7 +308,7 @@ def test_move_retained_never_fills_target_disk(
         raise OSError(28, "No space left on device")
 
     monkeypatch.setattr(files.shutil, "copyfileobj", fills_up)  # another process used the space
-    with pytest.raises(errors.DataError, match="No space left on device; it stays in"):
+    with pytest.raises(errors.DataError, match="No space left on device"):
         root.move(kept, elsewhere)
     assert list(elsewhere.iterdir()) == []
     assert root.kept() == (kept,)
@@ -381,9 +361,7 @@ def test_failed_restore_leaves_nothing(tmp_path, monkeypatch):
     assert sorted(p.name for p in tmp_path.iterdir()) == ["snapshot.db", "tool"]
 
 
-def test_restore_timeout_grows_with_size(
-    tmp_path, monkeypatch
-):
+def test_restore_timeout_grows_with_size(tmp_path, monkeypatch):
     """Otherwise a large backup could be neither restored nor verified on a slow disk."""
     file = tmp_path / "snapshot.db"
     file.touch()

@@ -21,9 +21,7 @@ from fuzzing import targets
 
 @pytest.mark.parametrize("kind", [FailureKind.CORRUPT, FailureKind.BAD_WAL])
 @pytest.mark.parametrize("planted", ["pipe", "link"])
-def test_special_files_confirm_nothing(
-    tmp_path, kind, planted
-):
+def test_special_files_confirm_nothing(tmp_path, kind, planted):
     for name in ("wal/0000000000000000-0000000000000000.wal", "snap/db"):
         path = tmp_path / "member" / name
         path.parent.mkdir(parents=True)
@@ -51,9 +49,7 @@ WHOLE = (
         "echo 'Deprecated: Use `etcdutl snapshot status` instead.'; kill -9 $$",
     ],
 )
-def test_memory_shortage_is_not_damage(
-    tmp_path, monkeypatch, ends
-):
+def test_memory_shortage_is_not_damage(tmp_path, monkeypatch, ends):
     """Otherwise a member would lose its data because the machine was short of resources."""
     database = tmp_path / "member" / "snap" / "db"
     database.parent.mkdir(parents=True)
@@ -61,25 +57,23 @@ def test_memory_shortage_is_not_damage(
     log_of(tmp_path, *WHOLE)
     corrupt = Failure(FailureKind.CORRUPT, "its database is corrupt")
     monkeypatch.setattr(etcdutl, "program", lambda: ["/bin/sh", "-c", ends])
-    with pytest.raises(errors.ToolError, match="could not be examined"):
+    with pytest.raises(errors.ToolError, match="Cannot check"):
         integrity.confirms(corrupt, tmp_path, None)
     damage = "echo 'panic: page 7 already freed' >&2; exit 2"
     monkeypatch.setattr(etcdutl, "program", lambda: ["/bin/sh", "-c", damage])
     assert integrity.confirms(corrupt, tmp_path, None)
 
 
-def test_wal_damage_confirmed_without_etcdutl(
-    tmp_path, monkeypatch
-):
+def test_wal_damage_confirmed_without_etcdutl(tmp_path, monkeypatch):
     """Otherwise a machine that is short of memory would keep its unusable data."""
     log, begins = log_of(tmp_path, *WHOLE)
 
     def lacks(_: pathlib.Path) -> bool:
-        raise errors.ToolError("it could not be examined")
+        raise errors.ToolError("it Cannot check")
 
     monkeypatch.setattr(integrity, "database_broken", lacks)
     corrupt = Failure(FailureKind.CORRUPT, "its data is corrupt")
-    with pytest.raises(errors.ToolError, match="could not be examined"):
+    with pytest.raises(errors.ToolError, match="Cannot check"):
         integrity.confirms(corrupt, tmp_path, None)
     damaged = bytearray(log.read_bytes())
     damaged[begins[2] + 12] ^= 0xFF
@@ -106,9 +100,7 @@ def log_of(tmp_path: pathlib.Path, *records: tuple[int, bytes]) -> tuple[pathlib
 
 
 @pytest.mark.parametrize("place", ["wal", "snap"])
-def test_unlistable_wal_is_not_missing(
-    tmp_path, monkeypatch, place
-):
+def test_unlistable_wal_is_not_missing(tmp_path, monkeypatch, place):
     """Otherwise the data would be moved aside, or older data would be chosen as the newest."""
     owner = (wal.METADATA, protowire.fields(0x1234, 0x5678))
     state = (wal.STATE, protowire.fields(2, 5, 136))

@@ -38,12 +38,12 @@ def test_dry_run_timeout_grows_with_size(
     )
     monkeypatch.setattr(service, "version", lambda: (3, 6, 16))
     monkeypatch.setattr(temporary, "start", lambda *_, **__: member)
-    monkeypatch.setattr(dry_run, "_use", lambda _: None)
+    monkeypatch.setattr(dry_run, "_exercise", lambda _: None)
     monkeypatch.setattr(dry_run, "time", types.SimpleNamespace(monotonic=lambda: clock[0]))
     config = etcd_config.Config("etcd-0", tmp_path, (3, 6, 16), (), (), (), ())
-    assert "not ready within 120 s" in dry_run._started(tmp_path, config, tmp_path)
+    assert "ready within 120 s" in dry_run._run_release(tmp_path, config, tmp_path)
     os.truncate(database, 8 * 10**9)
-    assert dry_run._started(tmp_path, config, tmp_path) == ""
+    assert dry_run._run_release(tmp_path, config, tmp_path) == ""
 
 
 @pytest.mark.parametrize(
@@ -65,17 +65,17 @@ def test_only_a_crash_rejects_the_release(
 
     monkeypatch.setattr(service, "version", lambda: (3, 6, 16))
     monkeypatch.setattr(Member, "await_healthy", lambda *_: None)
-    monkeypatch.setattr(dry_run, "_use", use)
+    monkeypatch.setattr(dry_run, "_exercise", use)
     program = tmp_path / "etcd"
     program.write_text(f"#!/bin/sh\n{does}\n")
     program.chmod(0o755)
     (tmp_path / "copy" / "data").mkdir(parents=True)
     config = etcd_config.Config("etcd-0", tmp_path, (3, 6, 16), (), (), (), ())
     if found:
-        assert found in dry_run._started(program, config, tmp_path / "copy")
+        assert found in dry_run._run_release(program, config, tmp_path / "copy")
         return
-    with pytest.raises(errors.ToolError, match="cannot be tried"):
-        dry_run._started(program, config, tmp_path / "copy")
+    with pytest.raises(errors.ToolError, match="Cannot dry-run"):
+        dry_run._run_release(program, config, tmp_path / "copy")
 
 
 @pytest.mark.parametrize("purged", [False, True])
@@ -125,13 +125,13 @@ def test_oversized_raft_snapshot_is_rejected(
     with pytest.raises(OSError, match="symbolic links"):
         dry_run.raft_snapshot(tmp_path)
     with pytest.raises(OSError, match="symbolic links"):
-        dry_run._copy_file(huge, tmp_path / "copy")
+        dry_run._copy_sparse(huge, tmp_path / "copy")
 
 
 def test_wal_is_copied_sparsely(tmp_path) -> None:
     """Writing the zeros would slow the member on the same disk, and its clients."""
     log, content = tmp_path / "log", b"entry" * 20_000 + bytes(8 << 20) + b"end" + bytes(1 << 20)
     log.write_bytes(content)
-    dry_run._copy_file(log, copy := tmp_path / "copy")
+    dry_run._copy_sparse(log, copy := tmp_path / "copy")
     assert copy.read_bytes() == content
     assert copy.stat().st_blocks * 512 < 1 << 20

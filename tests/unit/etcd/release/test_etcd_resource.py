@@ -41,9 +41,7 @@ def downloaded(folder: pathlib.Path, version: str) -> tuple[pathlib.Path, pathli
     return tarball, sums
 
 
-def test_resource_is_reproducible_and_accepted(
-    script: Any, tmp_path: pathlib.Path
-) -> None:
+def test_resource_is_reproducible_and_accepted(script: Any, tmp_path: pathlib.Path) -> None:
     tarball, sums = downloaded(tmp_path, "3.6.99")
     made = [tmp_path / "one.tar.gz", tmp_path / "other.tar.gz"]
     assert [script.make(tarball, sums, path) for path in made] == ["3.6.99"] * 2

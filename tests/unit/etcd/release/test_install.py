@@ -98,9 +98,7 @@ def test_release_is_only_staged_with_data(machine):
     assert found(machine) == ["etcd", f"etcd-{old}", "etcd.offered"]
 
 
-def test_partial_release_is_removed(
-    machine, monkeypatch
-):
+def test_partial_release_is_removed(machine, monkeypatch):
     def killed(path, **_):
         raise SystemExit(path.name)
 
@@ -113,9 +111,7 @@ def test_partial_release_is_removed(
     assert found(machine) == ["etcd", f"etcd-{staging.active()}", "etcd.offered"]
 
 
-def test_unreadable_link_keeps_active_release(
-    machine, monkeypatch
-):
+def test_unreadable_link_keeps_active_release(machine, monkeypatch):
     install.install_etcd(release(machine / "etcd.tar.gz", GOOD))
     read = os.readlink
 
@@ -131,9 +127,7 @@ def test_unreadable_link_keeps_active_release(
     assert len(list((machine / "lib").glob("etcd-3.5.99-*/etcd"))) == 1
 
 
-def test_unreadable_data_prevents_switch(
-    machine, monkeypatch
-):
+def test_unreadable_data_prevents_switch(machine, monkeypatch):
     """The release was not dry-run on the data, and a switch cannot always be undone."""
     install.install_etcd(release(machine / "etcd.tar.gz", GOOD))
     (machine / "data" / "current").mkdir(parents=True)
@@ -151,9 +145,7 @@ def test_unreadable_data_prevents_switch(
     assert staging.active() == runs
 
 
-def test_unmounted_data_prevents_switch(
-    machine, monkeypatch
-):
+def test_unmounted_data_prevents_switch(machine, monkeypatch):
     """After an unattended upgrade and reboot, a hook may run before the disk is mounted."""
     package(machine, "3.5.16")
     install.install_etcd()
@@ -187,9 +179,7 @@ def package(
         (machine / "new").rename(machine / "packaged" / name)
 
 
-def test_staging_waits_for_dpkg(
-    machine, monkeypatch
-):
+def test_staging_waits_for_dpkg(machine, monkeypatch):
     """The tools are a separate package, so staging too early would mix two versions."""
     updates = machine / "updates"
     updates.mkdir()
@@ -235,9 +225,7 @@ def test_rebuilt_package_is_staged_once(machine):
 
 
 @pytest.mark.parametrize("order", [("etcd", "etcdctl"), ("etcdctl", "etcd")])
-def test_tools_stay_with_their_etcd_version(
-    machine, order
-):
+def test_tools_stay_with_their_etcd_version(machine, order):
     """Unattended upgrades install the packages one by one, and a hook may run in between."""
     package(machine, "3.4.30")
     install.install_etcd()
@@ -253,9 +241,7 @@ def test_tools_stay_with_their_etcd_version(
             assert (staging.folder(release) / name).read_bytes() == programs.program(version)
 
 
-def test_missing_tools_are_installed(
-    machine, monkeypatch
-):
+def test_missing_tools_are_installed(machine, monkeypatch):
     """apt may have been interrupted between the two packages, and a restore needs the tools."""
     package(machine, "3.5.16")
     (machine / "packaged" / "etcdctl").unlink()
@@ -301,11 +287,11 @@ def test_refresh_keeps_operator_directory(machine):
     [
         ({"notes.txt": b"hello"}, "no etcd and no etcdctl"),
         ({"x/etcd": PROGRAM}, "no etcdctl"),
-        ({"x/etcd": b"\x7fELF nonsense", "x/etcdctl": PROGRAM}, "etcd is for no known machine"),
-        ({"x/etcd": b"#!/bin/sh\necho 3\n", "x/etcdctl": PROGRAM}, "etcd is for no known machine"),
+        ({"x/etcd": b"\x7fELF nonsense", "x/etcdctl": PROGRAM}, "etcd is for an unknown"),
+        ({"x/etcd": b"#!/bin/sh\necho 3\n", "x/etcdctl": PROGRAM}, "etcd is for an unknown"),
         (
             {"x/etcd": PROGRAM[:150], "x/etcdctl": PROGRAM},
-            "etcd of the etcd resource does not run",
+            "etcd binary .* does not run",
         ),
         (
             {"x/etcd": programs.program(machine=183), "x/etcdctl": PROGRAM},
@@ -326,7 +312,7 @@ def test_invalid_tarball_changes_nothing(machine, members, sentence):
     bad = release(machine / "bad.tar.gz", members)
     with pytest.raises(errors.InstallError, match=sentence) as caught:
         install.install_etcd(bad)
-    assert "nothing was changed" in str(caught.value)
+    assert "Nothing was changed" in str(caught.value)
     assert service.version() == (3, 5, 99)
     assert found(machine) == before
 
@@ -334,11 +320,11 @@ def test_invalid_tarball_changes_nothing(machine, members, sentence):
 def test_non_tarball_is_rejected(machine):
     path = machine / "x"
     path.write_bytes(b"this is no archive at all")
-    with pytest.raises(errors.InstallError, match="not a tar archive"):
+    with pytest.raises(errors.InstallError, match="tar archive"):
         install.install_etcd(path)
     tarball = release(machine / "etcd.tar.gz", GOOD)
     path.write_bytes(tarball.read_bytes()[:-40])
-    with pytest.raises(errors.InstallError, match="nothing was changed"):
+    with pytest.raises(errors.InstallError, match="Nothing was changed"):
         install.install_etcd(path)
 
 
@@ -361,13 +347,13 @@ def test_decompression_bomb_is_rejected(tmp_path, kind):
     entry.type, entry.size = kind, 8 << 30
     packed = gzip.compress(b"\0" * (64 << 20), 1)
     (tmp_path / "x.tar.gz").write_bytes(gzip.compress(entry.tobuf()) + packed)
-    with pytest.raises(errors.InstallError, match="nothing was changed"):
+    with pytest.raises(errors.InstallError, match="Nothing was changed"):
         release_tarball.unpack(tmp_path / "x.tar.gz", tmp_path)
 
 
 def test_other_compression_is_rejected(tmp_path):
     for mode in ("w:xz", "w:bz2"):
-        with pytest.raises(errors.InstallError, match="packed by gzip"):
+        with pytest.raises(errors.InstallError, match="gzip"):
             release_tarball.unpack(release(tmp_path / "x.tar", GOOD, mode), tmp_path)
 
 
@@ -381,9 +367,7 @@ def test_plain_tar_needs_sha256sums(
     tmp_path,
 ):
     """A tar archive has no checksum of its file contents."""
-    with pytest.raises(
-        errors.InstallError, match="neither packed by gzip nor holds a file SHA256"
-    ):
+    with pytest.raises(errors.InstallError, match="no SHA256SUMS"):
         release_tarball.unpack(release(tmp_path / "x.tar", GOOD, "w:"), tmp_path)
     summed = {**GOOD, "SHA256SUMS": sums(GOOD, "*")}
     release_tarball.unpack(release(tmp_path / "x.tar", summed, "w:"), tmp_path)
@@ -401,9 +385,7 @@ def test_plain_tar_needs_sha256sums(
 )
 def test_wrong_sha256sums_are_rejected(tmp_path, listed, mode):
     members = {"x/SHA256SUMS": sums(listed), **GOOD}
-    with pytest.raises(
-        errors.InstallError, match=r"etcdctl .*of the etcd resource cannot be beli"
-    ):
+    with pytest.raises(errors.InstallError, match=r"checksum for .*etcdctl"):
         release_tarball.unpack(release(tmp_path / "x.tar", members, mode), tmp_path)
 
 
@@ -466,9 +448,7 @@ def test_scheduled_reconcile_replaces_previous(commands):
     assert ran[-3].endswith("juju-exec")
 
 
-def test_unprivileged_trigger_uses_path_unit(
-    commands, monkeypatch
-):
+def test_unprivileged_trigger_uses_path_unit(commands, monkeypatch):
     """The keeper triggers a hook without calling systemd, which could deny the request."""
     units, charm = commands / "units", pathlib.Path("/var/lib/juju/agents/unit-etcd-0/charm")
     units.mkdir()
@@ -503,9 +483,7 @@ def test_unprivileged_trigger_uses_path_unit(
         ("success", False, 0, False),
     ],
 )
-def test_failed_etcd_restarts_without_juju(
-    commands, monkeypatch, result, failed, begun, starts
-):
+def test_failed_etcd_restarts_without_juju(commands, monkeypatch, result, failed, begun, starts):
     """The cause may clear long before a hook can run, and quorum must not wait for Juju."""
     (commands / "units").mkdir()
     monkeypatch.setattr(systemd, "SYSTEM_UNITS", commands / "units")
@@ -535,27 +513,21 @@ def test_trigger_on_full_disk_raises_etcd_error(tmp_path, monkeypatch):
         juju_exec.wake_now()
 
 
-def test_mount_is_found_behind_link(
-    tmp_path, monkeypatch
-):
+def test_mount_is_found_behind_link(tmp_path, monkeypatch):
     (tmp_path / "juju").symlink_to(tmp_path / "disk")  # like a relocated /var/lib/juju
     monkeypatch.setattr(files, "_MOUNTS", tmp_path / "mountinfo")
     files._MOUNTS.write_text(f"57 28 8:1 / {tmp_path}/disk/data rw,relatime - ext4 /dev/sdb rw\n")
     assert files.is_mount(tmp_path / "juju" / "data")
 
 
-def test_undecodable_mount_name_is_tolerated(
-    tmp_path, monkeypatch
-):
+def test_undecodable_mount_name_is_tolerated(tmp_path, monkeypatch):
     monkeypatch.setattr(files, "_MOUNTS", tmp_path / "mountinfo")
     line = "57 28 8:1 / {} rw,relatime - ext4 /dev/sdb rw\n"
     files._MOUNTS.write_bytes(line.format("/media/B\xfccher").encode("latin-1"))
     assert not files.is_mount(tmp_path)
 
 
-def test_mount_name_may_have_odd_line_breaks(
-    tmp_path, monkeypatch
-):
+def test_mount_name_may_have_odd_line_breaks(tmp_path, monkeypatch):
     """The kernel escapes only spaces, tabs and newlines in a mount's name."""
     monkeypatch.setattr(files, "_MOUNTS", tmp_path / "mountinfo")
     line = "57 28 0:9 /{0} {1} rw - fuse.sshfs host:/a{0} rw\n"
@@ -567,7 +539,7 @@ def test_mount_name_may_have_odd_line_breaks(
 
 def test_mounts_and_free_space_are_read(tmp_path, monkeypatch):
     assert files.is_mount(pathlib.Path("/proc")) and not files.is_mount(tmp_path)
-    monkeypatch.setattr(files, "_MOUNTS", tmp_path / "mountinfo")  # a bind mount from the same disk
+    monkeypatch.setattr(files, "_MOUNTS", tmp_path / "mountinfo")  # a bind mount
     files._MOUNTS.write_text(f"57 28 8:1 /srv {tmp_path} rw,relatime - ext4 /dev/sda1 rw\n")
     assert files.is_mount(tmp_path)
     assert files.free_bytes(tmp_path / "not" / "there") > 0
@@ -596,9 +568,7 @@ def test_file_can_be_kept_in_memory(tmp_path, monkeypatch):
     assert not file.parent.exists()
 
 
-def test_successful_retry_clears_problem(
-    tmp_path, monkeypatch
-):
+def test_successful_retry_clears_problem(tmp_path, monkeypatch):
     refuse = _packages(tmp_path, monkeypatch)
     assert not install.install(None)
     assert install.install_problem() == "no room for etcd"
@@ -610,9 +580,7 @@ def test_successful_retry_clears_problem(
     assert install.install_problem() == ""
 
 
-def test_tool_timeout_leaves_install_pending(
-    tmp_path, monkeypatch
-):
+def test_tool_timeout_leaves_install_pending(tmp_path, monkeypatch):
     """Otherwise no later hook would install etcd on a machine shared with other units."""
     _packages(tmp_path, monkeypatch)
 
@@ -624,28 +592,24 @@ def test_tool_timeout_leaves_install_pending(
     assert install.install_problem() == "apt-cache could not be run: it took 30 s"
 
 
-def test_failed_install_survives_reboot(
-    tmp_path, monkeypatch
-):
+def test_failed_install_survives_reboot(tmp_path, monkeypatch):
     _packages(tmp_path, monkeypatch)
     made: list[str] = []
     monkeypatch.setattr(users, "ensure_user", lambda name, _: made.append(name))
     assert not install.install(None)
     assert service.USER in made
     install._PROBLEM.unlink()  # as a reboot does
-    assert "tried again" in install.install_problem()
+    assert "will retry" in install.install_problem()
 
 
-def test_interrupted_install_is_retried(
-    tmp_path, monkeypatch
-):
+def test_interrupted_install_is_retried(tmp_path, monkeypatch):
     refuse = _packages(tmp_path, monkeypatch)
     monkeypatch.setattr(processes, "checked", lambda command: "")  # it starts and never finishes
     install.begin_install(None, tmp_path)
     monkeypatch.setattr(systemd, "service_active", lambda name: False)
     install.await_install()
     assert not install.await_packages()
-    assert "tried again" in install.install_problem()
+    assert "will retry" in install.install_problem()
     refuse.sentence = ""
     assert install.install(None)
     assert install.install_problem() == ""
@@ -662,9 +626,7 @@ def test_wait_for_install_is_bounded(tmp_path, monkeypatch):
     assert not install.await_packages()
 
 
-def test_etcd_installs_without_rclone(
-    machine, monkeypatch
-):
+def test_etcd_installs_without_rclone(machine, monkeypatch):
     """apt installs none of the requested packages if one of them is unknown."""
     monkeypatch.setattr(install, "_PROBLEM", machine / "run" / "problem")
     monkeypatch.setattr(install, "_BEGUN", machine / "var" / "installing")
@@ -688,9 +650,7 @@ def test_etcd_installs_without_rclone(
 
 
 @pytest.mark.parametrize("fails", [False, True])
-def test_wait_for_packages_ends_at_download(
-    tmp_path, monkeypatch, fails
-):
+def test_wait_for_packages_ends_at_download(tmp_path, monkeypatch, fails):
     archive = _Archive(fails=fails)
     put_in = apt.install
     _packages(tmp_path, monkeypatch)
@@ -702,15 +662,13 @@ def test_wait_for_packages_ends_at_download(
     monkeypatch.setattr(install, "_INSTALL_WAIT", 0.1)
     install.begin_install(None, tmp_path)
     with contextlib.suppress(errors.InstallError):
-        install._packages("etcd-server")
+        install._install_packages("etcd-server")
     assert install.await_packages() is not fails
     monkeypatch.setattr(systemd, "service_active", lambda name: False)
     assert not install.await_packages()  # it finished without installing etcd
 
 
-def test_interrupted_dpkg_is_finished_first(
-    tmp_path, monkeypatch
-):
+def test_interrupted_dpkg_is_finished_first(tmp_path, monkeypatch):
     """Until then, apt fails with `dpkg was interrupted`."""
     updates, bin_ = tmp_path / "updates", tmp_path / "bin"
     for folder in (updates, bin_):

@@ -143,9 +143,7 @@ def test_services_wait_for_juju_directory(
         assert str(service.HOME) in line.partition("=")[2].split()
 
 
-def test_unit_waits_for_disk_behind_link(
-    tmp_path, machine
-):
+def test_unit_waits_for_disk_behind_link(tmp_path, machine):
     """systemd does not follow links in `RequiresMountsFor`."""
     link = tmp_path / "etcd"
     link.symlink_to("/srv/disk/etcd")
@@ -156,9 +154,7 @@ def test_unit_waits_for_disk_behind_link(
     assert service.unit_root() == link
 
 
-def test_unit_repairs_mode_after_package_upgrade(
-    tmp_path, machine
-):
+def test_unit_repairs_mode_after_package_upgrade(tmp_path, machine):
     """The package's postinst runs `chmod 700 /var/lib/etcd`, and no hook may follow."""
     root = Root(tmp_path / "data", owner=None)
     root.ensure()
@@ -175,7 +171,7 @@ def test_unit_repairs_mode_after_package_upgrade(
 def test_config_check_has_a_time_limit(machine):
     """Otherwise the test etcd of a killed hook would use memory until the next boot."""
     service.ensure_unit(machine)
-    told = config_check._as_the_service("etcd-trial-x", machine)
+    told = config_check._systemd_run_prefix("etcd-trial-x", machine)
     (ends,) = (x.rpartition("=")[2] for x in told if x.startswith("--property=RuntimeMaxSec="))
     assert int(ends) > config_check.WAIT
 
@@ -183,10 +179,10 @@ def test_config_check_has_a_time_limit(machine):
 def test_config_check_ignores_stolen_port():
     """Otherwise all units would reject valid options. Backup verification uses such ports too."""
     line = {"level": "fatal", "msg": "discovery failed", "error": "bind: address already in use"}
-    with pytest.raises(errors.ToolError, match="the new one is tried again"):
-        config_check._reason([json.dumps(line)], 1)
+    with pytest.raises(errors.ToolError, match="will retry"):
+        config_check._rejection_reason([json.dumps(line)], 1)
     line["error"] = "invalid value of an option"
-    assert "invalid value" in config_check._reason([json.dumps(line)], 1)
+    assert "invalid value" in config_check._rejection_reason([json.dumps(line)], 1)
 
 
 def test_unit_is_enabled_at_boot(machine):
@@ -202,9 +198,7 @@ def test_unit_is_enabled_at_boot(machine):
     assert not calls.exists()
 
 
-def test_failed_daemon_reload_is_retried(
-    machine, monkeypatch
-):
+def test_failed_daemon_reload_is_retried(machine, monkeypatch):
     """systemd would keep the old unit, which cannot start etcd after the data has moved."""
     calls, script = machine / "systemctl.calls", machine / "bin" / "systemctl"
     service.ensure_unit(machine)
@@ -239,9 +233,7 @@ def test_failed_daemon_reload_is_retried(
         ("deactivating", 0, Service.RUNNING),
     ],
 )
-def test_service_state_follows_systemd(
-    machine, active, restarts, state
-):
+def test_service_state_follows_systemd(machine, active, restarts, state):
     assert service.state() is Service.ABSENT
     service.ensure_unit(machine)
     (machine / "systemctl.says").write_text(f"ActiveState={active}\nNRestarts={restarts}\n")
@@ -267,9 +259,7 @@ def test_start_resets_failure_count(machine):
 
 
 @pytest.mark.parametrize("late", [False, True])
-def test_last_stop_kills_slow_etcd(
-    machine, monkeypatch, late
-):
+def test_last_stop_kills_slow_etcd(machine, monkeypatch, late):
     service.ensure_unit(machine)
     (machine / "systemctl.says").write_text("ActiveState=active\n")
     if late:  # the stop finishes only after the kill
@@ -319,9 +309,7 @@ def test_etcd_gets_a_clean_environment(machine):
 
 
 @pytest.mark.parametrize("obeys", [True, False])
-def test_force_stop_kills_without_systemd(
-    machine, monkeypatch, obeys
-):
+def test_force_stop_kills_without_systemd(machine, monkeypatch, obeys):
     bin_ = machine / "bin"
     (bin_ / "systemctl").write_text(
         '#!/bin/sh\ncase "$1" in\nshow) echo ActiveState=active; echo MainPID=4242;;\n'
@@ -514,9 +502,7 @@ FORGED = (
 
 @pytest.mark.parametrize("text", FORGED)
 @pytest.mark.parametrize("level", ["warn", "error"])
-def test_client_text_cannot_forge_a_reason(
-    level, text
-):
+def test_client_text_cannot_forge_a_reason(level, text):
     rejected = zap(
         level,
         "rejected connection",
@@ -586,9 +572,7 @@ def test_retry_reports_address_failure(machine):
         ],
     ],
 )
-def test_retry_does_not_condemn_data(
-    machine, words
-):
+def test_retry_does_not_condemn_data(machine, words):
     """The new attempt has the data open and may succeed, so the failure is only reported."""
     ended = told_by(machine, STARTING, *words, *ENDED)
     assert ended is not None and (ended.data_broken or ended.differs)

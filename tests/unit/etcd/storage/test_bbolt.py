@@ -31,9 +31,7 @@ def test_overlapping_elements_use_bounded_memory():
 @pytest.mark.parametrize(
     ("at", "value"), [(8, 1 << 40), (8, 0), (12, 0xFFFFFFFF)], ids=["flags", "none", "overflow"]
 )
-def test_writer_rejects_malformed_root_page(
-    tmp_path, at, value
-):
+def test_writer_rejects_malformed_root_page(tmp_path, at, value):
     path = tmp_path / "db"
     path.write_bytes(gzip.decompress((targets.SEEDS / "snapshot.gz").read_bytes()))
     with bbolt.File(path) as file:

@@ -28,9 +28,7 @@ def rows(path) -> list[list[tuple[bytes, bytes]]]:
         return [list(file.items(file.bucket(name))) for name in BUCKETS]
 
 
-def test_copy_keeps_rows_and_appends_hash(
-    snapshot, tmp_path
-):
+def test_copy_keeps_rows_and_appends_hash(snapshot, tmp_path):
     size, sha256 = bbolt_compact.copy(snapshot, tmp_path / "live.db")
     content = (tmp_path / "live.db").read_bytes()
     assert (size, sha256) == (len(content), hashlib.sha256(content).hexdigest())
@@ -50,9 +48,7 @@ def test_unknown_bucket_is_rejected(snapshot, tmp_path):
 
 
 @pytest.mark.parametrize(("at", "value"), [(0, 7), (8, 4), (12, 1 << 30)])
-def test_malformed_root_page_is_rejected(
-    snapshot, tmp_path, at, value
-):
+def test_malformed_root_page_is_rejected(snapshot, tmp_path, at, value):
     with bbolt.File(snapshot) as file:
         offset = file.meta.root * file.meta.page_size
     with snapshot.open("r+b") as raw:
