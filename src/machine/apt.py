@@ -12,11 +12,11 @@ import os
 import pathlib
 import struct
 import subprocess
-import time
 from typing import Any
 
 import errors
 from machine import processes
+from machine.waiting import wait_until
 
 _UNFINISHED = pathlib.Path("/var/lib/dpkg/updates")
 """Holds files while dpkg works, and after it was killed: apt refuses everything then."""
@@ -42,7 +42,7 @@ def install(*names: str, fetched: str = "true", waits: int = LOCKED) -> bool:
     missing = [name for name in names if not _installed(name)]
     if not missing:
         return False
-    _await_others(waits)
+    wait_until(lambda: not any(map(_is_locked, _LOCKS)), waits, interval=1)
     _finish()
     apt, options = _fetch(), ["--option=Dpkg::Options::=--force-confold"]
     options += [
@@ -69,13 +69,6 @@ def install(*names: str, fetched: str = "true", waits: int = LOCKED) -> bool:
 def update() -> None:
     """Fetch the package lists, once in each hook; what fails is met again at the install."""
     _fetch().apt_update()
-
-
-def _await_others(seconds: float) -> None:
-    """Wait, within bounds, while another program installs packages or fetches their lists."""
-    until = time.monotonic() + seconds
-    while any(map(_is_locked, _LOCKS)) and time.monotonic() < until:
-        time.sleep(1)
 
 
 def _is_locked(path: str) -> bool:

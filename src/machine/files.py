@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import hashlib
+import math
 import os
 import pathlib
 import pwd
@@ -33,6 +34,8 @@ NO_FILE = (
 )  # fmt: skip
 """What `read` says where there is no small file; with anything else there may be one."""
 _CHUNK = 1 << 20
+SPACE_MARGIN = 64 << 20
+"""Bytes that large writes must leave free, because etcd may be writing to the same disk."""
 
 
 def fsync(path: pathlib.Path) -> None:
@@ -425,6 +428,20 @@ def free_bytes(path: pathlib.Path) -> int:
         path = path.parent
     details = os.statvfs(path)
     return details.f_bavail * details.f_frsize
+
+
+def space_problem(path: pathlib.Path, size: int) -> str:
+    """Return "" if `size` bytes and `SPACE_MARGIN` fit at `path`, or else a message that says why.
+
+    The message reads `/srv has 10 MiB free, but 75 MiB are needed`. The caller adds what to do.
+
+    Raises:
+        OSError: the file system cannot be queried.
+    """
+    free, needed = free_bytes(path), size + SPACE_MARGIN
+    if free >= needed:
+        return ""
+    return f"{path} has {free >> 20} MiB free, but {math.ceil(needed / 2**20)} MiB are needed"
 
 
 def used_bytes(root: pathlib.Path) -> int:

@@ -10,7 +10,7 @@ import sys
 import pytest
 
 import errors
-from machine import apt
+from machine import apt, waiting
 
 
 class Archive:
@@ -72,7 +72,7 @@ def test_given_packages_that_can_be_had_when_installed_then_apt_runs_once(archiv
 
 
 def test_given_a_machine_that_upgrades_itself_when_installed_then_that_is_waited_for(
-    tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
+    archive: Archive, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ):
     """A new Ubuntu does so for minutes, and apt fails at once where another one has the lists."""
     lock, waited = tmp_path / "lock", []
@@ -94,8 +94,9 @@ def test_given_a_machine_that_upgrades_itself_when_installed_then_that_is_waited
 
     assert other.stdout is not None
     other.stdout.readline()
-    monkeypatch.setattr(apt.time, "sleep", sleep)
-    apt._await_others(600)
+    monkeypatch.setattr(waiting.time, "sleep", sleep)
+    archive.has = ("rclone",)
+    assert apt.install("rclone")
     assert waited == [1]
     with lock.open("w") as file:
         fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -1,0 +1,43 @@
+"""Polling with `wait_until`."""
+
+from __future__ import annotations
+
+import pytest
+
+from machine import waiting
+
+
+class Clock:
+    def __init__(self) -> None:
+        self.now = 0.0
+
+    def monotonic(self) -> float:
+        return self.now
+
+    def sleep(self, seconds: float) -> None:
+        self.now += seconds
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
+    fake = Clock()
+    monkeypatch.setattr(waiting, "time", fake)
+    return fake
+
+
+def test_returns_first_true_result(clock):
+    results = iter([None, "", "ready", "later"])
+    assert waiting.wait_until(lambda: next(results), 10, interval=2) == "ready"
+    assert clock.now == 4
+
+
+def test_timeout_returns_last_result(clock):
+    assert waiting.wait_until(lambda: 0, 3, interval=1) == 0
+    assert clock.now == 3
+
+
+@pytest.mark.parametrize("timeout", [0, -1])
+def test_no_timeout_checks_once(clock, timeout):
+    calls = []
+    assert waiting.wait_until(lambda: calls.append(1), timeout) is None
+    assert (calls, clock.now) == ([1], 0)
