@@ -1,1 +1,1 @@
-"""Backups: taking, storing, verifying and restoring them."""
+"""Backups: taking, storing, scheduling, verifying and restoring them."""

@@ -1,4 +1,4 @@
-"""What the archiver of changes tells of itself: a file for health, metrics and the keeper."""
+"""The archiver's status file, which `health`, the metrics and the keeper read."""
 
 from __future__ import annotations
 
@@ -9,27 +9,27 @@ from backup.catalog import listing
 from machine import codec
 
 FILE = pathlib.Path("/var/lib/etcd-keeper/archive.json")
-_SILENT = 60.0  # seconds after which what was told says nothing of now
-_LATE = 300.0  # seconds of changes that are not stored, after which that is a fault
+_STALE_AFTER = 60.0  # seconds after which a status is out of date
+_MAX_LAG = 300.0  # seconds of unarchived changes that count as a fault
 
 
 @dataclasses.dataclass(frozen=True)
 class Status:
-    """How far the archive is; times in seconds since the epoch, 0 for never.
+    """The archiver's progress. Times are in seconds since the epoch, with 0 for never.
 
     Attributes:
-        at: when this was written.
-        cluster_id: of what is archived.
-        interval: seconds between two segments, as configured.
+        at: when this status was written.
+        cluster_id: the cluster that is archived.
+        interval: the configured seconds between segments.
         head: the cluster's newest revision.
-        received: the newest that this unit has.
-        stored: the newest that the remote has.
-        waiting_since: when the oldest change came that is not on the remote, 0 without any.
-        pending: segments that wait for the remote.
-        gap: the revisions that were not archived last, one sentence; "" where there are none.
-        gap_at: when that was.
-        wanted: a backup taken after this has to tell what the archive does not, 0 for none.
-        error: why it does not go on, "" while it does.
+        received: the newest revision that this unit has received.
+        stored: the newest revision on the remote.
+        waiting_since: when the oldest change that is not uploaded yet arrived, or 0.
+        pending: the number of segments waiting for upload.
+        gap: a message about the most recent gap in the archive, or "".
+        gap_at: when that gap occurred.
+        wanted: the archiver needs a backup taken after this time to cover what it missed, or 0.
+        error: why archiving is stuck, or "".
     """
 
     at: float = 0.0
@@ -46,36 +46,36 @@ class Status:
     error: str = ""
 
     def to_json(self) -> str:
-        """The file's text."""
+        """Return the content of the status file."""
         return _STATUS.to_json(self, indent=1)
 
     @classmethod
     def read(cls, path: pathlib.Path = FILE) -> Status:
-        """What the archiver of this unit said last; an empty one when it said nothing."""
+        """Read this unit's archiver status. Return an empty status if there is none."""
         return _STATUS.read_file(path)
 
     def works(self, now: float) -> bool:
-        """Whether this unit archives."""
-        return bool(self.at) and abs(now - self.at) < _SILENT
+        """Return whether the archiver is running on this unit."""
+        return bool(self.at) and abs(now - self.at) < _STALE_AFTER
 
     def lag(self, now: float) -> float:
-        """Seconds of changes that a loss of everything would cost now."""
+        """Return the seconds of changes that a total loss would cost now."""
         return max(now - self.waiting_since, 0.0) if self.waiting_since else 0.0
 
     def trouble(self, now: float) -> str:
-        """The sentence for `juju status`, "" while the archive is as it should be."""
-        if not self.works(now) or self.lag(now) < _LATE + 2 * self.interval:
+        """Return the message for `juju status`, or "" if the archive is keeping up."""
+        if not self.works(now) or self.lag(now) < _MAX_LAG + 2 * self.interval:
             return ""
         why = f": {self.error}" if self.error else ""
         return f"The archive of changes is {listing.duration(self.lag(now))} behind{why}"
 
-    def words(self, now: float, since: float = 0.0, proven: float = 0.0) -> str:
-        """One sentence for `health`, "" where another unit archives, or none.
+    def words(self, now: float, since: float = 0.0, verified: float = 0.0) -> str:
+        """Return the summary of the archive for `health`, or "" if this unit does not archive.
 
         Args:
-            now: the time.
-            since: from when on every moment can be restored.
-            proven: the newest moment that was proven.
+            now: the current time.
+            since: the start of the period in which any point in time can be restored.
+            verified: the time up to which the archive is verified.
         """
         if not self.works(now):
             return ""
@@ -86,11 +86,11 @@ class Status:
         if self.error:
             text += f" ({self.error})"
         if self.pending:
-            text += f"; segments that wait for the remote: {self.pending}"
+            text += f"; segments waiting for upload: {self.pending}"
         if since:
-            text += f"; it reaches {listing.duration(max(now - since, 0))} back without a gap"
-        if proven:
-            text += f"; its newest proven moment is {listing.duration(max(now - proven, 0))} old"
+            text += f"; it covers the last {listing.duration(max(now - since, 0))} without a gap"
+        if verified:
+            text += f"; it is verified up to {listing.duration(max(now - verified, 0))} ago"
         if self.gap:
             text += f"; {self.gap}, {listing.duration(max(now - self.gap_at, 0))} ago"
         return text

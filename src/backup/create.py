@@ -1,4 +1,8 @@
-"""Taking a backup: to the local disk first, so that a slow remote holds none of etcd's pages."""
+"""Take a backup and upload it.
+
+The snapshot is written to the local disk first. etcd cannot reuse database pages while it streams
+a snapshot, so a slow remote must not prolong the stream.
+"""
 
 from __future__ import annotations
 
@@ -31,22 +35,22 @@ if TYPE_CHECKING:
 
 
 LOCK = pathlib.Path("/run/etcd-charm/member.lock")
-"""In a directory of root's: nobody else can hold it, or lead it elsewhere."""
+"""Only root can write to its directory, so no other user can hold the lock or redirect it."""
 _MARGIN = 64 << 20  # bytes to leave free on the disk
-_TRIES = 5  # for a follower that lags behind the leader
-_EVERY = 5.0  # seconds between two words on progress
+_TRIES = 5  # snapshots to take from a follower that lags behind the leader
+_PROGRESS_INTERVAL = 5.0  # seconds between progress messages
 _PREFIX = "etcd-backup-"
 
 
 @dataclasses.dataclass(frozen=True)
 class About:
-    """Who takes a backup, and of what.
+    """The unit and the generation that a backup comes from.
 
     Attributes:
-        unit: Juju unit, `etcd/0`.
-        generation: number of the committed generation.
-        token: its token.
-        high: highest revision that its record knows of.
+        unit: the Juju unit, such as `etcd/0`.
+        generation: the number of the committed generation.
+        token: that generation's token.
+        high: the highest revision in that generation's record.
     """
 
     unit: str
@@ -59,54 +63,55 @@ class About:
 def member_alone(
     path: pathlib.Path = LOCK, wait: float = 0.0, *, shared: bool = False
 ) -> Generator[bool]:
-    """Snapshot or defragment this unit's member, never both at once: etcd freezes on that.
+    """Lock this unit's member, and yield whether the lock was acquired.
 
-    Yields whether the lock was had.
+    etcd freezes if a member is defragmented during a snapshot. So a defragmentation takes this
+    lock exclusively, and a snapshot takes it shared.
 
     Args:
-        path: the lock's file, one for each unit.
-        wait: seconds to wait for it.
-        shared: for a snapshot, beside which others may be taken.
+        path: the lock file; there is one for each unit.
+        wait: seconds to wait for the lock.
+        shared: allow other holders of a shared lock.
     """
     path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
     descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
     try:
         until = time.monotonic() + wait
-        while not (had := _locked(descriptor, shared)) and time.monotonic() < until:
+        while not (acquired := _try_lock(descriptor, shared)) and time.monotonic() < until:
             time.sleep(0.2)
-        yield had
+        yield acquired
     finally:
         os.close(descriptor)
 
 
 @contextlib.contextmanager
 def not_defragmented(wait: float = 0.0) -> Generator[None]:
-    """Keep a defragmentation away from this unit's member while a snapshot of it is taken.
+    """Prevent defragmentation of this unit's member while the caller takes a snapshot.
 
     Args:
-        wait: as for `member_alone`.
+        wait: seconds to wait for a defragmentation that is in progress.
 
     Raises:
         errors.UnreachableError: the member is being defragmented.
     """
-    with member_alone(wait=wait, shared=True) as had:
-        if not had:
+    with member_alone(wait=wait, shared=True) as acquired:
+        if not acquired:
             raise errors.UnreachableError(
-                "this member is being defragmented: no snapshot until that is done"
+                "this member is being defragmented. Take the snapshot when that has finished"
             )
         yield
 
 
 def alone_on(name: str) -> Callable[[Member], contextlib.AbstractContextManager[bool]]:
-    """`member_alone` for this unit's member, by its name; others are not locked from here."""
+    """Return a function that takes `member_lock` for the member `name`, and no lock for others."""
 
-    def alone(member: Member) -> contextlib.AbstractContextManager[bool]:
+    def lock(member: Member) -> contextlib.AbstractContextManager[bool]:
         return member_alone() if member.name == name else contextlib.nullcontext(True)
 
-    return alone
+    return lock
 
 
-def _locked(file: int, shared: bool = False) -> bool:
+def _try_lock(file: int, shared: bool = False) -> bool:
     try:
         fcntl.flock(file, (fcntl.LOCK_SH if shared else fcntl.LOCK_EX) | fcntl.LOCK_NB)
     except BlockingIOError:
@@ -123,26 +128,27 @@ def create_backup(
     pace: float = 0.0,
     say: Callable[[str], None] | None = None,
     lock: pathlib.Path = LOCK,
-    patience: float = 600.0,
+    lock_timeout: float = 600.0,
     compact: bool = False,
 ) -> Manifest:
-    """Take a snapshot of one member and store it, packed where that pays.
+    """Take a snapshot of one member, compress it if that saves space, and upload it.
 
     Args:
-        client: of the cluster.
-        cluster: how the process that takes the snapshot reaches it.
-        catalog: where it goes.
-        workdir: on a disk with room for the snapshot, and for it packed; left as it was.
-        about: what the manifest tells.
+        client: a client of the cluster.
+        cluster: the endpoints and certificates for the child process that takes the snapshot.
+        catalog: the destination.
+        workdir: on a disk with room for the snapshot and its compressed copy. Nothing is left in
+            it.
+        about: recorded in the manifest.
         pace: as for `worker.snapshot`.
-        say: told in words how far it is, every few seconds.
-        lock: keeps it apart from a defragmentation of the same member.
-        patience: seconds to wait for the end of one.
-        compact: leave out the pages of the database that hold nothing any more.
+        say: called with a progress message every few seconds.
+        lock: the file for `member_lock`.
+        lock_timeout: seconds to wait for a defragmentation to finish.
+        compact: omit the database's free pages.
 
     Raises:
-        errors.EtcdError: no snapshot could be had.
-        rclone_errors.RemoteError: it could not be stored; nothing is listed that was not before.
+        errors.EtcdError: the snapshot failed.
+        RemoteError: the upload failed. No incomplete backup is listed.
     """
     taken_at = time.time()
     with scratch(workdir) as folder, contextlib.ExitStack() as stack:
@@ -151,15 +157,17 @@ def create_backup(
         if (trusted := source.restrict(cluster, membership)) is not cluster:
             cluster, client = trusted, stack.enter_context(trusted.client())
         status = client.status(cluster.local if pace else None)
-        _refuse_full(folder, status.db_size)
-        with member_alone(lock, wait=patience, shared=True) as alone:
-            if not alone:
+        _check_free_space(folder, status.db_size)
+        with member_alone(lock, wait=lock_timeout, shared=True) as acquired:
+            if not acquired:
                 raise errors.UnreachableError(
-                    "this member is being defragmented: no backup until that is done"
+                    "this member is being defragmented. Take the backup when that has finished"
                 )
-            told = _Told(say, "taken from etcd").plain
+            progress = _Progress(say, "read from etcd").update
             path = folder / "snapshot.db"
-            snapshot, facts = _snapshot(client, lambda: worker.snapshot(cluster, path, told, pace))
+            snapshot, facts = _snapshot(
+                client, lambda: worker.snapshot(cluster, path, progress, pace)
+            )
         streamed = snapshot.size
         if compact:
             snapshot = _without_free_pages(snapshot, say)
@@ -186,7 +194,7 @@ def create_backup(
             stored_sha256=found.sha256,
             compression=method,
             keys=0,
-            # Whoever may add members names them as they like; no manifest is read with such names.
+            # A member can have any name, and a manifest with an unprintable one would be rejected.
             members=tuple(untrusted.printable(member.name, 256) for member in members),
             taken_by=about.unit,
             taken_at=taken_at,
@@ -197,49 +205,49 @@ def create_backup(
             compacted=facts.compacted,
             auth_revision=facts.auth_revision,
         )
-        uploaded = _Told(say, f"uploaded to {catalog.remote.words}").of
+        uploaded = _Progress(say, f"uploaded to {catalog.remote.words}").of
         return catalog.publish(manifest, stored, uploaded)
 
 
 @contextlib.contextmanager
 def scratch(workdir: pathlib.Path) -> Generator[pathlib.Path]:
-    """A directory below `workdir` to work in; those that died with their process are swept first.
+    """Yield a temporary directory in `workdir`, after removing those of killed processes.
 
-    Args:
-        workdir: made where it is not.
+    Each directory is locked while it is in use. `workdir` is created if necessary.
     """
     workdir.mkdir(mode=0o700, parents=True, exist_ok=True)
     with contextlib.ExitStack() as stack:
-        with _held(workdir, wait=True):  # else others sweep a new one before it is locked
-            _sweep(workdir)
+        # Lock the parent, or another process could remove the new directory before it is locked.
+        with _directory_lock(workdir, wait=True):
+            _remove_stale(workdir)
             made = tempfile.TemporaryDirectory(prefix=_PREFIX, dir=workdir)
             folder = pathlib.Path(stack.enter_context(made))
-            stack.enter_context(_held(folder))
+            stack.enter_context(_directory_lock(folder))
         yield folder
 
 
 def sweep(workdir: pathlib.Path) -> None:
-    """Remove what those left below `workdir` whose process was killed in `scratch`."""
-    with contextlib.suppress(OSError), _held(workdir, wait=True):
-        _sweep(workdir)
+    """Remove the directories that processes left behind when killed inside `work_directory`."""
+    with contextlib.suppress(OSError), _directory_lock(workdir, wait=True):
+        _remove_stale(workdir)
 
 
-def _sweep(workdir: pathlib.Path) -> None:
+def _remove_stale(workdir: pathlib.Path) -> None:
     for stale in workdir.glob(f"{_PREFIX}*"):
-        with contextlib.suppress(OSError), _held(stale) as alone:
-            if alone:
+        with contextlib.suppress(OSError), _directory_lock(stale) as acquired:
+            if acquired:
                 for place in stale.iterdir():
-                    verify.clear(place)  # some of it may be another user's
+                    verify.clear(place)  # some files may belong to the unprivileged user
                 shutil.rmtree(stale, ignore_errors=True)
 
 
 @contextlib.contextmanager
-def _held(folder: pathlib.Path, *, wait: bool = False) -> Generator[bool]:
+def _directory_lock(folder: pathlib.Path, *, wait: bool = False) -> Generator[bool]:
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
         if wait:
             fcntl.flock(descriptor, fcntl.LOCK_EX)
-        yield _locked(descriptor)
+        yield _try_lock(descriptor)
     finally:
         os.close(descriptor)
 
@@ -253,8 +261,8 @@ class _Facts:
     auth_revision: int
 
 
-class _Told:
-    """Progress in words, not more often than every few seconds."""
+class _Progress:
+    """Reports progress as a message, at most every few seconds and at completion."""
 
     def __init__(self, say: Callable[[str], None] | None, what: str) -> None:
         self._say = say
@@ -263,54 +271,54 @@ class _Told:
         self._done = False
 
     def of(self, done: int, total: int) -> None:
-        """So many bytes of so many."""
+        """Report `done` of `total` bytes. A total of 0 means that it is unknown."""
         finished = 0 < total <= done
-        late = time.monotonic() - self._last >= _EVERY
+        late = time.monotonic() - self._last >= _PROGRESS_INTERVAL
         if self._say and not self._done and (late or finished):
             self._last, self._done = time.monotonic(), finished
             of = f" of {total / 2**20:.1f}" if total else ""
             self._say(f"{done / 2**20:.1f}{of} MiB {self._what}")
 
-    def plain(self, done: int) -> None:
-        """So many bytes."""
+    def update(self, done: int) -> None:
+        """Report `done` bytes of an unknown total."""
         self.of(done, 0)
 
 
 def _snapshot(
     client: Client, take: Callable[[], responses.Download]
 ) -> tuple[responses.Download, _Facts]:
-    """A snapshot that holds at least all that was committed when it was asked for."""
-    floor = client.revision()
+    """Take a snapshot that includes everything that was committed before this call."""
+    committed = client.revision()
     for _ in range(_TRIES):
         download = take()
-        facts = _read(download.path)
-        if facts.revision >= floor:
+        facts = _read_facts(download.path)
+        if facts.revision >= committed:
             return download, facts
         time.sleep(1.0)
     raise errors.UnreachableError(
-        f"the member asked for a backup stays behind the cluster's revision {floor}"
+        f"the member chosen for the backup is still behind the cluster's revision {committed}"
     )
 
 
 def _without_free_pages(
     snapshot: responses.Download, say: Callable[[str], None] | None
 ) -> responses.Download:
-    """The snapshot with its live pages alone, or as it is where that would not be the same."""
+    """Return a copy of the snapshot without free pages, or the original if the copy differs."""
     live = snapshot.path.with_name("live.db")
     try:
         size, sha256 = bbolt_compact.copy(snapshot.path, live)
         if etcd_snapshot.examine(live) != etcd_snapshot.examine(snapshot.path):
-            raise errors.BadHashError("without them it has another checksum")
+            raise errors.BadHashError("the copy without them has a different checksum")
     except (FormatError, errors.EtcdError) as error:
         live.unlink(missing_ok=True)
         if say:
-            say(f"the backup keeps the free pages of the database: {error}")
+            say(f"Keeping the database's free pages in the backup: {error}")
         return snapshot
     snapshot.path.unlink()
     return dataclasses.replace(snapshot, path=live, size=size, sha256=sha256)
 
 
-def _read(path: pathlib.Path) -> _Facts:
+def _read_facts(path: pathlib.Path) -> _Facts:
     try:
         with bbolt.File(path) as file:
             version = file.get(file.bucket(b"meta"), b"storageVersion") or b""
@@ -320,14 +328,14 @@ def _read(path: pathlib.Path) -> _Facts:
                 bbolt.revision(file), storage, carries, compacted, bbolt.auth_revision(file)
             )
     except (OSError, ValueError) as error:
-        raise errors.BadHashError(f"the snapshot taken cannot be read: {error}") from error
+        raise errors.BadHashError(f"cannot read the new snapshot: {error}") from error
 
 
-def _refuse_full(folder: pathlib.Path, size: int) -> None:
+def _check_free_space(folder: pathlib.Path, size: int) -> None:
     needed = 2 * size + _MARGIN
     free = shutil.disk_usage(folder).free
     if free < needed:
         raise errors.TargetError(
-            f"{folder.parent} has {free >> 20} MiB free, but a backup needs {needed >> 20} MiB to "
-            "be made in: make room"
+            f"{folder.parent} has {free >> 20} MiB free, but a backup needs {needed >> 20} MiB. "
+            "Free some space and try again"
         )

@@ -1,4 +1,4 @@
-"""The two files between the charm and its keeper: what the keeper is told, and what it says."""
+"""The files that the charm and the keeper share: its configuration and its status."""
 
 from __future__ import annotations
 
@@ -29,25 +29,25 @@ AUTH_RECORDED = files.MEMORY / "auth-recorded"
 """Exists on the leader while the peer relation says that authentication is enabled."""
 REMOTE = pathlib.Path("/etc/etcd/remote.json")
 KEYS = pathlib.Path("/etc/etcd/backup-keys.json")
-"""What the application seals its manifests with (`backup.seal`)."""
+"""The application's signing keys for manifests."""
 CHOSEN = pathlib.Path("/etc/etcd/remote-chosen.json")
-"""The remote that people ask of, there while the keeper still uses the one before."""
+"""The remote for operator commands. It exists only while the keeper uses the previous one."""
 COPY = pathlib.Path("/etc/etcd/remote-copy.json")
-"""Where copies of backups go, there while `backup-copy-remote` is set."""
+"""The secondary remote. It exists only while `backup-copy-remote` is set."""
 REASON = files.MEMORY / "reason"
-"""Why this unit shows what it shows: a key of `reasons`, written by the charm."""
+"""The reason key of this unit's status, written by the charm."""
 STATUS = pathlib.Path("/var/lib/etcd-keeper/status.json")
-NO_REMOTE = "there is no remote: relate s3-credentials, or set backup-remote"
+NO_REMOTE = "there is no remote for backups. Relate s3-credentials, or set backup-remote"
 METRICS_HOST = "127.0.0.1"  # where the keeper serves metrics, over TLS
 METRICS_PATH = "/metrics"
-_UNPROVEN = 2 * 86400.0  # seconds after which a proof is overdue: one a day is made
-_OVERDUE = 600.0  # seconds after the next backup in which retention may go on
-_SILENT = 120.0  # seconds after which a keeper that runs has read what it was told
-_REMEMBERED = 86400.0  # seconds that a foreign hand on the keeper's key is told of
+_VERIFICATION_OVERDUE = 2 * 86400.0  # seconds after which the daily verification counts as overdue
+_OVERDUE = 600.0  # seconds that pruning may take after a backup
+_RELOAD_TIMEOUT = 120.0  # seconds within which a running keeper reads a new configuration
+_TAKEOVER_REPORTED = 86400.0  # seconds for which a client's write to the election key is reported
 
 
 def reason() -> str:
-    """The key in `reasons.REASONS` of what this unit shows, "" where that is not known."""
+    """Return the reason key of this unit's status, or "" if it is unknown."""
     with contextlib.suppress(OSError):
         return untrusted.printable(REASON.read_text(), 40)
     return ""
@@ -55,45 +55,46 @@ def reason() -> str:
 
 @dataclasses.dataclass(frozen=True)
 class Config:
-    """What the charm tells the keeper; no secrets.
+    """The keeper's configuration, written by the charm. It contains no secrets.
 
     Attributes:
-        unit: `etcd/0`.
-        member: `etcd-0`.
-        endpoints: client URLs of all members.
-        local: client URL of this unit's.
-        ca: path of the authority of servers.
-        cert: path of the administrator's certificate.
-        key: path of its key.
-        generation: number of the committed generation.
-        token: its token.
-        high: highest revision that its record knows of.
+        unit: this unit's name, such as `etcd/0`.
+        member: its member's name, such as `etcd-0`.
+        endpoints: the client URLs of all members.
+        local: the client URL of this unit's member.
+        ca: path of the CA bundle that verifies servers.
+        cert: path of the administrator's client certificate.
+        key: path of its private key.
+        generation: the number of the committed generation.
+        token: that generation's token.
+        high: the highest revision in that generation's record.
         folder: the cluster's folder on the remote.
-        interval: seconds between two backups, 0 is off.
-        retention: as configured.
-        prove_every: prove each such backup, 0 for none.
-        workdir: where snapshots wait and are proven, on a disk with room.
-        charm_dir: where the charm is, to be woken.
-        memory: bytes that a proof may take.
-        remote: file with the remote's settings, "" where there is none.
-        mark: changes with the content of `remote`, so that a change is seen.
-        units: how many units Juju has.
-        leads: this unit was Juju's leader in its last hook.
-        certificates: when each of this unit's ends, seconds since the epoch.
-        certificates_from: when each begins, the same.
-        believed: fingerprint of the authorities in `ca`: others want new connections.
-        metrics_port: where to serve metrics on loopback, 0 for nowhere.
-        tls_min_version: of what serves the metrics, `TLS1.2` or `TLS1.3`.
-        keys: file with the application's keys for manifests, "" where there is none.
-        application: its name in Juju, "" where an earlier revision of the charm did not tell it.
+        interval: seconds between backups, or 0 to disable them.
+        retention: the `backup-retention` option.
+        prove_every: verify every nth backup, or none if this is 0.
+        workdir: where snapshots are staged and verified; on a disk with enough room.
+        charm_dir: the charm's directory, for triggering hooks.
+        memory: the memory limit of a verification, in bytes.
+        remote: path of the remote's settings, or "" if there is no remote.
+        mark: a fingerprint of that file's content, so that the keeper notices changes.
+        units: the number of Juju units.
+        leads: this unit was the Juju leader in its last hook.
+        certificates: when each of this unit's certificates expires, in seconds since the epoch.
+        certificates_from: when each becomes valid, in seconds since the epoch.
+        believed: a fingerprint of the CAs in `ca`. The keeper reconnects when it changes.
+        metrics_port: the loopback port for metrics, or 0 to disable them.
+        tls_min_version: for the metrics server, `TLS1.2` or `TLS1.3`.
+        keys: path of the application's signing keys, or "" if there are none.
+        application: the Juju application's name; "" if an earlier charm revision wrote the file.
         model: the model's name.
-        model_uuid: its UUID.
-        continues: hexadecimal ID of the cluster whose backup this one was founded from.
-        compact: leave free pages of the database out of backups.
-        archive_interval: seconds between two segments of the archive of changes, 0 for no archive.
-        archive_retention: seconds for which every moment stays, 0 for ever.
-        copy: file with the settings of the remote for copies, "" where there is none.
-        refusal: why people can ask of no backups, whatever the keeper does; "" where they can.
+        model_uuid: the model's UUID.
+        continues: the hexadecimal ID of the cluster from whose backup this one was bootstrapped.
+        compact: omit the database's free pages from backups.
+        archive_interval: seconds between segments of the change archive, or 0 to disable it.
+        archive_retention: seconds for which recovery points are kept, or 0 for no limit.
+        copy: path of the secondary remote's settings, or "" if there is none.
+        refusal: why the operator's backup commands are rejected, or "". It does not affect the
+            keeper.
         cron: cron expression for backups, in UTC, or "". With one, `interval` is the longest gap
             between two runs.
     """
@@ -137,27 +138,27 @@ class Config:
     cron: str = ""
 
     def to_json(self) -> str:
-        """The file's text."""
+        """Return the content of the configuration file."""
         return _CONFIG.to_json(self, indent=1)
 
     @classmethod
     def from_json(cls, text: str) -> Config:
-        """Read the file's text.
+        """Parse the configuration file.
 
         Raises:
-            ValueError: it is not what the charm writes.
+            ValueError: the text is malformed.
         """
         try:
             return _CONFIG.read_json(text)
         except OutsideError as error:
-            raise ValueError(f"the keeper's configuration cannot be used: {error}") from error
+            raise ValueError(f"the keeper's configuration is invalid: {error}") from error
 
     @classmethod
     def read(cls, path: pathlib.Path = CONFIG) -> Config:
-        """What the charm told this unit's keeper.
+        """Read this unit's keeper configuration.
 
         Raises:
-            ValueError: nothing, or nothing that can be used; in one sentence.
+            ValueError: the file is missing, unreadable or malformed.
         """
         try:
             return cls.from_json(path.read_text())
@@ -167,10 +168,10 @@ class Config:
             ) from error
 
     def root(self) -> rclone.Remote:
-        """The remote that clusters share.
+        """Return the root of the primary remote, which several clusters may share.
 
         Raises:
-            rclone_errors.RemoteError: there is none, or its settings cannot be read.
+            RemoteError: there is no remote, or its settings cannot be read.
         """
         if not self.remote:
             raise RemoteError(error_map.Kind.CONFIG, NO_REMOTE)
@@ -183,37 +184,38 @@ class Config:
         return rclone.Remote(Settings.from_json(text))
 
     def copy_root(self) -> rclone.Remote | None:
-        """The remote for copies of backups, None where there is none.
+        """Return the root of the secondary remote, or None if there is none.
 
         Raises:
-            rclone_errors.RemoteError: its settings cannot be read.
+            RemoteError: its settings cannot be read.
         """
         return dataclasses.replace(self, remote=self.copy).root() if self.copy else None
 
     def seals(self) -> Keys:
-        """The application's keys for manifests, none before it has any.
+        """Return the application's signing keys, which are empty until it has some.
 
         Raises:
-            rclone_errors.RemoteError: they cannot be read: what is written without is nobody's.
+            RemoteError: the keys exist but cannot be read. Continuing would write unsigned
+                backups.
         """
         found = keys(pathlib.Path(self.keys)) if self.keys else Keys()
         if self.keys and not found:
             raise RemoteError(
-                error_map.Kind.CONFIG, f"{self.keys} with the backups' keys cannot be read"
+                error_map.Kind.CONFIG, f"cannot read the backup signing keys in {self.keys}"
             )
         return found
 
     def catalog(self, remote: rclone.Remote, cache: pathlib.Path | None = None) -> Catalog:
-        """The cluster's folder on a remote.
+        """Return the cluster's folder on a remote.
 
         Raises:
-            rclone_errors.RemoteError: as for `seals`.
+            RemoteError: as for `signing_keys`.
         """
         return Catalog(remote, self.folder, cache, self.seals())
 
     @property
     def claimant(self) -> Claimant:
-        """Who wants to write there."""
+        """This application's identity, for checking write access to the folder."""
         return Claimant(self.application, self.model, self.model_uuid, self.token, self.continues)
 
     @property
@@ -223,65 +225,67 @@ class Config:
 
     @property
     def own_workdir(self) -> pathlib.Path:
-        """The keeper's part of `workdir`: actions work beside it."""
+        """The keeper's subdirectory of `workdir`, which it does not share with actions."""
         return pathlib.Path(self.workdir, "keeper")
 
     @property
     def free_bytes(self) -> int | None:
-        """Bytes free on the disk of etcd's data, None where that disk does not tell."""
+        """The free bytes on etcd's data disk, or None if that cannot be determined."""
         with contextlib.suppress(OSError):
             return files.free_bytes(pathlib.Path(self.workdir))
         return None
 
     @property
     def off(self) -> bool:
-        """There is nothing to do."""
+        """Whether scheduled backups are disabled."""
         return not self.remote or self.interval <= 0
 
 
 @dataclasses.dataclass(frozen=True)
 class Status:
-    """What the keeper tells the charm; times in seconds since the epoch, 0 for never.
+    """The keeper's status. Times are in seconds since the epoch, with 0 for never.
 
     Attributes:
-        at: when this was written.
-        unit: by whom.
-        role: `off`, `holder`, `candidate`, or `blind` when etcd or the remote did not answer.
-        holder: member that takes the backups, "" for nobody.
-        interval: seconds between two backups, as configured.
-        count: backups on the remote.
-        newest: id of the newest one of this cluster.
-        newest_at: when it was taken.
-        newest_revision: its revision.
-        newest_seconds: how long it took until it was stored.
-        revision: the cluster's revision now: the difference is what would be lost.
-        proven: id of the newest one that was proven.
-        proven_at: when that one was taken.
-        window_since: from when on every moment can be restored, on the unit that archives.
-        archive_proven_at: the newest moment up to which the archive was proven.
-        archive_since: the last time when there was no backup yet to which it could have led, 0
+        at: when this status was written.
+        unit: the unit that wrote it.
+        role: `off`; `holder` on the elected backup unit; `candidate` on the other units; or
+            `blind` if etcd or the remote did not respond.
+        holder: the member that is elected to take backups, or "".
+        interval: the configured seconds between backups.
+        count: the number of backups on the remote.
+        newest: the ID of this cluster's newest backup.
+        newest_at: when that backup was taken.
+        newest_revision: that backup's revision.
+        newest_seconds: how long it took to take and upload.
+        revision: the cluster's current revision.
+        proven: the ID of the newest verified backup.
+        proven_at: when that backup was taken.
+        window_since: the start of the period in which any point in time can be restored. Set only
+            on the unit that archives.
+        archive_proven_at: the time up to which the archive is verified.
+        archive_since: the last time at which there was no backup to verify the archive against; 0
             without an archive.
-        next_at: when the next is due.
-        unchanged_at: when a backup was last skipped since nothing had changed after the newest.
-        failures: failed tries in a row.
-        error: why the last try failed, "" when it did not.
-        proof_error: why the newest proof failed, "" when it did not.
-        problems: what is wrong on the remote, one sentence each.
-        unsealed: how many of the backups this application did not write, or an earlier charm did.
-        foreign: why nothing is written to the folder, "" when it is this application's.
-        stays: why the store does not delete what retention does not keep, "" when it does.
-        overdue: how many backups there are that retention does not keep.
-        overdue_at: since when there were any, and did not become fewer.
-        hindered: why no proof could be made, which is no fault of the backup; "" when one could.
-        full: etcd takes no writes: backups are taken without the key that elects who takes them.
-        usurper: what a client had written to the key that elects the holder, quoted.
-        usurped_at: when that was found and taken over.
-        copies: backups on the second remote.
+        next_at: when the next backup is due.
+        unchanged_at: when a backup was last skipped because nothing had changed.
+        failures: the number of consecutive failed attempts.
+        error: why the last attempt failed, or "".
+        proof_error: why the last verification failed, or "".
+        problems: a message for each problem on the remote.
+        unsealed: the number of backups without this application's signature.
+        foreign: why this application may not write to the folder, or "".
+        stays: why the store does not delete expired backups, or "".
+        overdue: the number of expired backups that still exist.
+        overdue_at: since when that number has been above zero without falling.
+        hindered: why the last verification was inconclusive, or "". The backup may be good.
+        full: etcd rejects writes, so backups are taken without an election.
+        usurper: the quoted value that a client wrote to the election key.
+        usurped_at: when the keeper noticed that value and took the key back.
+        copies: the number of backups on the secondary remote.
         copied_at: when the newest of those was taken.
-        uncopied: proven backups that are to have a copy and have none.
-        changes_copied_at: up to when the second remote has the archive of changes, as the unit
-            knows that copies it.
-        copy_error: why the last try to copy one failed, "" when it did not.
+        uncopied: the number of verified backups that still need a copy.
+        changes_copied_at: the time up to which the secondary remote has the change archive. Set
+            only on the unit that copies it.
+        copy_error: why the last attempt to copy failed, or "".
     """
 
     at: float = 0.0
@@ -322,108 +326,111 @@ class Status:
     copy_error: str = ""
 
     def to_json(self) -> str:
-        """The file's text."""
+        """Return the content of the status file."""
         return _STATUS.to_json(self, indent=1)
 
     @classmethod
     def read(cls, path: pathlib.Path = STATUS) -> Status:
-        """What the keeper of this unit said last; an empty one when it said nothing."""
+        """Read this unit's keeper status. Return an empty status if there is none."""
         return _STATUS.read_file(path)
 
     def covered_at(self, now: float) -> float:
-        """Every write before this moment is in a backup; 0 when nobody knows."""
+        """Return the time before which every write is in a backup, or 0 if it is unknown."""
         return schedule.last((self.newest_at, self.unchanged_at), now) or 0.0
 
     @property
     def worst_case(self) -> float:
-        """Seconds of writes that a loss of everything may cost, as configured and measured."""
+        """The most seconds of writes that a total loss can cost: the interval plus one backup."""
         return self.interval + self.newest_seconds
 
     def trouble(self, now: float) -> str:
-        """The sentence for `juju status`, "" while backups are as they should be."""
+        """Return the message for `juju status`, or "" if backups are healthy."""
         if self.role == "off" or not self.interval:
             return ""
         if self.foreign:
             return f"Backups are not taken: {self.foreign}"
         if self.newest_at > now + schedule.SKEW:
             return (
-                f"The newest backup lies {listing.duration(self.newest_at - now)} in the future: "
-                f"set the clock of this unit, or of the one that took {self.newest}"
+                f"The newest backup is dated {listing.duration(self.newest_at - now)} in the "
+                f"future. Fix the clock of this unit, or of the unit that took {self.newest}"
             )
         covered = self.covered_at(now)
         late = now - covered > 2 * self.interval + max(2 * self.newest_seconds, 60.0)
         if self.error and (late or self.failures >= 3):
-            return f"Backups fail: {self.error}"
+            return f"Backups are failing: {self.error}"
         if self.proof_error:
-            return f"The newest backup is not proven: {self.proof_error}"
+            return f"The newest backup failed verification: {self.proof_error}"
         if covered and late:
             return f"The newest backup is {_age(now, self.newest_at)} old"
-        if self.proven_at and now - self.proven_at > 2 * self.interval + _UNPROVEN:
+        if self.proven_at and now - self.proven_at > 2 * self.interval + _VERIFICATION_OVERDUE:
             why = f": {self.hindered}" if self.hindered else ""
-            return f"The newest proven backup is {_age(now, self.proven_at)} old{why}"
+            return f"The newest verified backup is {_age(now, self.proven_at)} old{why}"
         if self.stays:
-            return f"Old backups stay: {self.stays}"
+            return f"Expired backups cannot be deleted: {self.stays}"
         return ""
 
     def words(self, now: float) -> str:
-        """One sentence for people, as `health` says it."""
+        """Return the summary of backups for `health`."""
         if self.role == "off":
             return "Backups are off"
         if not self.newest and self.role == "candidate" and self.holder:
-            return f"{self.holder} takes the backups; this unit has seen none on the remote so far"
+            return f"{self.holder} takes the backups. This unit has not seen one on the remote yet"
         if not self.newest:
             return "No backup yet" + (f": {self.error}" if self.error else "")
         text = f"Newest backup {_age(now, self.newest_at)} old"
         lag = self.revision - self.newest_revision
-        if self.revision and lag >= 0 and self.role != "blind":  # which does not see etcd
-            text += f", {lag} revisions behind" if lag else ", nothing was written since"
-        proven = f"{_age(now, self.proven_at)} old" if self.proven else "none"
+        if self.revision and lag >= 0 and self.role != "blind":  # otherwise `revision` is stale
+            text += f", {lag} revisions behind" if lag else ", no writes since"
+        verified = f"{_age(now, self.proven_at)} old" if self.proven else "none"
         text += (
-            f"; newest proven {proven}; at most {listing.duration(self.worst_case)} can be lost"
+            f"; newest verified backup: {verified}; "
+            f"at most {listing.duration(self.worst_case)} of writes can be lost"
         )
         return "; ".join([text, *self._remarks(now)])
 
     def _remarks(self, now: float) -> Iterator[str]:
-        """What else an operator should know."""
+        """Yield further warnings for `summary`."""
         if self.foreign:
             yield self.foreign
         if self.full:
-            yield "etcd takes no writes (alarm armed): backups go on without the keeper's key"
+            yield "an alarm blocks writes to etcd, so backups continue without electing a unit"
         if self.hindered:
-            yield f"the last proof could not be made: {self.hindered}"
+            yield f"the last verification could not finish: {self.hindered}"
         if self.stays or (self.overdue and now - self.overdue_at > self.interval + _OVERDUE):
-            why = self.stays or "the store holds them locked, or does not let them be deleted"
-            yield f"{self.overdue} backups stay that backup-retention does not keep: {why}"
+            why = self.stays or "the store has locked them, or denies permission to delete them"
+            yield f"{self.overdue} backups are past backup-retention, but not deleted: {why}"
         if self.copy_error:
             newest = f"{_age(now, self.copied_at)} old" if self.copied_at else "none"
             yield f"backups are not copied (newest copy {newest}): {self.copy_error}"
         if self.unsealed:
             yield (
-                f"{self.unsealed} of {self.count} backups are not authenticated by this "
-                "application: recover-total-loss does not use them"
+                f"{self.unsealed} of {self.count} backups are not signed by this application, "
+                "so recover-total-loss does not use them"
             )
-        if self.usurper and now - self.usurped_at < _REMEMBERED:
+        if self.usurper and now - self.usurped_at < _TAKEOVER_REPORTED:
             ago = _age(now, self.usurped_at)
             yield (
-                f"a client wrote {self.usurper} to the keeper's key, which took it back {ago} ago"
+                f"a client wrote {self.usurper} to the backup election key, and the keeper took "
+                f"the key back {ago} ago"
             )
 
 
 def silence(now: float) -> str:
-    """Why backups are not off although the keeper tells of none, one sentence; "" where they are.
+    """Return a message if backups are configured but the keeper has not reported them, else "".
 
-    One that never came to run, or whose words cannot be read, would look like one that is off.
+    Without this check, a keeper that never started or whose status is unreadable would look like
+    disabled backups.
     """
     with contextlib.suppress(OSError, ValueError):
-        late = now - CONFIG.stat().st_mtime > _SILENT
+        late = now - CONFIG.stat().st_mtime > _RELOAD_TIMEOUT
         if late and Status.read(STATUS).role == "off" and not Config.read(CONFIG).off:
-            why = "etcd-keeper says nothing on this unit: see `journalctl -u etcd-keeper` there"
+            why = "etcd-keeper is not reporting. Run `journalctl -u etcd-keeper` on this unit"
             return f"Backups are not taken: {why}"
     return ""
 
 
 def write(path: pathlib.Path, text: str) -> None:
-    """Replace a file by one rename; not flushed, so as not to slow etcd's own disk."""
+    """Replace a file atomically. It is not synced, to avoid slowing etcd's disk."""
     path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
     part = path.with_name(f".{path.name}.part")
     part.write_text(text)
@@ -432,7 +439,7 @@ def write(path: pathlib.Path, text: str) -> None:
 
 
 def keys(path: pathlib.Path = KEYS) -> Keys:
-    """The keys that the charm wrote there; none where they cannot be read."""
+    """Read the signing keys. Return empty keys if the file cannot be read."""
     try:
         return Keys.from_json(path.read_text())
     except (OSError, ValueError):
@@ -440,20 +447,23 @@ def keys(path: pathlib.Path = KEYS) -> Keys:
 
 
 def _age(now: float, at: float) -> str:
-    """How old something is; a time in the future is a fault, and no age."""
+    """Format an age, to be followed by "old" or "ago". A future time is called a clock error."""
     if at > now + schedule.SKEW:
         return f"{listing.duration(at - now)} in the future (a clock is wrong), not"
     return listing.duration(max(now - at, 0.0))
 
 
-_TOLD = codec.Form(told=True, count=100_000)  # a problem for each object of a remote
-_DATES = codec.Form(least=-1e12)  # an outside authority may begin in the year 1
+_MESSAGE = codec.Form(
+    told=True, count=100_000
+)  # there may be a problem for each object on a remote
+_DATES = codec.Form(least=-1e12)  # an external CA may be valid from the year 1
 _CONFIG = codec.Codec(
-    Config, {"certificates": _DATES, "certificates_from": _DATES, "refusal": _TOLD}
+    Config, {"certificates": _DATES, "certificates_from": _DATES, "refusal": _MESSAGE}
 )
 _STATUS = codec.Codec(
     Status,
     dict.fromkeys(
-        ("error", "proof_error", "problems", "foreign", "stays", "hindered", "copy_error"), _TOLD
+        ("error", "proof_error", "problems", "foreign", "stays", "hindered", "copy_error"),
+        _MESSAGE,
     ),
 )

@@ -1,4 +1,4 @@
-"""A copy of the backups on a second remote, and both remotes seen as one folder."""
+"""Compare the primary and the secondary remote, and list the backups of both as one folder."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ from backup.pitr.recovery_points import Moments
 from backup.remote import rclone
 from backup.remote.error_map import RemoteError
 
-_AT_ONCE = 200  # segments of one cluster that are brought over at once
-_MOST = 64 << 20  # bytes of those, but for one that is larger
+_BATCH_SEGMENTS = 200  # segments of one cluster in a batch
+_BATCH_BYTES = 64 << 20  # bytes in a batch, unless a single segment is larger
 
 
 class Changes(NamedTuple):
-    """What is to be done for the copy of an archive.
+    """The work that brings the archive on the secondary remote up to date.
 
     Attributes:
-        needed: ids of the copied backups from which it begins: they stay.
-        missing: what it lacks, by cluster and revision.
-        old: what it has and need not have any more.
+        needed: IDs of the copied backups that its archive starts from. They must be kept.
+        missing: the segments to copy, sorted by cluster and revision.
+        old: the segments to delete from it.
     """
 
     needed: frozenset[str]
@@ -36,25 +36,25 @@ class Changes(NamedTuple):
 
     @property
     def next(self) -> tuple[tuple[archive.Segment, ...], ...]:
-        """The first ones that are missing of each cluster: none waits for another one's."""
+        """The next batch of missing segments for each cluster, so that none waits for another."""
         found: list[tuple[archive.Segment, ...]] = []
-        for _, own in itertools.groupby(self.missing, key=lambda segment: segment.cluster_id):
-            some = tuple(itertools.islice(own, _AT_ONCE))
-            sizes = itertools.accumulate(segment.size for segment in some)
-            count = sum(size <= _MOST for size in sizes)
-            found.append(some[: max(count, 1)])
+        for _, segments in itertools.groupby(self.missing, key=lambda segment: segment.cluster_id):
+            batch = tuple(itertools.islice(segments, _BATCH_SEGMENTS))
+            sizes = itertools.accumulate(segment.size for segment in batch)
+            count = sum(size <= _BATCH_BYTES for size in sizes)
+            found.append(batch[: max(count, 1)])
         return tuple(found)
 
 
 def read(first: Catalog, copy: Catalog | None) -> Listing:
-    """What there is on either remote; where one of them cannot be read, what the other one has.
+    """List the backups on both remotes, or on only one if the other cannot be read.
 
     Args:
-        first: where backups go.
-        copy: where their copies go, None for nowhere.
+        first: the folder on the primary remote.
+        copy: the folder on the secondary remote, or None if there is none.
 
     Raises:
-        rclone_errors.RemoteError: neither can be read.
+        RemoteError: neither remote can be read.
     """
     if copy is None:
         return first.read()
@@ -62,26 +62,26 @@ def read(first: Catalog, copy: Catalog | None) -> Listing:
         found = first.read()
     except RemoteError as error:
         try:
-            there = copy.read()
+            copied = copy.read()
         except RemoteError:
             raise error from None
-        told = f"only copies are listed: {error}"
-        problems = (told, *there.problems)
+        problem = f"only copies are listed: {error}"
+        problems = (problem, *copied.problems)
         return dataclasses.replace(
-            joined(Listing(()), there), problems=problems, unseen=str(error)
+            joined(Listing(()), copied), problems=problems, unseen=str(error)
         )
     try:
         return joined(found, copy.read())
     except RemoteError as error:
-        told = f"which backups have a copy is not known: {error}"
-        return dataclasses.replace(found, problems=(*found.problems, told))
+        problem = f"cannot tell which backups have a copy: {error}"
+        return dataclasses.replace(found, problems=(*found.problems, problem))
 
 
 def refuse_unseen(found: Listing, first: rclone.Remote, copy: rclone.Remote | None) -> None:
-    """Refuse a remote that shows no backup because it is another one than was meant.
+    """Check that a remote that lists no backups is really empty. See `Remote.check_visible`.
 
     Raises:
-        rclone_errors.RemoteError: what is wrong, in one sentence.
+        RemoteError: a remote may hold backups that cannot be seen.
     """
     if len(found.alone) == len(found.manifests):
         first.refuse_unseen()
@@ -90,7 +90,7 @@ def refuse_unseen(found: Listing, first: rclone.Remote, copy: rclone.Remote | No
 
 
 def joined(first: Listing, copy: Listing) -> Listing:
-    """The backups of both; what else there is to say of a folder, the first one says."""
+    """Merge the backups of both remotes. The owner and the problems are those of the primary."""
     known = {manifest.id for manifest in first.manifests}
     alone = tuple(manifest for manifest in copy.manifests if manifest.id not in known)
     times = {m.id: each.at(m) for each in (copy, first) for m in each.manifests}
@@ -111,24 +111,24 @@ def missing(
     copy: Listing,
     retention: schedule.Retention,
     now: float,
-    sealed: bool,
+    signed: bool,
 ) -> tuple[Manifest, ...]:
-    """The proven backups that the copy lacks and would keep, newest first.
+    """Return the verified backups that the secondary remote lacks and would keep, newest first.
 
     Args:
-        first: what is where backups go.
-        copy: what is where their copies go.
-        retention: which ones stay, on either.
+        first: the listing of the primary remote.
+        copy: the listing of the secondary remote.
+        retention: the rule for both remotes.
         now: seconds since the epoch.
-        sealed: the application has keys for manifests: only what it wrote itself is copied, as a
-            copy is sealed anew.
+        signed: the application has signing keys. Only authentic backups are copied then, because
+            the copy gets a new signature.
     """
-    mine = first.authentic if sealed else {manifest.id for manifest in first.manifests}
-    proven = {m.id for m in first.manifests if m.proven_at is not None and m.id in mine}
+    trusted = first.authentic if signed else {manifest.id for manifest in first.manifests}
+    verified = {m.id for m in first.manifests if m.proven_at is not None and m.id in trusted}
     have = {manifest.id for manifest in copy.manifests}
     both = joined(first, copy)
-    would = both.without({m.id for m in both.manifests} - have - proven)
-    wanted = proven - have - would.doomed(retention, now)
+    after_copying = both.without({m.id for m in both.manifests} - have - verified)
+    wanted = verified - have - after_copying.doomed(retention, now)
     return tuple(manifest for manifest in first.manifests if manifest.id in wanted)
 
 
@@ -138,22 +138,22 @@ def changes(
     copied: Listing,
     since: float,
 ) -> Changes:
-    """What the copy of an archive lacks, and what is too old for it.
+    """Return the segments to copy to the secondary remote, and those to delete from it.
 
-    What the first has lost stays in the copy as long as it would have there.
+    A segment that the primary remote has lost stays on the secondary until it expires.
 
     Args:
-        first: the segments where backups go.
-        copy: those where their copies go.
-        copied: the backups there.
-        since: every moment after this is kept, seconds since the epoch.
+        first: the segments on the primary remote.
+        copy: the segments on the secondary remote.
+        copied: the backups on the secondary remote.
+        since: keep every recovery point after this time, in seconds since the epoch.
     """
     both = dict.fromkeys((*first, *copy))
     needed, old = Moments(copied, tuple(both)).needed(since)
     gone, sizes = set(old), {segment: segment.size for segment in copy}
 
     def lacks(segment: archive.Segment) -> bool:
-        """Whether it is not there, or a part of it that a unit left which died."""
+        """Return whether the copy is missing, or was left incomplete by a unit that died."""
         size = sizes.get(segment)
         return size is None or (size != segment.size and -1 not in (size, segment.size))
 

@@ -1,4 +1,4 @@
-"""Proving a backup: it is restored into an etcd of its own, opened, and compared."""
+"""Verify a backup: restore it into a temporary etcd, and compare its hash with the cluster's."""
 
 from __future__ import annotations
 
@@ -26,21 +26,21 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
 
-_PLACE = "etcd"  # in the directory of a proof, where the other user works
-_REMOVAL = 300.0  # seconds
-_LOOK = 1.0  # seconds between two looks at its memory
-_ANSWER = 5.0
-_PASSES = 8  # how often a snapshot is read or written until it is restored, opened and hashed
+_ETCD_DIRECTORY = "etcd"  # the subdirectory in which the unprivileged user works
+_REMOVE_TIMEOUT = 300.0  # seconds
+_POLL_INTERVAL = 1.0  # seconds between memory checks
+_POLL_TIMEOUT = 5.0  # seconds
+_PASSES = 8  # how often a snapshot is read or written while it is restored, opened and hashed
 
 
 @dataclasses.dataclass(frozen=True)
 class Limits:
-    """What a proof may take of the machine.
+    """Resource limits for a verification.
 
     Attributes:
-        memory: bytes that the scratch etcd may allocate; the file's pages are not counted, the
-            kernel takes those back at will.
-        seconds: for all of it.
+        memory: bytes that the temporary etcd may allocate. Mapped pages of the database do not
+            count, because the kernel can reclaim them.
+        seconds: the timeout for the whole verification.
     """
 
     memory: int = 1 << 30
@@ -48,23 +48,23 @@ class Limits:
 
     @classmethod
     def of(cls, size: int, memory: int = memory) -> Limits:
-        """What a snapshot of so many bytes may take, by a slow disk."""
+        """Return limits that suit a snapshot of `size` bytes on a slow disk."""
         return cls(memory, cls.seconds + _PASSES * size / snapshot.SLOW_DISK)
 
 
 @dataclasses.dataclass(frozen=True)
 class Proof:
-    """What the restored backup was found to hold.
+    """The result of a successful verification.
 
     Attributes:
-        revision: its store's revision.
-        keys: how many there are at that revision.
+        revision: the snapshot's revision.
+        keys: the number of keys at that revision.
         hash: HashKV at that revision.
-        compacted: the compaction that the hash was made under.
-        matched: the hash is the cluster's at that revision; None when there was none to compare
-            with (the cluster compacted it, is another one, or did not answer).
-        seconds: how long it took.
-        memory: most bytes that the scratch etcd had allocated.
+        compacted: the compact revision that the hash was computed with.
+        matched: whether the hash equals the cluster's. None if they could not be compared: the
+            cluster has compacted since, is a different cluster, or did not respond.
+        seconds: how long the verification took.
+        memory: the peak bytes that the temporary etcd allocated.
     """
 
     revision: int
@@ -77,11 +77,11 @@ class Proof:
 
 
 class ProofError(errors.EtcdError):
-    """A backup is not what it should be; the text says why."""
+    """A backup cannot be restored, or holds the wrong data."""
 
 
 class HinderedError(errors.EtcdError):
-    """No proof could be made, for want of disk, memory or time: the backup may be good."""
+    """A verification ran out of disk space, memory or time. The backup may still be good."""
 
 
 def prove(
@@ -91,53 +91,54 @@ def prove(
     cluster: Callable[[int], responses.HashKV | None] | None = None,
     limits: Limits | None = None,
 ) -> Proof:
-    """Restore a snapshot into a scratch etcd on loopback, open it and compare what it holds.
+    """Restore a snapshot into a temporary etcd on loopback, and check its contents.
 
     Args:
-        path: the snapshot, unpacked.
-        directory: where to work, made and removed; on a disk with room for the snapshot twice.
-        manifest: what it should hold, None when that is not known.
-        cluster: asks the cluster for its hash at a revision, None for no comparison.
-        limits: memory and time, by default what its size takes.
+        path: the uncompressed snapshot.
+        directory: a work directory, which is created and removed. Its disk needs room for two
+            copies of the snapshot.
+        manifest: the snapshot's manifest, or None.
+        cluster: returns the cluster's hash at a revision. None skips the comparison.
+        limits: by default, derived from the snapshot's size.
 
     Raises:
-        ProofError: it cannot be restored, or holds something else, in one sentence.
-        HinderedError: disk, memory or time did not suffice to find that out.
-        errors.EtcdError: it is no snapshot, or a newer etcd's.
+        VerificationError: the snapshot cannot be restored, or holds the wrong data.
+        InconclusiveError: there was not enough disk space, memory or time.
+        errors.EtcdError: the file is not a snapshot, or is from a newer etcd.
     """
     limits = limits or Limits.of(path.stat().st_size)
-    began = time.monotonic()
+    started = time.monotonic()
     clear(directory)
     directory.mkdir(mode=0o700, parents=True)
     try:
-        with _restored(path, directory, limits, began) as (online, endpoint, watch):
-            # Etcd deletes keys meanwhile whose leases end, and so goes on from there.
+        with _temporary_etcd(path, directory, limits, started) as (client, endpoint, monitor):
+            # Read the revision from the file: etcd's own advances as restored leases expire.
             revision = snapshot.revision(path)
             if manifest is not None and revision != manifest.revision:
                 raise ProofError(
                     f"{path.name} restores to revision {revision}, not to {manifest.revision} as "
                     "its manifest says"
                 )
-            left = max(1.0, limits.seconds - (time.monotonic() - began))
-            found = online.hash_kv(endpoint, revision, timeout=left)
-            keys = online.count(revision)
-            theirs = cluster(revision) if cluster else None
+            left = max(1.0, limits.seconds - (time.monotonic() - started))
+            found = client.hash_kv(endpoint, revision, timeout=left)
+            keys = client.count(revision)
+            expected = cluster(revision) if cluster else None
             matched = None
-            if theirs is not None and theirs.compact_revision == found.compact_revision:
-                matched = theirs.hash == found.hash
+            if expected is not None and expected.compact_revision == found.compact_revision:
+                matched = expected.hash == found.hash
             if matched is False:
                 raise ProofError(
-                    f"{path.name} hashes to {found.hash:08x} at revision {revision}, the cluster "
-                    f"to {theirs.hash if theirs else 0:08x}: it is not a true copy"
+                    f"{path.name} does not match the cluster: its hash at revision {revision} is "
+                    f"{found.hash:08x}, the cluster's is {expected.hash if expected else 0:08x}"
                 )
-            memory = watch.check(now=True)  # a small one may be over before the second look
+            memory = monitor.check(force=True)  # a short run may finish before the second poll
         return Proof(
             revision,
             keys,
             found.hash,
             found.compact_revision,
             matched,
-            time.monotonic() - began,
+            time.monotonic() - started,
             memory,
         )
     finally:
@@ -146,110 +147,111 @@ def prove(
 
 @contextlib.contextmanager
 def opened(path: pathlib.Path, directory: pathlib.Path) -> Generator[Client]:
-    """An etcd on loopback that holds a snapshot, for as long as somebody reads it.
+    """Restore a snapshot into a temporary etcd on loopback, and yield a client of it.
 
-    Args:
-        path: as for `prove`.
-        directory: as for `prove`.
+    The arguments are as for `verify_snapshot`.
 
     Raises:
-        errors.EtcdError: it cannot be restored, or does not start.
+        errors.EtcdError: the snapshot cannot be restored, or etcd does not start.
     """
     clear(directory)
     directory.mkdir(mode=0o700, parents=True)
     try:
         limits = Limits.of(path.stat().st_size)
-        with _restored(path, directory, limits, time.monotonic()) as (online, _, _):
-            yield online
+        with _temporary_etcd(path, directory, limits, time.monotonic()) as (client, _, _):
+            yield client
     finally:
         clear(directory)
 
 
 def clear(directory: pathlib.Path) -> None:
-    """Remove where a proof worked: what the other user made there only that one can remove."""
-    place = directory / _PLACE
-    with contextlib.suppress(OSError, subprocess.SubprocessError), files.folder(place) as made:
+    """Remove a work directory. The unprivileged user's files can be removed only as that user."""
+    etcd_directory = directory / _ETCD_DIRECTORY
+    with (
+        contextlib.suppress(OSError, subprocess.SubprocessError),
+        files.folder(etcd_directory) as made,
+    ):
         command = ["rm", "-rf", "--", f"/proc/self/fd/{made}/data"]
-        processes.run(command, _REMOVAL, descriptors=(made,), outside=True)
+        processes.run(command, _REMOVE_TIMEOUT, descriptors=(made,), outside=True)
     shutil.rmtree(directory, ignore_errors=True)
 
 
-class _Watch:
-    """A process's memory and time, looked at whenever there is a moment."""
+class _LimitMonitor:
+    """Checks a process's memory use and run time against its limits."""
 
-    def __init__(self, process: subprocess.Popen[bytes], limits: Limits, began: float) -> None:
+    def __init__(self, process: subprocess.Popen[bytes], limits: Limits, started: float) -> None:
         self._process = process
         self._limits = limits
-        self._began = began
-        self._most = 0
-        self._looked = 0.0
+        self._began = started
+        self._peak = 0
+        self._polled_at = 0.0
 
-    def check(self, *, now: bool = False) -> int:
-        """Most bytes allocated so far, looked at once a second.
+    def check(self, *, force: bool = False) -> int:
+        """Return the peak bytes allocated so far. Memory is polled at most once a second.
 
         Args:
-            now: look, however short a time ago it was.
+            force: poll now, even if the last poll was recent.
 
         Raises:
-            HinderedError: a limit was passed.
+            InconclusiveError: a limit was exceeded.
         """
-        if now or time.monotonic() - self._looked >= _LOOK:
-            self._looked = time.monotonic()
-            self._most = max(self._most, _allocated(self._process.pid))
-        if self._most > self._limits.memory:
+        if force or time.monotonic() - self._polled_at >= _POLL_INTERVAL:
+            self._polled_at = time.monotonic()
+            self._peak = max(self._peak, _allocated(self._process.pid))
+        if self._peak > self._limits.memory:
             raise HinderedError(
-                f"proving the backup took more than {self._limits.memory >> 20} MiB of memory: "
-                "the charm stopped the proof; the backup may be good"
+                f"the verification was stopped because it used more than "
+                f"{self._limits.memory >> 20} MiB of memory. The backup may be good"
             )
         if time.monotonic() - self._began > self._limits.seconds:
             raise HinderedError(
-                f"proving the backup took more than {self._limits.seconds:.0f} s: "
-                "the charm stopped the proof; the backup may be good"
+                f"the verification was stopped because it took more than "
+                f"{self._limits.seconds:.0f} s. The backup may be good"
             )
-        return self._most
+        return self._peak
 
 
 @contextlib.contextmanager
-def _restored(
-    path: pathlib.Path, directory: pathlib.Path, limits: Limits, began: float
-) -> Generator[tuple[Client, str, _Watch]]:
-    """A running one-member etcd restored from a snapshot, and a client of it."""
-    place = directory / _PLACE
-    place.mkdir()
-    config = temporary.config("proof", place, token=secrets.token_hex(16))
+def _temporary_etcd(
+    path: pathlib.Path, directory: pathlib.Path, limits: Limits, started: float
+) -> Generator[tuple[Client, str, _LimitMonitor]]:
+    """Run a one-member etcd from a snapshot. Yield a client, its endpoint and its monitor."""
+    etcd_directory = directory / _ETCD_DIRECTORY
+    etcd_directory.mkdir()
+    config = temporary.config("proof", etcd_directory, token=secrets.token_hex(16))
     peer_url = config.advertise_peer_urls[0]
     for each in dataclasses.astuple(config.server_tls):
         each.chmod(0o644)
-    with files.folder(place) as folder:
-        os.fchmod(folder, 0o777)  # for the user who works in it; nobody else gets there
+    with files.folder(etcd_directory) as folder:
+        os.fchmod(folder, 0o777)  # for the unprivileged user; the parent directory is private
         try:
             snapshot.restore_outside(path, folder, "proof", config.token, peer_url)
         except errors.TargetError as error:
-            raise HinderedError(f"the backup could not be proven: {error}") from error
+            raise HinderedError(f"the backup could not be verified: {error}") from error
         except errors.ToolError as error:
             lacks = not error.output or temporary.lacks(error.output)
             raise (HinderedError if lacks else ProofError)(str(error)) from error
         member = temporary.start(config, memory=limits.memory, folder=folder)
         try:
-            watch = _Watch(member.process, limits, began)
-            with member.client() as online:
-                member.await_healthy(online, watch.check)
-                yield online, member.endpoint, watch
+            monitor = _LimitMonitor(member.process, limits, started)
+            with member.client() as client:
+                member.await_healthy(client, monitor.check)
+                yield client, member.endpoint, monitor
         except ScratchError as error:
             kind = HinderedError if error.machine else ProofError
-            raise kind(f"the restored backup does not start: {error}") from error
+            raise kind(f"etcd does not start from the restored backup: {error}") from error
         except errors.UnreachableError as error:
-            raise HinderedError(f"the restored backup does not answer: {error}") from error
+            raise HinderedError(f"the temporary etcd does not respond: {error}") from error
         finally:
             member.stop(signal.SIGKILL)
 
 
 def _allocated(pid: int) -> int:
-    """Bytes that a process of the other user has allocated, 0 where nobody can tell.
+    """Return the bytes that a process of the unprivileged user has allocated, or 0 if unknown.
 
-    Only that user sees it where the service hides other users' processes.
+    `/proc` is read as that user, because the keeper's sandbox hides other users' processes.
     """
     command = ["grep", "RssAnon:", f"/proc/{pid}/status"]
     with contextlib.suppress(OSError, subprocess.SubprocessError, ValueError, IndexError):
-        return int(processes.run(command, _ANSWER, outside=True).stdout.split()[1]) * 1024
+        return int(processes.run(command, _POLL_TIMEOUT, outside=True).stdout.split()[1]) * 1024
     return 0

@@ -1,10 +1,11 @@
-"""Heavy work in a process of its own: its memory ends with it, and it can be ended at any time.
+"""Run snapshots and verifications in a child process, which frees its memory when it exits.
 
-A snapshot takes gRPC, a proof that and cryptography besides: twice the memory of the keeper, which
-is resident on every unit and needs neither for the rest of its days.
+A snapshot needs gRPC, and a verification also needs `cryptography`. Loading them would double the
+memory of the keeper, which runs all the time on every unit. A child can also be killed at any
+time.
 
-The child reads one request from its standard input and writes lines of JSON: how far it is, and
-last what came of it.
+The child reads one JSON request from standard input. It writes JSON lines: first its progress, and
+last its result.
 """
 
 from __future__ import annotations
@@ -38,25 +39,27 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     Started = Callable[[subprocess.Popen[bytes]], object]
-    """Told of a child: to kill it ends all that it started as well."""
+    """Called with a new child process. Killing its process group stops all of its work."""
 
-_SNAPSHOT = 3600.0  # seconds for the whole stream
-_SLOW_WAY = 1e5  # bytes per second of what is downloaded for a proof, which nobody waits for
-_GRACE = 60.0  # seconds beyond its own limit after which a child is ended
-# What gRPC's threads let go of goes back to the kernel at once: a fifth less of a snapshot's peak.
-_FRUGAL = {"MALLOC_ARENA_MAX": "1", "MALLOC_TRIM_THRESHOLD_": "131072"}
-_NICE = 9  # of a proof, beyond the keeper's own: nobody waits for it
-_STRIDE = 64 * 1024  # bytes of a snapshot between two rests
+_SNAPSHOT_TIMEOUT = 3600.0  # seconds for the whole stream
+_MIN_DOWNLOAD_RATE = (
+    1e5  # bytes per second; the slowest download that a background verification allows for
+)
+_GRACE = 60.0  # seconds after its own timeout at which a child is killed
+# Give memory that gRPC's threads free back to the kernel at once. This cuts the peak by a fifth.
+_MALLOC_SETTINGS = {"MALLOC_ARENA_MAX": "1", "MALLOC_TRIM_THRESHOLD_": "131072"}
+_NICE = 9  # added to the keeper's niceness for background verifications
+_STRIDE = 64 * 1024  # bytes of a rate-limited snapshot between two pauses
 
 
 @dataclasses.dataclass(frozen=True)
 class Cluster:
-    """How a child reaches etcd.
+    """The connection settings for etcd.
 
     Attributes:
-        endpoints: client URLs of all members.
-        local: that of this unit's, the one to work on.
-        tls: as for `clients.Client`.
+        endpoints: the client URLs of all members.
+        local: the client URL of the member to work on, normally this unit's.
+        tls: the CA and the client certificate.
     """
 
     endpoints: tuple[str, ...]
@@ -64,12 +67,12 @@ class Cluster:
     tls: pem_files.TLSFiles
 
     def client(self) -> Client:
-        """A connection."""
+        """Return a new client."""
         return Client(self.endpoints, self.tls)
 
 
 def reach(config: keeper_files.Config) -> Cluster:
-    """How the keeper of a unit reaches etcd."""
+    """Return the keeper's connection settings, with this unit's member first."""
     endpoints = tuple(dict.fromkeys((config.local, *config.endpoints)))
     return Cluster(endpoints, config.local, config.tls)
 
@@ -80,23 +83,23 @@ def snapshot(
     progress: Callable[[int], None] | None = None,
     pace: float = 0.0,
 ) -> responses.Download:
-    """What `Client.snapshot` does.
+    """Run `Client.snapshot` in a child process.
 
     Args:
-        cluster: where to take it.
+        cluster: the connection settings.
         path: the file to write.
-        progress: told how many bytes there are.
-        pace: bytes per second, of this unit's member: those who write to etcd go first. 0 is as
-            fast as can be, of the first member that answers, for somebody who waits for it.
+        progress: called with the number of bytes received.
+        pace: read from `cluster.local` at this many bytes per second, to limit the effect on
+            etcd's writes. With 0, read at full speed from the first member that responds.
 
     Raises:
-        errors.EtcdError: why there is none, in one sentence.
+        errors.EtcdError: the snapshot failed.
     """
     request = {"work": "snapshot", "path": str(path), "pace": pace}
-    answer = _child(request, cluster, _SNAPSHOT, progress)
-    if "error" in answer:
-        raise errors.EtcdError(answer["error"])
-    return responses.Download(path, answer["size"], answer["sha256"], answer["seconds"])
+    result = _child(request, cluster, _SNAPSHOT_TIMEOUT, progress)
+    if "error" in result:
+        raise errors.EtcdError(result["error"])
+    return responses.Download(path, result["size"], result["sha256"], result["seconds"])
 
 
 def prove(
@@ -106,18 +109,18 @@ def prove(
     directory: pathlib.Path,
     started: Started | None = None,
 ) -> Proof:
-    """Fetch a backup, and do what `proof.prove` does, compared with this unit's member.
+    """Download and verify a backup in a child process, comparing it with this unit's member.
 
     Args:
-        config: what the charm told the keeper.
+        config: the keeper's configuration.
         manifest: the backup.
-        fetched: a directory for it; what is in there is left to the caller.
-        directory: as for `proof.prove`.
-        started: told of the child.
+        fetched: the directory to download to. The caller removes it.
+        directory: as for `verify_snapshot`.
+        started: called with the child process.
 
     Raises:
-        proof.ProofError: it is not what it should be, in one sentence.
-        proof.HinderedError: it could not be proven, which says nothing of it.
+        VerificationError: the backup is bad.
+        InconclusiveError: the verification could not finish. The backup may be good.
     """
     limits = Limits.of(manifest.size, config.memory)
     request = {
@@ -128,10 +131,10 @@ def prove(
         "manifest": manifest.to_json(),
         "limits": dataclasses.asdict(limits),
     }
-    seconds = limits.seconds + manifest.size / _SLOW_WAY
-    answer = _child(request, reach(config), seconds, started=started)
-    _refuse(answer)
-    return Proof(**answer)
+    seconds = limits.seconds + manifest.size / _MIN_DOWNLOAD_RATE
+    result = _child(request, reach(config), seconds, started=started)
+    _raise_on_error(result)
+    return Proof(**result)
 
 
 def prove_archive(
@@ -143,20 +146,20 @@ def prove_archive(
     cost: int,
     started: Started | None = None,
 ) -> None:
-    """Roll a backup forward through the archive to the revision of another, and compare them.
+    """Replay the archive from one backup to the revision of another, and compare the hashes.
 
     Args:
-        config: what the charm told the keeper.
-        base: the backup to begin from.
-        segments: the digest of those that lead on.
-        target: the backup to reach, proven.
-        directory: to work in.
-        cost: bytes that it takes, see `moments.Way`.
-        started: told of the child.
+        config: the keeper's configuration.
+        base: the backup to start from.
+        segments: the digest of the segments to replay.
+        target: the verified backup to compare with.
+        directory: a work directory.
+        cost: the bytes to process, which determine the timeout.
+        started: called with the child process.
 
     Raises:
-        proof.ProofError: the archive does not lead to what the cluster held, in one sentence.
-        proof.HinderedError: it could not be proven, which says nothing of it.
+        VerificationError: the replay does not reproduce `target`.
+        InconclusiveError: the verification could not finish. The archive may be good.
     """
     request = {
         "work": "archive",
@@ -166,15 +169,15 @@ def prove_archive(
         "segments": segments,
         "manifest": target.to_json(),
     }
-    seconds = Limits.seconds + cost / _SLOW_WAY
-    _refuse(_child(request, reach(config), seconds, started=started))
+    seconds = Limits.seconds + cost / _MIN_DOWNLOAD_RATE
+    _raise_on_error(_child(request, reach(config), seconds, started=started))
 
 
-def _refuse(answer: dict[str, Any]) -> None:
-    """Raise what came of a proof that failed."""
-    if "error" in answer:
-        kind = HinderedError if answer.get("hindered") else ProofError
-        raise kind(answer["error"])
+def _raise_on_error(result: dict[str, Any]) -> None:
+    """Raise the error of a failed verification."""
+    if "error" in result:
+        kind = HinderedError if result.get("hindered") else ProofError
+        raise kind(result["error"])
 
 
 def _child(
@@ -184,7 +187,7 @@ def _child(
     progress: Callable[[int], None] | None = None,
     started: Started | None = None,
 ) -> dict[str, Any]:
-    """Have a child work, and end it with all that it started when it takes too long."""
+    """Run a request in a child process. On a timeout, kill the child and its descendants."""
     tls = [str(path) for path in dataclasses.astuple(cluster.tls)]
     request |= {"endpoints": cluster.endpoints, "local": cluster.local, "tls": tls}
     process = processes.start(
@@ -192,35 +195,34 @@ def _child(
         stdin=processes.PIPE,
         stdout=processes.PIPE,
         stderr=None,
-        environment=_FRUGAL,
+        environment=_MALLOC_SETTINGS,
         session=True,
     )
     assert process.stdin and process.stdout  # noqa: S101
-    late = threading.Timer(seconds + _GRACE, processes.end, (process,))
-    late.start()
-    answer: dict[str, Any] = {}
+    killer = threading.Timer(seconds + _GRACE, processes.end, (process,))
+    killer.start()
+    result: dict[str, Any] = {}
     try:
         if started:
             started(process)
         with contextlib.suppress(BrokenPipeError), process.stdin as stdin:
             stdin.write(json.dumps(request).encode())
         for line in process.stdout:
-            answer = json.loads(line)
-            if progress and "done" in answer:
-                progress(answer["done"])
+            result = json.loads(line)
+            if progress and "done" in result:
+                progress(result["done"])
     finally:
-        late.cancel()
+        killer.cancel()
         processes.end(process)
         process.stdout.close()
-    if not answer or "done" in answer:
-        how = f"signal {-process.returncode}" if process.returncode < 0 else "an error"
-        sentence = f"the process for it was ended by {how}: it will be tried again"
-        return {"error": sentence, "hindered": True}
-    return answer
+    if not result or "done" in result:
+        how = f"was killed by signal {-process.returncode}" if process.returncode < 0 else "failed"
+        return {"error": f"the worker process {how}. It will be tried again", "hindered": True}
+    return result
 
 
-def _work(request: dict[str, Any], say: Callable[[dict[str, Any]], None]) -> dict[str, Any]:
-    """The child's part."""
+def _work(request: dict[str, Any], send: Callable[[dict[str, Any]], None]) -> dict[str, Any]:
+    """Execute a request in the child process, and return its result."""
     path = pathlib.Path(request["path"])
     if request["work"] == "archive":
         os.nice(_NICE)
@@ -230,26 +232,26 @@ def _work(request: dict[str, Any], say: Callable[[dict[str, Any]], None]) -> dic
         path = _fetch(request, path)
     tls = pem_files.TLSFiles(*(pathlib.Path(name) for name in request["tls"]))
     local = request["local"]
-    with Cluster(tuple(request["endpoints"]), local, tls).client() as online:
+    with Cluster(tuple(request["endpoints"]), local, tls).client() as client:
         if request["work"] == "snapshot":
-            told = _seldom(say)
+            progress = _progress_sender(send)
             if request["pace"]:
-                told = _resting(told, request["pace"])
+                progress = _rate_limited(progress, request["pace"])
             source = local if request["pace"] else None
-            download = online.snapshot(path, source, _SNAPSHOT, told, durable=False)
+            download = client.snapshot(path, source, _SNAPSHOT_TIMEOUT, progress, durable=False)
             return {**dataclasses.asdict(download), "path": str(path)}
         manifest = Manifest.from_json(request["manifest"])
 
-        def theirs(revision: int) -> responses.HashKV | None:
+        def cluster_hash(revision: int) -> responses.HashKV | None:
             with contextlib.suppress(errors.EtcdError):
-                return consistency.majority_hash(online, online.observe(), local, revision)
-            return None  # compacted meanwhile, or busy: nothing to compare with
+                return consistency.majority_hash(client, client.observe(), local, revision)
+            return None  # the members have compacted since, or are busy
 
         found = verify.prove(
             path,
             pathlib.Path(request["directory"]),
             manifest,
-            theirs,
+            cluster_hash,
             Limits(**request["limits"]),
         )
         return dataclasses.asdict(found)
@@ -274,58 +276,59 @@ def _roll_forward(request: dict[str, Any], directory: pathlib.Path) -> dict[str,
     path = fetch.fetch(source, directory, remote, keys=config.seals()).path
     if not kv_hash.agrees(path, target.revision, target.hash_compacted, target.hash):
         raise ProofError(
-            f"the archive does not lead from {base.id} to what {target.id} holds: restore one of "
-            "them, and not a moment between"
+            f"replaying the archive from {base.id} does not reproduce {target.id}. Restore one "
+            "of these backups, not a point in time between them"
         )
     return {"revision": target.revision}
 
 
-def _seldom(say: Callable[[dict[str, Any]], None]) -> Callable[[int], None]:
-    """Progress, twice a second."""
+def _progress_sender(send: Callable[[dict[str, Any]], None]) -> Callable[[int], None]:
+    """Return a callback that sends progress to the parent at most twice a second."""
     last = 0.0
 
     def progress(done: int) -> None:
         nonlocal last
         if time.monotonic() - last > 0.5:
             last = time.monotonic()
-            say({"done": done})
+            send({"done": done})
 
     return progress
 
 
-def _resting(progress: Callable[[int], None], pace: float) -> Callable[[int], None]:
-    """Progress that keeps a stream at `pace` bytes per second, in rests of milliseconds.
+def _rate_limited(progress: Callable[[int], None], pace: float) -> Callable[[int], None]:
+    """Wrap a progress callback so that its short pauses limit a stream to `pace` bytes per second.
 
-    etcd sends with all of a core while it is read. What a stall left undone is not caught up on.
+    etcd uses a whole core while it sends a snapshot, so time lost in a stall is not made up with a
+    burst.
     """
-    began, then = time.monotonic(), 0
+    began, counted = time.monotonic(), 0
 
-    def rest(done: int) -> None:
-        nonlocal began, then
+    def pause(done: int) -> None:
+        nonlocal began, counted
         progress(done)
-        if done - then >= _STRIDE:
-            time.sleep(max(0.0, (done - then) / pace - (time.monotonic() - began)))
-            began, then = time.monotonic(), done
+        if done - counted >= _STRIDE:
+            time.sleep(max(0.0, (done - counted) / pace - (time.monotonic() - began)))
+            began, counted = time.monotonic(), done
 
-    return rest
+    return pause
 
 
 def main() -> int:
-    """Do what standard input asks for."""
+    """Execute the request on standard input."""
 
-    def say(answer: dict[str, Any]) -> None:
-        sys.stdout.write(json.dumps(answer) + "\n")
+    def send(result: dict[str, Any]) -> None:
+        sys.stdout.write(json.dumps(result) + "\n")
         sys.stdout.flush()
 
-    processes.PATH = os.environ["PATH"]  # the keeper's, which started this
+    processes.PATH = os.environ["PATH"]  # use the same PATH as the parent process
     processes.give_way()
     try:
-        say(_work(json.load(sys.stdin), say))
+        send(_work(json.load(sys.stdin), send))
     except RemoteError as error:
-        say({"error": str(error), "hindered": error.kind is not error_map.Kind.CORRUPT})
+        send({"error": str(error), "hindered": error.kind is not error_map.Kind.CORRUPT})
     except (errors.EtcdError, OSError) as error:
-        blamed = isinstance(error, (ProofError, errors.SnapshotError))
-        say({"error": str(error), "hindered": not blamed})
+        bad_backup = isinstance(error, (ProofError, errors.SnapshotError))
+        send({"error": str(error), "hindered": not bad_backup})
     return 0
 
 

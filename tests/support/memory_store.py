@@ -1,4 +1,4 @@
-"""A remote in memory, with backups on it, for what decides by what lies there."""
+"""An in-memory remote with backups, for unit tests."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ SNAPSHOT = b"snapshot"
 
 
 class Store:
-    """As much of `rclone.Remote` as the keeper uses.
+    """A fake of the parts of `rclone.Remote` that the keeper uses.
 
     Attributes:
         objects: by their full names.
-        times: when some of them were stored, seconds since the epoch; the others just now.
-        locked: words; what has one of them in its name is not let go.
-        refused: names that were to be deleted, and stay.
+        times: modification times by name, in seconds since the epoch. The default is now.
+        locked: objects whose names contain one of these strings cannot be deleted.
+        refused: the names for which a delete was refused.
     """
 
     words = "store"
@@ -44,7 +44,7 @@ class Store:
         self._place = ""
 
     def child(self, folder: str) -> Store:
-        found = copy.copy(self)  # of the same objects
+        found = copy.copy(self)  # shares the objects
         found._place += f"{folder}/"
         return found
 
@@ -55,7 +55,7 @@ class Store:
         return ""
 
     def refuse_unseen(self) -> None:
-        """It is there."""
+        """Pass, because this store is never hidden."""
 
     def list(self, prefix: str = "") -> tuple[lsjson.Entry, ...]:
         place = self._place + prefix
@@ -105,7 +105,7 @@ class Store:
         return self.objects.pop(self._place + name, None) is not None
 
     def delete_all(self, names: Sequence[str]) -> None:
-        for name in "\n".join(names).splitlines():  # as rclone is told
+        for name in "\n".join(names).splitlines():  # as rclone receives them
             self.delete(name)
 
     def abort_uploads(self, _: float) -> None:
@@ -113,12 +113,12 @@ class Store:
 
 
 def folder(store: Store, keys: Keys | None = None) -> Catalog:
-    """The one cluster's."""
+    """Return the catalog of the test cluster."""
     return Catalog(store, "here", keys=keys)  # type: ignore[arg-type]
 
 
 def manifest(at: float, revision: int, content: bytes = SNAPSHOT, **changes: Any) -> Manifest:
-    """A backup that was taken then, and not proven."""
+    """Return the manifest of an unverified backup taken at `at`."""
     name, size = backup_manifest.new_id(at, 1, revision), len(content)
     sha256 = hashlib.sha256(content).hexdigest()
     plain: dict[str, Any] = {
@@ -134,7 +134,7 @@ def manifest(at: float, revision: int, content: bytes = SNAPSHOT, **changes: Any
 def add(
     store: Store, days: float, revision: int, keys: Keys | None = None, **changes: Any
 ) -> Manifest:
-    """Store a proven backup that is so many days old."""
+    """Store a verified backup that is `days` old."""
     at = time.time() - days * DAY
     made = manifest(at, revision, **{"proven_at": at, "compacted": revision, **changes})
     store.child("here/snapshots").put_bytes(made.file, SNAPSHOT)
@@ -143,5 +143,5 @@ def add(
 
 
 def ids(store: Store) -> list[str]:
-    """Of the backups there, newest first."""
+    """Return the IDs of the stored backups, newest first."""
     return [manifest.id for manifest in folder(store).read().manifests]

@@ -1,7 +1,7 @@
-"""A moment of the past beside the cluster as it is now: what differs, and how keys come back.
+"""Compare the cluster with an earlier point in time, and bring back deleted keys.
 
-The moment is served by an etcd of its own on loopback, so that both are read key by key in order:
-memory does not grow with how many there are.
+This implements `diff-backup` and `undelete`. A temporary etcd on loopback serves the earlier data.
+Both sides are read in key order, so memory use does not depend on the number of keys.
 """
 
 from __future__ import annotations
@@ -33,16 +33,16 @@ if TYPE_CHECKING:
     from typing import TextIO
 
 
-_NAMED = 20  # deleted keys
+_MAX_NAMED = 20  # deleted keys to name in the result
 
 
 class Difference(NamedTuple):
-    """A key that is another one now.
+    """A key that was added, changed or deleted.
 
     Attributes:
-        key: which one.
-        then: what it was, None where it was not there.
-        now: what it is, None where it is not there.
+        key: the key.
+        then: its earlier entry, or None if it did not exist.
+        now: its current entry, or None if it does not exist.
     """
 
     key: bytes
@@ -51,7 +51,7 @@ class Difference(NamedTuple):
 
     @property
     def what(self) -> str:
-        """What became of it since: `added`, `changed` or `deleted`."""
+        """`added`, `changed` or `deleted`."""
         if self.then is None:
             return "added"
         return "deleted" if self.now is None else "changed"
@@ -59,13 +59,14 @@ class Difference(NamedTuple):
 
 @dataclasses.dataclass
 class Undeleted:
-    """What became of the keys that were there then.
+    """The outcome of `undelete` for the keys that existed at the earlier time.
 
     Attributes:
-        deleted: that are not there any more, and come back.
-        newer: that were written since, and stay as they are.
-        leased: that ended with a lease, which nobody keeps alive any more: they do not come back.
-        named: the first of the deleted ones.
+        deleted: the number of deleted keys that are brought back.
+        newer: the number of keys that were written since, and are left unchanged.
+        leased: the number of deleted keys that had a lease. They are not brought back, because no
+            client would keep the lease alive.
+        first_keys: the first few keys that are brought back.
     """
 
     deleted: int = 0
@@ -76,11 +77,11 @@ class Undeleted:
 
 @dataclasses.dataclass
 class Told:
-    """Differences, counted.
+    """A summary of differences.
 
     Attributes:
-        counts: by what became of the keys.
-        first: the first ones.
+        counts: the number of keys for each type of change.
+        first: the first few differences.
     """
 
     counts: collections.Counter[str]
@@ -89,27 +90,23 @@ class Told:
 
 @contextlib.contextmanager
 def opened(
-    own: operations.Operations, moment: Chosen, prefix: str
+    backups: operations.Operations, target: Chosen, prefix: str
 ) -> Generator[Iterator[responses.KeyValue]]:
-    """The keys of a moment, in order, from an etcd on loopback that holds it.
-
-    Args:
-        own: the cluster's backups.
-        moment: which one.
-        prefix: what the keys begin with.
+    """Yield the keys that start with `prefix` at a restore target, in order.
 
     Raises:
-        errors.EtcdError: it does not start.
-        rclone_errors.RemoteError: what it is made from cannot be had, or is damaged.
+        errors.EtcdError: the temporary etcd did not start.
+        RemoteError: the backup or a segment cannot be downloaded, or is damaged.
     """
-    base, segments = moment.way.base, archive.digest(moment.way.segments)
-    place = (own.folder, base.id, base.sha256, base.size)
-    with create.scratch(own.workdir) as folder:
-        source = fetch.Moment(*place, moment.way.revision, segments)
-        remote, other = own.holding(moment.found.listing, base.id)
-        fetched = fetch.fetch(source, folder / "fetched", remote, other=other, keys=own.keys)
-        with verify.opened(fetched.path, folder / "past") as online:
-            yield online.each(prefix, moment.way.revision)  # its leases end meanwhile
+    base, segments = target.way.base, archive.digest(target.way.segments)
+    place = (backups.folder, base.id, base.sha256, base.size)
+    with create.scratch(backups.workdir) as folder:
+        source = fetch.Moment(*place, target.way.revision, segments)
+        remote, other = backups.holding(target.found.listing, base.id)
+        fetched = fetch.fetch(source, folder / "fetched", remote, other=other, keys=backups.keys)
+        with verify.opened(fetched.path, folder / "past") as client:
+            # Read at that revision, because leases expire in the temporary etcd too.
+            yield client.each(prefix, target.way.revision)
 
 
 @contextlib.contextmanager
@@ -121,7 +118,7 @@ def opened_file(
     Args:
         path: a snapshot in any form that `restore` accepts. It needs no hash.
         workdir: on a disk with room for two copies of the database.
-        prefix: what the keys begin with.
+        prefix: only keys that start with this are read.
 
     Raises:
         errors.EtcdError: the file cannot be used, or the etcd does not start.
@@ -134,49 +131,49 @@ def opened_file(
             error.args = (str(error).replace(str(copy.path), str(path)),)
             raise
         if not info.hashed:
-            bbolt_writer.seal(copy.path)  # the scratch etcd is restored with a hash check
-        with verify.opened(copy.path, folder / "past") as online:
-            yield info.revision, online.each(prefix, info.revision)
+            bbolt_writer.seal(copy.path)  # the restore into the temporary etcd requires a hash
+        with verify.opened(copy.path, folder / "past") as client:
+            yield info.revision, client.each(prefix, info.revision)
 
 
 def differences(
     then: Iterable[responses.KeyValue], now: Iterable[responses.KeyValue]
 ) -> Iterator[Difference]:
-    """What was added, changed and deleted, in the order of the keys.
+    """Yield the keys that were added, changed or deleted, in key order.
 
     Args:
-        then: the keys of a moment, in order.
-        now: those of a later one.
+        then: the earlier entries, in key order.
+        now: the later entries, in key order.
     """
     old, new = iter(then), iter(now)
-    was, is_ = next(old, None), next(new, None)
-    while was or is_:
-        if was and (is_ is None or was.key < is_.key):
-            yield Difference(was.key, was, None)
-            was = next(old, None)
-        elif is_ and (was is None or is_.key < was.key):
-            yield Difference(is_.key, None, is_)
-            is_ = next(new, None)
-        elif was and is_:
-            if was.value != is_.value:
-                yield Difference(was.key, was, is_)
-            was, is_ = next(old, None), next(new, None)
+    before, after = next(old, None), next(new, None)
+    while before or after:
+        if before and (after is None or before.key < after.key):
+            yield Difference(before.key, before, None)
+            before = next(old, None)
+        elif after and (before is None or after.key < before.key):
+            yield Difference(after.key, None, after)
+            after = next(new, None)
+        elif before and after:
+            if before.value != after.value:
+                yield Difference(before.key, before, after)
+            before, after = next(old, None), next(new, None)
 
 
 def told(found: Iterable[Difference], count: int, path: str = "") -> Told:
-    """Count differences, and write them down.
+    """Count differences, and optionally write them all to a file.
 
     Args:
-        found: what differs.
-        count: how many to answer with.
-        path: a new file, in which each is a line of JSON, with key and values in base64 as etcdctl
-            has them; "" for none.
+        found: the differences.
+        count: how many of them to return.
+        path: a new file, or "". Each line is a JSON object with the key and the values in base64,
+            as etcdctl prints them.
 
     Raises:
-        operations.BackupError: the file cannot be made, or is there already.
+        BackupError: the file already exists or cannot be written.
     """
     result = Told(collections.Counter(), [])
-    with _new(path) as file:
+    with _create_private(path) as file:
         for each in found:
             result.counts[each.what] += 1
             if len(result.first) < count:
@@ -185,16 +182,16 @@ def told(found: Iterable[Difference], count: int, path: str = "") -> Told:
                 line = {
                     "what": each.what,
                     "key": base64.b64encode(each.key).decode(),
-                    "then": _encoded(each.then),
-                    "now": _encoded(each.now),
+                    "then": _encode_value(each.then),
+                    "now": _encode_value(each.now),
                 }
                 file.write(json.dumps(line) + "\n")
     return result
 
 
 @contextlib.contextmanager
-def _new(path: str) -> Generator[TextIO | None]:
-    """A file that was not there, for root alone: it has values of etcd's."""
+def _create_private(path: str) -> Generator[TextIO | None]:
+    """Create a file that only root can read, because it will hold etcd's values."""
     if not path:
         yield None
         return
@@ -202,40 +199,40 @@ def _new(path: str) -> Generator[TextIO | None]:
     try:
         if not target.is_absolute():
             raise OSError(errno.EINVAL, "it is not an absolute path")
-        with files.reached(target.parent) as there:
+        with files.reached(target.parent) as parent:
             flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW
-            with os.fdopen(os.open(target.name, flags, 0o600, dir_fd=there), "w") as file:
+            with os.fdopen(os.open(target.name, flags, 0o600, dir_fd=parent), "w") as file:
                 yield file
     except OSError as error:
         raise operations.BackupError(f"{path} cannot be written: {error.strerror}") from error
 
 
-def _encoded(found: responses.KeyValue | None) -> str | None:
+def _encode_value(found: responses.KeyValue | None) -> str | None:
     return base64.b64encode(found.value).decode() if found else None
 
 
-def undelete(found: Iterable[Difference], online: Client | None) -> Undeleted:
-    """Write back what was deleted, each key only where it is still not there.
+def undelete(found: Iterable[Difference], client: Client | None) -> Undeleted:
+    """Write back deleted keys. A key that exists again is never overwritten.
 
     Args:
-        found: what differs.
-        online: the cluster, None to count only.
+        found: the differences.
+        client: a client of the cluster, or None to count without writing.
 
     Raises:
-        errors.EtcdError: the cluster does not answer; what came back stays, and doing it again
-            brings the rest.
+        errors.EtcdError: the cluster did not respond. Keys that were already written stay, and
+            running this again writes the rest.
     """
-    told = Undeleted()
+    result = Undeleted()
     for each in found:
         if each.then is None:
             continue
         if each.now is not None:
-            told.newer += 1
+            result.newer += 1
         elif each.then.lease:
-            told.leased += 1
-        elif online and not online.create(each.key, each.then.value):
-            told.newer += 1  # somebody wrote it meanwhile
+            result.leased += 1
+        elif client and not client.create(each.key, each.then.value):
+            result.newer += 1  # a client created it meanwhile
         else:
-            told.deleted += 1
-            told.named += [each.key] if len(told.named) < _NAMED else []
-    return told
+            result.deleted += 1
+            result.named += [each.key] if len(result.named) < _MAX_NAMED else []
+    return result

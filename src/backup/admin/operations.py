@@ -1,7 +1,4 @@
-"""What an operator asks of one cluster's backups, by an action or on the unit.
-
-What takes, proves or shows them is imported there: a hook that only names them needs none of it.
-"""
+"""The backup operations that actions and `etcd-admin` share."""
 
 from __future__ import annotations
 
@@ -36,30 +33,30 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 
-_THINNING = 600.0  # seconds that retention may take after a backup
-_PATIENCE = 600  # seconds that a member may be defragmented before a backup gives up
+_PRUNING_TIME = 600.0  # seconds that pruning may take after a backup
+_LOCK_TIMEOUT = 600  # seconds that a backup waits for a defragmentation
 
 
 class BackupError(errors.Error):
-    """Nothing was done; the text is one sentence."""
+    """An operation was rejected, and nothing was changed."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Operations:
-    """One cluster's backups, as one unit works on them.
+    """Operations on one cluster's backups, run from this unit.
 
     Attributes:
-        remote: the root that clusters share.
-        folder: this cluster's.
-        about: who takes a backup, and of what; None without a cluster.
+        remote: the root of the primary remote, which several clusters may share.
+        folder: this cluster's folder.
+        about: this unit and its generation, or None if there is no cluster.
         workdir: on a disk with room for a snapshot.
-        cluster: how to reach etcd.
-        retention: which backups stay, as configured.
-        keys: the application's, for manifests.
-        claimant: who wants to write in the folder.
-        compact: leave free pages of the database out of backups.
-        archive_retention: seconds for which every moment stays, 0 for ever.
-        copy: the root of the remote for copies, None without one.
+        cluster: etcd's endpoints and the client certificate.
+        retention: the `backup-retention` option.
+        keys: the application's signing keys.
+        claimant: this application's identity, for checking write access to the folder.
+        compact: omit the database's free pages from backups.
+        archive_retention: seconds for which recovery points are kept, or 0 for no limit.
+        copy: the root of the secondary remote, or None.
     """
 
     remote: rclone.Remote
@@ -78,44 +75,44 @@ class Operations:
         """Take a backup now.
 
         Args:
-            say: told in words how far it is.
-            take_over: make the folder this application's, whosever it is.
+            say: called with progress messages.
+            take_over: become the folder's owner, even if another application owns it.
 
         Raises:
-            BackupError: there is nothing to back up, or the folder is another application's.
-            errors.EtcdError: no snapshot could be had.
-            rclone_errors.RemoteError: it could not be stored.
+            BackupError: there is no cluster, or another application owns the folder.
+            errors.EtcdError: the snapshot failed.
+            RemoteError: the upload failed.
         """
         if self.about is None:
             raise BackupError("there is no cluster to back up yet")
         catalog = self._catalog()
-        with self.cluster.client() as online:
-            cluster_id = online.members(linearizable=False).cluster_id
+        with self.cluster.client() as client:
+            cluster_id = client.members(linearizable=False).cluster_id
             listing = catalog.read()
             if not take_over:
-                self._refuse_foreign(listing, cluster_id)
+                self._check_write_access(listing, cluster_id)
             owner = self.claimant.owner(cluster_id)
             if self.claimant.application and listing.owner != owner:
                 catalog.claim(owner)
             if take_over and self.copy:
-                self._copies(self.copy).claim(owner)
+                self._catalog_on(self.copy).claim(owner)
             return create.create_backup(
-                online,
+                client,
                 self.cluster,
                 catalog,
                 self.workdir,
                 self.about,
                 say=say,
-                patience=_PATIENCE,
+                lock_timeout=_LOCK_TIMEOUT,
                 compact=self.compact,
             )
 
     def moments(self, cluster_name: str = "") -> Moments:
-        """What can be restored, from this cluster's folder or from another one's.
+        """Return what can be restored from this cluster's folder, or from `cluster_name`.
 
         Raises:
-            BackupError: that can be no folder.
-            rclone_errors.RemoteError: the remote cannot be read.
+            BackupError: `cluster_name` is invalid.
+            RemoteError: the remote cannot be read.
         """
         listing = self._read(cluster_name)
         found = Moments(listing, self.archive(cluster_name, bool(listing.unseen)).read())
@@ -125,144 +122,149 @@ class Operations:
         listing = dataclasses.replace(listing, needed=needed)
         listing = dataclasses.replace(
             listing,
-            problems=(*listing.problems, *self._overdue(listing)),
-            locked=self._locked(listing),
+            problems=(*listing.problems, *self._undeleted_message(listing)),
+            locked=self._undeleted_copies(listing),
         )
         return dataclasses.replace(found, listing=listing)
 
-    def archive(self, cluster_name: str = "", unseen: bool = False) -> archive.Archive:
-        """The archive of changes, of this cluster or of another one's folder.
+    def archive(self, cluster_name: str = "", secondary_only: bool = False) -> archive.Archive:
+        """Return a cluster's change archive.
 
         Args:
-            cluster_name: which folder, "" for this cluster's.
-            unseen: the first remote does not answer: the copy is all there is.
+            cluster_name: another cluster's folder, or "" for this cluster's.
+            secondary_only: skip the primary remote, because it does not respond.
         """
-        remotes = (self.copy, None) if unseen and self.copy else (self.remote, self.copy)
+        remotes = (self.copy, None) if secondary_only and self.copy else (self.remote, self.copy)
         folder = place(self.folder, cluster_name)
         return archive.Archive(remotes[0], folder, remotes[1], self.keys)
 
     def _read(self, cluster_name: str = "") -> Listing:
-        """What is on the remote, and among the copies."""
-        copy = self._copies(self.copy, cluster_name) if self.copy else None
+        """List the backups on both remotes."""
+        copy = self._catalog_on(self.copy, cluster_name) if self.copy else None
         return secondary.read(self._catalog(cluster_name), copy)
 
-    def _locked(self, listing: Listing) -> frozenset[str]:
-        """Copies that should be gone, as far as a keeper had the time for it."""
-        there = listing.without({m.id for m in listing.manifests} - (listing.copied or set()))
+    def _undeleted_copies(self, listing: Listing) -> frozenset[str]:
+        """Return the IDs of expired copies that the keeper has had enough time to delete."""
+        current = listing.without({m.id for m in listing.manifests} - (listing.copied or set()))
         now = time.time()
-        if there.newest is None or now - there.at(there.newest) < _THINNING:
+        if current.newest is None or now - current.at(current.newest) < _PRUNING_TIME:
             return frozenset()
-        return there.doomed(schedule.Retention.parse(self.retention), now)
+        return current.doomed(schedule.Retention.parse(self.retention), now)
 
-    def _overdue(self, listing: Listing) -> tuple[str, ...]:
-        """A sentence on backups that should be gone, none where there are none."""
+    def _undeleted_message(self, listing: Listing) -> tuple[str, ...]:
+        """Return a message if expired backups still exist on the primary remote."""
         now = time.time()
         listing = listing.without(listing.alone)
         newest = listing.newest
-        if newest is None or now - listing.at(newest) < _THINNING:
-            return ()  # they may be on their way
+        if newest is None or now - listing.at(newest) < _PRUNING_TIME:
+            return ()  # the keeper may still be pruning
         doomed = listing.doomed(schedule.Retention.parse(self.retention), now)
         if not doomed:
             return ()
         return (
-            f"{len(doomed)} backups stay that backup-retention does not keep: the store holds "
-            "them locked, or does not let them be deleted",
+            f"{len(doomed)} backups are past backup-retention, but not deleted: the store has "
+            "locked them, or denies permission to delete them",
         )
 
-    def _refuse_foreign(self, listing: Listing, cluster_id: int) -> None:
-        refused = self.claimant.refused(listing, self.folder, cluster_id)
-        if refused:
-            raise BackupError(refused)
+    def _check_write_access(self, listing: Listing, cluster_id: int) -> None:
+        if reason := self.claimant.refused(listing, self.folder, cluster_id):
+            raise BackupError(reason)
 
     def verify(self, wanted: str) -> tuple[Manifest, Proof]:
-        """Prove a backup by restoring it into a scratch etcd on this unit, also without a cluster.
+        """Verify a backup by restoring it into a temporary etcd. No cluster is needed.
 
         Raises:
             BackupError: there is no such backup.
-            errors.EtcdError: it is not proven.
-            rclone_errors.RemoteError: it cannot be had.
+            errors.EtcdError: the verification failed or was inconclusive.
+            RemoteError: the backup cannot be downloaded.
         """
         listing = self._read()
         manifest = select(listing, wanted)
         remote, _ = self.holding(listing, manifest.id)
-        mine = not self.claimant.refused(listing, self.folder, 0)
+        may_write = not self.claimant.refused(listing, self.folder, 0)
         stored = fetch.Stored.of(self.folder, manifest)
 
-        def theirs(revision: int) -> responses.HashKV | None:
-            with contextlib.suppress(errors.EtcdError), self.cluster.client() as online:
-                if online.members(linearizable=False).cluster_id == manifest.cluster_id:
+        def cluster_hash(revision: int) -> responses.HashKV | None:
+            with contextlib.suppress(errors.EtcdError), self.cluster.client() as client:
+                if client.members(linearizable=False).cluster_id == manifest.cluster_id:
                     local = self.cluster.local
-                    return consistency.majority_hash(online, online.observe(), local, revision)
+                    return consistency.majority_hash(client, client.observe(), local, revision)
             return None
 
         with create.scratch(self.workdir) as folder:
             fetched = fetch.fetch(stored, folder / "fetched", remote)
-            found = verify.prove(fetched.path, folder / "proof", manifest, theirs)
-        if mine:
-            hashed, ours = (found.hash, found.compacted), manifest.id in listing.authentic
-            catalog = self._held(listing, manifest.id)
-            there = catalog.read()  # the keeper may have proven the archive up to it meanwhile
-            same = (m for m in there.manifests if m.id == manifest.id and m.id in there.authentic)
+            found = verify.prove(fetched.path, folder / "proof", manifest, cluster_hash)
+        if may_write:
+            hashed, sign = (found.hash, found.compacted), manifest.id in listing.authentic
+            catalog = self._catalog_with(listing, manifest.id)
+            current = catalog.read()  # the keeper may have updated the manifest meanwhile
+            same = (
+                m for m in current.manifests if m.id == manifest.id and m.id in current.authentic
+            )
             present = next(same, manifest)
-            catalog.mark_proven(present, time.time(), found.keys, hashed, ours=ours)
+            catalog.mark_proven(present, time.time(), found.keys, hashed, sign=sign)
         return manifest, found
 
     def delete(self, wanted: str) -> tuple[Manifest, str, str]:
-        """Delete a backup and its copy, but none that is pinned, the newest proven one, or needed.
+        """Delete a backup and its copy.
+
+        Pinned backups, the newest verified backup and backups that the archive needs are
+        protected.
 
         Returns:
-            The backup; the revisions that cannot be restored any more, "" for none; and why its
-            copy stays, "" where none does: what a store holds locked is no fault.
+            The backup; the revisions that can no longer be restored, or ""; and why its copy could
+            not be deleted, or "". A copy that cannot be deleted is not an error.
 
         Raises:
-            BackupError: there is no such backup, or it is one of those.
-            rclone_errors.RemoteError: it is not deleted.
+            BackupError: there is no such backup, or it is protected.
+            RemoteError: the delete failed.
         """
         known = self.moments()
         found = known.listing
         manifest = select(found, wanted)
         if found.unseen:
-            raise BackupError(f"{found.unseen}; {manifest.id} was not deleted")
-        self._refuse_foreign(found, 0)
+            raise BackupError(f"{manifest.id} was not deleted: {found.unseen}")
+        self._check_write_access(found, 0)
         if found.guarded is not None and manifest.id == found.guarded.id:
-            raise BackupError(f"{manifest.id} is the newest proven backup: it was not deleted")
+            raise BackupError(f"{manifest.id} was not deleted: it is the newest verified backup")
         if manifest.id in found.pins:
             application = self.claimant.application or "etcd"
             raise BackupError(
-                f"{manifest.id} is pinned, {found.pins[manifest.id].words}: it was not deleted; "
-                f"to let it go, run `juju run {application}/leader unpin-backup "
+                f"{manifest.id} was not deleted, because it is pinned: "
+                f"{found.pins[manifest.id].words}. "
+                f"To unpin it, run `juju run {application}/leader unpin-backup "
                 f"backup-id={manifest.id}`"
             )
         lost = known.lost_without(manifest)
         if lost and manifest.id in found.needed:
             raise BackupError(
-                f"{manifest.id} was not deleted: without it, the archive of changes could not "
-                f"restore revisions {lost}; a shorter archive-retention lets it go"
+                f"{manifest.id} was not deleted: the change archive needs it to restore "
+                f"revisions {lost}. Shorten archive-retention to release it"
             )
         if manifest.id not in found.alone:
             self._catalog().delete(manifest)
         return manifest, lost, self._delete_copy(found, manifest)
 
     def _delete_copy(self, listing: Listing, manifest: Manifest) -> str:
-        """Why the copy of a backup stays, "" where there is none any more."""
+        """Delete a backup's copy, if it has one. Return the error message if that fails, or ""."""
         if self.copy is not None and listing.copy_of(manifest.id) != "no":
             try:
-                self._copies(self.copy).delete(manifest)
+                self._catalog_on(self.copy).delete(manifest)
             except RemoteError as error:
                 return str(error)
         return ""
 
     def pin(self, wanted: str, label: str, by: str) -> tuple[Manifest, pins.Pin]:
-        """Keep a backup until `unpin`, whatever `backup-retention` says.
+        """Keep a backup until it is unpinned, regardless of `backup-retention`.
 
         Args:
-            wanted: which one, see `select`.
-            label: why.
-            by: who says so.
+            wanted: the backup, as for `select`.
+            label: the operator's reason.
+            by: the unit and the user who pin it.
 
         Raises:
-            BackupError: there is no such backup, or no reason.
-            rclone_errors.RemoteError: it is not pinned.
+            BackupError: there is no such backup, or the label is invalid.
+            RemoteError: the pin could not be written.
         """
         try:
             pin = pins.labelled(label, by, time.time())
@@ -270,45 +272,45 @@ class Operations:
             raise BackupError(str(error)) from error
         found = self._read()
         manifest = select(found, wanted)
-        if found.unseen:  # copies follow the pins of the first remote
-            raise BackupError(f"{found.unseen}; {manifest.id} was not pinned")
-        self._refuse_foreign(found, 0)
-        catalog = self._held(found, manifest.id)
+        if found.unseen:  # the keeper copies pins from the primary remote, never to it
+            raise BackupError(f"{manifest.id} was not pinned: {found.unseen}")
+        self._check_write_access(found, 0)
+        catalog = self._catalog_with(found, manifest.id)
         catalog.pin(manifest.id, pin)
         if manifest.id not in {m.id for m in catalog.read().manifests}:
             catalog.unpin(manifest.id)
-            raise BackupError(f"{manifest.id} was removed meanwhile: it is not pinned")
+            raise BackupError(f"{manifest.id} was deleted before it could be pinned")
         return manifest, pin
 
     def unpin(self, wanted: str) -> str:
-        """Let a pinned backup go; answers its id.
+        """Unpin a backup, and return its ID.
 
         Raises:
             BackupError: there is no such backup, or it is not pinned.
-            rclone_errors.RemoteError: it is still pinned.
+            RemoteError: the pin could not be deleted.
         """
         found = self._read()
         name = wanted if wanted in found.pins else select(found, wanted).id
-        self._refuse_foreign(found, 0)
+        self._check_write_access(found, 0)
         if name not in found.pins:
-            raise BackupError(f"{name} is not pinned: nothing was changed")
-        self._held(found, name).unpin(name)
-        if self.copy:  # where that does not answer now, the keeper's next round does it
+            raise BackupError(f"{name} is not pinned. Nothing was changed")
+        self._catalog_with(found, name).unpin(name)
+        if self.copy:  # if this fails, the keeper removes the copy's pin later
             with contextlib.suppress(RemoteError):
-                self._copies(self.copy).unpin(name)
+                self._catalog_on(self.copy).unpin(name)
         return name
 
     def holding(self, listing: Listing, wanted: str) -> tuple[rclone.Remote, rclone.Remote | None]:
-        """The remote that has a backup, that of the copies where only it does; and the other."""
+        """Return the remote that has a backup, preferring the primary, and the other remote."""
         if self.copy and wanted in listing.alone:
             return self.copy, self.remote
         return self.remote, self.copy
 
-    def _held(self, listing: Listing, wanted: str) -> Catalog:
-        """The folder that has a backup."""
-        return self._copies(self.holding(listing, wanted)[0])
+    def _catalog_with(self, listing: Listing, wanted: str) -> Catalog:
+        """Return the cluster's folder on the remote that has a backup."""
+        return self._catalog_on(self.holding(listing, wanted)[0])
 
-    def _copies(self, copy: rclone.Remote, cluster_name: str = "") -> Catalog:
+    def _catalog_on(self, copy: rclone.Remote, cluster_name: str = "") -> Catalog:
         return Catalog(copy, place(self.folder, cluster_name), keys=self.keys)
 
     def _catalog(self, cluster_name: str = "") -> Catalog:
@@ -316,10 +318,10 @@ class Operations:
 
 
 def place(own: str, cluster_name: str) -> str:
-    """The folder that an operator names, or the cluster's own.
+    """Return the folder for `cluster_name`, or `own` if the name is empty.
 
     Raises:
-        BackupError: the name can be no folder's.
+        BackupError: `cluster_name` is invalid.
     """
     try:
         return repository.folder(cluster_name=cluster_name) if cluster_name else own
@@ -328,10 +330,10 @@ def place(own: str, cluster_name: str) -> str:
 
 
 def select(listing: Listing, wanted: str) -> Manifest:
-    """The backup that an operator names.
+    """Return the backup that an operator names. See `listing.select`.
 
     Raises:
-        BackupError: there is none, or more than one.
+        BackupError: no backup matches, or several do.
     """
     try:
         return backup_listing.select(listing, wanted)
@@ -343,17 +345,17 @@ _COLUMNS = (
     "ID", "TAKEN AT", "REVISION", "DB SIZE", "SIZE", "ETCD", "CLUSTER", "PROVEN AT", "AUTHENTIC",
     "COPY", "PINNED",
 )  # fmt: skip
-_SELDOM = ("COPY", "PINNED")  # columns that are shown where they tell something
-_WORTH = (
-    "not authentic: this application's key did not seal the manifest, so that what it says, also "
-    "of its proof, is the store's word: an earlier revision of the charm or another application "
-    "wrote it, or somebody changed it; recover-total-loss does not use it, restore and "
-    "verify-backup do"
+_OPTIONAL_COLUMNS = ("COPY", "PINNED")  # shown only if some backup has a value
+_UNSIGNED_NOTE = (
+    "not authentic: this application did not sign the manifest, so its contents, including the "
+    "verification time, cannot be trusted. An earlier charm revision or another application "
+    "wrote it, or it was modified. restore and verify-backup accept such a backup, but "
+    "recover-total-loss does not use it"
 )
 
 
 def table(listing: Listing) -> str:
-    """The backups for a person, newest first, and what is wrong on the remote."""
+    """Return a table of the backups, newest first, followed by the problems on the remote."""
     rows = [
         (
             m.id,
@@ -370,18 +372,19 @@ def table(listing: Listing) -> str:
         )
         for m in listing.manifests
     ]
-    told = [
-        name not in _SELDOM or any(r[n] != "-" for r in rows) for n, name in enumerate(_COLUMNS)
+    visible = [
+        name not in _OPTIONAL_COLUMNS or any(r[n] != "-" for r in rows)
+        for n, name in enumerate(_COLUMNS)
     ]
-    shown = [tuple(itertools.compress(each, told)) for each in (_COLUMNS, *rows)]
+    shown = [tuple(itertools.compress(each, visible)) for each in (_COLUMNS, *rows)]
     text = formatting.table(shown[0], shown[1:]) if rows else "no backups"
-    worth = [_WORTH] if len(listing.authentic) < len(rows) else []
+    note = [_UNSIGNED_NOTE] if len(listing.authentic) < len(rows) else []
     owner = [f"the folder belongs to {listing.owner.words}"] if listing.owner else []
-    return "\n".join([text, *worth, *owner, *listing.problems])
+    return "\n".join([text, *note, *owner, *listing.problems])
 
 
 def records(listing: Listing) -> list[dict[str, Any]]:
-    """The backups for a program, newest first."""
+    """Return the backups for machine-readable output, newest first."""
     return [
         {
             "id": m.id,
@@ -402,7 +405,7 @@ def records(listing: Listing) -> list[dict[str, Any]]:
 
 
 def backup_keys(manifest: Manifest) -> dict[str, str]:
-    """One backup as results of an action."""
+    """Return the action results that describe a backup."""
     taken = datetime.datetime.fromtimestamp(manifest.taken_at, datetime.timezone.utc)
     return {
         "id": manifest.id,
@@ -416,6 +419,6 @@ def backup_keys(manifest: Manifest) -> dict[str, str]:
 
 
 def proof_keys(found: Proof) -> dict[str, str]:
-    """A proof as results of an action."""
+    """Return the action results that describe a verification."""
     compared = {True: "equal to the cluster's", False: "differs", None: "not compared"}
     return {"hash": compared[found.matched], "seconds": f"{found.seconds:.1f}"}

@@ -1,4 +1,4 @@
-"""The moment that an operator wants back: found, weighed, and put into words."""
+"""Resolve the time or revision that an operator gives to a point that can be restored."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ if TYPE_CHECKING:
 
 @dataclasses.dataclass(frozen=True)
 class Chosen:
-    """A moment that can be restored.
+    """A point in time that can be restored.
 
     Attributes:
-        way: to its revision.
-        found: what there is besides.
-        later: how many revisions of its timeline come after it, and are left out.
-        at: the time that was asked for, seconds since the epoch; None for a revision.
-        error: seconds by which that may be off.
+        way: the backup and the segments that produce its revision.
+        found: all recovery points in the folder.
+        later_revisions: how many later revisions of the same cluster the restore omits.
+        at: the requested time in seconds since the epoch, or None if a revision was requested.
+        uncertainty: the possible error of that time, in seconds.
         auth: the auth state to restore.
     """
 
@@ -43,127 +43,114 @@ class Chosen:
 
     @property
     def words(self) -> str:
-        """What is restored, for the operator."""
+        """A description of the target for the operator."""
         when = ""
         if self.at is not None:
             when = f", the newest at {manifest.stamp(self.at)} (within {self.error:.1f} s)"
         users = "".join(f"; {remark}" for remark in self.auth.remarks(self.way.base))
         return (
             f"revision {self.way.revision}{when}; {self.later} later revisions are left out; "
-            f"made from backup {self.way.words}{users}"
+            f"built from backup {self.way.words}{users}"
         )
 
     def authentic(self, keys: Keys) -> bool:
-        """Whether this application wrote all that it is made from."""
-        sealed = self.way.base.id in self.found.listing.authentic
-        return sealed and all(segment.authentic(keys) for segment in self.way.segments)
+        """Return whether this application signed the backup and all segments that are used."""
+        signed = self.way.base.id in self.found.listing.authentic
+        return signed and all(segment.authentic(keys) for segment in self.way.segments)
 
 
 def choose(
-    own: operations.Operations, revision: int, named: str, cluster_name: str = ""
+    backups: operations.Operations, revision: int, time_text: str, cluster_name: str = ""
 ) -> Chosen:
-    """Find a way to a moment.
+    """Return the restore target for a revision or a time.
 
     Args:
-        own: the cluster's backups.
-        revision: which one, 0 where a time is given.
-        named: the time as an operator writes it (`recorded.time_of`).
-        cluster_name: another cluster's folder, "" for this one's.
+        backups: the cluster's backups.
+        revision: the revision, or 0 if a time is given.
+        time_text: the time as the operator typed it, or "" if a revision is given.
+        cluster_name: another cluster's folder, or "" for this cluster's.
 
     Raises:
-        operations.BackupError: there is no way, and what there is instead.
-        errors.ArchiveError: what was recorded cannot be read.
-        rclone_errors.RemoteError: the remote cannot be read.
+        BackupError: that point cannot be restored. The message says which points can.
+        errors.ArchiveError: a segment cannot be parsed.
+        RemoteError: the remote cannot be read.
     """
-    with _told():
-        at = _time(revision, named)
-        with _records(own, cluster_name) as records:
-            then = Found(revision) if at is None else records.at(at)
-            records.leave_out_damaged(then)
+    with _as_backup_error():
+        at = _parse_time(revision, time_text)
+        with _open_records(backups, cluster_name) as records:
+            point = Found(revision) if at is None else records.at(at)
+            records.leave_out_damaged(point)
         found = records.found
-        timeline = found.way(then.revision, then.cluster_id).base.cluster_id
-        with create.scratch(own.workdir) as folder:
-            segments = found.leading_to(then.revision, timeline, at)
-            headers = auth_history.read_headers(own.archive(cluster_name), segments, folder)
-        auth = auth_history.target_at(then.revision, at, found.trusted_backups(timeline), headers)
-        way = found.way(then.revision, timeline, auth)
-    return Chosen(way, found, _newest(own, found, way) - way.revision, at, then.error, auth)
+        timeline = found.way(point.revision, point.cluster_id).base.cluster_id
+        with create.scratch(backups.workdir) as folder:
+            segments = found.leading_to(point.revision, timeline, at)
+            headers = auth_history.read_headers(backups.archive(cluster_name), segments, folder)
+        auth = auth_history.target_at(point.revision, at, found.trusted_backups(timeline), headers)
+        way = found.way(point.revision, timeline, auth)
+    return Chosen(
+        way, found, _newest_revision(backups, found, way) - way.revision, at, point.error, auth
+    )
 
 
 def preview(
-    own: operations.Operations, revision: int, named: str, count: int, cluster_name: str = ""
+    backups: operations.Operations,
+    revision: int,
+    time_text: str,
+    count: int,
+    cluster_name: str = "",
 ) -> tuple[int, tuple[Change, ...]]:
-    """The revision of a moment, and the changes around it.
+    """Return the revision of a restore target, and `count` changes on each side of it.
 
-    Args:
-        own: as for `choose`.
-        revision: as for `choose`.
-        named: as for `choose`.
-        count: how many changes before it, and how many after it.
-        cluster_name: as for `choose`.
-
-    Raises:
-        operations.BackupError: the archive does not have it.
-        errors.ArchiveError: as for `choose`.
-        rclone_errors.RemoteError: as for `choose`.
+    The other arguments and the exceptions are as for `choose`.
     """
-    with _told():
-        at = _time(revision, named)
-        with _records(own, cluster_name) as records:
-            then = Found(revision) if at is None else records.at(at)
-            return then.revision, records.around(then, count)
+    with _as_backup_error():
+        at = _parse_time(revision, time_text)
+        with _open_records(backups, cluster_name) as records:
+            point = Found(revision) if at is None else records.at(at)
+            return point.revision, records.around(point, count)
 
 
 def history(
-    own: operations.Operations, prefix: str, since: str, count: int, cluster_name: str = ""
+    backups: operations.Operations, prefix: str, since: str, count: int, cluster_name: str = ""
 ) -> tuple[Change, ...]:
-    """The last changes of the keys that begin with a prefix.
+    """Return the last `count` changes to keys that start with `prefix`.
 
-    Args:
-        own: as for `choose`.
-        prefix: of the keys.
-        since: the time from which on, as for `choose`.
-        count: how many changes.
-        cluster_name: as for `choose`.
-
-    Raises:
-        operations.BackupError: the time cannot be read.
-        errors.ArchiveError: as for `choose`.
-        rclone_errors.RemoteError: as for `choose`.
+    `since` is a time as the operator typed it; earlier changes are ignored. The other arguments
+    and the exceptions are as for `choose`.
     """
-    with _told():
+    with _as_backup_error():
         at = pitr_history.time_of(since, time.time())
-        with _records(own, cluster_name) as records:
+        with _open_records(backups, cluster_name) as records:
             return records.history(prefix.encode(), at, count)
 
 
 @contextlib.contextmanager
-def _told() -> Generator[None]:
+def _as_backup_error() -> Generator[None]:
     try:
         yield
     except MomentError as problem:
-        raise operations.BackupError(f"{problem}; nothing was changed") from problem
+        raise operations.BackupError(f"{problem}. Nothing was changed") from problem
 
 
-def _time(revision: int, named: str) -> float | None:
-    """The time that an operator names, None for a revision."""
-    if bool(revision) == bool(named):
-        raise MomentError("give a time or a revision, and not both")
-    return pitr_history.time_of(named, time.time()) if named else None
+def _parse_time(revision: int, time_text: str) -> float | None:
+    """Return the requested time in seconds since the epoch, or None if a revision is requested."""
+    if bool(revision) == bool(time_text):
+        raise MomentError("give either a time or a revision")
+    return pitr_history.time_of(time_text, time.time()) if time_text else None
 
 
 @contextlib.contextmanager
-def _records(own: operations.Operations, cluster_name: str) -> Generator[Records]:
-    found, place = own.moments(cluster_name), own.archive(cluster_name)
-    with create.scratch(own.workdir) as folder:
+def _open_records(backups: operations.Operations, cluster_name: str) -> Generator[Records]:
+    found, place = backups.moments(cluster_name), backups.archive(cluster_name)
+    with create.scratch(backups.workdir) as folder:
         yield Records(found, place, folder)
 
 
-def _newest(own: operations.Operations, found: Moments, way: Way) -> int:
-    """The newest revision that is known of a way's timeline."""
+def _newest_revision(backups: operations.Operations, found: Moments, way: Way) -> int:
+    """Return the newest known revision of the cluster that the base backup was taken from."""
     timeline = way.base.cluster_id
     archived = max(w.last for w in found.windows if w.cluster_id == timeline)
-    with contextlib.suppress(errors.EtcdError), own.cluster.client() as online:
-        if online.members(linearizable=False).cluster_id == timeline:
-            return max(archived, online.revision())
+    with contextlib.suppress(errors.EtcdError), backups.cluster.client() as client:
+        if client.members(linearizable=False).cluster_id == timeline:
+            return max(archived, client.revision())
     return archived

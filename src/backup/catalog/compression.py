@@ -1,4 +1,4 @@
-"""Packing a snapshot for the way, where that pays, in memory that does not grow with it."""
+"""Compress, decompress, copy and hash snapshot files in constant memory."""
 
 from __future__ import annotations
 
@@ -21,28 +21,24 @@ if TYPE_CHECKING:
 _CHUNK = 1 << 20
 _SAMPLE = 256 * 1024
 _SAMPLES = 4
-_PAYS = 0.8  # of its size, or less, for packing to be worth a core's time
-_SMALL = 64 * 1024  # bytes under which nothing is worth it
-_SLOW = 10e6  # bytes per second that a timeout allows for
+_MAX_RATIO = 0.8  # compress only if samples shrink to this fraction of their size
+_MIN_SIZE = 64 * 1024  # bytes; smaller files are not compressed
+_MIN_RATE = 10e6  # bytes per second; the slowest rate that timeouts allow for
 
-_PACK = {"zstd": ("-q", "-1", "-T1", "-c"), "gzip": ("-1", "-n", "-c")}
-_UNPACK = {"zstd": ("-q", "-d", "-c"), "gzip": ("-d", "-c")}
+_COMPRESS = {"zstd": ("-q", "-1", "-T1", "-c"), "gzip": ("-1", "-n", "-c")}
+_DECOMPRESS = {"zstd": ("-q", "-d", "-c"), "gzip": ("-d", "-c")}
 
 
 @dataclasses.dataclass(frozen=True)
 class Digest:
-    """A file's size in bytes and its sha256."""
+    """A file's size in bytes and its SHA-256."""
 
     size: int
     sha256: str
 
 
 def digest(path: pathlib.Path) -> Digest:
-    """Read a file through.
-
-    Raises:
-        OSError: it cannot be read.
-    """
+    """Return the size and SHA-256 of a file."""
     hashed, size = hashlib.sha256(), 0
     with path.open("rb") as file:
         while block := file.read(_CHUNK):
@@ -51,43 +47,44 @@ def digest(path: pathlib.Path) -> Digest:
     return Digest(size, hashed.hexdigest())
 
 
-def copy(path: pathlib.Path, target: pathlib.Path, most: int) -> Digest:
-    """Copy a file that somebody else may change, by one look at it; answers what was copied.
+def copy(path: pathlib.Path, target: pathlib.Path, limit: int) -> Digest:
+    """Copy a file, and return the digest of the copy.
+
+    The source is read only once, because another user may change it at any time.
 
     Args:
-        path: what to copy; a pipe or a device is refused.
-        target: a new file, readable by nobody else.
-        most: bytes after which it is given up.
+        path: a regular file. Pipes and devices are rejected.
+        target: a new file, which is created with mode 0600.
+        limit: the maximum size in bytes.
 
     Raises:
-        OSError: it cannot be read or written, is no file, or has more.
+        OSError: reading or writing failed, or the source is not a regular file or is too large.
     """
     hashed, size = hashlib.sha256(), 0
     with (
         open(path, "rb", opener=files.regular) as read,
-        open(target, "xb", opener=_private) as made,
+        open(target, "xb", opener=_open_private) as output,
     ):
         while block := read.read(_CHUNK):
             hashed.update(block)
-            size += made.write(block)
-            if size > most:
-                raise OSError(errno.EFBIG, "it has grown", str(path))
+            size += output.write(block)
+            if size > limit:
+                raise OSError(errno.EFBIG, "it is larger than expected", str(path))
     return Digest(size, hashed.hexdigest())
 
 
-def _private(path: str, flags: int) -> int:
+def _open_private(path: str, flags: int) -> int:
     return os.open(path, flags, 0o600)
 
 
 def choose(path: pathlib.Path) -> str:
-    """How to pack a file: `zstd`, `gzip` where that is all there is, "" when it does not pay.
+    """Return the compression for a file, or "" if samples show that it would save too little.
 
-    Raises:
-        OSError: it cannot be read.
+    `zstd` is preferred. `gzip` is used if zstd is not installed.
     """
     size = path.stat().st_size
     tool = next((name for name in ("zstd", "gzip") if processes.which(name)), "")
-    if size < _SMALL or not tool:
+    if size < _MIN_SIZE or not tool:
         return ""
     taken = packed = 0
     with path.open("rb") as file:
@@ -96,14 +93,14 @@ def choose(path: pathlib.Path) -> str:
             sample = file.read(_SAMPLE)
             taken += len(sample)
             packed += len(zlib.compress(sample, 1))
-    return tool if packed <= _PAYS * taken else ""
+    return tool if packed <= _MAX_RATIO * taken else ""
 
 
 def pack(source: pathlib.Path, target: pathlib.Path, compression: str) -> Digest:
-    """Write the packed file.
+    """Compress `source` to `target`, and return the digest of `target`.
 
     Raises:
-        rclone_errors.RemoteError: there is no room, or the tool failed.
+        RemoteError: the disk is full, or the compressor failed.
     """
     hashed, size = hashlib.sha256(), 0
 
@@ -114,15 +111,15 @@ def pack(source: pathlib.Path, target: pathlib.Path, compression: str) -> Digest
         file.write(block)
 
     with target.open("wb") as file:
-        _through(compression, _PACK[compression], source, write)
+        _pipe_through(compression, _COMPRESS[compression], source, write)
     return Digest(size, hashed.hexdigest())
 
 
 def unpack(source: pathlib.Path, target: pathlib.Path, compression: str, limit: int) -> Digest:
-    """Write the unpacked file, of at most `limit` bytes.
+    """Decompress `source` to `target`, and return the digest of `target`.
 
     Raises:
-        rclone_errors.RemoteError: there is no room, it is damaged, or holds more than it should.
+        RemoteError: the disk is full, or the file is damaged or expands beyond `limit` bytes.
     """
     hashed, size = hashlib.sha256(), 0
 
@@ -131,26 +128,27 @@ def unpack(source: pathlib.Path, target: pathlib.Path, compression: str, limit: 
         size += len(block)
         if size > limit:
             raise RemoteError(
-                error_map.Kind.CORRUPT, f"{source.name} holds more than its {limit} bytes"
+                error_map.Kind.CORRUPT,
+                f"{source.name} expands to more than the expected {limit} bytes",
             )
         hashed.update(block)
         file.write(block)
 
     with target.open("wb") as file:
-        _through(compression, _UNPACK[compression], source, write)
+        _pipe_through(compression, _DECOMPRESS[compression], source, write)
         file.flush()
     return Digest(size, hashed.hexdigest())
 
 
-def _through(
+def _pipe_through(
     tool: str, options: tuple[str, ...], source: pathlib.Path, write: Callable[[bytes], None]
 ) -> None:
-    """Run a file through a packer."""
+    """Run `tool` on a file, and pass each block of its output to `write`."""
     path = processes.which(tool)
     if not path:
         raise RemoteError(
             error_map.Kind.TOOL,
-            f"{tool} is not installed on this unit: install it to read backups",
+            f"{tool} is not installed on this unit. Run `apt install {tool}` to read backups",
         )
     with source.open("rb") as stdin:
         process = processes.start(
@@ -160,21 +158,21 @@ def _through(
     try:
         while block := process.stdout.read(_CHUNK):
             write(block)
-        code = process.wait(timeout=60 + source.stat().st_size / _SLOW)
+        code = process.wait(timeout=60 + source.stat().st_size / _MIN_RATE)
     except OSError as error:
         raise RemoteError(
-            error_map.Kind.FULL, f"there is no room to work beside {source}: {error.strerror}"
+            error_map.Kind.FULL, f"cannot write to {source.parent}: {error.strerror}"
         ) from error
     except subprocess.TimeoutExpired as error:
-        raise RemoteError(error_map.Kind.TIMEOUT, f"{tool} does not end") from error
+        raise RemoteError(error_map.Kind.TIMEOUT, f"{tool} timed out") from error
     finally:
         if process.poll() is None:
             process.kill()
             process.wait()
         process.stdout.close()
-    if code < 0:  # for want of memory, as a rule: that says nothing of the file
+    if code < 0:  # usually the OOM killer, so the file may be intact
         raise RemoteError(
-            error_map.Kind.OTHER, f"{source.name}: {tool} was ended by signal {-code}"
+            error_map.Kind.OTHER, f"{source.name}: {tool} was killed by signal {-code}"
         )
     if code:
-        raise RemoteError(error_map.Kind.CORRUPT, f"{source.name} is damaged: {tool} refuses it")
+        raise RemoteError(error_map.Kind.CORRUPT, f"{source.name} is damaged: {tool} rejects it")

@@ -1,4 +1,4 @@
-"""The backups of one cluster, as they can be trusted: chosen from, judged, put in order."""
+"""Build the list of a cluster's backups from the objects in its folder, and select from it."""
 
 from __future__ import annotations
 
@@ -24,35 +24,34 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping
 
 SNAPSHOTS = "snapshots"
-LEFTOVER = 86400.0  # seconds after which a file without a manifest is no upload under way
-_TOLD = 50  # problems that are told one by one
-_CLAIM = re.compile(
-    rf"({re.escape(catalog_owner.FILE)})(\.[0-9a-z.]{{1,60}}\.partial)"
-)  # as it is written
+LEFTOVER = 86400.0  # seconds after which a file without a manifest counts as a failed upload
+_MAX_PROBLEMS = 50  # further problems are only counted
+# The temporary name of owner.json during its upload.
+_PARTIAL_OWNER = re.compile(rf"({re.escape(catalog_owner.FILE)})(\.[0-9a-z.]{{1,60}}\.partial)")
 
 
 @dataclasses.dataclass(frozen=True)
 class Listing:
-    """What a folder holds.
+    """The contents of a cluster's folder. Times are in seconds since the epoch.
 
     Attributes:
-        manifests: the complete backups, newest first; within a cluster by generation and revision.
-        problems: one sentence for each thing that is not as it should be.
-        leftovers: names below the folder that unfinished uploads left, over a day old by the
-            store's clock where that is behind.
-        times: when each was taken, by id, seconds since the epoch: as its manifest says, or when
-            the store got it where the manifest names a later time.
-        authentic: ids of those whose manifest this application wrote.
-        clock: the store's clock when the newest object was stored, 0 when it does not tell.
-        owner: whose folder it is, None where nobody has claimed it.
-        claimed: somebody has, also where what says so cannot be read.
-        pins: who pinned which backup, by id: retention neither counts nor removes those.
-        needed: ids of those that the archive of changes begins from, which stay.
-        copied: ids of those that have a copy on a second remote, None where that is not known.
-        alone: ids of those that only the second remote has.
-        locked: ids of copies that retention does not keep and the second remote does.
-        unseen: why only copies are listed, "" where all are.
-        unread: ids of backups that may be there: their manifest is, and cannot be read.
+        manifests: the complete backups, in the order of `sort_newest_first`.
+        problems: a message for each problem found in the folder.
+        leftovers: names of objects from failed uploads, relative to the folder. They are over a
+            day old by both this unit's clock and the store's.
+        times: when each backup was taken, by ID. See `plausible_time`.
+        authentic: IDs of the backups whose manifests this application signed.
+        store_time: the modification time of the newest object, or 0 if the store reports none.
+        owner: the folder's owner, or None if owner.json is missing or unreadable.
+        has_owner_file: owner.json exists, even if it is unreadable.
+        pins: the pins, by backup ID. Retention neither counts nor deletes pinned backups.
+        archive_bases: IDs of the backups that the change archive starts from. They are kept.
+        copied: IDs of the backups on the secondary remote, or None if that is unknown.
+        secondary_only: IDs of the backups that only the secondary remote has.
+        locked: IDs of expired copies that the secondary remote has not deleted.
+        primary_error: why the primary remote could not be listed, or "". If it is set, only copies
+            are listed.
+        unreadable: IDs of backups that may exist, but whose manifests cannot be read.
     """
 
     manifests: tuple[Manifest, ...]
@@ -72,14 +71,14 @@ class Listing:
     unread: frozenset[str] = frozenset()
 
     def at(self, manifest: Manifest) -> float:
-        """When a backup was taken, seconds since the epoch, see `times`."""
+        """Return when a backup was taken, in seconds since the epoch."""
         return self.times.get(manifest.id, manifest.taken_at)
 
     def copy_of(self, wanted: str) -> str:
-        """What there is of a backup on the second remote, "" where that is not known.
+        """Return the state of a backup's copy on the secondary remote, or "" if it is unknown.
 
-        `yes`, `no`, `only` where the first one does not have it any more, or `locked` where it
-        should be gone as well, and the store holds it.
+        The state is `yes`, `no`, `only` (the primary remote no longer has the backup) or `locked`
+        (the copy has expired, but the store does not delete it).
         """
         if self.copied is None:
             return ""
@@ -90,7 +89,7 @@ class Listing:
         return "yes" if wanted in self.copied else "no"
 
     def having(self, manifest: Manifest) -> Listing:
-        """This, with a backup of this application that was just stored, or written anew."""
+        """Return this listing with a backup that this application just stored or updated."""
         others = tuple(m for m in self.manifests if m.id != manifest.id)
         if len(others) < len(self.manifests):
             manifests = tuple(manifest if m.id == manifest.id else m for m in self.manifests)
@@ -100,29 +99,29 @@ class Listing:
         return dataclasses.replace(self, manifests=manifests, authentic=authentic)
 
     def without(self, ids: Collection[str]) -> Listing:
-        """This, without backups that were just removed."""
+        """Return this listing without the given backups."""
         kept = tuple(m for m in self.manifests if m.id not in ids)
         return dataclasses.replace(self, manifests=kept, authentic=self.authentic - frozenset(ids))
 
     def doomed(self, retention: schedule.Retention, now: float) -> frozenset[str]:
-        """The ids of the backups that retention does not keep.
+        """Return the IDs of the backups that retention would delete.
 
         Args:
             retention: the rule.
-            now: seconds since the epoch. What is too old the store's clock decides where that is
-                behind: nothing goes because this unit's is ahead.
+            now: seconds since the epoch. The store's time is used if it is earlier, so that a fast
+                clock on this unit cannot expire backups.
         """
-        loose = (m for m in self.manifests if m.id not in self.pins)
-        guarded = self.guarded  # looked for once: there may be the backups of years
-        points = (schedule.Point(m.id, self.at(m), m == guarded) for m in loose)
+        unpinned = (m for m in self.manifests if m.id not in self.pins)
+        guarded = self.guarded  # search only once: there may be years of backups
+        points = (schedule.Point(m.id, self.at(m), m == guarded) for m in unpinned)
         return retention.doomed(points, min(now, self.clock or now)) - self.needed
 
     @property
     def high(self) -> int:
-        """The highest revision that any of the backups knows of, 0 without backups.
+        """The highest revision that any backup records, or 0 if there are no backups.
 
-        Of those of this application only where it has some: its newest knows what those before
-        did, and whoever writes to the store could use up the numbers that are left.
+        If some backups are authentic, only they count. The newest of them covers all earlier
+        revisions, and a forged manifest could exhaust the remaining revision numbers.
         """
         ours = [m for m in self.manifests if m.id in self.authentic]
         return max((max(m.high, m.revision) for m in ours or self.manifests), default=0)
@@ -134,38 +133,39 @@ class Listing:
 
     @property
     def proven(self) -> Manifest | None:
-        """The newest backup that this application proved: what anybody may write is no proof."""
+        """The newest verified backup with a valid signature. An unsigned claim could be forged."""
         mine = (m for m in self.manifests if m.id in self.authentic)
         return next((m for m in mine if m.proven_at is not None), None)
 
     @property
     def archive_proven(self) -> Manifest | None:
-        """The newest backup to which the archive was found to lead."""
+        """The newest backup that a replay of the change archive was verified against."""
         return next((m for m in self.manifests if m.archive_proven_at is not None), None)
 
     @property
     def guarded(self) -> Manifest | None:
-        """The newest proven backup, which is never removed: by its own word where none is ours."""
-        told = (m for m in self.manifests if m.proven_at is not None)
-        return self.proven or next(told, None)
+        """The backup that is never deleted: the newest verified one, preferably authentic."""
+        unsigned = (m for m in self.manifests if m.proven_at is not None)
+        return self.proven or next(unsigned, None)
 
 
 def select(listing: Listing, wanted: str) -> Manifest:
-    """The backup that an operator names: `latest`, `proven`, an id, or a part of one id's.
+    """Return the backup that an operator names.
 
-    A part is the beginning of an id, or the six digits at its end. Where this application proved
-    none, `proven` is the newest whose manifest says so: an operator may believe it.
+    `wanted` is `latest`, `proven`, an ID, a prefix of an ID, or its last six digits. If this
+    application has verified no backup, `proven` selects the newest one whose manifest claims to be
+    verified, because the operator may choose to trust it.
 
     Raises:
-        LookupError: there is none, or more than one, in one sentence.
+        LookupError: no backup matches, or several do.
     """
     newest_first = listing.manifests
     if not wanted:
-        raise LookupError("no backup was named: give its id, as list-backups shows it, or latest")
+        raise LookupError("no backup was specified. Give an ID from list-backups, or latest")
     if listing.unseen and wanted in ("latest", "proven"):
         raise LookupError(
-            f"which backup is meant is not known: {listing.unseen}; list-backups shows those that "
-            "have a copy: give the id of one"
+            f"cannot tell which backup is {wanted}: {listing.unseen}. Run list-backups to see "
+            "the copies on the secondary remote, and give the ID of one"
         )
     if not newest_first:
         raise LookupError("there is no backup on the remote")
@@ -173,15 +173,15 @@ def select(listing: Listing, wanted: str) -> Manifest:
         return newest_first[0]
     if wanted == "proven":
         if listing.guarded is None:
-            raise LookupError("no backup was proven yet: run verify-backup")
+            raise LookupError("no backup has been verified yet. Run verify-backup")
         return listing.guarded
     found = [
         m for m in newest_first if m.id.startswith(wanted) or m.id.rpartition("-")[2] == wanted
     ]
     if not found:
-        raise LookupError(f"there is no backup {wanted!r}: list-backups shows those there are")
+        raise LookupError(f"there is no backup {wanted!r}. Run list-backups to see the IDs")
     if len(found) > 1:
-        raise LookupError(f"{wanted!r} begins the ids of {len(found)} backups: give more of it")
+        raise LookupError(f"{wanted!r} matches {len(found)} backups. Give more of the ID")
     return found[0]
 
 
@@ -191,72 +191,72 @@ def judge(
     now: float,
     keys: Keys | None = None,
 ) -> Listing:
-    """What a listing and the manifests read from it amount to.
+    """Build a `Listing` from a folder's objects and the manifests downloaded from it.
 
     Args:
-        entries: all objects below `snapshots/`, by names relative to it.
-        texts: contents of the `.json` objects that could be read.
+        entries: all objects below `snapshots/`, with names relative to it.
+        texts: the contents of the `.json` objects that could be read, by name.
         now: seconds since the epoch.
-        keys: the application's, None for somebody who has none.
+        keys: the application's signing keys. Without them, no backup is authentic.
     """
-    there = {entry.name: entry for entry in entries}
-    clock = max((entry.modified for entry in there.values()), default=0.0)
-    claimed = there.pop(catalog_owner.FILE, None) is not None
+    objects = {entry.name: entry for entry in entries}
+    clock = max((entry.modified for entry in objects.values()), default=0.0)
+    claimed = objects.pop(catalog_owner.FILE, None) is not None
     found: list[Manifest] = []
     problems: list[str] = []
     unread: list[str] = []
     owner: catalog_owner.Owner | None = None
-    pins = catalog_pins.take(there, texts)
+    pins = catalog_pins.take(objects, texts)
     if claimed:
         try:
             owner = catalog_owner.Owner.from_json(texts.get(catalog_owner.FILE, ""))
         except ValueError as error:
             problems.append(
-                f"{catalog_owner.FILE}, which says whose folder this is, is wrong: {error}"
+                f"{catalog_owner.FILE}, which names the folder's owner, is invalid: {error}"
             )
-    for name in sorted(there):
-        match = _known(name)
+    for name in sorted(objects):
+        match = _match_name(name)
         if not match:
-            problems.append(f"{untrusted.printable(name, 80)} is not a backup's: left alone")
+            problems.append(f"{untrusted.printable(name, 80)} is not part of a backup: ignored")
         elif match[2] == ".json":
             try:
-                found.append(_listed(name, there, texts))
+                found.append(_complete_manifest(name, objects, texts))
             except ValueError as error:
                 problems.append(f"{match[1]} cannot be used: {error}")
-                unread += [match[1]] if isinstance(error, _UnreadError) else []
+                unread += [match[1]] if isinstance(error, _UnreadableError) else []
     problems += (
-        f"{each} is pinned, but is no whole backup: what there is of it stays until unpin-backup"
+        f"{each} is pinned, but incomplete. Its files are kept until you run unpin-backup"
         for each in sorted(pins.keys() - {manifest.id for manifest in found})
     )
-    ids = {name[: -len(".json")] for name in there if name.endswith(".json")} | pins.keys()
+    ids = {name[: -len(".json")] for name in objects if name.endswith(".json")} | pins.keys()
     leftovers: list[str] = []
-    for name, entry in sorted(there.items()):
-        match = _known(name)
+    for name, entry in sorted(objects.items()):
+        match = _match_name(name)
         if not match or match[2] == ".json":
             continue
         if match[1] in ids and not name.endswith(".partial"):
             continue
         if entry.modified and min(now, clock) - entry.modified > LEFTOVER:
             leftovers.append(f"{SNAPSHOTS}/{name}")
-            problems.append(f"{name} has no manifest: left by an upload that did not end")
+            problems.append(f"{name} has no manifest: it was left by a failed upload")
         else:
-            problems.append(f"{name} has no manifest yet: an upload is under way, or broke off")
+            problems.append(f"{name} has no manifest yet: its upload is in progress or failed")
     problems += (
-        f"{m.id} is in the storage class {there[m.file].archive_class}: retrieve {m.file} in the "
-        "store before you restore or verify it"
+        f"{m.id} is in the storage class {objects[m.file].archive_class}. Retrieve {m.file} in "
+        "the store before you restore or verify it"
         for m in found
-        if there[m.file].archive_class
+        if objects[m.file].archive_class
     )
-    times = {m.id: backup_manifest.taken(m, there[m.file].modified) for m in found}
-    problems += filter(None, (_misdated(m, times[m.id], now) for m in found))
-    if len(problems) > _TOLD:
-        problems[_TOLD:] = [f"{len(problems) - _TOLD} more objects are not as they should be"]
+    times = {m.id: backup_manifest.taken(m, objects[m.file].modified) for m in found}
+    problems += filter(None, (_time_problem(m, times[m.id], now) for m in found))
+    if len(problems) > _MAX_PROBLEMS:
+        problems[_MAX_PROBLEMS:] = [f"{len(problems) - _MAX_PROBLEMS} more objects have problems"]
     return Listing(
         ordered(found, times, now),
         tuple(problems),
         tuple(leftovers),
         times,
-        frozenset(m.id for m in found if _authentic(texts[f"{m.id}.json"], keys)),
+        frozenset(m.id for m in found if _is_authentic(texts[f"{m.id}.json"], keys)),
         clock,
         owner,
         claimed,
@@ -265,23 +265,23 @@ def judge(
     )
 
 
-def _known(name: str) -> re.Match[str] | None:
-    """A name that only we give: its first part, and what follows that."""
-    return backup_manifest.FILE.fullmatch(name) or _CLAIM.fullmatch(name)
+def _match_name(name: str) -> re.Match[str] | None:
+    """Match an object name that the charm creates. The groups are its stem and its suffix."""
+    return backup_manifest.FILE.fullmatch(name) or _PARTIAL_OWNER.fullmatch(name)
 
 
-def _misdated(manifest: Manifest, at: float, now: float) -> str:
-    """What is wrong with a backup's time, "" for nothing."""
+def _time_problem(manifest: Manifest, at: float, now: float) -> str:
+    """Return a message if a backup's time is implausible, otherwise ""."""
     if at != manifest.taken_at:
         ahead = duration(manifest.taken_at - at)
         return (
-            f"{manifest.id} says that it was taken {ahead} after it was stored: the clock of "
-            f"{manifest.taken_by} was wrong then, the store's time counts"
+            f"{manifest.id} is dated {ahead} after its upload, so the clock of "
+            f"{manifest.taken_by} was wrong. The store's time is used instead"
         )
     if at > now + schedule.SKEW:
         return (
-            f"{manifest.id} lies {duration(at - now)} in the future: the clock of this unit is "
-            f"wrong, or that of {manifest.taken_by} was"
+            f"{manifest.id} is dated {duration(at - now)} in the future. Check the clocks of this "
+            f"unit and of {manifest.taken_by}"
         )
     return ""
 
@@ -289,26 +289,27 @@ def _misdated(manifest: Manifest, at: float, now: float) -> str:
 def ordered(
     manifests: Iterable[Manifest], times: Mapping[str, float], now: float
 ) -> tuple[Manifest, ...]:
-    """Newest first: the cluster that was backed up last, in it by generation and revision.
+    """Sort backups newest first.
 
-    A time that lies in the future tells nothing.
+    Clusters are ordered by the time of their last backup, ignoring times in the future. Within a
+    cluster, backups are ordered by generation and revision.
     """
-    told = {m.id: at if (at := times[m.id]) <= now + schedule.SKEW else 0.0 for m in manifests}
+    valid = {m.id: at if (at := times[m.id]) <= now + schedule.SKEW else 0.0 for m in manifests}
     last: dict[int, float] = {}
     for m in manifests:
-        last[m.cluster_id] = max(last.get(m.cluster_id, 0.0), told[m.id])
+        last[m.cluster_id] = max(last.get(m.cluster_id, 0.0), valid[m.id])
     return tuple(
         sorted(
             manifests,
             key=lambda m: (
-                last[m.cluster_id], m.cluster_id, m.generation, m.revision, told[m.id], m.id
+                last[m.cluster_id], m.cluster_id, m.generation, m.revision, valid[m.id], m.id
             ),
             reverse=True,
         )
     )  # fmt: skip
 
 
-def _authentic(text: str, keys: Keys | None) -> bool:
+def _is_authentic(text: str, keys: Keys | None) -> bool:
     if not keys:
         return False
     with contextlib.suppress(OutsideError, ValueError):
@@ -319,48 +320,50 @@ def _authentic(text: str, keys: Keys | None) -> bool:
 
 
 def duration(seconds: float) -> str:
-    """A stretch of time for people: `42 s`, `12 min`, `5 h`, `3 days`."""
+    """Format a duration for people: `42 s`, `12 min`, `5 h`, `3 days`."""
     for limit, unit, size in ((120, "s", 1), (7200, "min", 60), (172800, "h", 3600)):
         if seconds < limit:
             return f"{seconds / size:.0f} {unit}"
     return f"{seconds / 86400:.0f} days"
 
 
-class _UnreadError(ValueError):
-    """A manifest is there and cannot be read, which says nothing of its backup."""
+class _UnreadableError(ValueError):
+    """A manifest exists but cannot be read. Its backup may still be intact."""
 
 
-def _listed(name: str, there: Mapping[str, lsjson.Entry], texts: Mapping[str, str]) -> Manifest:
-    """The manifest of that name, if its backup is complete.
+def _complete_manifest(
+    name: str, objects: Mapping[str, lsjson.Entry], texts: Mapping[str, str]
+) -> Manifest:
+    """Return the manifest with this object name, if its backup is complete.
 
     Raises:
-        ValueError: it is not, and why.
+        ValueError: the backup is incomplete or unusable.
     """
-    if name not in texts and there[name].archive_class:
-        raise _UnreadError(
-            f"its manifest is in the storage class {there[name].archive_class}. Retrieve it in "
+    if name not in texts and objects[name].archive_class:
+        raise _UnreadableError(
+            f"its manifest is in the storage class {objects[name].archive_class}. Retrieve it in "
             "the store, and exclude this folder from the bucket's lifecycle transitions"
         )
     if name not in texts:
-        raise _UnreadError("its manifest cannot be read")
+        raise _UnreadableError("its manifest cannot be read")
     try:
         manifest = Manifest.from_json(texts[name])
     except ValueError as error:
-        raise _UnreadError(f"its manifest: {error}") from error
+        raise _UnreadableError(f"its manifest is invalid: {error}") from error
     if f"{manifest.id}.json" != name:
-        raise ValueError("its manifest is another backup's")
-    stored = there.get(manifest.file)
+        raise ValueError("its manifest belongs to another backup")
+    stored = objects.get(manifest.file)
     if stored is None:
-        raise ValueError(f"its manifest is there, but {manifest.file} is not")
+        raise ValueError(f"its snapshot {manifest.file} is missing")
     if stored.size not in (manifest.stored_size, -1):
         raise ValueError(
-            f"{manifest.file} has {stored.size} bytes, its manifest says {manifest.stored_size}"
+            f"{manifest.file} has {stored.size} bytes instead of {manifest.stored_size}"
         )
     return manifest
 
 
 def text_of(path: pathlib.Path) -> str | None:
-    """What a mirrored manifest holds, None for anything that is too large, or no file."""
+    """Return the text of a cached manifest, or None if it is too large or not a regular file."""
     with contextlib.suppress(OSError), files.opened(path) as descriptor:
         if os.fstat(descriptor).st_size <= backup_manifest.LARGEST:
             return os.read(descriptor, backup_manifest.LARGEST).decode(errors="replace")

@@ -1,4 +1,4 @@
-"""The manifest of a backup: what it is, checked field by field."""
+"""The manifest: a JSON document that describes a backup and is stored next to its snapshot."""
 
 from __future__ import annotations
 
@@ -17,50 +17,49 @@ from machine import codec, untrusted
 FORMAT = 1
 SUFFIXES = {"": ".db", "zstd": ".db.zst", "gzip": ".db.gz"}
 ID = re.compile(r"[0-9]{8}T[0-9]{6}Z-g[0-9]{1,20}-r[0-9]{1,20}-[0-9a-f]{6}")
-KIND = "manifest"  # what a manifest's code is made for
-LARGEST = 256 * 1024  # bytes of a manifest: a thousand members' names
+KIND = "manifest"  # the document kind in a manifest's signature
+LARGEST = 256 * 1024  # enough for the names of a thousand members
 LATEST = 32503680000.0  # seconds since the epoch: the year 3000
-LONGEST = 100 * 86400.0  # seconds that taking a backup may last
-# rclone writes `.partial` first where a store can rename, and so do we.
+LONGEST = 100 * 86400.0  # seconds; the longest plausible time to take a backup
+# rclone and `Remote.put` first upload to a `.partial` name on stores that can rename.
 FILE = re.compile(rf"({ID.pattern})(\.db|\.db\.zst|\.db\.gz|\.json|\.[0-9a-z.]{{1,60}}\.partial)")
 
 
 @dataclasses.dataclass(frozen=True)
 class Manifest:
-    """What is known of a backup; the JSON beside it.
+    """The description of a backup. Times are in seconds since the epoch.
 
     Attributes:
-        id: unique in its folder, and begins with the time: names sort by age.
-        file: name of the snapshot beside the manifest.
-        cluster_id: etcd's; hexadecimal in JSON.
-        generation: the charm's number of this founding of the cluster.
-        token: that founding's token.
-        revision: the newest revision in it.
-        raft_index: the newest raft index applied when it was taken.
-        etcd_version: of the member that it was taken from.
-        storage_version: of the file's schema, "" before etcd 3.6.
-        size: bytes of the snapshot, unpacked.
-        sha256: of the snapshot, unpacked, as etcd streamed it.
-        stored_size: bytes of the file on the remote.
-        stored_sha256: of the file on the remote.
+        id: unique in its folder. It starts with the time, so IDs sort by age.
+        file: the name of the snapshot object.
+        cluster_id: etcd's cluster ID; hexadecimal in JSON.
+        generation: the number of the cluster's generation.
+        token: the token of that generation.
+        revision: the newest revision in the snapshot.
+        raft_index: the applied raft index when the backup was taken.
+        etcd_version: the version of the member that it was taken from.
+        storage_version: the database's schema version; "" before etcd 3.6.
+        size: bytes of the uncompressed snapshot.
+        sha256: of the uncompressed snapshot.
+        stored_size: bytes of the object on the remote.
+        stored_sha256: of the object on the remote.
         compression: "", `zstd` or `gzip`.
-        keys: live keys, 0 when not counted.
-        members: their names.
-        taken_by: the unit.
-        taken_at: seconds since the epoch.
-        duration: seconds from the first byte of the snapshot to its last byte on the remote.
-        hash: etcd's HashKV at `revision`, 0 when there was none to be had.
-        hash_compacted: the compaction that `hash` was made under.
-        proven_at: when it was last restored and found right, None before; seconds since the epoch.
-        carries: what it brings along besides keys: `authentication`, `alarms`, both or "".
-        high: the highest revision that the application knew of, `revision` or above; 0 where an
-            earlier revision of the charm did not tell it.
-        full_size: bytes that etcd streamed, where the free pages among them were to be left out;
-            0 where all were stored.
-        archive_proven_at: when the archive was last found to lead from the backup before it to
-            exactly this one, seconds since the epoch; None before.
-        compacted: the oldest revision that is still whole in it, 0 where that is not told.
-        auth_revision: etcd's count of changes of users and roles, 0 where that is not told.
+        keys: the number of live keys, or 0 if they were not counted.
+        members: the members' names.
+        taken_by: the unit that took the backup.
+        taken_at: when the backup started.
+        duration: seconds from the start of the snapshot to the end of its upload.
+        hash: etcd's HashKV at `revision`, or 0 if it is unknown.
+        hash_compacted: the compact revision that `hash` was computed with.
+        proven_at: when the backup was last verified, or None.
+        carries: what it holds in addition to keys: `authentication`, `alarms`, both, or "".
+        high: the highest revision that the application knew of, at least `revision`. 0 in
+            manifests of earlier charm revisions.
+        full_size: bytes that etcd streamed, if free pages were to be omitted; otherwise 0.
+        archive_proven_at: when replaying the archive from the previous backup last reproduced this
+            backup exactly, or None.
+        compacted: the oldest revision that the snapshot holds completely, or 0 if it is unknown.
+        auth_revision: etcd's counter of changes to users and roles, or 0 if it is unknown.
     """
 
     id: str
@@ -94,26 +93,26 @@ class Manifest:
 
     @property
     def database_size(self) -> int:
-        """Bytes of the member's database when it was taken."""
+        """The size in bytes of the member's database when the backup was taken."""
         return self.full_size or self.size
 
     @property
     def first(self) -> int:
-        """The oldest revision that it can be cut back to."""
+        """The oldest revision that can be restored from this backup."""
         if self.compacted:
             return self.compacted
         return max(self.hash_compacted, 1) if self.hash else self.revision
 
     def is_of(self, version: str) -> bool:
-        """Whether an etcd of the same minor version as `3.5.16` has written it."""
+        """Return whether the backup is from the same minor etcd version as `version`."""
         return versions.minor_of(self.etcd_version) == versions.minor_of(version)
 
     def to_json(self, keys: Keys | None = None, now: float = 0.0) -> str:
-        """The manifest as the remote holds it.
+        """Return the manifest as it is stored on the remote.
 
         Args:
-            keys: the application's, to seal it with.
-            now: seconds since the epoch, which decides by which of them.
+            keys: the application's keys, or None to leave the manifest unsigned.
+            now: seconds since the epoch; it determines which key signs.
         """
         raw = {"format": FORMAT, **_MANIFEST.to_object(self), "taken": stamp(self.taken_at)}
         raw = keys.sealed(KIND, raw, now) if keys else raw
@@ -121,20 +120,20 @@ class Manifest:
 
     @classmethod
     def from_json(cls, text: str) -> Manifest:
-        """Read a manifest.
+        """Parse and validate a manifest.
 
         Raises:
-            ValueError: it is none, or a newer format's, in one sentence.
+            ValueError: the manifest is malformed, or has an unknown format.
         """
         values = untrusted.json_object(text, LARGEST, depth=4)
         if values.get("format") != FORMAT:
             named = repr(values.get("format"))[:40]
-            raise ValueError(f"its format {named} is not the {FORMAT} known here")
+            raise ValueError(f"its format is {named}, but this charm reads only format {FORMAT}")
         took = values.get("duration")
         if isinstance(took, (int, float)) and not 0 <= took <= LONGEST:
-            values["duration"] = 0.0  # by an earlier revision, while the clock was set
+            values["duration"] = 0.0  # earlier charm revisions stored this after a clock change
         manifest = _MANIFEST.read(values)
-        if problem := _wrong(manifest):
+        if problem := _problem(manifest):
             raise ValueError(problem)
         return manifest
 
@@ -151,38 +150,38 @@ _MANIFEST = codec.Codec(
         "proven_at": codec.Form(most=LATEST),
         "archive_proven_at": codec.Form(most=LATEST),
         "duration": codec.Form(most=LONGEST),
-        "hash_compacted": codec.Form(least=-1),  # etcd's word for never
+        "hash_compacted": codec.Form(least=-1),  # etcd reports -1 before the first compaction
     },
     otherwise=codec.Form(longest=256),
 )
 
 
-def _wrong(manifest: Manifest) -> str:
-    """What speaks against a manifest that could be read, "" when nothing does."""
+def _problem(manifest: Manifest) -> str:
+    """Return why a parsed manifest is invalid, or "" if it is valid."""
     if not ID.fullmatch(manifest.id):
-        return f"its id {manifest.id[:80]!r} is not one of ours"
+        return f"its ID {manifest.id[:80]!r} is malformed"
     if manifest.compression not in SUFFIXES:
-        return f"its compression {manifest.compression[:20]!r} is not known here"
+        return f"its compression {manifest.compression[:20]!r} is not supported"
     if manifest.file != manifest.id + SUFFIXES[manifest.compression]:
-        return "it names a file that is not its own"
+        return "its file name does not match its ID"
     if max(manifest.revision, manifest.high) >= revision_bump.LIMIT:
-        return "it has a revision that no cluster reaches"
+        return "its revision is implausibly high"
     return ""
 
 
 def new_id(taken_at: float, generation: int, revision: int) -> str:
-    """An id: time, generation, revision, and six random digits against two at once."""
-    moment = stamp(taken_at).replace("-", "").replace(":", "")
-    return f"{moment}-g{generation}-r{revision}-{secrets.token_hex(3)}"
+    """Return a backup ID: time, generation, revision, and six random digits for uniqueness."""
+    utc = stamp(taken_at).replace("-", "").replace(":", "")
+    return f"{utc}-g{generation}-r{revision}-{secrets.token_hex(3)}"
 
 
 def stamp(seconds: float) -> str:
-    """Seconds since the epoch as UTC text: `2026-11-21T02:08:49Z`."""
-    moment = datetime.datetime.fromtimestamp(int(seconds), tz=datetime.timezone.utc)
-    return moment.strftime("%Y-%m-%dT%H:%M:%SZ")
+    """Format seconds since the epoch as UTC, such as `2026-11-21T02:08:49Z`."""
+    utc = datetime.datetime.fromtimestamp(int(seconds), tz=datetime.timezone.utc)
+    return utc.strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
 def taken(manifest: Manifest, stored: float) -> float:
-    """When a backup was taken: it cannot have been after the store got it."""
+    """Return when a backup was taken, or its upload time `stored` if the manifest's is later."""
     late = stored and manifest.taken_at > stored + schedule.SKEW
     return stored if late else manifest.taken_at

@@ -1,4 +1,4 @@
-"""Whose folder it is, as the document beside its backups says."""
+"""The format of `owner.json`, which names the application that owns a folder of backups."""
 
 from __future__ import annotations
 
@@ -9,19 +9,19 @@ from machine import codec, untrusted
 
 FILE = "owner.json"
 FORMAT = 1
-_LARGEST = 64 * 1024  # bytes
+_MAX_BYTES = 64 * 1024  # bytes
 
 
 @dataclasses.dataclass(frozen=True)
 class Owner:
-    """Who writes in a folder; the JSON beside its backups.
+    """The application that may write to a folder.
 
     Attributes:
-        application: its name in Juju.
+        application: its Juju name.
         model: the model's name.
         model_uuid: the model's UUID.
-        cluster_id: etcd's, hexadecimal.
-        token: the founding of the cluster.
+        cluster_id: etcd's cluster ID, in hexadecimal.
+        token: the token of the cluster's generation.
     """
 
     application: str
@@ -31,25 +31,25 @@ class Owner:
     token: str
 
     def to_json(self) -> str:
-        """The document as the remote holds it."""
+        """Return the document as it is stored on the remote."""
         raw = {"format": FORMAT, **_OWNER.to_object(self)}
         return json.dumps(raw, indent=2, sort_keys=True) + "\n"
 
     @classmethod
     def from_json(cls, text: str) -> Owner:
-        """Read the document.
+        """Parse the document.
 
         Raises:
-            ValueError: it is none, or a newer format's.
+            ValueError: it is malformed, or has an unknown format.
         """
-        raw = untrusted.json_object(text, _LARGEST, depth=4)
+        raw = untrusted.json_object(text, _MAX_BYTES, depth=4)
         if raw.get("format") != FORMAT:
-            raise ValueError("its format is not the one known here")
+            raise ValueError("its format is not supported")
         return _OWNER.read(raw)
 
     @property
     def words(self) -> str:
-        """Which application that is."""
+        """The application and its model, for messages."""
         return f"application {self.application} of model {self.model} ({self.model_uuid[:8]})"
 
 

@@ -1,7 +1,7 @@
-"""Pins: backups that stay until somebody lets them go, whatever retention says.
+"""Pins, which protect a backup from retention and deletion until it is unpinned.
 
-A record of its own beside the backup, `snapshots/<id>.pin.json`: a store that locks the manifest
-takes it all the same, and the manifest keeps its code.
+A pin is a separate object, `snapshots/<id>.pin.json`. So it can be written even if the store has
+locked the manifest, and the manifest's signature stays valid.
 """
 
 from __future__ import annotations
@@ -20,17 +20,17 @@ if TYPE_CHECKING:
 
 SUFFIX = ".pin.json"
 FORMAT = 1
-LONGEST = 200  # characters of a label
+LONGEST = 200  # characters
 
 
 @dataclasses.dataclass(frozen=True)
 class Pin:
-    """Who pinned a backup, and why; the JSON beside it.
+    """Who pinned a backup, and why.
 
     Attributes:
-        label: why, in the words of who did it; "" where the record cannot be read.
-        by: the unit that it was done on, `etcd/0`, and the person where the machine knows one.
-        at: when, seconds since the epoch.
+        label: the operator's reason, or "" if the pin cannot be read.
+        by: the unit on which it was pinned, such as `etcd/0`, and the user if one is known.
+        at: when, in seconds since the epoch.
     """
 
     label: str = ""
@@ -39,28 +39,28 @@ class Pin:
 
     @property
     def words(self) -> str:
-        """Who and why, for a sentence."""
+        """The label and its author, for messages."""
         return f"{self.label} ({self.by})" if self.label else "its pin cannot be read"
 
     def record(self) -> dict[str, str]:
-        """It for a program."""
+        """Return the pin for machine-readable output."""
         return {"label": self.label, "by": self.by, "at": manifest.stamp(self.at)}
 
     def to_json(self) -> str:
-        """The record as the remote holds it."""
+        """Return the pin as it is stored on the remote."""
         raw = {"format": FORMAT, **_PIN.to_object(self), "pinned": manifest.stamp(self.at)}
         return json.dumps(raw, indent=2, sort_keys=True) + "\n"
 
     @classmethod
     def from_json(cls, text: str) -> Pin:
-        """Read a record.
+        """Parse a pin.
 
         Raises:
-            ValueError: it is none, or a newer format's.
+            ValueError: it is malformed, or has an unknown format.
         """
         raw = untrusted.json_object(text, manifest.LARGEST, depth=4)
         if raw.get("format") != FORMAT:
-            raise ValueError("its format is not the one known here")
+            raise ValueError("its format is not supported")
         return _PIN.read(raw)
 
 
@@ -68,36 +68,36 @@ _PIN = codec.Codec(Pin, {"at": codec.Form(most=manifest.LATEST)}, otherwise=code
 
 
 def labelled(label: str, by: str, at: float) -> Pin:
-    """A pin of what an operator gives.
+    """Return a pin with the operator's label.
 
     Raises:
-        ValueError: the label is none, in one sentence.
+        ValueError: the label is empty, too long or not printable.
     """
     label = label.strip()
     if not label.isprintable() or not 0 < len(label) <= LONGEST:
         raise ValueError(
-            f"the label has to say in one line of up to {LONGEST} characters why the backup "
-            "stays: nothing was pinned"
+            f"the label must be one line of 1 to {LONGEST} characters that says why the backup "
+            "is kept. Nothing was pinned"
         )
     return Pin(label, by, float(int(at)))
 
 
-def take(there: MutableMapping[str, lsjson.Entry], texts: Mapping[str, str]) -> dict[str, Pin]:
-    """The pins among the objects of a folder, by id of their backups; they are taken out.
+def take(objects: MutableMapping[str, lsjson.Entry], texts: Mapping[str, str]) -> dict[str, Pin]:
+    """Remove the pins from `objects`, and return them by backup ID.
 
-    One that cannot be read holds as well: what it protects is not to be lost for that.
+    A pin that cannot be read still protects its backup.
 
     Args:
-        there: the objects by name.
-        texts: contents of those that could be read.
+        objects: a folder's objects, by name.
+        texts: the contents of the objects that could be read, by name.
     """
     found: dict[str, Pin] = {}
-    for name in [name for name in there if name.endswith(SUFFIX)]:
-        wanted = name.removesuffix(SUFFIX)
-        if manifest.ID.fullmatch(wanted):
-            del there[name]
+    for name in [name for name in objects if name.endswith(SUFFIX)]:
+        backup_id = name.removesuffix(SUFFIX)
+        if manifest.ID.fullmatch(backup_id):
+            del objects[name]
             try:
-                found[wanted] = Pin.from_json(texts.get(name, ""))
+                found[backup_id] = Pin.from_json(texts.get(name, ""))
             except ValueError:
-                found[wanted] = Pin()
+                found[backup_id] = Pin()
     return found

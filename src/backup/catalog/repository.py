@@ -1,12 +1,12 @@
-"""What lies on the remote: names, manifests, and how a backup becomes and stays visible.
+"""Read and write one cluster's backups on a remote.
 
-Each cluster has one folder (docs/reference/formats.md). It holds `snapshots/<id>.db[.zst|.gz]` and
-its manifest `snapshots/<id>.json`, which is uploaded last and deleted first: a backup exists when
-both do. `archive/` holds the archive of changes, and `snapshots/owner.json` names the application
-that owns the folder.
+Each cluster has one folder. A backup consists of the snapshot `snapshots/<id>.db[.zst|.gz]` and
+its manifest `snapshots/<id>.json`, and exists only when both do. The manifest is uploaded last and
+deleted first. `snapshots/owner.json` names the application that owns the folder, and `archive/`
+holds the change archive.
 
-What a manifest says is the store's word until its code is compared (`backup.seal`). Within a
-cluster, backups are ordered by generation and revision, which no clock moves.
+A manifest is untrusted until its signature is checked (see `signing`). Within a cluster, backups
+are ordered by generation and revision, so a wrong clock cannot reorder them.
 """
 
 from __future__ import annotations
@@ -32,24 +32,24 @@ from machine import files
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Sequence
 
-_ID = "????????T??????Z-g*-r*-??????"  # as rclone writes a pattern
-_NAMED = f"{{{catalog_owner.FILE},{_ID}.json,{_ID}{pins.SUFFIX}}}"
+_ID = "????????T??????Z-g*-r*-??????"  # a backup ID as an rclone filter pattern
+_METADATA_FILES = f"{{{catalog_owner.FILE},{_ID}.json,{_ID}{pins.SUFFIX}}}"
 _FOLDER = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*(/[A-Za-z0-9][A-Za-z0-9._-]*)*")
 
 
 def folder(
     model: str = "", model_uuid: str = "", application: str = "", cluster_name: str = ""
 ) -> str:
-    """The cluster's folder on the remote: `<cluster-name>`, or made of model and application.
+    """Return a cluster's folder on the remote: `cluster_name`, or else `<model>-<uuid>/<app>`.
 
     Raises:
-        ValueError: the cluster name has characters that are no file name's everywhere.
+        ValueError: `cluster_name` contains characters that not every store accepts.
     """
     if cluster_name:
         if not _FOLDER.fullmatch(cluster_name):
             raise ValueError(
-                f"cluster-name {cluster_name!r} has more than letters, digits, '.', '_', '-' "
-                "and '/' between names"
+                f"cluster-name {cluster_name!r} is invalid. Use letters, digits, '.', '_' and "
+                "'-', with '/' between names, and start each name with a letter or digit"
             )
         return cluster_name
     return f"{model}-{model_uuid[:8]}/{application}"
@@ -65,14 +65,14 @@ class Catalog:
         cache: pathlib.Path | None = None,
         keys: Keys | None = None,
     ) -> None:
-        """Look at a cluster's folder; nothing is sent.
+        """Store the location without contacting the remote.
 
         Args:
-            remote: the root that several clusters share.
-            folder: this cluster's, see `folder()`.
-            cache: a directory that keeps manifests between calls; without one each call reads
-                them all.
-            keys: the application's, to seal manifests with and to know them by.
+            remote: the root, which several clusters may share.
+            folder: this cluster's folder, from `folder()`.
+            cache: a directory that keeps manifests between calls. Without it, each `read`
+                downloads all manifests.
+            keys: the application's keys, to sign manifests and check their signatures.
         """
         self.remote = remote.child(folder)
         self.folder = folder
@@ -81,25 +81,27 @@ class Catalog:
         self._keys = keys
 
     def read(self) -> Listing:
-        """List the backups; what is wrong with any of them does not hide the others.
+        """List the backups. A damaged backup is reported, and does not hide the others.
 
         Raises:
-            rclone_errors.RemoteError: the remote cannot be read.
+            RemoteError: the remote cannot be read.
         """
         entries = self._snapshots.list()
         if not entries:
             return Listing(())
-        with contextlib.ExitStack() as scratch:  # made where it is needed: its disk may be full
+        # Create a temporary directory only if there is no cache, because /tmp may be full.
+        with contextlib.ExitStack() as scratch:
             cache = self._cache or pathlib.Path(
                 scratch.enter_context(tempfile.TemporaryDirectory(prefix="etcd-catalog-"))
             )
             cache.mkdir(mode=0o700, parents=True, exist_ok=True)
-            cache.chmod(0o700)  # what is in it, another user may write to
+            cache.chmod(0o700)  # `mirror` makes the directory inside it world-writable
             folder = cache / "objects"
             folder.mkdir(exist_ok=True)
-            # Another owner's may have as many bytes, and not every store tells when it changed.
+            # Always download owner.json: a new one may have the same size, and some stores
+            # report no modification time.
             files.remove(folder / catalog_owner.FILE)
-            self._snapshots.mirror(_NAMED, folder, backup_manifest.LARGEST)
+            self._snapshots.mirror(_METADATA_FILES, folder, backup_manifest.LARGEST)
             names = {entry.name for entry in entries}
             texts: dict[str, str] = {}
             for path in folder.iterdir():
@@ -116,22 +118,24 @@ class Catalog:
         file: pathlib.Path,
         progress: rclone.Progress | None = None,
     ) -> Manifest:
-        """Upload a snapshot and then its manifest, with the duration until then if it has none.
+        """Upload a snapshot and then its manifest. Return the manifest with its duration set.
 
         Raises:
-            rclone_errors.RemoteError: nothing is listed that was not before.
+            RemoteError: the upload failed. No incomplete backup is listed.
         """
         done, sent = manifest, [manifest.file]
         try:
             self._snapshots.put(file, manifest.file, progress=progress)
             took = manifest.duration or time.time() - manifest.taken_at
-            known = 0 <= took <= backup_manifest.LONGEST  # else the clock was set meanwhile
+            known = (
+                0 <= took <= backup_manifest.LONGEST
+            )  # otherwise the clock was changed meanwhile
             done = dataclasses.replace(manifest, duration=took if known else 0.0)
             sent.insert(0, f"{manifest.id}.json")
             self.describe(done)
         except RemoteError:
-            # A manifest that stays, though it was not said to be stored, needs its file. So does
-            # that of another unit, which took over the copying and stored the same meanwhile.
+            # Delete the snapshot only if no manifest refers to it. Ours may have been stored
+            # despite the error, or another unit may have copied the same backup meanwhile.
             with contextlib.suppress(RemoteError):
                 if len(sent) > 1 or not self._snapshots.find(f"{manifest.id}.json"):
                     for name in sent:
@@ -139,42 +143,42 @@ class Catalog:
             raise
         return done
 
-    def describe(self, manifest: Manifest, *, ours: bool = True) -> None:
-        """Write a manifest, the first time or anew.
+    def describe(self, manifest: Manifest, *, sign: bool = True) -> None:
+        """Write or overwrite a manifest.
 
         Args:
-            manifest: what to write.
-            ours: this application wrote it before, or takes the backup: only then it is sealed.
+            manifest: the manifest.
+            sign: add a signature. Pass False unless this application created the backup.
 
         Raises:
-            rclone_errors.RemoteError: it could not be written.
+            RemoteError: the upload failed.
         """
-        text = manifest.to_json(self._keys if ours else None, time.time())
+        text = manifest.to_json(self._keys if sign else None, time.time())
         self._snapshots.put_bytes(f"{manifest.id}.json", text.encode())
 
     def claim(self, owner: catalog_owner.Owner) -> None:
-        """Write down whose folder this is.
+        """Record which application owns this folder.
 
         Raises:
-            rclone_errors.RemoteError: it could not be written.
+            RemoteError: the upload failed.
         """
         self._snapshots.put_bytes(catalog_owner.FILE, owner.to_json().encode())
 
-    def pin(self, wanted: str, pin: pins.Pin) -> None:
-        """Write down that a backup stays.
+    def pin(self, backup_id: str, pin: pins.Pin) -> None:
+        """Pin a backup, so that it is not deleted.
 
         Raises:
-            rclone_errors.RemoteError: it could not be written.
+            RemoteError: the upload failed.
         """
-        self._snapshots.put_bytes(f"{wanted}{pins.SUFFIX}", pin.to_json().encode())
+        self._snapshots.put_bytes(f"{backup_id}{pins.SUFFIX}", pin.to_json().encode())
 
-    def unpin(self, wanted: str) -> bool:
-        """Let a backup go; False when nobody had pinned it.
+    def unpin(self, backup_id: str) -> bool:
+        """Remove a backup's pin. Return False if it was not pinned.
 
         Raises:
-            rclone_errors.RemoteError: it is still pinned.
+            RemoteError: the backup may still be pinned.
         """
-        return self._snapshots.delete(f"{wanted}{pins.SUFFIX}")
+        return self._snapshots.delete(f"{backup_id}{pins.SUFFIX}")
 
     def mark_proven(
         self,
@@ -183,119 +187,120 @@ class Catalog:
         keys: int = 0,
         hashed: tuple[int, int] = (0, 0),
         *,
-        ours: bool = True,
+        sign: bool = True,
     ) -> Manifest:
-        """Write down that a backup was proven.
+        """Record in a backup's manifest that it was verified, and return the new manifest.
 
         Args:
-            manifest: which one.
-            at: when, seconds since the epoch.
-            keys: live keys that were found in it.
-            hashed: HashKV at its revision, and the compaction that it was made under.
-            ours: as for `describe`.
+            manifest: the backup.
+            at: the time of the verification, in seconds since the epoch.
+            keys: the number of live keys found in it.
+            hashed: HashKV at its revision, and the compact revision of that hash.
+            sign: as for `write_manifest`.
 
         Raises:
-            rclone_errors.RemoteError: as for `describe_proven`.
+            RemoteError: as for `update_manifest`.
         """
-        proven = dataclasses.replace(
+        verified = dataclasses.replace(
             manifest,
             proven_at=float(int(at)),
             keys=keys or manifest.keys,
             hash=hashed[0] or manifest.hash,
             hash_compacted=hashed[1] if hashed[0] else manifest.hash_compacted,
         )
-        self.describe_proven(proven, ours=ours)
-        return proven
+        self.describe_proven(verified, sign=sign)
+        return verified
 
-    def describe_proven(self, manifest: Manifest, *, ours: bool = True) -> None:
-        """Write the manifest of a backup anew after a proof, which takes long.
+    def describe_proven(self, manifest: Manifest, *, sign: bool = True) -> None:
+        """Overwrite a manifest after a verification, unless the backup was deleted meanwhile.
+
+        A manifest without a snapshot would never be cleaned up.
 
         Raises:
-            rclone_errors.RemoteError: it could not be written, or the backup is gone: a manifest
-                without its file would stay for ever.
+            RemoteError: the upload failed, or the backup no longer exists.
         """
         if not self._snapshots.find(manifest.file):
             raise RemoteError(
-                error_map.Kind.NOT_FOUND, f"{manifest.id} was removed while it was proven"
+                error_map.Kind.NOT_FOUND, f"{manifest.id} was deleted during its verification"
             )
-        self.describe(manifest, ours=ours)
+        self.describe(manifest, sign=sign)
 
-    def manifest(self, wanted: str) -> Manifest:
-        """The manifest of one id, without listing the others.
+    def manifest(self, backup_id: str) -> Manifest:
+        """Download the manifest of one backup.
 
         Raises:
-            rclone_errors.RemoteError: there is none, or it cannot be used.
+            RemoteError: the manifest is missing or invalid, or the remote cannot be read.
         """
-        if not backup_manifest.ID.fullmatch(wanted):
-            raise RemoteError(
-                error_map.Kind.NOT_FOUND, f"{wanted[:80]!r} is not the id of a backup"
-            )
+        if not backup_manifest.ID.fullmatch(backup_id):
+            raise RemoteError(error_map.Kind.NOT_FOUND, f"{backup_id[:80]!r} is not a backup ID")
         try:
-            found = self._snapshots.get_bytes(f"{wanted}.json", backup_manifest.LARGEST + 1)
+            found = self._snapshots.get_bytes(f"{backup_id}.json", backup_manifest.LARGEST + 1)
             text = found.decode(errors="replace")
             return Manifest.from_json(text)
         except ValueError as error:
             raise RemoteError(
-                error_map.Kind.CORRUPT, f"the manifest of {wanted} cannot be used: {error}"
+                error_map.Kind.CORRUPT, f"the manifest of {backup_id} is invalid: {error}"
             ) from error
         except RemoteError as error:
             if error.kind is error_map.Kind.NOT_FOUND:
                 raise RemoteError(
-                    error.kind, f"there is no backup {wanted} in {self.remote.words}"
+                    error.kind, f"there is no backup {backup_id} in {self.remote.words}"
                 ) from error
             raise
 
     def get(self, manifest: Manifest, local: pathlib.Path) -> None:
-        """Download a backup's file as it is stored, to be checked by the caller.
+        """Download a backup's file as it is stored. The caller must check its SHA-256.
 
         Raises:
-            rclone_errors.RemoteError: what is wrong, in one sentence.
+            RemoteError: the download failed.
         """
         self._snapshots.get(manifest.file, local, size=manifest.stored_size)
 
     def delete(self, manifest: Manifest) -> None:
-        """Remove a backup, manifest first: it is never listed half.
+        """Delete a backup. The manifest goes first, so an incomplete backup is never listed.
 
         Raises:
-            rclone_errors.RemoteError: it is still there, or its file is left over; of kind LOCKED
-                where somebody pinned it, also since it was listed.
+            RemoteError: the backup or its snapshot still exists. The kind is LOCKED if it is
+                pinned, even if the pin is newer than the caller's listing.
         """
         if self._snapshots.find(f"{manifest.id}{pins.SUFFIX}"):
             raise RemoteError(
-                error_map.Kind.LOCKED, f"{manifest.id} is pinned: unpin-backup lets it go"
+                error_map.Kind.LOCKED, f"{manifest.id} is pinned. Run unpin-backup first"
             )
         self._snapshots.delete(f"{manifest.id}.json")
         self._snapshots.delete(manifest.file)
 
-    def delete_all(self, doomed: Sequence[Manifest], authentic: Collection[str]) -> set[str]:
-        """Remove backups with four starts of rclone for all of them; the ids of those that went.
+    def delete_all(self, backups: Sequence[Manifest], authentic: Collection[str]) -> set[str]:
+        """Delete many backups with four runs of rclone. Return the IDs of those deleted.
 
-        One that is pinned stays, also where that happens meanwhile, and so does one whose manifest
-        the store does not let go: `delete` says why. A file that it keeps is a leftover.
+        Pinned backups are kept, even if they are pinned during this call. So are backups whose
+        manifest the store refuses to delete; `delete` reports the reason. A snapshot that the
+        store refuses to delete becomes a leftover.
 
         Args:
-            doomed: the backups.
-            authentic: as `Listing.authentic`: a manifest that is put back is sealed if it was.
+            backups: the backups to delete.
+            authentic: `Listing.authentic`. A manifest that has to be put back is signed only if it
+                was signed before.
 
         Raises:
-            rclone_errors.RemoteError: some are still there, or their files are left over.
+            RemoteError: some backups or their snapshots still exist.
         """
-        there = {entry.name for entry in self._snapshots.list()}
-        loose = [m for m in doomed if f"{m.id}{pins.SUFFIX}" not in there]
+        present = {entry.name for entry in self._snapshots.list()}
+        unpinned = [m for m in backups if f"{m.id}{pins.SUFFIX}" not in present]
         try:
             with error_map.held():
-                self._snapshots.delete_all([f"{m.id}.json" for m in loose])
-        finally:  # some may have gone before it failed
-            gone = self._delete_files(loose, authentic)
+                self._snapshots.delete_all([f"{m.id}.json" for m in unpinned])
+        finally:  # some manifests may have been deleted before the failure
+            gone = self._delete_files(unpinned, authentic)
         return gone
 
-    def _delete_files(self, doomed: Sequence[Manifest], authentic: Collection[str]) -> set[str]:
-        """Remove the files of those whose manifests are gone; their ids."""
-        there = {entry.name for entry in self._snapshots.list()}
+    def _delete_files(self, backups: Sequence[Manifest], authentic: Collection[str]) -> set[str]:
+        """Delete the snapshots of the backups whose manifests are gone, and return their IDs."""
+        present = {entry.name for entry in self._snapshots.list()}
         gone: dict[str, str] = {}
-        for manifest in (m for m in doomed if f"{m.id}.json" not in there):
-            if f"{manifest.id}{pins.SUFFIX}" in there:  # who pinned it may have been told it stays
-                self.describe(manifest, ours=manifest.id in authentic)
+        for manifest in (m for m in backups if f"{m.id}.json" not in present):
+            if f"{manifest.id}{pins.SUFFIX}" in present:  # pinned meanwhile: put its manifest back
+                self.describe(manifest, sign=manifest.id in authentic)
             else:
                 gone[manifest.id] = manifest.file
         with error_map.held():
@@ -303,12 +308,12 @@ class Catalog:
         return set(gone)
 
     def sweep(self, names: Iterable[str]) -> None:
-        """Remove leftovers by their names in `Listing.leftovers`, and those that no listing shows.
+        """Delete the objects named in `Listing.leftovers`, and abort old multipart uploads.
 
-        What the store does not let go stays, which is no fault.
+        Objects that the store refuses to delete are skipped.
 
         Raises:
-            rclone_errors.RemoteError: what is wrong otherwise, in one sentence.
+            RemoteError: a delete failed for another reason.
         """
         for name in names:
             with error_map.held():

@@ -1,8 +1,8 @@
-"""Who wrote a document that lies on a remote: a code over it, by a key of the application's own.
+"""Sign documents on the remote with an HMAC, to show that this application wrote them.
 
-Whoever may write to the store can write anything there; only who has a key can write what
-`Keys.holds` says yes to. A key comes in before anybody signs with it (`_SETTLE`), and goes on
-being believed after a newer one has taken its place. A new application has other keys.
+Anyone with write access to the store can change its objects, but a valid signature needs one of
+the application's keys. A new key is created each year. It is not used until every unit has had a
+day to receive it, and old keys still verify. A newly deployed application has different keys.
 """
 
 from __future__ import annotations
@@ -20,21 +20,21 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
 SECRET = "backup-keys"  # noqa: S105  the secret's label, and its one field
-_YEAR = 365 * 86400.0  # seconds after which a new key is made
-_SETTLE = 86400.0  # seconds until every unit has a new key, and it is used
-_MOST = 12  # keys that are believed
-_BYTES = 32
-_SHORT = 32  # hexadecimal digits: 128 bits of the code
-_CODE, _KEY = "hmac_sha256", "hmac_key"
+_ROTATION_AGE = 365 * 86400.0  # seconds
+_ACTIVATION_DELAY = 86400.0  # seconds between creating a key and signing with it
+_MAX_KEYS = 12  # older keys are dropped
+_KEY_BYTES = 32
+_SHORT_DIGITS = 32  # hexadecimal digits, or 128 bits
+_SIGNATURE_FIELD, _KEY_FIELD = "hmac_sha256", "hmac_key"
 
 
 @dataclasses.dataclass(frozen=True)
 class Key:
-    """One key.
+    """A signing key.
 
     Attributes:
-        name: told beside each code; not secret.
-        value: hexadecimal.
+        name: a public identifier, stored with each signature.
+        value: the secret, in hexadecimal.
         made_at: seconds since the epoch.
     """
 
@@ -45,94 +45,87 @@ class Key:
 
 @dataclasses.dataclass(frozen=True)
 class Keys:
-    """The application's keys, newest first; none before the leader has made one."""
+    """The application's signing keys, newest first. Empty until the leader creates the first."""
 
     keys: tuple[Key, ...] = ()
 
     def __bool__(self) -> bool:
-        """Whether there is any."""
+        """Return whether there is at least one key."""
         return bool(self.keys)
 
     @property
     def mark(self) -> str:
-        """Changes with the keys, and tells nothing about them."""
+        """A string that changes with the keys and reveals no secret."""
         return " ".join(key.name for key in self.keys)
 
     def renewed(self, now: float) -> Keys:
-        """These, with a new one in front where the newest is a year old, or there is none.
-
-        Args:
-            now: seconds since the epoch.
-        """
-        if self.keys and now - self.keys[0].made_at < _YEAR:
+        """Return these keys, with a new one added if there is none or the newest is a year old."""
+        if self.keys and now - self.keys[0].made_at < _ROTATION_AGE:
             return self
-        made = Key(secrets.token_hex(4), secrets.token_hex(_BYTES), float(int(now)))
-        return Keys((made, *self.keys)[:_MOST])
+        made = Key(secrets.token_hex(4), secrets.token_hex(_KEY_BYTES), float(int(now)))
+        return Keys((made, *self.keys)[:_MAX_KEYS])
 
     def sealed(self, kind: str, document: Mapping[str, Any], now: float) -> dict[str, Any]:
-        """A document with its code; without any key, as it is.
+        """Return a document with its signature added, or unchanged if there are no keys.
 
         Args:
-            kind: what it is: a code of one kind is none of another.
-            document: values that JSON has.
+            kind: the type of document. A signature is valid only for the same kind.
+            document: JSON-serialisable values.
             now: seconds since the epoch.
         """
         if not self.keys:
             return dict(document)
-        key = self._signing(now)
-        named = {**document, _KEY: key.name}
-        return {**named, _CODE: _code(key, kind, named)}
+        key = self._signing_key(now)
+        named = {**document, _KEY_FIELD: key.name}
+        return {**named, _SIGNATURE_FIELD: _hmac(key, kind, named)}
 
-    def _signing(self, now: float) -> Key:
-        settled = [key for key in self.keys if now - key.made_at >= _SETTLE]
-        return settled[0] if settled else self.keys[-1]
+    def _signing_key(self, now: float) -> Key:
+        active = [key for key in self.keys if now - key.made_at >= _ACTIVATION_DELAY]
+        return active[0] if active else self.keys[-1]
 
     def holds(self, kind: str, document: Mapping[str, Any]) -> bool:
-        """Whether the document carries the code that one of these keys gives it.
+        """Return whether one of these keys signed the document.
 
         Args:
-            kind: what it should be.
-            document: as it was read, with all that is in it.
+            kind: the expected type of document.
+            document: the whole document as it was read, including unknown fields.
         """
-        code = document.get(_CODE)
-        if not isinstance(code, str) or not code.isascii():
+        signature = document.get(_SIGNATURE_FIELD)
+        if not isinstance(signature, str) or not signature.isascii():
             return False
-        named = {name: value for name, value in document.items() if name != _CODE}
-        fitting = (key for key in self.keys if key.name == document.get(_KEY))
-        return any(hmac.compare_digest(_code(key, kind, named), code) for key in fitting)
+        named = {name: value for name, value in document.items() if name != _SIGNATURE_FIELD}
+        matching = (key for key in self.keys if key.name == document.get(_KEY_FIELD))
+        return any(hmac.compare_digest(_hmac(key, kind, named), signature) for key in matching)
 
     def stamp(self, kind: str, document: Mapping[str, Any], now: float) -> str:
-        """The code of a document short enough for a file's name, with its key's; "" without any.
+        """Return the key's name and a signature that fit in a file name, or "" without keys.
 
-        Args:
-            kind: as for `sealed`.
-            document: as for `sealed`.
-            now: seconds since the epoch.
+        The arguments are as for `sign`.
         """
         if not self.keys:
             return ""
-        key = self._signing(now)
-        return f"{key.name}-{_code(key, kind, document)[:_SHORT]}"
+        key = self._signing_key(now)
+        return f"{key.name}-{_hmac(key, kind, document)[:_SHORT_DIGITS]}"
 
-    def stamped(self, kind: str, document: Mapping[str, Any], stamp: str) -> bool:
-        """Whether one of these keys gives the document that `stamp`."""
-        fitting = (key for key in self.keys if stamp.startswith(f"{key.name}-"))
-        given = (f"{key.name}-{_code(key, kind, document)[:_SHORT]}" for key in fitting)
-        return any(hmac.compare_digest(each, stamp) for each in given)
+    def stamped(self, kind: str, document: Mapping[str, Any], signature: str) -> bool:
+        """Return whether `signature` is a valid result of `short_signature` for the document."""
+        matching = (key for key in self.keys if signature.startswith(f"{key.name}-"))
+        given = (f"{key.name}-{_hmac(key, kind, document)[:_SHORT_DIGITS]}" for key in matching)
+        return any(hmac.compare_digest(each, signature) for each in given)
 
     def to_json(self) -> str:
-        """All of it, the keys included: for files of root's and for the secret."""
+        """Return the keys with their secrets. Store this only in a Juju secret or a 0600 file."""
         return json.dumps([_STORED.to_object(key) for key in self.keys], sort_keys=True)
 
     @classmethod
     def from_json(cls, text: str) -> Keys:
-        """Read what `to_json` wrote.
+        """Parse the output of `to_json`.
 
         Raises:
-            ValueError: it is not that.
+            ValueError: the text is malformed.
         """
         try:
-            made = tuple(map(_STORED.read, untrusted.json_list(text, 2 * _MOST)))
+            made = tuple(map(_STORED.read, untrusted.json_list(text, 2 * _MAX_KEYS)))
         except (TypeError, ValueError) as error:
             raise ValueError("the application's backup keys cannot be read") from error
         return cls(made)
@@ -141,17 +134,17 @@ class Keys:
 _STORED = codec.Codec(Key, {"value": codec.Form(re.compile("([0-9a-f]{2}){1,64}"))})
 
 
-_CANONICAL = json.JSONEncoder(  # once: an archive has a hundred thousand names to judge
+_CANONICAL = json.JSONEncoder(  # built once: an archive may have 100,000 signatures to check
     sort_keys=True, separators=(",", ":"), ensure_ascii=True, allow_nan=False
 )
 
 
-def _code(key: Key, kind: str, document: Mapping[str, Any]) -> str:
-    """HMAC-SHA256 (RFC 2104) of the kind and of the document's one form."""
+def _hmac(key: Key, kind: str, document: Mapping[str, Any]) -> str:
+    """Return the HMAC-SHA256 (RFC 2104) of the kind and the canonical form of the document."""
     message = f"{kind}\n{canonical(document)}".encode()
     return hmac.digest(bytes.fromhex(key.value), message, "sha256").hex()
 
 
 def canonical(document: Mapping[str, Any]) -> str:
-    """A document's one form: names sorted, no white space, ASCII, Python's way with numbers."""
+    """Return canonical JSON: sorted keys, no white space, ASCII, and Python's number format."""
     return _CANONICAL.encode(document)

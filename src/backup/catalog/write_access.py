@@ -1,6 +1,7 @@
-"""Who may write in a folder: one application writes and thins out, others read.
+"""Decide whether an application may write to a folder on the remote.
 
-Two applications that are told one `cluster-name` would delete each other's backups by retention.
+Only the folder's owner writes and prunes backups; other applications may read. Otherwise two
+applications with the same `cluster-name` would prune each other's backups.
 """
 
 from __future__ import annotations
@@ -13,14 +14,14 @@ from backup.catalog.listing import Listing
 
 @dataclasses.dataclass(frozen=True)
 class Claimant:
-    """Who wants to write in a folder.
+    """An application that wants to write to a folder.
 
     Attributes:
-        application: its name in Juju; "" where that was not told: it claims nothing.
+        application: its Juju name. If this is "" (unknown), ownership is not checked or recorded.
         model: the model's name.
         model_uuid: the model's UUID.
-        token: the founding of its cluster.
-        continues: hexadecimal ID of the cluster from whose backup it was founded, "" for none.
+        token: the token of its cluster's generation.
+        continues: the hexadecimal ID of the cluster from whose backup it was bootstrapped, or "".
     """
 
     application: str = ""
@@ -30,46 +31,42 @@ class Claimant:
     continues: str = ""
 
     def owner(self, cluster_id: int) -> catalog_owner.Owner:
-        """What is written when the folder is its own.
-
-        Args:
-            cluster_id: of its cluster.
-        """
+        """Return the owner record for this application, whose cluster has the given ID."""
         return catalog_owner.Owner(
             self.application, self.model, self.model_uuid, f"{cluster_id:x}", self.token
         )
 
     def refused(self, listing: Listing, folder: str, cluster_id: int) -> str:
-        """Why this application does not write in the folder, one sentence; "" when it may.
+        """Return why this application may not write to the folder, or "" if it may.
 
         Args:
-            listing: what the folder holds.
-            folder: its name on the remote.
-            cluster_id: of this application's cluster, 0 where there is none.
+            listing: the folder's contents.
+            folder: the folder's name on the remote.
+            cluster_id: the ID of this application's cluster, or 0 if it has none.
         """
         if not self.application or self._owns(listing, folder, {f"{cluster_id:x}"} - {"0"}):
             return ""
         whose = listing.owner.words if listing.owner else "another cluster"
         return (
-            f"the folder {folder} on the remote belongs to {whose}: nothing is written or deleted "
-            "there; set another cluster-name, or, when that one is gone for good, run `juju run "
+            f"the folder {folder} on the remote belongs to {whose}. Nothing is written or deleted "
+            "there. Set another cluster-name. If the owner is permanently gone, run `juju run "
             f"{self.application}/leader create-backup take-over=true`"
         )
 
-    def _owns(self, listing: Listing, folder: str, mine: set[str]) -> bool:
-        clusters = {*mine, self.continues} - {""}
+    def _owns(self, listing: Listing, folder: str, own_ids: set[str]) -> bool:
+        clusters = {*own_ids, self.continues} - {""}
         owner = listing.owner
         if owner is not None:
             same = (owner.model_uuid, owner.application) == (self.model_uuid, self.application)
             return same or owner.cluster_id in clusters
-        if listing.claimed:  # by somebody whose document cannot be read
+        if listing.claimed:  # owner.json exists, but cannot be read
             return False
-        # Earlier revisions of the charm claimed nothing: the newest backup tells.
+        # Earlier charm revisions wrote no owner.json, so judge by the newest backup.
         newest = listing.newest
-        named = f"{self.model}-{self.model_uuid[:8]}/{self.application}"
+        default_folder = f"{self.model}-{self.model_uuid[:8]}/{self.application}"
         return (
             newest is None
-            or folder == named
+            or folder == default_folder
             or newest.id in listing.authentic
             or newest.token == self.token
             or f"{newest.cluster_id:x}" in clusters

@@ -1,7 +1,7 @@
-"""An rclone that stays, for many small files: to start one for each costs more than to send them.
+"""Upload many small files through one long-running rclone (`rclone rcd`).
 
-It is rclone's own daemon (`rclone rcd`). It listens on loopback, where every user of the machine
-may listen or ask: each side shows a certificate that nobody else has.
+Starting rclone for each small file costs more than sending the file. The daemon listens on
+loopback, which every local user can reach, so both sides authenticate with a private certificate.
 """
 
 from __future__ import annotations
@@ -31,24 +31,26 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-_STARTS = 60.0  # seconds until it answers: on a busy machine any rclone takes its time
-_REST = 600.0  # seconds between the starts of two: one that fails is no gain
+_START_TIMEOUT = 60.0  # seconds; rclone starts slowly on a busy machine
+_RESTART_DELAY = (
+    600.0  # minimum seconds between two starts, because a failing daemon saves nothing
+)
 _LOOPBACK = "127.0.0.1"
 _JSON = {"Content-Type": "application/json"}
 
 
 class Daemon(Process):
-    """One such process, which uploads the files of one folder."""
+    """An `rclone rcd` process that uploads files from one directory."""
 
     def __init__(self, settings: Settings, folder: pathlib.Path) -> None:
-        """Start it, and wait until it answers.
+        """Start the daemon and wait until it responds.
 
         Args:
-            settings: where the files go.
-            folder: where they are, in a folder that nobody else can enter.
+            settings: the destination.
+            folder: the source directory. It is made world-readable, so its parent must be private.
 
         Raises:
-            rclone_errors.RemoteError: it does not start.
+            RemoteError: the daemon did not start.
         """
         super().__init__(settings)
         self.folder = folder
@@ -63,118 +65,112 @@ class Daemon(Process):
         ):
             os.fchmod(source, 0o755)
             self._source = remote_process.through(source)
-            believed, shown, kept = map(remote_process.through, (ca, cert, key))
+            ca_path, cert_path, key_path = map(remote_process.through, (ca, cert, key))
             tls = ssl.create_default_context(cadata=signer.ca.decode())
-            tls.load_cert_chain(shown, kept)
-            self._online = http.client.HTTPSConnection(
+            tls.load_cert_chain(cert_path, key_path)
+            self._connection = http.client.HTTPSConnection(
                 _LOOPBACK, self._port, timeout=remote_process.STALL, context=tls
             )
             arguments = ["rcd", "--rc-addr", f"{_LOOPBACK}:{self._port}", *rclone.UPLOADS]
-            arguments += ["--rc-no-auth", "--rc-client-ca", believed]  # the key is its password
-            arguments += ["--rc-cert", shown, "--rc-key", kept]
+            arguments += ["--rc-no-auth", "--rc-client-ca", ca_path]  # mutual TLS, no password
+            arguments += ["--rc-cert", cert_path, "--rc-key", key_path]
             with self._prepared(arguments, (source, ca, cert, key)) as prepared:
                 null = processes.DEVNULL
                 self._process = self._start(*prepared, stdout=null, stderr=null)
-            self._await()
+            self._wait_until_ready()
 
-    def _await(self) -> None:
-        until = time.monotonic() + _STARTS
-        while not self._answers():
+    def _wait_until_ready(self) -> None:
+        until = time.monotonic() + _START_TIMEOUT
+        while not self._responds():
             if self._process.poll() is not None or time.monotonic() > until:
                 self.close()
-                raise RemoteError(error_map.Kind.TOOL, "rclone does not start as a daemon")
+                raise RemoteError(error_map.Kind.TOOL, "the rclone daemon did not start")
             time.sleep(0.05)
 
-    def _answers(self) -> bool:
+    def _responds(self) -> bool:
         try:
-            return self._done("rc/noopauth")
+            return self._call("rc/noopauth")
         except (OSError, http.client.HTTPException):
             return False
 
     def upload(self, name: str, target: str) -> bool:
-        """Upload a file of the folder; False when it may not be there.
-
-        Args:
-            name: of the file.
-            target: its name on the remote.
-        """
+        """Upload the file `name` as the object `target`. Return whether that succeeded."""
         os.chmod(self.folder / name, 0o644)
         try:
-            return self._done(
+            return self._call(
                 "operations/copyfile",
                 srcFs=self._source,
                 srcRemote=name,
                 dstFs=self.settings.path,
                 dstRemote=target,
-                _group="uploads",  # of its statistics, which it keeps for each
+                _group="uploads",  # otherwise rclone keeps separate statistics for each upload
             )
         except (OSError, http.client.HTTPException):
             return False
 
-    def _done(self, what: str, **parameters: str) -> bool:
-        """Ask for something that may be done twice; whether it was done.
+    def _call(self, method: str, **parameters: str) -> bool:
+        """Call an idempotent method, and return whether it succeeded.
 
-        The connection stays, since a handshake costs both sides more than the question does.
-        The daemon ends one that has been idle for a minute.
+        The connection is reused, because a TLS handshake costs more than the call. The daemon
+        closes a connection after an idle minute, so a failure on a reused one is retried once.
         """
-        if self._online.sock:
+        if self._connection.sock:
             with contextlib.suppress(ConnectionError, ssl.SSLError):
-                return self._asked(what, parameters)
-        return self._asked(what, parameters)
+                return self._post(method, parameters)
+        return self._post(method, parameters)
 
-    def _asked(self, what: str, parameters: dict[str, str]) -> bool:
+    def _post(self, method: str, parameters: dict[str, str]) -> bool:
         try:
-            self._online.request("POST", f"/{what}", json.dumps(parameters), _JSON)
-            answer = self._online.getresponse()
-            answer.read()
+            self._connection.request("POST", f"/{method}", json.dumps(parameters), _JSON)
+            response = self._connection.getresponse()
+            response.read()
         except (OSError, http.client.HTTPException):
-            self._online.close()
+            self._connection.close()
             raise
-        return answer.status == http.client.OK
+        return response.status == http.client.OK
 
     def close(self) -> None:
-        """End it."""
-        self._online.close()
+        """Stop the daemon."""
+        self._connection.close()
         remote_process.end(self._process)
 
 
 class Uploader:
-    """Sends many small files of one folder to a remote.
+    """Uploads many small files from one directory to a remote.
 
-    The first one goes by a process of its own, and so does what the daemon could not send: that
-    also finds the words for what is wrong. What is a folder of this machine has no daemon.
+    The first file is sent by a separate rclone process. So is any file that the daemon fails to
+    send, which also yields a useful error message. No daemon is used for a local folder.
     """
 
     def __init__(self, remote: rclone.Remote) -> None:
-        """Start nothing yet."""
         self._remote = remote
         self._daemon: Daemon | None = None
-        self._rests_until = -math.inf
+        self._next_start = -math.inf
 
     def put(self, local: pathlib.Path, name: str) -> None:
-        """Upload a file, as `rclone.Remote.put` does.
+        """Upload a file, like `Remote.put`.
 
         Raises:
-            rclone_errors.RemoteError: what is wrong, in one sentence.
+            RemoteError: the upload failed.
         """
         if self._daemon and self._daemon.folder == local.parent:
             if self._daemon.upload(local.name, name):
                 return
-            log.info("rclone's daemon could not send %s", name)
+            log.info("The rclone daemon failed to upload %s. Retrying without it", name)
         self.close()
         self._remote.put(local, name)
-        if not self._remote.settings.folders and time.monotonic() >= self._rests_until:
-            self._begin(local.parent)
+        if not self._remote.settings.folders and time.monotonic() >= self._next_start:
+            self._start_daemon(local.parent)
 
-    def _begin(self, folder: pathlib.Path) -> None:
-        self._rests_until = time.monotonic() + _REST
+    def _start_daemon(self, folder: pathlib.Path) -> None:
+        self._next_start = time.monotonic() + _RESTART_DELAY
         try:
             self._daemon = Daemon(self._remote.settings, folder)
         except (RemoteError, OSError) as error:
-            log.warning("each file goes by a process of its own: %s", error)
+            log.warning("Starting a separate rclone for each upload: %s", error)
 
     def close(self) -> None:
-        """End the daemon, if there is one."""
+        """Stop the daemon if it is running."""
         if self._daemon:
             self._daemon.close()
             self._daemon = None

@@ -1,4 +1,4 @@
-"""Why a remote did not do what was asked: rclone's words, in one sentence of ours."""
+"""Classify rclone's failures, and turn them into messages for the operator."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ log = logging.getLogger(__name__)
 
 
 class Kind(enum.Enum):
-    """What is wrong, for callers that decide by it."""
+    """The cause of a `RemoteError`."""
 
     UNREACHABLE = "unreachable"
     READ_ONLY = "read-only"
@@ -40,54 +40,50 @@ class Kind(enum.Enum):
 
 
 class RemoteError(errors.Error):
-    """A remote did not do what was asked; `str()` is the sentence that an operator reads.
+    """An operation on a remote failed. `str()` gives the message for the operator.
 
     Attributes:
-        kind: what is wrong.
+        kind: the cause.
         folder_absent: rclone reported that the folder does not exist. Only then may a failed
             listing be treated as empty. `Kind.NOT_FOUND` is not enough: it is also derived from
             the text of an error, which may be about any file.
     """
 
-    def __init__(self, kind: Kind, sentence: str, *, folder_absent: bool = False) -> None:
-        super().__init__(sentence)
+    def __init__(self, kind: Kind, message: str, *, folder_absent: bool = False) -> None:
+        super().__init__(message)
         self.kind = kind
         self.folder_absent = folder_absent
 
     @property
     def passing(self) -> bool:
-        """It may be over at the next try."""
-        return self.kind in _PASSING
+        """Whether a retry may succeed."""
+        return self.kind in _TRANSIENT
 
     @property
     def stays(self) -> bool:
-        """What is stored may not be deleted or written anew: it is locked, or a right lacks."""
+        """Whether the store refuses to delete or overwrite, because of a lock or a permission."""
         return self.kind in (Kind.LOCKED, Kind.READ_ONLY)
 
 
 @contextlib.contextmanager
 def held() -> Generator[None]:
-    """Go on where the store does not let something go: it stays, which is no fault.
-
-    Raises:
-        RemoteError: something else is wrong.
-    """
+    """Suppress the error of a store that refuses to delete or overwrite an object."""
     try:
         yield
     except RemoteError as error:
         if not error.stays:
             raise
-        log.info("it stays: %s", error)
+        log.info("Leaving an object in place: %s", error)
 
 
 def _http(codes: str) -> str:
-    """Finds these answers of HTTP, and no number that is part of a name: `/srv/backups-503`."""
+    """Return a pattern for these HTTP status codes that skips names like `/srv/backups-503`."""
     return rf"(?<![\w./-])({codes})(?![\w/-]|\.\w)"
 
 
-_PASSING = {Kind.LOST, Kind.SERVER, Kind.UNREACHABLE, Kind.TIMEOUT, Kind.OTHER}
+_TRANSIENT = {Kind.LOST, Kind.SERVER, Kind.UNREACHABLE, Kind.TIMEOUT, Kind.OTHER}
 
-# First match wins: specific causes stand before the general words that accompany them.
+# The first match wins, so specific causes come before the general errors that accompany them.
 _CAUSES: tuple[tuple[Kind, str], ...] = (
     (Kind.CA, r"x509:|certificate (is|has|signed)|unknown authority|tls: .*certificate"),
     (Kind.CA, r"server gave HTTP response to HTTPS|first record does not look like a TLS"),
@@ -131,64 +127,67 @@ _ARCHIVED = re.compile(r"InvalidObjectState|Object in GLACIER|BlobArchived|blob 
 _CONFIG_NOT_SAVED = re.compile(r"Failed to save config")
 """rclone logs this whenever it tries to update its configuration, and then continues."""
 
-_NUMBERS = re.compile(r"status code: \d+, request id: ")
-"""Begins the line below the cause in which older clients of S3 give a request's numbers."""
+_REQUEST_IDS = re.compile(r"status code: \d+, request id: ")
+"""Matches the line that older S3 clients print below the cause of an error."""
 
 _PHRASES = {
     Kind.UNREACHABLE: "cannot be reached: ",
-    Kind.READ_ONLY: "does not permit this: ",
-    Kind.LOCKED: "keeps it locked: ",
+    Kind.READ_ONLY: "denied permission: ",
+    Kind.LOCKED: "has locked the object: ",
     Kind.ARCHIVED: "has the object in an archive storage class, which cannot be read directly: ",
-    Kind.CLOCK: "finds that the clock of this unit is wrong (set it): ",
+    Kind.CLOCK: "reports that this unit's clock is wrong: ",
     Kind.FULL: "is full: ",
     Kind.CREDENTIALS: "refuses the credentials: ",
-    Kind.CA: "cannot be trusted, its certificate does not fit the authorities given: ",
-    Kind.NOT_FOUND: "does not have it: ",
-    Kind.LOST: "broke the connection off: ",
-    Kind.SERVER: "fails on its own side: ",
-    Kind.CONFIG: "is not configured rightly: ",
-    Kind.TIMEOUT: "is too slow: ",
-    Kind.CORRUPT: "answers with damaged data: ",
+    Kind.CA: "failed TLS certificate verification: ",
+    Kind.NOT_FOUND: "has no such bucket, folder or object: ",
+    Kind.LOST: "dropped the connection: ",
+    Kind.SERVER: "returned a server error: ",
+    Kind.CONFIG: "is misconfigured: ",
+    Kind.TIMEOUT: "timed out: ",
+    Kind.CORRUPT: "returned damaged data: ",
     Kind.TOOL: "cannot be used: ",
     Kind.OTHER: "failed: ",
 }
 
 
-def refusal(words: str, code: int, said: str, config: str, *, listed: bool = False) -> RemoteError:
-    """The error for what rclone said as it failed.
+def refusal(
+    location: str, code: int, stderr: str, config: str, *, listed: bool = False
+) -> RemoteError:
+    """Return the error for a failed run of rclone.
 
     Args:
-        words: where the remote is, safe to show.
+        location: the remote's path, which contains no secret.
         code: rclone's exit code.
-        said: what it wrote on standard error.
-        config: its configuration, of which no secret is shown.
+        stderr: rclone's standard error.
+        config: rclone's configuration. Its secrets are redacted from the message.
         listed: rclone printed entries before it failed, so the folder exists.
     """
-    kind, reason = classify(code, said, words)
+    kind, reason = classify(code, stderr, location)
     absent = kind is Kind.NOT_FOUND and code == _FOLDER_NOT_FOUND and not listed
-    message = f"{words} {_PHRASES[kind]}{_scrub(reason, config)}"
+    message = f"{location} {_PHRASES[kind]}{_redact(reason, config)}"
     return RemoteError(kind, message, folder_absent=absent)
 
 
-def classify(code: int, said: str, place: str = "") -> tuple[Kind, str]:
-    """What rclone's exit code and words mean, and the words cut down to the reason.
+def classify(code: int, stderr: str, location: str = "") -> tuple[Kind, str]:
+    """Return the kind of an rclone failure, and the part of its log that gives the reason.
 
     Args:
-        code: rclone's exit code (3 and 4: folder, file not found).
-        said: what it wrote on standard error, JSON lines or plain ones.
-        place: the remote's path: a folder may be called `worm` or `read-only`.
+        code: rclone's exit code. 3 means "folder not found", and 4 "file not found".
+        stderr: rclone's standard error, as JSON lines or plain text.
+        location: the remote's path. It is ignored in the log, because a folder may have a name
+            such as `worm` or `read-only`.
     """
     messages: list[str] = []
-    for line in said.splitlines():
-        _, words = heard(line)
-        if words and not _CONFIG_NOT_SAVED.search(words):
-            messages.append(words)
+    for line in stderr.splitlines():
+        _, entry = heard(line)
+        if entry and not _CONFIG_NOT_SAVED.search(entry):
+            messages.append(entry)
     # Callers may skip archived objects, so any other cause in the same run takes precedence.
-    archived = [words for words in messages if _ARCHIVED.search(words)]
-    messages = [words for words in messages if not _ARCHIVED.search(words)]
-    text = "\n".join(messages).replace(place, "")
-    causes = [words for words in messages if not _NUMBERS.match(words)] or messages
-    reason = _reason(causes[-1] if causes else f"rclone ended with code {code}")
+    archived = [entry for entry in messages if _ARCHIVED.search(entry)]
+    messages = [entry for entry in messages if not _ARCHIVED.search(entry)]
+    text = "\n".join(messages).replace(location, "")
+    causes = [entry for entry in messages if not _REQUEST_IDS.match(entry)] or messages
+    reason = _reason(causes[-1] if causes else f"rclone exited with code {code}")
     for kind, pattern in _CAUSES:
         if re.search(pattern, text, re.IGNORECASE):
             return kind, reason
@@ -200,7 +199,7 @@ def classify(code: int, said: str, place: str = "") -> tuple[Kind, str]:
 
 
 def _reason(message: str) -> str:
-    """The end of rclone's chain of wrapped errors, which is where the cause stands."""
+    """Shorten an rclone error. Keep its end, because the cause is last in a chain of errors."""
     message = re.sub(r"\s+", " ", message).strip()
     message = re.sub(r"^\d{4}/\d\d/\d\d \d\d:\d\d:\d\d (\w+ +: )?", "", message)
     message = re.sub(r"^Failed to \S+( with \d+ errors)?: (last error was: )?", "", message)
@@ -213,7 +212,7 @@ def _reason(message: str) -> str:
 
 
 def heard(line: str) -> tuple[int | None, str]:
-    """One line of rclone's standard error: bytes moved when it says so, and its message."""
+    """Return a log line's byte count (None unless it has statistics) and its message."""
     if not line.startswith("{"):
         return None, line.strip()
     try:
@@ -229,8 +228,8 @@ def heard(line: str) -> tuple[int | None, str]:
     return None, str(raw.get("msg", "")).strip()
 
 
-def _scrub(text: str, config: str) -> str:
-    """`text` without any value of an option that sounds secret."""
+def _redact(text: str, config: str) -> str:
+    """Return `text` without the values of options whose names suggest a secret."""
     for line in config.splitlines():
         key, _, value = line.partition("=")
         if re.search(r"key|pass|secret|token|credential|account", key, re.IGNORECASE):

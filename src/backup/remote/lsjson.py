@@ -1,4 +1,4 @@
-"""What `rclone lsjson` says of a folder: a store's words, which may be anything."""
+"""Parse the output of `rclone lsjson`. It comes from the store, so it is untrusted."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any, cast
 
 from machine import untrusted
 
-_ENTRIES = 500_000
+_MAX_ENTRIES = 500_000
 # Those of S3 and of Azure. Google's ARCHIVE and S3's GLACIER_IR can be read directly.
 _ARCHIVE_CLASSES = ("GLACIER", "DEEP_ARCHIVE", "Archive")
 
@@ -19,9 +19,9 @@ class Entry:
     """One object on the remote.
 
     Attributes:
-        name: relative to what was listed.
-        size: bytes.
-        modified: seconds since the epoch, by the remote's clock; 0 when it does not say.
+        name: relative to the listed folder.
+        size: in bytes.
+        modified: seconds since the epoch by the remote's clock, or 0 if it is unknown.
         archive_class: its storage class, if that is one whose objects must be retrieved in the
             store before they can be read; otherwise "". A retrieved object keeps its class.
     """
@@ -33,12 +33,12 @@ class Entry:
 
 
 def read(raw: bytes, largest: int) -> tuple[Entry, ...]:
-    """The objects of a listing of at most `largest` bytes, sorted by name.
+    """Return the objects in a listing of at most `largest` bytes, sorted by name.
 
     Raises:
-        outside.OutsideError: it is none.
+        OutsideError: the listing is malformed or too large.
     """
-    found = filter(None, map(_entry, untrusted.json_list(raw, _ENTRIES, largest)))
+    found = filter(None, map(_entry, untrusted.json_list(raw, _MAX_ENTRIES, largest)))
     return tuple(sorted(found, key=lambda entry: entry.name))
 
 
@@ -53,7 +53,7 @@ def read_line(line: bytes) -> Entry | None:
 
 
 def _entry(raw: Any) -> Entry | None:
-    """One object of a listing, None when that can be none."""
+    """Return the entry for one item of a listing, or None if the item is malformed."""
     if not isinstance(raw, dict):
         return None
     found = cast("dict[str, Any]", raw)
@@ -66,7 +66,7 @@ def _entry(raw: Any) -> Entry | None:
 
 
 def _seconds(stamp: str) -> float:
-    """RFC 3339, with up to nine digits after the point, as seconds since the epoch; 0 if none."""
+    """Convert an RFC 3339 time with up to nine decimals to epoch seconds, or 0 if malformed."""
     match = re.fullmatch(
         r"([0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2})(\.[0-9]{1,9})?"
         r"(Z|[+-][0-9]{2}:[0-9]{2})",

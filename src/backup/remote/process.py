@@ -1,6 +1,6 @@
-"""How rclone is run: to its end, or for as long as bytes move.
+"""Run rclone with a timeout, or for as long as a transfer makes progress.
 
-It gets its configuration in memory, through an open descriptor, and an environment of its own.
+rclone gets a clean environment, and reads its configuration from an inherited in-memory file.
 """
 
 from __future__ import annotations
@@ -23,15 +23,15 @@ if TYPE_CHECKING:
     import subprocess
     from collections.abc import Callable, Generator
 
-SHORT = 90.0  # seconds: a request that moves no more than a few kilobytes
-STALL = 300.0  # seconds without one byte moved, after which a transfer is given up
-_CONNECT = "15s"
-_IDLE = "60s"
-LIMIT = 1 << 20
-_SAID = 64 * 1024  # bytes of rclone's last words
+SHORT = 90.0  # seconds for a request of at most a few kilobytes
+STALL = 300.0  # seconds without progress after which a transfer is aborted
+_CONNECT_TIMEOUT = "15s"
+_IDLE_TIMEOUT = "60s"
+LIMIT = 1 << 20  # bytes
+_MAX_STDERR = 64 * 1024  # bytes to keep from the end of rclone's standard error
 _GOOGLE_S3_SINCE = (1, 63)  # the first rclone whose signatures Google's S3 API accepts
-# Backends whose default upload buffers exceed what a backup may take of a machine's memory.
-_SMALL = {
+# The default upload buffers of these backends would use too much memory.
+_SMALL_BUFFERS = {
     "RCLONE_S3_CHUNK_SIZE": "5Mi",
     "RCLONE_S3_UPLOAD_CONCURRENCY": "2",
     "RCLONE_S3_UPLOAD_CUTOFF": "32Mi",
@@ -44,7 +44,7 @@ _SMALL = {
 
 
 class Process:
-    """rclone, run for one remote: with its settings, and with nothing else of this machine."""
+    """Runs rclone for one remote, isolated from the machine's own rclone configuration."""
 
     def __init__(
         self,
@@ -52,24 +52,24 @@ class Process:
         binary: pathlib.Path | None = None,
         client: tuple[pathlib.Path, pathlib.Path] | None = None,
     ) -> None:
-        """Prepare to reach a remote; nothing is sent.
+        """Store the settings without contacting the remote.
 
         Args:
-            settings: where it is and how to enter.
-            binary: rclone, by default the one on the system's PATH.
-            client: certificate and key files for a server that asks for them.
+            settings: the remote's location and credentials.
+            binary: the rclone to run. By default it is found on the PATH.
+            client: certificate and key files, for a server that requires mutual TLS.
         """
         self.settings = settings
         self._binary = binary
         self._client = client
 
     def __repr__(self) -> str:
-        """The path, and nothing secret."""
+        """Return a representation without secrets."""
         return f"Remote({self.words})"
 
     @property
     def words(self) -> str:
-        """Where this is, safe to show."""
+        """The remote's path. It contains no secret, so it can be used in messages."""
         return self.settings.path
 
     def _run(
@@ -80,20 +80,20 @@ class Process:
         limit: int = LIMIT,
         check: Callable[[], int] | None = None,
         descriptors: tuple[int, ...] = (),
-        heed: Callable[[str], object] | None = None,
+        on_stderr: Callable[[str], object] | None = None,
         on_line: Callable[[bytes], object] | None = None,
     ) -> bytes:
-        """Run rclone to its end and return what it printed, at most `limit` bytes.
+        """Run rclone until it exits, and return its standard output.
 
         Args:
-            arguments: what to do.
+            arguments: the subcommand and its arguments.
             data: its standard input.
-            timeout: seconds.
-            limit: more is an error.
-            check: called several times a second; what it raises ends rclone, and whenever it
-                answers something else, `timeout` begins anew.
-            descriptors: what it inherits besides.
-            heed: told what it said on standard error, where it ended well.
+            timeout: in seconds.
+            limit: more bytes of output than this are an error.
+            check: called several times a second. The timeout restarts whenever its result changes.
+                If it raises, rclone is killed.
+            descriptors: further file descriptors for rclone to inherit.
+            on_stderr: called with the standard error of a successful run.
             on_line: called with each line of output, which is then not returned. `limit` applies
                 to a single line.
         """
@@ -102,20 +102,20 @@ class Process:
                 os.lseek(stdin, 0, os.SEEK_SET)
                 process = self._start(command, inherited, environment, stdin=stdin)
             try:
-                out, said = self._read(process, timeout, limit, check, on_line)
+                out, stderr = self._read(process, timeout, limit, check, on_line)
                 code = process.wait(timeout=30)
             except TimeoutError as error:
                 raise RemoteError(
                     error_map.Kind.TIMEOUT,
-                    f"{self.words} did not answer within {timeout:.0f} s",
+                    f"{self.words} did not respond within {timeout:.0f} s",
                 ) from error
             finally:
                 end(process)
         if code:
             listed = bool(out.strip(b"[]\n"))
-            raise self._refusal(code, said.decode(errors="replace"), listed=listed)
-        if heed:
-            heed(said.decode(errors="replace"))
+            raise self._to_error(code, stderr.decode(errors="replace"), listed=listed)
+        if on_stderr:
+            on_stderr(stderr.decode(errors="replace"))
         return out
 
     def _start(
@@ -128,7 +128,7 @@ class Process:
         stdout: int = processes.PIPE,
         stderr: int = processes.PIPE,
     ) -> subprocess.Popen[bytes]:
-        """Start rclone as `_prepared` has it."""
+        """Start rclone with the values that `_prepared` yields."""
         try:
             return processes.start(
                 command,
@@ -137,11 +137,11 @@ class Process:
                 stderr=stderr,
                 environment=environment,
                 descriptors=inherited,
-                outside=self._needs_nothing,
+                outside=self._runs_unprivileged,
             )
         except OSError as error:
             raise RemoteError(
-                error_map.Kind.TOOL, f"rclone cannot be run on this unit: {error.strerror}"
+                error_map.Kind.TOOL, f"cannot run rclone on this unit: {error.strerror}"
             ) from error
 
     def _read(
@@ -152,10 +152,10 @@ class Process:
         check: Callable[[], int] | None,
         on_line: Callable[[bytes], object] | None,
     ) -> tuple[bytes, bytes]:
-        """Standard output, and the end of standard error, until both are closed."""
+        """Read until both pipes close. Return standard output and the end of standard error."""
         assert process.stdout and process.stderr  # noqa: S101
-        out, said = bytearray(), b""
-        until, seen = time.monotonic() + timeout, 0
+        out, stderr = bytearray(), b""
+        deadline, seen = time.monotonic() + timeout, 0
         with selectors.DefaultSelector() as selector:
             for stream in (process.stdout, process.stderr):
                 selector.register(stream, selectors.EVENT_READ)
@@ -165,7 +165,7 @@ class Process:
                     if not chunk:
                         selector.unregister(key.fileobj)
                     elif key.fileobj is process.stderr:
-                        said = (said + chunk)[-_SAID:]
+                        stderr = (stderr + chunk)[-_MAX_STDERR:]
                     else:
                         out += chunk
                 if on_line:
@@ -175,45 +175,45 @@ class Process:
                 if len(out) > limit:
                     raise RemoteError(
                         error_map.Kind.CORRUPT,
-                        f"{self.words} answers with more than {limit} bytes",
+                        f"{self.words} sent a response of more than {limit} bytes",
                     )
                 if check and (now := check()) != seen:
-                    until, seen = time.monotonic() + timeout, now
-                if time.monotonic() > until:
+                    deadline, seen = time.monotonic() + timeout, now
+                if time.monotonic() > deadline:
                     raise TimeoutError
-        return bytes(out), said
+        return bytes(out), stderr
 
     def _transfer(
         self,
         arguments: list[str],
         stdout: int,
         moved: Callable[[], int] | None = None,
-        tell: Callable[[int], None] = lambda _: None,
+        report: Callable[[int], None] = lambda _: None,
         descriptors: tuple[int, ...] = (),
     ) -> None:
-        """Run rclone for as long as bytes move, by `moved` or by rclone's own count."""
+        """Run rclone while it makes progress, as measured by `moved` or by its own statistics."""
         arguments = [*arguments, "--stats", "1s", "--stats-log-level", "NOTICE"]
         with self._prepared(arguments, descriptors) as (command, inherited, environment):
             process = self._start(command, inherited, environment, stdout=stdout)
             try:
-                said = self._watch(process, moved, tell)
+                stderr = self._watch(process, moved, report)
                 code = process.wait(timeout=30)
             finally:
                 end(process)
         if code:
-            raise self._refusal(code, said)
+            raise self._to_error(code, stderr)
 
     def _watch(
         self,
         process: subprocess.Popen[bytes],
         moved: Callable[[], int] | None,
-        tell: Callable[[int], None],
+        report: Callable[[int], None],
     ) -> str:
-        """Follow a transfer until rclone closes its standard error; return its last words."""
+        """Report progress until rclone closes its standard error. Return its last messages."""
         assert process.stderr is not None  # noqa: S101
         last, counted, before = "", 0, -1
         pending = b""
-        alive = time.monotonic()
+        last_progress = time.monotonic()
         with selectors.DefaultSelector() as selector:
             selector.register(process.stderr, selectors.EVENT_READ)
             while True:
@@ -222,36 +222,37 @@ class Process:
                     if not chunk:
                         return last
                     *lines, pending = (pending + chunk).split(b"\n")
-                    pending = pending[-_SAID:]
+                    pending = pending[-_MAX_STDERR:]
                     for line in lines:
-                        stats, words = error_map.heard(line.decode(errors="replace"))
+                        stats, message = error_map.heard(line.decode(errors="replace"))
                         counted = counted if stats is None else stats
-                        last = (last + "\n" + words)[-8000:] if words else last
+                        last = (last + "\n" + message)[-8000:] if message else last
                 now = time.monotonic()
                 done = moved() if moved else counted
                 if done != before:
-                    alive, before = now, done
-                    tell(done)
-                if now - alive > STALL:
+                    last_progress, before = now, done
+                    report(done)
+                if now - last_progress > STALL:
                     raise RemoteError(
                         error_map.Kind.LOST,
-                        f"{self.words} moved no byte for {STALL:.0f} s: the transfer was stopped",
+                        f"{self.words} transferred no data for {STALL:.0f} s, so the transfer was "
+                        "aborted",
                     )
 
     @contextlib.contextmanager
     def _prepared(
         self, arguments: list[str], more: tuple[int, ...]
     ) -> Generator[tuple[list[str], tuple[int, ...], dict[str, str]]]:
-        """The command, the descriptors it inherits and its environment."""
+        """Yield rclone's command line, the descriptors that it inherits, and its environment."""
         settings = self.settings
         with contextlib.ExitStack() as stack:
             text = defaults.with_defaults(settings.config)
             config = stack.enter_context(memory("rclone", text.encode()))
             descriptors = [config, *more]
             command = [str(self._binary or binary()), "--config", through(config)]
-            # Nothing is ever written there: the folder need not exist.
+            # rclone never writes to its cache here, so the directory need not exist.
             command += ["--cache-dir", "/nonexistent/rclone", "--use-json-log"]
-            command += ["--contimeout", _CONNECT, "--timeout", _IDLE]
+            command += ["--contimeout", _CONNECT_TIMEOUT, "--timeout", _IDLE_TIMEOUT]
             command += ["--retries", "1", "--low-level-retries", "3"]
             command += ["--transfers", "1", "--checkers", "2", "--buffer-size", "1Mi"]
             command += ["--multi-thread-streams", "0", "--ask-password=false"]
@@ -269,13 +270,13 @@ class Process:
             yield command + arguments, tuple(descriptors), _environment(settings)
 
     @functools.cached_property
-    def _needs_nothing(self) -> bool:
-        """Whether rclone needs no folder and no file of this machine: anyone can run it."""
+    def _runs_unprivileged(self) -> bool:
+        """Whether rclone needs no local folder or file, and so can run as an unprivileged user."""
         return not self.settings.folders and not self.settings.files
 
-    def _refusal(self, code: int, said: str, *, listed: bool = False) -> RemoteError:
+    def _to_error(self, code: int, stderr: str, *, listed: bool = False) -> RemoteError:
         # Google rewrites the Accept-Encoding header, which older versions of rclone sign.
-        if "SignatureDoesNotMatch" in said and self.settings.uses_google_s3:
+        if "SignatureDoesNotMatch" in stderr and self.settings.uses_google_s3:
             version = self._version()
             if version and version < _GOOGLE_S3_SINCE:
                 return RemoteError(
@@ -284,7 +285,7 @@ class Process:
                     f"{version[1]}. Set backup-remote to a remote of rclone's native type `google "
                     "cloud storage` instead, with a service account in rclone-config",
                 )
-        return error_map.refusal(self.words, code, said, self.settings.config, listed=listed)
+        return error_map.refusal(self.words, code, stderr, self.settings.config, listed=listed)
 
     def _version(self) -> tuple[int, int] | None:
         """Return rclone's major and minor version, or None if it does not print one."""
@@ -293,10 +294,10 @@ class Process:
 
 
 def binary() -> pathlib.Path:
-    """The rclone to run.
+    """Return the path of rclone.
 
     Raises:
-        RemoteError: of kind TOOL, when there is none.
+        RemoteError: rclone is not installed.
     """
     found = processes.which("rclone")
     if not found:
@@ -305,12 +306,12 @@ def binary() -> pathlib.Path:
 
 
 def through(descriptor: int) -> str:
-    """What the process that inherits it calls an open file or folder."""
+    """Return the path by which a child process opens a descriptor that it inherits."""
     return f"/proc/self/fd/{descriptor}"
 
 
 def end(process: subprocess.Popen[bytes]) -> None:
-    """End it, if it has not ended by itself."""
+    """Kill a process if it is still running, and close its pipes."""
     if process.poll() is None:
         process.kill()
         process.wait()
@@ -320,20 +321,20 @@ def end(process: subprocess.Popen[bytes]) -> None:
 
 
 def _environment(settings: Settings) -> dict[str, str]:
-    """The environment of rclone: no home, a role's variables, its proxies, small buffers."""
+    """Return rclone's environment: credential variables, proxies and memory limits."""
     environment = {"GOMEMLIMIT": "64MiB", "GOGC": "50", **dict(settings.environment)}
-    # rclone 1.60 refuses every S3 remote when this is set; `Settings.ca` says the same.
+    # rclone 1.60 rejects every S3 remote if this is set. `Settings.ca` serves the same purpose.
     environment.pop("AWS_CA_BUNDLE", None)
     environment.update((k, v) for k, v in settings.proxies if k in processes.PROXIES)
     environment["RCLONE_S3_USE_MULTIPART_ETAG"] = "false"
     if not re.search(r"^\s*(chunk_size|upload_concurrency)\s*=", settings.config, re.MULTILINE):
-        environment.update(_SMALL)
+        environment.update(_SMALL_BUFFERS)
     return environment
 
 
 @contextlib.contextmanager
 def memory(name: str, content: bytes) -> Generator[int]:
-    """A file in memory, gone with the processes that hold it."""
+    """Yield the descriptor of an in-memory file, which exists only while a process has it open."""
     descriptor = os.memfd_create(name, os.MFD_CLOEXEC)
     try:
         with os.fdopen(os.dup(descriptor), "wb") as file:

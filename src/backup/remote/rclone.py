@@ -1,16 +1,15 @@
-"""The one road out: everything that leaves for a remote goes through rclone, and only here.
+"""Read and write objects on a remote. All remote storage goes through rclone.
 
-A `Remote` is a folder on anything rclone speaks to. Its configuration, which holds credentials,
-reaches rclone as an anonymous memory file (`memfd`) inherited by that one process: it is on no
-disk, on no command line and in no log. What a store sends is read by a user without any rights
-(`processes.WORKER`), who reaches our files and folders through what is open for it alone. Memory
-is bounded independently of the size of what is moved; nothing is read into this process but what
-`get_bytes` and `list` return.
+A `Remote` is a folder on any backend that rclone supports. Its configuration holds credentials, so
+rclone inherits it as an in-memory file (`memfd`): it never appears on disk, on a command line or
+in a log. Unless the remote needs local files, rclone runs as an unprivileged user
+(`processes.WORKER`), and reaches our files only through inherited descriptors. Memory use does not
+depend on the size of an object, except in `get_bytes` and `list`.
 
-rclone's own comparison by MD5 is off: the ETag of a store that encrypts by itself is none, and
-whether what is stored is what was sent our own SHA-256 says.
+rclone's MD5 comparison is disabled, because the ETag of a store with server-side encryption is not
+an MD5. The charm checks its own SHA-256 instead.
 
-Works with rclone 1.60 (Debian 12 and 13) and later.
+This works with rclone 1.60 and later.
 """
 
 from __future__ import annotations
@@ -24,10 +23,9 @@ import time
 from collections.abc import Callable
 from typing import IO, TYPE_CHECKING
 
-from backup.remote import error_map, lsjson, mirror
+from backup.remote import error_map, lsjson
 from backup.remote import process as remote_process
 from backup.remote.error_map import RemoteError
-from backup.remote.mirror import EndlessError
 from backup.remote.process import Process
 from machine import files, processes
 from machine.untrusted import OutsideError
@@ -37,52 +35,52 @@ if TYPE_CHECKING:
     from collections.abc import Generator, Sequence
 
 Progress = Callable[[int, int], None]
-"""Called with (bytes done, bytes in all or 0 when unknown), about once a second."""
-_LISTING = 64 << 20  # bytes of a listing: some 300,000 objects
-_PATIENCE = 5  # objects that do not end
-_ATTEMPTS = 4  # connections in a row that a download does not get on with
-_GETS_ON = 1 << 20  # bytes
-_LONG = 1800.0  # seconds that many small requests may take
-_LONGEST = 80  # characters of a name that is made longer: `crypt` needs twice as many
-_UNCOMPARED = ("--ignore-checksum",)  # by MD5: sizes are compared all the same
-UPLOADS = ("--no-check-dest", "--copy-links", *_UNCOMPARED)
-"""Options of every upload: each object has a name of its own."""
+"""Called about once a second with the bytes transferred and the total, or 0 if that is unknown."""
+_MAX_LISTING = 64 << 20  # bytes; about 300,000 objects
+_MAX_OVERSIZED = 5  # oversized objects after which `mirror` fails
+_ATTEMPTS = 4  # consecutive download attempts without progress
+_MIN_PROGRESS = 1 << 20  # bytes that an attempt must download to count as progress
+_BULK_TIMEOUT = 1800.0  # seconds for a command that makes many small requests
+_MAX_NAME_PREFIX = 80  # characters kept in a temporary name; `crypt` doubles the length
+_NO_MD5 = ("--ignore-checksum",)  # rclone still compares sizes
+UPLOADS = ("--no-check-dest", "--copy-links", *_NO_MD5)
+"""Options for every upload. Object names are unique, so the destination need not be checked."""
 _UPLOAD = ("copyto", *UPLOADS)
 _LIST = ("lsjson", "--files-only", "--no-mimetype", "--use-server-modtime")
-_OLD_PROBES = (  # a probe of today may belong to a check that another unit is running
+_OLD_PROBES = (  # a recent probe may belong to a check that another unit is running
     *("--max-depth", "1", "--include", "/.probe-" + "[0-9a-f]" * 16),
     *("--min-age", "24h", "--use-server-modtime"),
 )
 _NO_ACCESS = (error_map.Kind.UNREACHABLE, error_map.Kind.TIMEOUT, error_map.Kind.CA)
-_FEW = 1000  # objects: up to this many are requested by name, without a listing of their folder
+_MAX_BY_NAME = 1000  # up to this many objects are requested by name, without listing their folder
 
 
 class Remote(Process):
     """A folder on a remote."""
 
     def paced(self, pace: float) -> Remote:
-        """This folder, filled and read at so many bytes per second where nothing limits it yet."""
+        """Return this remote limited to `pace` bytes per second, unless it already has a limit."""
         if self.settings.bandwidth:
             return self
         settings = dataclasses.replace(self.settings, bandwidth=f"{pace / 1024:.0f}K")
         return Remote(settings, self._binary, self._client)
 
     def child(self, folder: str) -> Remote:
-        """The remote's folder of that name."""
+        """Return the remote for a subfolder."""
         path = _join(self.settings.path, folder)
         return Remote(
             dataclasses.replace(self.settings, path=path), self._binary, client=self._client
         )
 
     def check(self) -> str:
-        """Write a small object, read it back, delete it.
+        """Test the remote by writing, reading and deleting a small object.
 
         Returns:
-            Why the object stays where the store does not let it be deleted, "" where it does: what
-            is stored there is as good.
+            The reason if the store refuses deletes, otherwise "". Such a store can still hold
+            backups.
 
         Raises:
-            RemoteError: what is wrong, in one sentence.
+            RemoteError: the remote is not usable.
         """
         name = f".probe-{secrets.token_hex(8)}"
         try:
@@ -99,7 +97,7 @@ class Remote(Process):
             if error.stays:
                 return str(error)
             raise RemoteError(
-                error.kind, f"{self.words} does not let objects be deleted: {error}"
+                error.kind, f"cannot delete objects from {self.words}: {error}"
             ) from error
         with contextlib.suppress(RemoteError):
             self._run(["delete", *_OLD_PROBES, self._path("")])
@@ -118,7 +116,7 @@ class Remote(Process):
         except RemoteError as error:
             if error.kind is error_map.Kind.TOOL:
                 raise
-            message = f"{self.words} takes objects but does not give them back: {error}"
+            message = f"{self.words} accepts uploads, but reading them back fails: {error}"
             if error.kind is error_map.Kind.ARCHIVED:
                 message = (
                     f"{self.words} puts new objects in an archive storage class, so backups could "
@@ -127,7 +125,7 @@ class Remote(Process):
             raise RemoteError(error.kind, message) from error
         if back != content:
             raise RemoteError(
-                error_map.Kind.CORRUPT, f"{self.words} gives back other bytes than it took"
+                error_map.Kind.CORRUPT, f"{self.words} returned different data than was uploaded"
             )
 
     def put(
@@ -136,39 +134,40 @@ class Remote(Process):
         name: str,
         progress: Progress | None = None,
     ) -> None:
-        """Upload a file; given up after 300 s without a byte moved.
+        """Upload a file. The upload fails after 300 s without progress.
 
-        A store that locks what it has refuses it where it came there before, and nobody heard.
+        A store with object lock rejects an upload if an earlier attempt succeeded but its response
+        was lost. That counts as success if the stored object has the right size.
 
         Args:
-            local: what to upload, in a folder that nobody else can enter.
-            name: its name on the remote, relative to this folder, which no other content has.
-            progress: told how far it is.
+            local: the file. It is made world-readable, so its directory must be private.
+            name: the object's name, relative to this folder. Never reuse it for other content.
+            progress: called as the upload proceeds.
 
         Raises:
-            RemoteError: what is wrong, in one sentence.
+            RemoteError: the upload failed.
         """
         total = local.stat().st_size
 
-        def tell(done: int) -> None:
+        def report(done: int) -> None:
             if progress:
                 progress(min(done, total), total)
 
         with local.open("rb") as file:
-            os.fchmod(file.fileno(), 0o644)  # its folder is ours alone
+            os.fchmod(file.fileno(), 0o644)  # for rclone's user; the directory is private
             try:
-                with self._placed(name) as first:
+                with self._upload_name(name) as upload_name:
                     self._transfer(
-                        [*_UPLOAD, remote_process.through(file.fileno()), self._path(first)],
+                        [*_UPLOAD, remote_process.through(file.fileno()), self._path(upload_name)],
                         stdout=processes.DEVNULL,
-                        tell=tell,
+                        report=report,
                         descriptors=(file.fileno(),),
                     )
             except RemoteError as error:
                 stored = self.find(name) if error.stays else None
                 if stored is None or stored.size != total:
                     raise
-        tell(total)
+        report(total)
 
     def get(
         self,
@@ -177,57 +176,57 @@ class Remote(Process):
         size: int | None = None,
         largest: int | None = None,
     ) -> None:
-        """Download to a file, through `<local>.part`, going on where a lost connection left off.
+        """Download an object to `<local>.part`, resuming after lost connections, then rename it.
 
-        A `.part` that an earlier call left is continued. The content is for the caller to check:
-        a download that fails its check was continued from a foreign `.part`, or is damaged.
+        A `.part` file from an earlier call is resumed too. The caller must check the content: the
+        object may be damaged, or the `.part` file may belong to another object.
 
         Args:
-            name: on the remote, relative to this folder.
-            local: what to write; it appears complete, or not at all. It is not flushed to the
-                disk: what a restore only reads once need not wait for that.
-            size: bytes expected, None when unknown.
-            largest: bytes at most, where the size is unknown; None for any number.
+            name: the object's name, relative to this folder.
+            local: the destination. It appears only when complete. It is not synced to disk,
+                because a restore reads it only once.
+            size: the expected size in bytes, or None if it is unknown.
+            largest: the maximum size in bytes if `size` is None, or None for no limit.
 
         Raises:
-            RemoteError: what is wrong, in one sentence.
+            RemoteError: the download failed.
         """
-        most = largest if size is None else size
+        limit = largest if size is None else size
         part = local.with_name(local.name + ".part")
         with part.open("ab") as target:
-            if most is not None and target.tell() > most:
+            if limit is not None and target.tell() > limit:
                 target.truncate(0)
             attempt = 0
             while (before := os.fstat(target.fileno()).st_size) != size:
                 attempt += 1
                 try:
-                    self._get_from(name, target, before, most)
+                    self._get_from(name, target, before, limit)
                     got = os.fstat(target.fileno()).st_size
                     if size is not None and got < size:
                         raise RemoteError(
                             error_map.Kind.CORRUPT,
-                            f"{name} on {self.words} ends after {got} of {size} bytes",
+                            f"{name} on {self.words} is truncated: got {got} of {size} bytes",
                         )
                     break
                 except RemoteError as error:
-                    if os.fstat(target.fileno()).st_size - before >= _GETS_ON:
+                    if os.fstat(target.fileno()).st_size - before >= _MIN_PROGRESS:
                         attempt = 1
                     if not error.passing or attempt == _ATTEMPTS:
                         raise
                     time.sleep(min(2.0 ** (attempt - 1), 8.0))
             got = os.fstat(target.fileno()).st_size
-            if most is not None and got > most:
+            if limit is not None and got > limit:
                 target.truncate(0)
                 raise RemoteError(
                     error_map.Kind.CORRUPT,
-                    f"{name} on {self.words} is longer than its {most} bytes",
+                    f"{name} on {self.words} is larger than the expected {limit} bytes",
                 )
         part.replace(local)
 
-    def _get_from(self, name: str, target: IO[bytes], offset: int, most: int | None) -> None:
+    def _get_from(self, name: str, target: IO[bytes], offset: int, limit: int | None) -> None:
         command = ["cat", "--offset", str(offset)]
-        if most is not None:  # one byte more shows that it is longer
-            command += ["--count", str(most - offset + 1)]
+        if limit is not None:  # request one extra byte to detect an oversized object
+            command += ["--count", str(limit - offset + 1)]
 
         def size() -> int:
             return os.fstat(target.fileno()).st_size
@@ -254,44 +253,44 @@ class Remote(Process):
         if download([self._path(name)]):
             return
         if self.find(name) is None:
-            raise RemoteError(error_map.Kind.NOT_FOUND, f"{self.words} has no {name}")
+            raise RemoteError(error_map.Kind.NOT_FOUND, f"{name} does not exist on {self.words}")
         download(self._select(name))
 
     def put_bytes(self, name: str, data: bytes) -> None:
         """Upload a small object.
 
         Raises:
-            RemoteError: what is wrong, in one sentence.
+            RemoteError: the upload failed.
         """
-        # `rcat` leaves out the MD5 that a bucket with object lock asks for.
-        with self._placed(name) as first:
-            self._run([*_UPLOAD, remote_process.through(0), self._path(first)], data=data)
+        # Do not use `rcat`: it omits the Content-MD5 header that buckets with object lock require.
+        with self._upload_name(name) as upload_name:
+            self._run([*_UPLOAD, remote_process.through(0), self._path(upload_name)], data=data)
 
     @contextlib.contextmanager
-    def _placed(self, name: str) -> Generator[str]:
-        """The name to upload an object by; it gets its own one afterwards.
+    def _upload_name(self, name: str) -> Generator[str]:
+        """Yield the name to upload to, and rename the object to `name` afterwards if necessary.
 
-        In a folder of this machine others may have laid a link of that name: rclone before 1.63
-        would write to where it leads, as root. A rename takes its place.
+        In a local folder, another user may have created a symlink called `name`. rclone before
+        1.63 would follow it and write to its target as root. A rename replaces the link instead.
         """
         if not self.settings.folders:
             yield name
             return
-        first = f"{name[:_LONGEST]}.{secrets.token_hex(4)}.partial"
+        upload_name = f"{name[:_MAX_NAME_PREFIX]}.{secrets.token_hex(4)}.partial"
         try:
-            yield first
-            move = ["moveto", "--no-check-dest", self._path(first), self._path(name)]
-            self._run(move, timeout=_LONG)
+            yield upload_name
+            move = ["moveto", "--no-check-dest", self._path(upload_name), self._path(name)]
+            self._run(move, timeout=_BULK_TIMEOUT)
         except RemoteError:
             with contextlib.suppress(RemoteError):
-                self.delete(first)
+                self.delete(upload_name)
             raise
 
     def get_bytes(self, name: str, limit: int = remote_process.LIMIT) -> bytes:
-        """Download a small object, at most `limit` bytes of it.
+        """Return up to `limit` bytes of a small object.
 
         Raises:
-            RemoteError: what is wrong, in one sentence; of kind NOT_FOUND when it is not there.
+            RemoteError: the download failed. The kind is NOT_FOUND if the object does not exist.
         """
         data = bytearray()
 
@@ -308,7 +307,7 @@ class Remote(Process):
         To learn whether a single object exists, use `find`.
 
         Raises:
-            RemoteError: what is wrong, in one sentence.
+            RemoteError: the listing failed.
         """
         return self._list(["--recursive", self._path(prefix)])
 
@@ -330,7 +329,7 @@ class Remote(Process):
         Raises:
             RemoteError: the listing failed, and `on_entry` may have seen only a part of it.
         """
-        count, deadline = 0, time.monotonic() + _LONG
+        count, deadline = 0, time.monotonic() + _BULK_TIMEOUT
 
         def progress() -> int:
             """Return a number that changes while entries arrive, until the deadline."""
@@ -353,8 +352,10 @@ class Remote(Process):
 
     def _list(self, source: Sequence[str]) -> tuple[lsjson.Entry, ...]:
         try:
-            raw = self._run([*_LIST, *source], timeout=remote_process.SHORT * 4, limit=_LISTING)
-            return lsjson.read(raw, _LISTING)
+            raw = self._run(
+                [*_LIST, *source], timeout=remote_process.SHORT * 4, limit=_MAX_LISTING
+            )
+            return lsjson.read(raw, _MAX_LISTING)
         except OutsideError as error:
             raise self._malformed_listing(error) from error
         except RemoteError as error:
@@ -364,7 +365,7 @@ class Remote(Process):
 
     def _malformed_listing(self, error: OutsideError) -> RemoteError:
         return RemoteError(
-            error_map.Kind.OTHER, f"the listing of {self.words} cannot be understood: {error}"
+            error_map.Kind.OTHER, f"cannot parse the listing of {self.words}: {error}"
         )
 
     def _select(self, name: str) -> Sequence[str]:
@@ -374,108 +375,120 @@ class Remote(Process):
         return ["--max-depth", "1", "--include", f"/{pattern}", self._path(folder)]
 
     def refuse_unseen(self) -> None:
-        """Refuse what `list` takes for an empty folder: one that is not there, or hides all names.
+        """Check that an empty listing really means that the folder is empty.
 
-        A store that is new is there once something was written to it. Not so a folder of this
-        machine: its disk may have to be mounted.
+        `list` also returns nothing for a local folder whose disk is not mounted, and for a `crypt`
+        remote with the wrong password. On other remotes a folder exists only after the first
+        write, so a missing folder is accepted if `check` passes.
 
         Raises:
-            RemoteError: what is wrong, in one sentence.
+            RemoteError: the folder may hold objects that cannot be seen.
         """
-        said: list[str] = []
+        logs: list[str] = []
         command = ["lsf", "--max-depth", "1", "-vv", self._path("")]
         try:
-            listed = self._run(command, limit=_LISTING, heed=said.append)
+            listed = self._run(command, limit=_MAX_LISTING, on_stderr=logs.append)
         except RemoteError as error:
             if not error.folder_absent:
                 raise
             if self.settings.folders:
                 raise RemoteError(
-                    error.kind, f"{self.words} is not there: mount it, or make that folder"
+                    error.kind, f"{self.words} does not exist. Mount it, or create the folder"
                 ) from error
             self.check()
         else:
-            if not listed.strip() and "undecryptable" in said[0]:
+            if not listed.strip() and "undecryptable" in logs[0]:
                 raise RemoteError(
                     error_map.Kind.CONFIG,
-                    f"{self.words} has names that the password in rclone-config does not decrypt",
+                    f"the password in rclone-config does not decrypt the names in {self.words}",
                 )
 
     def mirror(self, pattern: str, local: pathlib.Path, largest: int) -> None:
-        """Copy small objects directly in this folder to a local one, only those that changed.
+        """Copy the new and changed small objects of this folder to a local directory.
 
-        What cannot be read is not there afterwards, and is no error as long as others were. It is
-        given up when no further object comes: a folder may hold the manifests of years.
+        Objects that cannot be read are skipped, unless the failure affects all of them. The
+        timeout restarts with each object, because a folder may hold years of manifests.
 
         Args:
-            pattern: which names, such as `*.json`.
-            local: where to, in a folder that nobody else can enter; objects that are gone from
-                the remote stay here.
-            largest: bytes; larger ones are left out, and so are those that do not end there.
+            pattern: the names to copy, such as `*.json`. Subfolders are not searched.
+            local: the destination. It is made world-writable, so its parent must be private. Files
+                whose objects were deleted from the remote are not removed.
+            largest: objects of more bytes than this are skipped, whatever size the listing shows.
 
         Raises:
-            RemoteError: what is wrong, in one sentence.
+            RemoteError: the remote cannot be read.
         """
-        endless: list[str] = []
-        while len(endless) < _PATIENCE:
-            command = [*mirror.arguments(pattern, largest, endless), *_UNCOMPARED]
+        oversized: list[str] = []
+        while len(oversized) < _MAX_OVERSIZED:
+            command = ["copy", "--max-depth", "1", "--max-size", str(largest), *_NO_MD5]
+            command += ["--use-server-modtime", "--transfers", "8", "--checkers", "8"]
+            for name in oversized:
+                command += ["--filter", f"- /{name}"]
+            command += ["--filter", f"+ /{pattern}", "--filter", "- *"]
             try:
-                longer = self._mirror(command, local, largest)
+                too_large = self._mirror(command, local, largest)
             except RemoteError as error:
                 if error.kind is not error_map.Kind.ARCHIVED:
                     raise
                 return  # rclone has copied the other objects
-            if not longer:
+            if not too_large:
                 return
-            endless.append(longer)
-        raise RemoteError(error_map.Kind.CORRUPT, f"{self.words} sends objects that do not end")
+            oversized.append(too_large)
+        raise RemoteError(
+            error_map.Kind.CORRUPT,
+            f"{self.words} sent more data than its listing declared for several objects",
+        )
 
     def get_all(self, names: Sequence[str], local: pathlib.Path, largest: int) -> None:
-        """Download objects directly in this folder, several at a time; see `mirror`.
+        """Download the named objects of this folder in parallel. See `mirror` for the arguments.
 
-        However long they take: it is given up when no byte moves any more. What is in the local
-        folder already may be larger than any of them.
+        The download times out only when no data arrives. Files that are already in `local` may be
+        larger than `largest`.
 
         Raises:
-            RemoteError: what is wrong, in one sentence.
+            RemoteError: the download failed.
         """
-        command = ["copy", "--transfers", "8", *_UNCOMPARED, *_named_on_stdin(names)]
+        command = ["copy", "--transfers", "8", *_NO_MD5, *_named_on_stdin(names)]
         largest = max([largest, *(path.stat().st_size for path in local.iterdir())])
-        if names and (longer := self._mirror(command, local, largest, "\n".join(names).encode())):
-            raise RemoteError(error_map.Kind.CORRUPT, f"{longer} on {self.words} does not end")
+        if names and (
+            too_large := self._mirror(command, local, largest, "\n".join(names).encode())
+        ):
+            raise RemoteError(
+                error_map.Kind.CORRUPT, f"{too_large} on {self.words} is larger than expected"
+            )
 
     def put_all(self, names: Sequence[str], local: pathlib.Path) -> None:
-        """Upload files of a folder directly to this one, to a store several at a time.
+        """Upload the named files to this folder, in parallel unless the remote is a local folder.
 
         Args:
-            names: which files.
-            local: where they are, in a folder that nobody else can enter.
+            names: file names in `local`.
+            local: a directory whose parent is private.
 
         Raises:
-            RemoteError: some were not stored; what is wrong, in one sentence.
+            RemoteError: some files were not uploaded.
         """
         if self.settings.folders:
             for name in names:
                 self.put(local / name, name)
             return
-        command = ["copy", "--transfers", "8", "--no-check-dest", *_UNCOMPARED]
+        command = ["copy", "--transfers", "8", "--no-check-dest", *_NO_MD5]
         command += ["--files-from-raw", "-"]
         with files.folder(local) as folder:
             self._run(
                 [*command, remote_process.through(folder), self._path("")],
                 "\n".join(names).encode(),
-                _LONG,
+                _BULK_TIMEOUT,
                 descriptors=(folder,),
             )
 
     def _mirror(
         self, command: list[str], local: pathlib.Path, largest: int, data: bytes = b""
     ) -> str:
-        """Copy once; the name of an object that did not end, "" for none."""
+        """Run one copy command. Return the name of an oversized object that stopped it, or ""."""
 
         def check() -> int:
-            size = mirror.refuse_endless(local, largest)
-            # Whoever names objects waits for all of them, others while one after another comes.
+            size = _check_sizes(local, largest)
+            # Progress is counted in bytes if the objects are named, and in objects otherwise.
             return size if data else len(os.listdir(local))
 
         try:
@@ -488,24 +501,26 @@ class Remote(Process):
                     check=check,
                     descriptors=(folder,),
                 )
-        except EndlessError as error:
+        except _OversizedError as error:
             return error.name
         except RemoteError as error:
             if error.kind is error_map.Kind.FULL:
                 raise RemoteError(
-                    error.kind, f"no room on this unit, or no quota there, to read {self.words}"
+                    error.kind,
+                    f"cannot read {self.words}: this unit's disk is full, or the remote's quota "
+                    "is used up",
                 ) from error
-            # A reason that holds for some of them only.
+            # Ignore failures that affect only some of the objects.
             some = error.kind in (error_map.Kind.NOT_FOUND, error_map.Kind.CORRUPT)
             if not some and not (error.stays and any(local.iterdir())):
                 raise
         return ""
 
     def delete(self, name: str) -> bool:
-        """Delete one object; False when there was none.
+        """Delete an object. Return False if it did not exist.
 
         Raises:
-            RemoteError: what is wrong, in one sentence.
+            RemoteError: the object may still exist.
         """
         try:
             self._run(["deletefile", self._path(name)])
@@ -518,23 +533,24 @@ class Remote(Process):
         return True
 
     def delete_all(self, names: Sequence[str]) -> None:
-        """Delete objects below this folder, several at a time; those that are gone are no error.
+        """Delete objects below this folder in parallel. Missing objects are ignored.
 
         Raises:
-            RemoteError: some may still be there; what is wrong, in one sentence.
+            RemoteError: some objects may still exist.
         """
         if names:
             listed = "\n".join(names).encode()
-            self._run(["delete", *_named_on_stdin(names), self._path("")], listed, _LONG)
+            self._run(["delete", *_named_on_stdin(names), self._path("")], listed, _BULK_TIMEOUT)
 
     def abort_uploads(self, older: float) -> None:
-        """Have an S3 store drop the parts of uploads that never ended.
+        """Abort unfinished multipart uploads on an S3 store.
 
-        A killed rclone leaves them; they are in no listing, and cost as much as others. Where the
-        credentials do not allow this, it is the bucket's lifecycle that does it.
+        A killed rclone leaves their parts behind. The parts appear in no listing, but are billed.
+        Failures are ignored: if the credentials do not allow this, the bucket needs a lifecycle
+        rule instead.
 
         Args:
-            older: seconds since they began, at least.
+            older: abort only uploads that started at least this many seconds ago.
         """
         if self.settings.type != "s3":
             return
@@ -552,13 +568,38 @@ class Remote(Process):
         return _join(self.settings.path, name)
 
 
+class _OversizedError(Exception):
+    """An object sent more data than the caller allows."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__(name)
+        self.name = name
+
+
+def _check_sizes(folder: pathlib.Path, largest: int) -> int:
+    """Return the total size in bytes of the files that rclone is downloading to `folder`.
+
+    Raises:
+        _OversizedError: a file grew beyond `largest` bytes. It has been removed.
+    """
+    total = 0
+    with contextlib.suppress(FileNotFoundError):
+        for path in folder.iterdir():
+            size = path.stat().st_size
+            total += size
+            if size > largest:
+                path.unlink(missing_ok=True)
+                raise _OversizedError(re.sub(r"\.[0-9a-z]+\.partial$", "", path.name))
+    return total
+
+
 def _named_on_stdin(names: Sequence[str]) -> list[str]:
     """Return the arguments that limit rclone to the objects named on its standard input.
 
     By default rclone lists their whole folder into memory, and an archive that cannot be pruned
     may have millions of segments. For many names, a listing still takes fewer requests.
     """
-    by_name = ["--no-traverse", "--checkers", "8"] if len(names) <= _FEW else []
+    by_name = ["--no-traverse", "--checkers", "8"] if len(names) <= _MAX_BY_NAME else []
     return ["--files-from-raw", "-", *by_name]
 
 

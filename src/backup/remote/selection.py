@@ -1,4 +1,4 @@
-"""Which remote backups go to: what is configured and what is related, weighed; pure."""
+"""Choose the remote for backups from the charm's options and the s3 relation. This does no I/O."""
 
 from __future__ import annotations
 
@@ -11,23 +11,23 @@ from backup.remote.settings import Settings
 
 
 class State(enum.Enum):
-    """What an operator has to know of the remote."""
+    """Whether a remote is configured and its settings are usable."""
 
     OFF = "off"  # neither related nor configured
     WAITING = "waiting"
-    READY = "ready"  # can be tried; whether it works, `Remote.check` tells
-    UNREAD = "unread"  # what is configured cannot be read now
+    READY = "ready"  # the settings are valid; `Remote.check` tests whether they work
+    UNREAD = "unread"  # the configuration cannot be read at the moment
     WRONG = "wrong"
 
 
 @dataclasses.dataclass(frozen=True)
 class Choice:
-    """Where backups go.
+    """The selected remote, or the reason why there is none.
 
     Attributes:
-        state: whether there is such a place.
-        settings: how to reach it, when READY.
-        sentence: for `juju status`, when WAITING, UNREAD or WRONG.
+        state: whether there is a usable remote.
+        settings: set if the state is READY.
+        message: for `juju status`, if the state is WAITING, UNREADABLE or INVALID.
     """
 
     state: State
@@ -46,18 +46,18 @@ def choose(
     environment: str = "",
     proxies: tuple[tuple[str, str], ...] = (),
 ) -> Choice:
-    """Weigh the relation against the configuration.
+    """Return the remote that the relation or the options define. Defining both is an error.
 
     Args:
-        related: what the `s3-credentials` relation says.
-        path: `backup-remote` as configured, "" for none.
-        config: content of the `rclone-config` secret; None when the option is not set, "" when the
-            secret cannot be read.
-        bandwidth: KiB per second, 0 for no limit.
-        environment: the secret's other field: lines of `NAME=value`.
-        proxies: the model's, see `remote_settings.Settings.proxies`.
+        related: the remote from the `s3-credentials` relation.
+        path: the `backup-remote` option, or "".
+        config: the content of the `rclone-config` secret. None if the option is not set, and "" if
+            the secret cannot be read.
+        bandwidth: KiB per second, or 0 for no limit.
+        environment: the secret's `environment` field, as lines of `NAME=value`.
+        proxies: the model's proxies, as in `Settings.proxies`.
     """
-    chosen = _weigh(related, path, config, bandwidth, environment)
+    chosen = _select(related, path, config, bandwidth, environment)
     if chosen.settings is None or not proxies:
         return chosen
     settings = dataclasses.replace(chosen.settings, proxies=proxies)
@@ -65,20 +65,20 @@ def choose(
 
 
 def choose_copy(first: Choice, second: Choice) -> Choice:
-    """Where copies of backups go.
+    """Return the secondary remote, which receives copies of backups.
 
     Args:
-        first: where backups go.
-        second: what `choose` makes of `backup-copy-remote` alone.
+        first: the primary remote.
+        second: the result of `choose` for `backup-copy-remote`.
     """
     if second.state is State.OFF:
         return OFF
     sentence = f"{second.sentence[:1].lower()}{second.sentence[1:]}"
     sentence = sentence.replace("backup-remote", "backup-copy-remote")
     if second.settings and first.settings == second.settings:
-        sentence = "backup-copy-remote is where the backups are: name another place"
+        sentence = "backup-copy-remote is the same as the primary remote. Set it to another one"
     if first.state is State.OFF:
-        sentence = "there are no backups: set backup-remote, or relate s3-credentials"
+        sentence = "there are no backups to copy. Set backup-remote, or relate s3-credentials"
     if not sentence:
         return second
     unread = second.state is State.UNREAD and first.state is not State.OFF
@@ -86,7 +86,7 @@ def choose_copy(first: Choice, second: Choice) -> Choice:
     return Choice(state, sentence=f"Backups are not copied: {sentence}")
 
 
-def _weigh(
+def _select(
     related: Choice, path: str, config: str | None, bandwidth: int, environment: str
 ) -> Choice:
     path = path.strip()
@@ -105,8 +105,8 @@ def _weigh(
     if config == "":
         return Choice(
             State.UNREAD,
-            sentence="The secret rclone-config cannot be read: grant it to this application, with "
-            "the field rclone-conf",
+            sentence="The secret rclone-config cannot be read: grant it to this application, and "
+            "check that it has the field rclone-conf",
         )
     try:
         return Choice(

@@ -1,43 +1,42 @@
-"""Where backups go and how to enter there: an rclone configuration, checked before it is used."""
+"""Build and validate the settings of a remote: its path, rclone configuration and credentials."""
 
 from __future__ import annotations
 
+import configparser
 import dataclasses
 import hashlib
 import re
-from typing import TYPE_CHECKING
 
 from backup.remote import error_map, paths
 from backup.remote.error_map import RemoteError
 from machine import codec, untrusted
 from machine.untrusted import OutsideError
 
-if TYPE_CHECKING:
-    import configparser
-
-_LARGEST = 1_000_000  # characters of an rclone configuration: the most that a Juju secret holds
+_MAX_CONFIG = 1_000_000  # characters; the most that a Juju secret can hold
 _AWS_ARCHIVE_CLASSES = ("GLACIER", "DEEP_ARCHIVE")
-_ENCRYPTIONS = ("AES256", "aws:kms")  # as S3's x-amz-server-side-encryption has them
+_ENCRYPTIONS = ("AES256", "aws:kms")  # values of x-amz-server-side-encryption
 _KMS_KEY = re.compile(r"[A-Za-z0-9:/_.+=@-]{1,2048}")
-_OF_FILES = re.compile(r"file|path|socket|cert|ccache|command|credentials$|^ssh$", re.IGNORECASE)
-"""Options and variables that name files or programs; a key that begins with a slash is no path."""
-PASSED = ("AWS_", "AZURE_", "GOOGLE_", "OS_")  # of variables that rclone's backends read
+_FILE_OPTION = re.compile(
+    r"file|path|socket|cert|ccache|command|credentials$|^ssh$", re.IGNORECASE
+)
+"""Matches options that name a file or program. A secret key may also start with a slash."""
+PASSED = ("AWS_", "AZURE_", "GOOGLE_", "OS_")  # of the variables that rclone's backends read
 
 
 @dataclasses.dataclass(frozen=True)
 class Settings:
-    """What reaching a remote takes. Holds credentials: write it to 0600 files only.
+    """Everything needed to reach a remote. It holds credentials: store it only in 0600 files.
 
     Attributes:
-        config: an rclone configuration, INI text.
-        path: an rclone path, `name:folder`, or an absolute local folder.
-        ca: PEM certificates to trust instead of the system's, "" for the system's.
-        bandwidth: rclone's `--bwlimit`, bytes per second with a suffix (`10M`), "" for no limit.
-        environment: variables for rclone, as a role or the file of a token takes them.
-        proxies: the model's proxies, as variables: the way to a remote. Whatever is reached
-            without settings of a remote, as other units are, is reached directly.
+        config: an rclone configuration, as INI text.
+        path: an rclone path (`name:folder`), or an absolute local path.
+        ca: PEM certificates to trust instead of the system's CAs, or "".
+        bandwidth: rclone's `--bwlimit` in bytes per second, such as `10M`, or "" for no limit.
+        environment: variables for rclone, such as a cloud role or the path of a token file.
+        proxies: the model's proxy variables. They apply only to this remote, so other units are
+            still reached directly.
         upload_headers: HTTP headers for each upload, as pairs of name and value.
-        warnings: a sentence for each setting that was requested but is not applied.
+        warnings: a message for each setting that was requested but is not applied.
     """
 
     config: str = dataclasses.field(repr=False)
@@ -56,7 +55,7 @@ class Settings:
             RemoteError: of kind CONFIG.
         """
         # Here rather than in `from_config`, because earlier revisions stored paths as typed.
-        if len(self.config) <= _LARGEST:
+        if len(self.config) <= _MAX_CONFIG:
             object.__setattr__(self, "path", paths.normalise(self.path, self.type))
         problem = _problem(self)
         if problem:
@@ -64,20 +63,20 @@ class Settings:
 
     @property
     def fingerprint(self) -> str:
-        """Changes whenever anything here does, and tells nothing about it."""
+        """A hash that changes with any setting and reveals none of them."""
         return hashlib.sha256(self.to_json().encode()).hexdigest()[:16]
 
     @property
     def type(self) -> str:
-        """The kind of remote in rclone's words, such as `s3`; "" for a local folder."""
-        parser = _parsed(self.config)
+        """The rclone backend, such as `s3`, or "" for a local folder."""
+        parser = _parse_config(self.config)
         name = self.path.partition(":")[0]
         return (parser.get(name, "type", fallback="") or "") if parser else ""
 
     @property
     def uses_google_s3(self) -> bool:
         """Whether this is Google's S3 API, directly or below a remote such as `crypt`."""
-        parser, name = _parsed(self.config), self.path.partition(":")[0]
+        parser, name = _parse_config(self.config), self.path.partition(":")[0]
         visited: set[str] = set()
         while parser and parser.has_section(name) and name not in visited:
             visited.add(name)
@@ -90,13 +89,13 @@ class Settings:
 
     @property
     def folders(self) -> tuple[str, ...]:
-        """Folders of this machine that rclone may write to, also through other remotes."""
-        parser = _parsed(self.config)
+        """The local folders that rclone may write to, directly or through other remotes."""
+        parser = _parse_config(self.config)
         sections = list(parser.values()) if parser else []
         values = [self.path, *(s.get("remote") or "" for s in sections)]
-        # Each of several may have a name before it, and a mode behind it.
-        several = " ".join(s.get("upstreams") or "" for s in sections).split()
-        values += [re.sub(r"^[^/:=]*=|:(ro|nc|writeback)$", "", each) for each in several]
+        # An upstream may have a prefix `name=` and a suffix `:mode`.
+        upstreams = " ".join(s.get("upstreams") or "" for s in sections).split()
+        values += [re.sub(r"^[^/:=]*=|:(ro|nc|writeback)$", "", each) for each in upstreams]
         found: list[str] = []
         for value in values:
             name, _, path = value.partition(":")
@@ -108,31 +107,31 @@ class Settings:
 
     @property
     def files(self) -> tuple[str, ...]:
-        """Paths of this machine that it names for rclone to read, such as the file of a token."""
-        parser = _parsed(self.config)
+        """The local files that rclone must read, such as a token file."""
+        parser = _parse_config(self.config)
         named = list(self.environment)
         if parser:
             named += [
                 (key, v or "") for name in parser.sections() for key, v in parser.items(name)
             ]
-        return tuple(v for name, v in named if v.startswith("/") and _OF_FILES.search(name))
+        return tuple(v for name, v in named if v.startswith("/") and _FILE_OPTION.search(name))
 
     def to_json(self) -> str:
-        """All of it, credentials included."""
+        """Return the settings as JSON, including credentials."""
         return _SETTINGS.to_json(self)
 
     @classmethod
     def from_json(cls, text: str) -> Settings:
-        """Read what `to_json` wrote.
+        """Parse the output of `to_json`.
 
         Raises:
             RemoteError: of kind CONFIG.
         """
         try:
-            return _SETTINGS.read_json(text, 8 * _LARGEST)
+            return _SETTINGS.read_json(text, 8 * _MAX_CONFIG)
         except OutsideError as error:
             raise RemoteError(
-                error_map.Kind.CONFIG, "the remote's settings on this unit cannot be read"
+                error_map.Kind.CONFIG, "the remote settings stored on this unit are malformed"
             ) from error
 
 
@@ -141,20 +140,20 @@ _SETTINGS = codec.Codec(Settings, otherwise=codec.Form(free=True, longest=untrus
 
 @dataclasses.dataclass(frozen=True)
 class S3:
-    """What the `s3` interface tells, typed.
+    """The settings that the `s3` interface provides.
 
     Attributes:
-        bucket: its name.
-        access_key: access key ID; "" with `secret_key` "" takes a role from the environment.
+        bucket: the bucket's name.
+        access_key: access key ID. If it is empty, credentials come from the environment.
         secret_key: secret access key.
-        endpoint: URL, "" for AWS.
+        endpoint: a URL, or "" for AWS.
         region: "" for the endpoint's default.
-        path: folder in the bucket, "" for its root.
+        path: a folder in the bucket, or "" for its root.
         uri_style: `path` or `host`; "" for host style at AWS and path style elsewhere.
         storage_class: "" for the bucket's default.
-        encryption: how the store encrypts, `AES256` or `aws:kms`; "" for the bucket's default.
-        kms_key: the key for `aws:kms`, "" for the store's own.
-        ca_chain: PEM certificates of the endpoint's authority, empty for the system's.
+        encryption: server-side encryption, `AES256` or `aws:kms`; "" for the bucket's default.
+        kms_key: the key for `aws:kms`, or "" for the store's default key.
+        ca_chain: PEM certificates of the endpoint's CA. If empty, the system's CAs are used.
         signature_v2: sign requests with version 2 of the signature instead of version 4.
         acl: the canned ACL of new objects, "" for rclone's default.
         upload_headers: as in `Settings`.
@@ -179,17 +178,17 @@ class S3:
 
 
 def from_s3(s3: S3) -> Settings:
-    """Settings for a bucket that a relation describes.
+    """Return the settings for a bucket that the s3 relation provides.
 
     Raises:
         RemoteError: of kind CONFIG.
     """
     if not s3.bucket:
-        raise RemoteError(error_map.Kind.CONFIG, "the s3 relation names no bucket")
+        raise RemoteError(error_map.Kind.CONFIG, "the s3 relation provides no bucket")
     if s3.uri_style not in ("", "path", "host"):
         raise RemoteError(
             error_map.Kind.CONFIG,
-            f"the s3 relation asks for uri style {s3.uri_style!r}: not path or host",
+            f"the s3 relation's uri style must be path or host, not {s3.uri_style!r}",
         )
     if problem := encryption_problem(s3.encryption, s3.kms_key):
         raise RemoteError(error_map.Kind.CONFIG, problem)
@@ -206,7 +205,7 @@ def from_s3(s3: S3) -> Settings:
     aws_path_style = amazon and s3.uri_style == "path"
     options = {
         "type": "s3",
-        # Google alters a header that rclone signs for all others.
+        # Google rewrites a header that rclone signs unless the provider is GCS.
         "provider": "GCS" if google else "AWS" if amazon and not aws_path_style else "Other",
         "list_version": "2" if aws_path_style else "",
         "v2_auth": "true" if s3.signature_v2 else "",
@@ -220,16 +219,16 @@ def from_s3(s3: S3) -> Settings:
         "storage_class": s3.storage_class,
         "server_side_encryption": s3.encryption,
         "sse_kms_key_id": s3.kms_key,
-        # Asking for the bucket on every upload needs rights that a good policy does not give.
+        # Checking the bucket on each upload needs permissions that a minimal policy lacks.
         "no_check_bucket": "true",
-        # The manifest's SHA-256 guards the whole; each part still carries its own MD5.
+        # The manifest's SHA-256 covers the whole file, and each part still has its own MD5.
         "disable_checksum": "true",
     }
     lines = ["[s3]"]
     for key, value in options.items():
-        if _unwritable(value):
+        if _is_unsafe_value(value):
             raise RemoteError(
-                error_map.Kind.CONFIG, f"the s3 relation's {key} has characters not allowed"
+                error_map.Kind.CONFIG, f"the s3 relation's {key} contains invalid characters"
             )
         if value:
             lines.append(f"{key} = {value}")
@@ -244,28 +243,25 @@ def from_s3(s3: S3) -> Settings:
 
 
 def encryption_problem(encryption: str, kms_key: str) -> str:
-    """Why S3's encryption cannot be asked for like this, "" when it can.
+    """Return why these S3 encryption settings are invalid, or "" if they are valid.
 
     Args:
         encryption: `AES256`, `aws:kms`, or "" for the bucket's default.
-        kms_key: the key's id or ARN, "" for none.
+        kms_key: the key's ID or ARN, or "".
     """
     if encryption and encryption not in _ENCRYPTIONS:
         return f"the encryption {encryption[:40]!r} is not one of {', '.join(_ENCRYPTIONS)}"
     if kms_key and encryption != "aws:kms":
-        return "a KMS key goes with the encryption aws:kms only"
+        return "a KMS key requires the encryption aws:kms"
     if kms_key and not _KMS_KEY.fullmatch(kms_key):
-        return "the KMS key has characters not allowed"
+        return "the KMS key contains invalid characters"
     return ""
 
 
 def encrypted(settings: Settings, encryption: str, kms_key: str = "") -> Settings:
-    """Settings made by `from_s3` that ask the store for this encryption instead.
+    """Return settings from `from_s3` with another server-side encryption.
 
-    Args:
-        settings: where backups go.
-        encryption: as for `encryption_problem`.
-        kms_key: likewise.
+    Validate the arguments with `encryption_problem` first.
     """
     replaced = ("server_side_encryption =", "sse_kms_key_id =")
     lines = [x for x in settings.config.splitlines() if not x.startswith(replaced)]
@@ -280,11 +276,11 @@ def from_config(
     bandwidth: str = "",
     environment: str = "",
 ) -> Settings:
-    """Settings for any rclone remote: `backup-remote` and `rclone-config` as configured.
+    """Return the settings for any rclone remote.
 
     Args:
-        path: an rclone path.
-        config: an rclone configuration.
+        path: the `backup-remote` option.
+        config: the rclone configuration from the `rclone-config` secret.
         bandwidth: as in `Settings`.
         environment: lines of `NAME=value`.
 
@@ -301,32 +297,32 @@ def from_config(
 
 
 def _problem(settings: Settings) -> str:
-    """Why settings cannot be used, "" when nothing speaks against them."""
+    """Return why the settings are invalid, or "" if they are valid."""
     path, config = settings.path, settings.config
-    if len(config) > _LARGEST:
-        return f"rclone-config is longer than {_LARGEST} characters: remove the unused remotes"
+    if len(config) > _MAX_CONFIG:
+        return f"rclone-config is longer than {_MAX_CONFIG} characters. Remove unused remotes"
     if "RCLONE_ENCRYPT_V0" in config:
-        return "rclone-config is encrypted: give it in plain text, a Juju secret protects it"
+        return "rclone-config is encrypted. Provide it as plain text; the Juju secret protects it"
     if re.search(r'[\x00-\x1f\x7f]|^["`]|%\(', path) or path != path.strip():
-        return "backup-remote has characters not allowed"
+        return "backup-remote contains invalid characters"
     if settings.bandwidth and not re.fullmatch(
         r"off|\d+(\.\d+)?[bkmgtpBKMGTP]?", settings.bandwidth
     ):
-        return f"the bandwidth limit {settings.bandwidth!r} is not a number with B, K, M or G"
+        return f"the bandwidth limit {settings.bandwidth!r} must be a number with B, K, M or G"
     for variable, value in settings.environment:
         if not re.fullmatch(rf"({'|'.join(PASSED)})[A-Z0-9_]+", variable) or not value:
             return (
-                "rclone-config's field environment has a line that is none of AWS_...=, "
-                "AZURE_...=, GOOGLE_...=, OS_...= with a value"
+                "each line in the environment field of rclone-config must be NAME=value, where "
+                "NAME starts with AWS_, AZURE_, GOOGLE_ or OS_"
             )
     return "" if path.startswith("/") else _path_problem(settings)
 
 
 def _path_problem(settings: Settings) -> str:
-    """Why no remote can be reached by this path, "" when nothing speaks against it."""
+    """Return why the path does not name a usable remote, or "" if it does."""
     path, config = settings.path, settings.config
     if path.startswith(":"):
-        return "backup-remote names options in its path: put them in rclone-config instead"
+        return "backup-remote must not contain rclone options. Put them in rclone-config"
     remotes = _remote_types(config)
     if problem := paths.url_problem(path, remotes or {}):
         return problem
@@ -334,39 +330,35 @@ def _path_problem(settings: Settings) -> str:
     if not colon or not name:
         return f"backup-remote {path!r} is not of the form name:path"
     if "," in name:
-        return "backup-remote names options in its path: put them in rclone-config instead"
+        return "backup-remote must not contain rclone options. Put them in rclone-config"
     if remotes is None:
         return "rclone-config is not an rclone configuration: it has no [section] with options"
     if name not in remotes:
-        return f"rclone-config has no section [{name}], which backup-remote names"
+        return f"backup-remote uses the remote {name}, but rclone-config has no section [{name}]"
     if remotes[name] in paths.BUCKET_TYPES and not below.strip("/"):
-        return (
-            f"backup-remote {path!r} names no bucket: write {name}:BUCKET, or {name}:BUCKET/FOLDER"
-        )
+        return f"backup-remote {path!r} has no bucket. Write {name}:BUCKET or {name}:BUCKET/FOLDER"
     return ""
 
 
 def _remote_types(config: str) -> dict[str, str] | None:
     """Return the type of each remote by name, or None if `config` cannot be parsed."""
-    parser = _parsed(config)
+    parser = _parse_config(config)
     if parser is None:
         return None
     return {name: parser.get(name, "type", fallback="") or "" for name in parser.sections()}
 
 
-def _parsed(config: str) -> configparser.RawConfigParser | None:
-    import configparser  # costly, and most remotes come by the relation
-
+def _parse_config(config: str) -> configparser.RawConfigParser | None:
     parser = configparser.RawConfigParser(strict=False, delimiters=("=",), allow_no_value=True)
     try:
-        # The parser's time grows with the square of the white space in a line.
+        # Collapse long runs of white space, on which the parser takes quadratic time.
         parser.read_string(re.sub(r"[^\S\n]{64,}", " ", config))
-    except (configparser.Error, AttributeError):  # of a name without a value, gone on with
+    except (configparser.Error, AttributeError):  # the latter: a continuation line without a value
         return None
     return parser
 
 
-def _unwritable(value: str) -> bool:
-    """Could not stand in rclone's configuration as it is: what ends a line for Python neither."""
+def _is_unsafe_value(value: str) -> bool:
+    """Return whether a value has line breaks, quotes or substitutions that INI would interpret."""
     control = re.search(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]", value)
     return bool(control) or value[:1] in ('"', "`") or "%(" in value

@@ -1,4 +1,4 @@
-"""Bringing a snapshot to this unit's disk, from wherever it is, proven to be the one meant."""
+"""Fetch a snapshot from a file, another unit or a remote, and check its size and SHA-256."""
 
 from __future__ import annotations
 
@@ -32,12 +32,12 @@ class ReplayError(RemoteError):
 
 @dataclasses.dataclass(frozen=True)
 class File:
-    """A file on this unit, such as an action's `path` or the resource; others may change it.
+    """A file on this unit, such as an action's `path` or the resource. Others may change it.
 
     Attributes:
-        path: where it is.
-        sha256: what it must have, "" when that is not known.
-        size: bytes it must have, 0 when that is not known.
+        path: the file's path.
+        sha256: the expected SHA-256, or "" if it is unknown.
+        size: the expected size in bytes, or 0 if it is unknown.
     """
 
     path: str
@@ -47,13 +47,7 @@ class File:
 
 @dataclasses.dataclass(frozen=True)
 class Shared:
-    """A file that another unit serves (`peer_transfer.Share`).
-
-    Attributes:
-        url: where.
-        sha256: what it has.
-        size: bytes it has.
-    """
+    """A file that another unit serves with `peer_transfer.Share`. Its size is in bytes."""
 
     url: str
     sha256: str
@@ -65,10 +59,10 @@ class Stored:
     """A backup on the remote.
 
     Attributes:
-        folder: the cluster's folder, this or another one's (`catalog.folder`).
-        id: the backup's id.
-        sha256: of the unpacked snapshot.
-        size: its bytes.
+        folder: the folder of the cluster that it was taken from.
+        id: the backup's ID.
+        sha256: of the uncompressed snapshot.
+        size: bytes of the uncompressed snapshot.
     """
 
     folder: str
@@ -78,19 +72,19 @@ class Stored:
 
     @classmethod
     def of(cls, folder: str, manifest: Manifest) -> Stored:
-        """The backup that a manifest tells of."""
+        """Return the source for the backup that a manifest describes."""
         return Stored(folder, manifest.id, manifest.sha256, manifest.size)
 
 
 @dataclasses.dataclass(frozen=True)
 class Moment(Stored):
-    """A snapshot of one revision, made here of a backup and the archive (`backup.moments`).
+    """A snapshot of one revision, which this unit builds from a backup and the change archive.
 
     Attributes:
-        revision: which one it shall be.
-        segments: the digest of those to roll forward through, "" where the backup is cut back.
-        carries: as in `generations.Detail`. If it has `authentication`, that is enabled in the
-            snapshot even if the backup has it disabled.
+        revision: the revision to build.
+        segments: the digest of the segments to replay, or "" if the backup is truncated instead.
+        carries: as in `Detail`. If it has `authentication`, that is enabled in the snapshot even
+            if the backup has it disabled.
     """
 
     revision: int
@@ -100,18 +94,18 @@ class Moment(Stored):
 
 Source = File | Shared | Stored
 TLS = tuple[pathlib.Path, pathlib.Path, pathlib.Path]
-"""Files of certificate, key and authority."""
+"""The paths of a certificate, its key and the CA."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Fetched:
-    """A snapshot on this disk, with the content that was meant.
+    """A snapshot on the local disk whose content has been checked.
 
     Attributes:
-        path: where it is.
-        size: bytes.
-        sha256: of all of it.
-        manifest: what its backup says of it, None when it is none.
+        path: the file's path.
+        size: in bytes.
+        sha256: of the whole file.
+        manifest: its backup's manifest, or None if it does not come from a remote.
     """
 
     path: pathlib.Path
@@ -121,16 +115,16 @@ class Fetched:
 
 
 def to_detail(source: Source) -> Detail:
-    """A source as the generation record carries it; credentials are no part of it."""
+    """Return a source in the form that the generation record stores. It holds no credentials."""
     kind = {File: "file", Shared: "share", Stored: "remote", Moment: "moment"}[type(source)]
     return Detail(source=kind, **dataclasses.asdict(source))
 
 
 def from_detail(detail: Detail) -> Source:
-    """Read what `to_detail` made; the rest is let be.
+    """Return the source that `to_detail` stored. Other fields of the record are ignored.
 
     Raises:
-        ValueError: it does not say where the snapshot is, in one sentence.
+        ValueError: the record has no usable source.
     """
     if detail.source == "file" and detail.path:
         return File(detail.path, detail.sha256, detail.size)
@@ -141,7 +135,7 @@ def from_detail(detail: Detail) -> Source:
     if detail.source == "moment" and detail.folder and detail.id:
         place = (detail.folder, detail.id, detail.sha256, detail.size)
         return Moment(*place, detail.revision, detail.segments, detail.carries)
-    raise ValueError(f"the record does not say where the snapshot is, but {detail.source!r}")
+    raise ValueError(f"the generation record has no usable snapshot source: {detail.source!r}")
 
 
 def fetch(
@@ -152,20 +146,20 @@ def fetch(
     other: rclone.Remote | None = None,
     keys: Keys | None = None,
 ) -> Fetched:
-    """Bring a snapshot here and prove that it is the one meant; it is not flushed to the disk.
+    """Fetch a snapshot and check that it is the expected one. It is not synced to disk.
 
-    A download that was cut goes on where it was when called again with the same directory.
+    An interrupted download resumes when this is called again with the same directory.
 
     Args:
-        source: where it is.
-        directory: where to put it; made, and left with nothing but the snapshot.
-        remote: the root of the remote, for `Stored` and `Moment`.
-        tls: this unit's peer certificate, its key and the peer authority, for `Shared`.
-        other: the root of another remote, for what the first lacks of the archive.
-        keys: the application's, for `Moment`.
+        source: where the snapshot is.
+        directory: the destination. It is created, and holds only the snapshot afterwards.
+        remote: the root of the remote, for `Stored` and `PointInTime`.
+        tls: this unit's peer certificate, its key and the peer CA, for `Shared`.
+        other: the root of a second remote, for segments that `remote` lacks.
+        keys: the application's signing keys, for `PointInTime`.
 
     Raises:
-        rclone_errors.RemoteError: in one sentence what is wrong.
+        RemoteError: the snapshot could not be fetched, or is not the expected one.
     """
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -174,7 +168,7 @@ def fetch(
         if isinstance(source, Shared):
             return _fetch_shared(source, directory, tls)
         if isinstance(source, Moment):
-            return _make(source, directory, remote, other, keys)
+            return _fetch_point_in_time(source, directory, remote, other, keys)
         return _fetch_stored(source, directory, remote)
     except OSError as error:
         raise RemoteError(
@@ -184,12 +178,12 @@ def fetch(
 
 
 def _fetch_file(source: File, directory: pathlib.Path) -> Fetched:
-    """What is checked is the copy: the file may be another one a moment later."""
+    """Copy a local file and check the copy, because the original may change at any time."""
     path, target = pathlib.Path(source.path), directory / _FILE
     target.unlink(missing_ok=True)
     try:
         size = path.stat().st_size
-        _refuse_full(directory, size)
+        _check_free_space(directory, size)
         found = compression.copy(path, target, source.size or size)
     except FileNotFoundError as error:
         raise RemoteError(error_map.Kind.NOT_FOUND, f"there is no file {path}") from error
@@ -197,21 +191,23 @@ def _fetch_file(source: File, directory: pathlib.Path) -> Fetched:
         raise RemoteError(
             error_map.Kind.OTHER, f"{path} cannot be read: {error.strerror}"
         ) from error
-    _compare(str(path), found, source.sha256, source.size)
+    _check_digest(str(path), found, source.sha256, source.size)
     return Fetched(target, found.size, found.sha256)
 
 
 def _fetch_shared(source: Shared, directory: pathlib.Path, tls: TLS | None) -> Fetched:
     if tls is None:
-        raise RemoteError(error_map.Kind.CONFIG, "there is no certificate to fetch it with")
+        raise RemoteError(
+            error_map.Kind.CONFIG, "this unit has no peer certificate to fetch the snapshot"
+        )
     cert, key, ca = tls
     target = directory / _FILE
-    _refuse_full(directory, source.size - _present(target))
+    _check_free_space(directory, source.size - _partial_size(target))
 
     def download() -> None:
         peer_transfer.fetch(source.url, target, source.size, cert, key, ca)
 
-    found = _twice(download, target, source.url, source.sha256, source.size)
+    found = _download_checked(download, target, source.url, source.sha256, source.size)
     return Fetched(target, found.size, found.sha256)
 
 
@@ -221,29 +217,29 @@ def _fetch_stored(
     if remote is None:
         raise RemoteError(
             error_map.Kind.CONFIG,
-            f"backup {source.id} is on a remote, but none is configured here",
+            f"backup {source.id} is on a remote, but this unit has no remote configured",
         )
     backups = Catalog(remote, source.folder)
     manifest = backups.manifest(source.id)
     if source.sha256 and manifest.sha256 != source.sha256:
         raise RemoteError(
             error_map.Kind.CORRUPT,
-            f"backup {source.id} is not the one that was chosen: it changed",
+            f"backup {source.id} changed on the remote after it was chosen",
         )
     target = directory / _FILE
     stored = directory / manifest.file if manifest.compression else target
     unpacked = manifest.size if manifest.compression else 0
-    _refuse_full(directory, manifest.stored_size + unpacked - _present(stored))
+    _check_free_space(directory, manifest.stored_size + unpacked - _partial_size(stored))
 
     def download() -> None:
         backups.get(manifest, stored)
 
     name = f"backup {source.id}"
-    found = _twice(download, stored, name, manifest.stored_sha256, manifest.stored_size)
+    found = _download_checked(download, stored, name, manifest.stored_sha256, manifest.stored_size)
     if manifest.compression:
         try:
             found = compression.unpack(stored, target, manifest.compression, manifest.size)
-            _compare(name, found, manifest.sha256, manifest.size)
+            _check_digest(name, found, manifest.sha256, manifest.size)
         except RemoteError:
             target.unlink(missing_ok=True)
             raise
@@ -252,14 +248,13 @@ def _fetch_stored(
     return Fetched(target, found.size, found.sha256, manifest)
 
 
-def _make(
+def _fetch_point_in_time(
     source: Moment,
     directory: pathlib.Path,
     remote: rclone.Remote | None,
     other: rclone.Remote | None,
     keys: Keys | None,
 ) -> Fetched:
-
     fetched = _fetch_stored(source, directory, remote)
     assert remote and fetched.manifest  # noqa: S101
     recorded = archive.Archive(remote, source.folder, other)
@@ -277,50 +272,48 @@ def _make(
     return Fetched(fetched.path, found.size, found.sha256, fetched.manifest)
 
 
-def _twice(
+def _download_checked(
     download: Callable[[], None], target: pathlib.Path, name: str, sha256: str, size: int
 ) -> compression.Digest:
-    """Download and compare; once more from nothing when it was continued from another's part."""
+    """Download and check a file. If a resumed download is damaged, start from scratch."""
     part = target.with_name(target.name + ".part")
-    continued = part.exists()
+    resumed = part.exists()
     try:
         download()
         found = compression.digest(target)
-        _compare(name, found, sha256, size)
+        _check_digest(name, found, sha256, size)
     except RemoteError as error:
         if error.kind is not error_map.Kind.CORRUPT:
             raise
         target.unlink(missing_ok=True)
         part.unlink(missing_ok=True)
-        if not continued:
+        if not resumed:
             raise
     else:
         return found
-    return _twice(download, target, name, sha256, size)
+    return _download_checked(download, target, name, sha256, size)
 
 
-def _compare(name: str, found: compression.Digest, sha256: str, size: int) -> None:
+def _check_digest(name: str, found: compression.Digest, sha256: str, size: int) -> None:
     if size and found.size != size:
         raise RemoteError(
             error_map.Kind.CORRUPT,
-            f"{name} has {found.size} bytes, not the {size} that it should",
+            f"{name} has {found.size} bytes instead of the expected {size}",
         )
     if sha256 and found.sha256 != sha256:
-        raise RemoteError(
-            error_map.Kind.CORRUPT, f"{name} is damaged: its sha256 is not the one recorded"
-        )
+        raise RemoteError(error_map.Kind.CORRUPT, f"{name} is damaged: its sha256 does not match")
 
 
-def _present(target: pathlib.Path) -> int:
+def _partial_size(target: pathlib.Path) -> int:
     part = target.with_name(target.name + ".part")
     return part.stat().st_size if part.exists() else 0
 
 
-def _refuse_full(directory: pathlib.Path, needed: int) -> None:
+def _check_free_space(directory: pathlib.Path, needed: int) -> None:
     free = shutil.disk_usage(directory).free
     if free < needed + _MARGIN:
         raise RemoteError(
             error_map.Kind.FULL,
             f"{directory} has {free >> 20} MiB free, but the snapshot needs "
-            f"{(needed + _MARGIN) >> 20} MiB: make room and try again",
+            f"{(needed + _MARGIN) >> 20} MiB. Free some space and try again",
         )

@@ -1,6 +1,6 @@
-"""The server of a `peer_transfer.Share`, run by systemd.
+"""Serve the file on standard input to other units over mutual TLS.
 
-It costs a fifth of the processor time that `rclone serve` takes.
+systemd runs this for a `peer_transfer.Share`. It uses a fifth of the CPU time of `rclone serve`.
 """
 
 from __future__ import annotations
@@ -21,18 +21,18 @@ from typing import Any
 from backup.restore import peer_transfer
 from etcd.server import config as etcd_config
 
-_INPUT = 0  # the file that is served
+_INPUT = 0  # the descriptor of the file to serve
 _CHUNK = 1 << 20
-_IDLE = 120.0  # seconds without a byte, after which a connection is closed
-_STRANGER = 10.0  # the same for one that has yet to show its certificate
-_STRANGERS = 32  # of those at most: systemd lets the server have 64 threads
+_IDLE_TIMEOUT = 120.0  # seconds without data after which a connection is closed
+_HANDSHAKE_TIMEOUT = 10.0  # the same, during the TLS handshake
+_MAX_HANDSHAKES = 32  # concurrent handshakes; systemd limits the server to 64 threads
 
 
 class _Server(socketserver.ThreadingTCPServer):
-    """TLS is spoken in the thread of each connection, so that none holds up another.
+    """A server that does each TLS handshake in its own thread, so that none blocks another.
 
-    Python's own HTTP server asks DNS for its name before it listens: the others would have given
-    the restore up by then where DNS is silent.
+    It does not extend `http.server.HTTPServer`, which resolves its own name before it listens. If
+    DNS does not respond, the other units would abort the restore in the meantime.
     """
 
     allow_reuse_address = True
@@ -46,46 +46,46 @@ class _Server(socketserver.ThreadingTCPServer):
         self._tls.minimum_version = ssl.TLSVersion.TLSv1_2
         self._tls.set_ciphers(etcd_config.OPENSSL_CIPHERS)
         self._tls.load_cert_chain(share.cert, share.key)
-        self._strangers: list[ssl.SSLSocket] = []  # the one that came first is the first
+        self._handshaking: list[ssl.SSLSocket] = []  # oldest first
         super().__init__((share.bind, share.port), _Handler)
 
     def finish_request(self, request: Any, client_address: Any) -> None:
-        request.settimeout(_STRANGER)
+        request.settimeout(_HANDSHAKE_TIMEOUT)
         try:
             with self._tls.wrap_socket(
                 request, server_side=True, do_handshake_on_connect=False
             ) as secured:
-                self._shake_hands(secured)
-                secured.settimeout(_IDLE)
-                _refuse_revoked(secured)
+                self._handshake(secured)
+                secured.settimeout(_IDLE_TIMEOUT)
+                _check_not_revoked(secured)
                 super().finish_request(secured, client_address)
-        except OSError as error:  # of TLS, too: a stranger, or a peer that went away
+        except OSError as error:  # includes TLS errors: an untrusted client, or a lost peer
             print(f"{client_address[0]}: {error}", file=sys.stderr)
 
-    def _shake_hands(self, stranger: ssl.SSLSocket) -> None:
-        """Learn who it is; where too many say nothing, the one that came first has to go.
+    def _handshake(self, connection: ssl.SSLSocket) -> None:
+        """Do the TLS handshake. If too many are pending, drop the oldest.
 
-        A peer says who it is at once: it is none of those, however many come each second.
+        A real peer completes its handshake at once, so idle connections cannot lock it out.
         """
-        self._strangers.append(stranger)
-        if len(self._strangers) > _STRANGERS:
+        self._handshaking.append(connection)
+        if len(self._handshaking) > _MAX_HANDSHAKES:
             with contextlib.suppress(OSError):
-                # `SSLSocket.shutdown` would take the TLS away from the thread that waits in it.
-                socket.socket.shutdown(self._strangers.pop(0), socket.SHUT_RDWR)
+                # `SSLSocket.shutdown` would remove the TLS state that another thread is using.
+                socket.socket.shutdown(self._handshaking.pop(0), socket.SHUT_RDWR)
         try:
-            stranger.do_handshake()
+            connection.do_handshake()
         finally:
             with contextlib.suppress(ValueError):
-                self._strangers.remove(stranger)
+                self._handshaking.remove(connection)
 
 
-def _refuse_revoked(peer: ssl.SSLSocket) -> None:
-    """Refuse whom etcd refuses, by the list that it reads: the serial number alone counts.
+def _check_not_revoked(peer: ssl.SSLSocket) -> None:
+    """Reject a certificate that is on etcd's CRL. Like etcd, compare only the serial number.
 
-    Ours have twenty random bytes, which are nowhere else in the list.
+    Our serial numbers are 20 random bytes, so searching the file for them is enough.
 
     Raises:
-        OSError: the certificate is on it.
+        PermissionError: the certificate is revoked.
     """
     serial = int(str((peer.getpeercert() or {})["serialNumber"]), 16)
     with contextlib.suppress(FileNotFoundError):
@@ -97,20 +97,20 @@ def _refuse_revoked(peer: ssl.SSLSocket) -> None:
 
 
 class _Handler(http.server.BaseHTTPRequestHandler):
-    """Answers for one path, also from an offset on, as a download that was cut asks for."""
+    """Serves one file. Range requests let an interrupted download resume."""
 
     protocol_version = "HTTP/1.1"
 
     def do_HEAD(self) -> None:
-        self._answer(body=False)
+        self._respond(body=False)
 
     def do_GET(self) -> None:
-        self._answer(body=True)
+        self._respond(body=True)
 
     def log_message(self, format: str, *args: Any) -> None:  # noqa: A002
-        """Say nothing: the one who fetches says how it went."""
+        """Log nothing. The downloading unit reports the result."""
 
-    def _answer(self, *, body: bool) -> None:
+    def _respond(self, *, body: bool) -> None:
         if self.path == "/":
             self._list(body=body)
             return
@@ -136,7 +136,7 @@ class _Handler(http.server.BaseHTTPRequestHandler):
             self._send(first, last - first + 1)
 
     def _list(self, *, body: bool) -> None:
-        """The folder, for rclone, which looks a file up there."""
+        """Send a directory index, in which rclone looks up the file."""
         page = f'<a href="{peer_transfer.NAME}">{peer_transfer.NAME}</a>'.encode()
         self.send_response(200)
         self.send_header("Content-Type", "text/html")
@@ -145,16 +145,16 @@ class _Handler(http.server.BaseHTTPRequestHandler):
         if body:
             self.wfile.write(page)
 
-    def _send(self, at: int, left: int) -> None:
-        """Other threads read the same open file: each says where."""
+    def _send(self, offset: int, left: int) -> None:
+        """Send a range of the file. Use `preadv`, because all threads share one descriptor."""
         buffer = memoryview(bytearray(_CHUNK))
-        while left > 0 and (got := os.preadv(_INPUT, [buffer[: min(_CHUNK, left)]], at)):
+        while left > 0 and (got := os.preadv(_INPUT, [buffer[: min(_CHUNK, left)]], offset)):
             self.connection.sendall(buffer[:got])
-            at, left = at + got, left - got
+            offset, left = offset + got, left - got
 
 
 def main() -> None:
-    """Serve what the command line names."""
+    """Run the server until it is stopped."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--bind", required=True)
     parser.add_argument("--port", required=True, type=int)

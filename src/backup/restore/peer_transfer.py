@@ -1,7 +1,7 @@
-"""The short way between units: one file, served over mutual TLS for as long as others need it.
+"""Transfer one file between units over mutual TLS.
 
-Whoever holds a certificate of the cluster's own peer authority may read the file, and nothing
-else. The server is `peer_server`.
+Any client with a certificate from the cluster's peer CA can read that file, and nothing else. The
+server is in `peer_server`.
 """
 
 from __future__ import annotations
@@ -26,25 +26,25 @@ if TYPE_CHECKING:
 
 SHARE_UNIT = "etcd-share.service"
 LOAN_UNIT = "etcd-loan.service"
-NAME = "snapshot.db"  # of whatever file: units of earlier revisions ask for no other
-_SYSTEMD = 30.0  # seconds that systemd may take
-PORTS = range(20000, 30000)  # below those that Linux gives to connections that it makes
+NAME = "snapshot.db"  # used for any file, because earlier charm revisions request only this name
+_SYSTEMD_TIMEOUT = 30.0  # seconds
+PORTS = range(20000, 30000)  # below Linux's ephemeral ports
 
 
 @dataclasses.dataclass(frozen=True)
 class Share:
-    """One file for the other units.
+    """A file that this unit serves to other units.
 
     Attributes:
-        file: what to serve.
-        host: where peers reach this unit, an address or a name.
-        bind: where to listen, an address of this machine: another one than `host` where addresses
-            are translated on the way, or where that is a name.
-        port: TCP port.
+        file: the file to serve.
+        host: the address or name at which peers reach this unit.
+        bind: the local address to listen on. It differs from `host` behind NAT, or if `host` is a
+            name.
+        port: the TCP port.
         cert: this unit's peer certificate.
-        key: its key.
-        ca: the peer authority: whoever holds a certificate of it may read the file.
-        unit: the systemd service that serves it.
+        key: its private key.
+        ca: the peer CA. Any client with a certificate from it may read the file.
+        unit: the name of the systemd service.
     """
 
     file: pathlib.Path
@@ -58,11 +58,11 @@ class Share:
 
     @property
     def url(self) -> str:
-        """What peers fetch."""
+        """The URL that peers download."""
         return f"{etcd_config.url(self.host, self.port)}/{NAME}"
 
     def argv(self) -> list[str]:
-        """The server's command; it serves what it has as its standard input."""
+        """Return the server's command line. The server reads the file from its standard input."""
         return [
             *processes.python("backup.restore.peer_server"),
             *("--bind", self.bind, "--port", str(self.port)),
@@ -70,17 +70,17 @@ class Share:
         ]
 
     def start(self, seconds: float = 3600.0, readers: str = "etcd") -> None:
-        """Serve for at most `seconds` as a transient systemd service of a user made for it.
+        """Start the server as a transient systemd service with a dynamic user.
 
-        systemd has opened the file when this returns, so the caller may delete it. Starting again
-        replaces what was served before.
+        systemd has opened the file when this returns, so the caller may delete it. A running
+        server with the same service name is replaced.
 
         Args:
-            seconds: after this the service ends by itself.
+            seconds: the service stops by itself after this time.
             readers: the group that may read the certificate and its key.
 
         Raises:
-            rclone_errors.RemoteError: of kind TOOL.
+            RemoteError: the service did not start.
         """
         self.stop(self.unit)
         command = ["systemd-run", "--quiet", "--collect", f"--unit={self.unit}"]
@@ -96,8 +96,8 @@ class Share:
         }
         command += [f"--property={name}={value}" for name, value in limits.items()]
         try:
-            done = processes.run(command + processes.alone(self.argv()), _SYSTEMD)
-            reason = "" if not done.returncode else done.stderr.strip() or "systemd refuses"
+            done = processes.run(command + processes.alone(self.argv()), _SYSTEMD_TIMEOUT)
+            reason = "" if not done.returncode else done.stderr.strip() or "systemd-run failed"
         except (OSError, subprocess.SubprocessError) as error:
             reason = str(error)
         if reason:
@@ -108,16 +108,16 @@ class Share:
 
     @staticmethod
     def stop(unit: str = SHARE_UNIT) -> None:
-        """Stop serving; nothing to stop is fine."""
+        """Stop the server if it is running."""
         with contextlib.suppress(OSError, subprocess.SubprocessError):
-            processes.run(["systemctl", "stop", "--quiet", unit], _SYSTEMD)
+            processes.run(["systemctl", "stop", "--quiet", unit], _SYSTEMD_TIMEOUT)
 
 
 def free_port(address: str) -> int:
-    """A port of an address of this machine that nobody uses, nor gets by chance later on.
+    """Return a free port on a local address, outside the range of ephemeral ports.
 
     Raises:
-        OSError: the address is not this machine's.
+        OSError: the address does not belong to this machine.
     """
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     while True:
@@ -140,22 +140,24 @@ def fetch(
     key: pathlib.Path,
     ca: pathlib.Path,
 ) -> None:
-    """Download what a peer's `Share` serves, to be checked by the caller.
+    """Download the file that a peer serves. The caller must check its SHA-256.
 
     Args:
-        url: what the peer's `Share.url` said.
-        local: what to write; it appears complete, or not at all.
-        size: bytes expected.
+        url: the peer's `Share.url`.
+        local: the destination. It appears only when complete.
+        size: the expected size in bytes.
         cert: this unit's peer certificate.
-        key: its key.
-        ca: the peer authority.
+        key: its private key.
+        ca: the peer CA.
 
     Raises:
-        rclone_errors.RemoteError: what is wrong, in one sentence.
+        RemoteError: the download failed.
     """
     base, _, name = url.rpartition("/")
     if not re.fullmatch(r"https://[A-Za-z0-9_.:\[\]-]{1,300}", base) or name != NAME:
-        raise RemoteError(error_map.Kind.CONFIG, f"{url} is not a peer's share")
+        raise RemoteError(
+            error_map.Kind.CONFIG, f"{url} is not the URL of a file shared by a peer"
+        )
     try:
         trusted = ca.read_text()
     except OSError as error:

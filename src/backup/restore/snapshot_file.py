@@ -73,7 +73,7 @@ def copy_database(path: pathlib.Path, directory: pathlib.Path, max_size: int = 0
             return _unpack(path, directory, max_size)
         return Copy(fetch.fetch(fetch.File(str(path.absolute())), directory).path)
     except RemoteError as error:
-        raise errors.SnapshotError(f"{error}; nothing was changed") from error
+        raise errors.SnapshotError(f"{error}. Nothing was changed") from error
     except UnpackError as error:
         error.args = (f"{error}. Nothing was changed",)
         raise
@@ -95,19 +95,19 @@ def _unpack(path: pathlib.Path, directory: pathlib.Path, max_size: int) -> Copy:
         stack.callback(files.remove, output)
         inputs = _Inputs(path, stack)
         descriptor = stack.enter_context(files.folder(output))
-        answer = _run_unpacker(path, inputs, descriptor, limits)
-        if "reason" in answer:
-            raise _error_of(answer, limits)
+        result = _run_unpacker(path, inputs, descriptor, limits)
+        if "reason" in result:
+            raise _error_of(result, limits)
         with files.opened(unpacker.DATABASE, descriptor) as database:
             os.fchown(database, os.geteuid(), os.getegid())
         os.rename(unpacker.DATABASE, target, src_dir_fd=descriptor)
-    name = untrusted.printable(str(answer["name"]), 200)
-    return Copy(target, unpacked=True, archived=bool(answer["archived"]), name=name)
+    name = untrusted.printable(str(result["name"]), 200)
+    return Copy(target, unpacked=True, archived=bool(result["archived"]), name=name)
 
 
-def _error_of(answer: dict[str, Any], limits: unpacker.Limits) -> UnpackError:
-    reason, size = Reason(answer["reason"]), int(answer["size"])
-    message = untrusted.printable(str(answer["message"]))
+def _error_of(result: dict[str, Any], limits: unpacker.Limits) -> UnpackError:
+    reason, size = Reason(result["reason"]), int(result["size"])
+    message = untrusted.printable(str(result["message"]))
     if reason is Reason.TOO_LARGE and size > limits.room:
         message += f", and the disk of etcd's data can spare {limits.room >> 20} MiB"
     return UnpackError(reason, message, size)

@@ -1,4 +1,4 @@
-"""What a cluster is founded from whose disks are all lost, where nobody was asked."""
+"""Choose the source of an automatic recovery after all disks were lost."""
 
 from __future__ import annotations
 
@@ -27,23 +27,23 @@ def with_changes(
     recorded: Iterable[archive.Segment],
     keys: Keys,
 ) -> Detail:
-    """A backup with the changes since, as far as this application archived all of them.
+    """Extend a backup with the unbroken run of signed segments that follows it.
 
     Args:
-        detail: what a record says of the backup.
-        recorded: the archive of its cluster.
-        keys: the application's.
+        detail: the backup, as the generation record stores it.
+        recorded: the segments of its cluster.
+        keys: the application's signing keys.
     """
     found = recovery_points.chain(recorded, detail.revision, sys.maxsize)
-    way = tuple(itertools.takewhile(lambda segment: segment.authentic(keys), found))
-    if not way:
+    segments = tuple(itertools.takewhile(lambda segment: segment.authentic(keys), found))
+    if not segments:
         return detail
-    last = way[-1].last
+    last = segments[-1].last
     return dataclasses.replace(
         detail,
         source="moment",
         revision=last,
-        segments=archive.digest(way),
+        segments=archive.digest(segments),
         high=max(detail.high, last),
     )
 
@@ -51,32 +51,33 @@ def with_changes(
 def restored(
     record: Generation | None,
     listing: Listing,
-    proven: Manifest,
+    verified: Manifest,
     folder: str,
 ) -> Detail | None:
-    """What the cluster was restored from last, where no backup was proven since.
+    """Return the source of the last restore if no backup was verified after it, otherwise None.
 
-    The newest proven one is what that restore had undone, also where a recovery came after it.
+    In that case the newest verified backup holds the data that the operator undid with the
+    restore, so recovery must not use it. This also applies if a recovery followed the restore.
 
     Args:
-        record: of the last restore, or the committed one.
+        record: the generation of the last restore, or else the committed generation.
         listing: the backups.
-        proven: the newest proven one.
-        folder: where they are.
+        verified: the newest verified backup.
+        folder: the folder that `listing` describes.
 
     Raises:
-        rclone_errors.RemoteError: that cannot be had any more.
+        RemoteError: the source of the last restore is no longer available.
     """
     if record is None or record.source is not generation.Source.BACKUP or not record.confirmed:
         return None
-    if proven.token == record.token or proven.generation > record.number:
+    if verified.token == record.token or verified.generation > record.number:
         return None
-    detail, there = record.detail, {manifest.id for manifest in listing.manifests}
-    if not detail.id or (detail.folder == folder and detail.id not in there):
+    detail, present = record.detail, {manifest.id for manifest in listing.manifests}
+    if not detail.id or (detail.folder == folder and detail.id not in present):
         raise RemoteError(
             error_map.Kind.NOT_FOUND,
-            f"{detail.id or 'the file'} that was restored last is gone, and {proven.id} is what "
-            "that restore had undone",
+            f"the source of the last restore ({detail.id or 'a file'}) is gone, and {verified.id} "
+            "holds the data that the restore undid",
         )
     refuse_older(listing, detail.high)
     high = max(detail.high, listing.high)
@@ -95,7 +96,7 @@ def auth_last_enabled(listing: Listing, recorded: archive.Archive, since: int) -
             operator may have disabled authentication with that restore.
 
     Raises:
-        rclone_errors.RemoteError: the archive cannot be read.
+        RemoteError: the archive cannot be read.
         errors.ArchiveError: a segment cannot be parsed.
     """
     ours = [m for m in listing.manifests if m.id in listing.authentic and m.generation >= since]
@@ -117,13 +118,13 @@ def with_authentication(detail: Detail) -> Detail:
 
 
 def refuse_older(listing: Listing, revision: int) -> None:
-    """Refuse to found from a revision where a backup above it may be there.
+    """Reject recovery from `revision` if a backup with an unreadable manifest is newer.
 
     Raises:
-        rclone_errors.RemoteError: its manifest cannot be read.
+        RemoteError: there is such a backup.
     """
     newer = [each for each in listing.unread if int(each.split("-")[2][1:]) > revision]
     if newer:
         raise RemoteError(
-            error_map.Kind.OTHER, f"the manifest of {max(newer)}, a newer one, cannot be read"
+            error_map.Kind.OTHER, f"the manifest of the newer backup {max(newer)} cannot be read"
         )

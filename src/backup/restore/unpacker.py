@@ -440,7 +440,7 @@ class _Search:
             raise UnpackError(
                 Reason.NO_ROOM,
                 f"{self._label} cannot be unpacked on the disk of etcd's data: {error.strerror}. "
-                "Make room and try again",
+                "Free some space and try again",
             ) from error
 
 

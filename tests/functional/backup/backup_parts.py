@@ -1,9 +1,10 @@
-"""Real parts for the backup tests: an S3 server over TLS, a proxy that hurts, certificates."""
+"""Real servers for the backup tests: S3 over TLS, SFTP, Swift, etcd and a faulty proxy."""
 
 from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import os
 import pathlib
 import pwd
@@ -39,6 +40,16 @@ DEBIAN_RCLONE = pathlib.Path(__file__).parents[3] / "build" / "rclone-debian" / 
 
 def port() -> int:
     return temporary.free_ports(1)[0]
+
+
+@functools.cache
+def closed_port() -> int:
+    """Return a loopback port that refuses connections. This process holds it until it exits."""
+    held = socket.socket()
+    held.bind(("127.0.0.1", 0))
+    number = held.getsockname()[1]
+    held.detach()
+    return number
 
 
 def modern_rclone() -> pathlib.Path:
@@ -131,11 +142,11 @@ def sftp_server(folder: pathlib.Path, behind: Settings) -> Generator[int]:
 
 
 class FaultProxy:
-    """TCP to a server behind; set `fault` and it hurts every connection from then on.
+    """A TCP proxy. Set `fault` to apply it to every new connection.
 
     Faults: "" (passes), "refuse" (closes at once), "mute" (takes, never answers),
     "cut-down" and "cut-up" (breaks off after `after` bytes in that direction), "slow".
-    `times` counts down the connections that are hurt; -1 hurts all.
+    `times` is the number of connections to affect, or -1 for all.
     """
 
     def __init__(self, behind: int) -> None:
@@ -163,7 +174,7 @@ class FaultProxy:
             thread.join(5)
 
     def drop_all(self) -> None:
-        """Break off what is open."""
+        """Close all open connections."""
         for connection in list(self._open):
             self._drop(connection)
 
@@ -237,17 +248,17 @@ def s3_settings(bucket: str, port: int, ca: str, **changes: str) -> Settings:
 def cluster(
     folder: pathlib.Path, authority: signing.Authority, members: int = 1, **options: int
 ) -> list[Member]:
-    """As many members of the installed etcd on loopback, founded together.
+    """Bootstrap a cluster of the installed etcd on loopback.
 
     Args:
-        folder: where they work.
-        authority: who signs for them.
+        folder: the parent of the members' directories.
+        authority: the CA for their certificates.
         members: how many.
         options: as for `scratch.config`.
     """
     tls = authority.issue("root")
     token = os.urandom(8).hex()
-    # No test has its leader die, and no stall of a busy machine is to make another one.
+    # No test kills the leader, and a stall on a busy machine must not cause an election.
     options = {"heartbeat_ms": 500, "election_ms": 5000, **options}
     configs = []
     for number in range(members):
@@ -303,7 +314,7 @@ account_autocreate = true
 use = egg:swift#catch_errors
 [filter:cache]
 use = egg:swift#memcache
-memcache_servers = 127.0.0.1:1
+memcache_servers = 127.0.0.1:{closed}
 [filter:s3api]
 use = egg:swift#s3api
 [filter:tempauth]
@@ -326,7 +337,7 @@ class Swift:
     processes: list[subprocess.Popen]
 
     def lose(self, content: bytes) -> None:
-        """Lose the object that holds this, behind the back of the listing."""
+        """Delete the object with this content, but leave it in the listing."""
         found = [p for p in self.objects.rglob("*.data") if content in p.read_bytes()]
         assert len(found) == 1, found
         found[0].unlink()
@@ -352,7 +363,9 @@ def swift(folder: pathlib.Path, authority: signing.Authority) -> Swift:
     for kind, number in ports.items():
         more = _SWIFT_STORE.format(kind=kind)
         if kind == "proxy":
-            more = _SWIFT_PROXY.format(cert=pair.cert, key=pair.key, secret=SWIFT_SECRET)
+            more = _SWIFT_PROXY.format(
+                cert=pair.cert, key=pair.key, secret=SWIFT_SECRET, closed=closed_port()
+            )
         else:
             builder = [str(programs / "swift-ring-builder"), str(folder / f"{kind}.builder")]
             device = f"--region 1 --zone 1 --ip 127.0.0.1 --port {number} --device d1 --weight 1"

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture(autouse=True)
 def worker(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Another user of the machine reads what stores send, as on a unit."""
+    """Run rclone as an unprivileged user, as on a unit."""
     monkeypatch.setattr(processes, "WORKER", "nobody")
 
 
@@ -196,7 +196,7 @@ def three(
     tmp_path_factory: pytest.TempPathFactory,
     authority: signing.Authority,
 ) -> Iterator[list[Member]]:
-    """A cluster of the installed etcd, or of each release that is asked for as if it were."""
+    """A three-member cluster of the installed etcd, or of each requested release."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(service, "INSTALLED", getattr(request, "param", service.INSTALLED))
         started = parts.cluster(tmp_path_factory.mktemp("three"), authority, members=3)

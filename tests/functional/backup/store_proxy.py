@@ -1,6 +1,6 @@
-"""An HTTP proxy with TLS in front of a real S3 server, which answers as other stores do.
+"""An HTTP proxy with TLS in front of a real S3 server, which imitates other stores.
 
-What it lets through keeps its signature: the request goes on as it came.
+Requests are forwarded unchanged, so their signatures stay valid.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _ERROR = (
 
 @dataclasses.dataclass
 class Refusal:
-    """What the store says instead: to one method, for keys with a pattern."""
+    """An error response for one HTTP method and the keys that match a pattern."""
 
     method: str
     status: int
@@ -40,12 +40,12 @@ class Refusal:
 
 
 class StoreProxy:
-    """Set `etags`, `refusals` or `behind_clock`, and all answers are so from then on.
+    """A proxy whose attributes change all later responses.
 
     Attributes:
-        etags: every ETag is 32 hexadecimal digits that are no MD5 of anything.
-        refusals: what is refused.
-        ahead: seconds by which the store's own clock is ahead of the server's behind it.
+        etags: every ETag is 32 hexadecimal digits, but not an MD5.
+        refusals: the requests to reject.
+        ahead: seconds by which the store's clock is ahead of the real server's.
         seen: headers of all uploads, names in lower case.
         versioned: uploads are answered with a version ID, as in a bucket with versioning.
         google: `Accept-Encoding` is rewritten before the signature is checked, as Google does.
@@ -137,14 +137,14 @@ class StoreProxy:
         return re.sub(rb"(?s)<Contents>(.*?)</Contents>", self._with_storage_class, body)
 
     def _no_md5(self, value: str) -> str:
-        """What the store calls it instead, known again when a client names it."""
+        """Return an opaque replacement for an ETag, and remember the original."""
         real = value.replace("&#34;", "").replace("&quot;", "").strip('"')
         told = hashlib.sha256(real.encode()).hexdigest()[:32]
         self._real[told] = real
         return told
 
     def restored(self, body: bytes) -> bytes:
-        """A client's list of the parts of an upload, as the server behind knows them."""
+        """Return a client's list of upload parts with the original ETags."""
         for told, real in list(self._real.items()):
             body = body.replace(told.encode(), real.encode())
         return body

@@ -1,4 +1,4 @@
-"""Backups without free pages: smaller, and the same to etcd in every revision."""
+"""Backups without free pages are smaller, and hold the same data at every revision."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import os
 import time
 
 import pytest
-from test_backup_way import FOLDER, stored, take
+from test_backup_end_to_end import FOLDER, stored, take
 
 from backup import create, verify
 from backup.admin import operations
@@ -25,7 +25,7 @@ KEYS = 300
 
 @pytest.fixture(scope="module")
 def worn(etcd) -> int:
-    """The oldest revision that is left in a database that was large once."""
+    """Fill and compact the database. Return the oldest remaining revision."""
     with etcd.client() as client:
         for _ in range(8):
             for number in range(KEYS):
@@ -35,16 +35,14 @@ def worn(etcd) -> int:
         for number in range(20):
             client.put(f"/worn/{number}", "later")
         before, deadline = client.status(etcd.endpoint), time.monotonic() + waiting.NEVER
-        while before.db_in_use > before.db_size / 3:  # what was compacted is given back by and by
+        while before.db_in_use > before.db_size / 3:  # etcd frees compacted pages gradually
             assert time.monotonic() < deadline, before
             time.sleep(0.2)
             before = client.status(etcd.endpoint)
         return oldest
 
 
-def test_given_a_worn_database_when_backed_up_compact_then_small_proven_and_its_history_whole(
-    etcd, worn, s3, tmp_path
-):
+def test_compact_backup_is_small_and_complete(etcd, worn, s3, tmp_path):
     plain = take(etcd, s3, tmp_path)
     manifest = take(etcd, s3, tmp_path, compact=True)
     assert manifest.size < plain.size / 3 and manifest.stored_size < plain.stored_size
@@ -86,9 +84,7 @@ def test_given_a_worn_database_when_backed_up_compact_then_small_proven_and_its_
         member.stop()
 
 
-def test_given_a_file_that_is_not_understood_when_backed_up_compact_then_stored_as_it_is_and_told(
-    etcd, s3, tmp_path, monkeypatch
-):
+def test_unparsable_database_is_stored_whole(etcd, s3, tmp_path, monkeypatch):
     def refuse(*_: object) -> None:
         raise FormatError("it has more buckets than etcd makes")
 
@@ -96,14 +92,12 @@ def test_given_a_file_that_is_not_understood_when_backed_up_compact_then_stored_
     said: list[str] = []
     manifest = take(etcd, s3, tmp_path, compact=True, say=said.append)
     assert manifest.size == manifest.database_size
-    told = "the backup keeps the free pages of the database: it has more buckets than etcd makes"
+    told = "Keeping the database's free pages in the backup: it has more buckets than etcd makes"
     assert told in said
     assert fetch.fetch(stored(manifest), tmp_path / "got", s3).sha256 == manifest.sha256
 
 
-def test_given_pages_that_say_something_else_when_backed_up_compact_then_stored_as_it_is(
-    etcd, s3, tmp_path, monkeypatch
-):
+def test_mismatching_compact_copy_is_discarded(etcd, s3, tmp_path, monkeypatch):
     checksums = iter((1, 2))
     monkeypatch.setattr(create.etcd_snapshot, "examine", lambda _: next(checksums))
     manifest = take(etcd, s3, tmp_path, compact=True)

@@ -1,4 +1,4 @@
-"""Copies of proven backups on a second remote, which fails, locks and outlives the first."""
+"""Copies of verified backups on a secondary remote, while either remote fails."""
 
 from __future__ import annotations
 
@@ -8,9 +8,10 @@ import time
 import backup_parts as parts
 import pytest
 import store_proxy
+from test_backup_end_to_end import reach as reach_etcd
 from test_backup_keeper import Unit, write
 from test_backup_stores import reach
-from test_backup_way import reach as reach_etcd
+from test_backup_end_to_end import reach as reach_etcd
 
 from backup import schedule
 from backup.admin import diff, operations, restore_target
@@ -43,13 +44,13 @@ def unit(etcd, s3, copy, tmp_path, monkeypatch):
 
 @pytest.fixture
 def own(etcd, s3, copy, tmp_path, monkeypatch) -> operations.Operations:
-    monkeypatch.setattr(operations, "_THINNING", -1.0)
+    monkeypatch.setattr(operations, "_PRUNING_TIME", -1.0)
     cluster = reach_etcd(etcd, etcd.endpoint)
     return operations.Operations(s3, "here", None, tmp_path / "own", cluster, copy=copy)
 
 
 def take(unit: Unit, etcd, s3, text: str) -> str:
-    """A backup between two that are due, as `create-backup` takes one."""
+    """Take an unscheduled backup, as `create-backup` does."""
     write(etcd, text)
     with etcd.client() as client:
         made = paced.back_up(unit.config, client, s3, lock=unit.folder / "lock").id
@@ -61,9 +62,7 @@ def ids(remote: rclone.Remote) -> list[str]:
     return [manifest.id for manifest in Catalog(remote, "here").read().manifests]
 
 
-def test_given_a_second_remote_when_backups_are_proven_then_copied_and_its_failures_cost_no_backup(
-    unit, etcd, s3, copy, odd, own
-):
+def test_secondary_failures_cost_no_backup(unit, etcd, s3, copy, odd, own):
     status = unit.until(lambda s: s.copies == 1)
     assert status.newest == status.proven and ids(copy) == [status.newest]
     assert Catalog(copy, "here").read().manifests == Catalog(s3, "here").read().manifests
@@ -96,9 +95,7 @@ def test_given_a_second_remote_when_backups_are_proven_then_copied_and_its_failu
     assert ids(copy) == [third, status.newest], "what is pinned stays there, too"
 
 
-def test_given_backups_that_only_the_copy_has_when_asked_for_then_found_by_their_ids(
-    unit, s3, copy, own, s3_server, bucket, tmp_path
-):
+def test_secondary_only_backups_are_found_by_id(unit, s3, copy, own, s3_server, bucket, tmp_path):
     made = unit.until(lambda s: s.copies == 1).newest
     first = s3.child("here/snapshots")
     for entry in first.list():
@@ -120,15 +117,13 @@ def test_given_backups_that_only_the_copy_has_when_asked_for_then_found_by_their
     listing = alone.moments().listing
     assert [m.id for m in listing.manifests] == [made]
     assert "only copies are listed" in listing.problems[0]
-    with pytest.raises(operations.BackupError, match="which backup is meant is not known"):
+    with pytest.raises(operations.BackupError, match="list-backups"):
         alone.verify("latest")
     with pytest.raises(operations.BackupError, match="was not deleted"):
         alone.delete(made)
 
 
-def test_given_an_archive_when_the_first_remote_is_silent_or_lost_all_then_moments_from_the_copy(
-    unit, etcd, s3, own, s3_server, bucket
-):
+def test_secondary_archive_replaces_the_primary(unit, etcd, s3, own, s3_server, bucket):
     unit.write(dataclasses.replace(unit.config, archive_interval=1.0))
     unit.until(lambda s: s.copies == 1)
     revision = write(etcd, "wanted")

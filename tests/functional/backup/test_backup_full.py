@@ -1,4 +1,4 @@
-"""A full etcd takes no writes and gives no lease: a backup matters most then."""
+"""Backups continue under a NOSPACE alarm, when etcd accepts no writes and grants no leases."""
 
 from __future__ import annotations
 
@@ -49,9 +49,7 @@ def full(
         each.stop()
 
 
-def test_given_nospace_when_the_keepers_start_then_one_takes_backups_and_health_tells(
-    full, local, tmp_path
-):
+def test_one_keeper_takes_backups_under_nospace(full, local, tmp_path):
     (tmp_path / "remote.json").write_text(local.settings.to_json())
     units = [
         keeping.Unit(each, tmp_path, number, prove_every=0) for number, each in enumerate(full)
@@ -73,7 +71,7 @@ def test_given_nospace_when_the_keepers_start_then_one_takes_backups_and_health_
         told = {status.unit.replace("/", "-"): status for status in taken}
         first = told[followers[0]]
         assert first.newest_revision == revision and first.error == "" and first.count == 1
-        assert "etcd takes no writes (alarm armed)" in first.words(time.time())
+        assert "an alarm blocks writes" in first.words(time.time())
         with full[0].client() as online:
             online.delete("/fill/0")
         again = keeping.Unit(full[int(followers[1][-1])], tmp_path, 9, prove_every=0)

@@ -1,4 +1,4 @@
-"""A keeper killed at any moment: the next one finds nothing in its way, and leaves nothing."""
+"""After a keeper is killed at any stage, the next one works and cleans up."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def config(etcd, folder: pathlib.Path, **changes) -> keeper_files.Config:
 
 
 def tree(root: int) -> dict[int, str]:
-    """The process and all below it, with their command lines."""
+    """Return the command lines of a process and its descendants."""
     found, seen = {}, [root]
     while seen:
         pid = seen.pop()
@@ -65,9 +65,9 @@ def tree(root: int) -> dict[int, str]:
 
 
 def kill_when(process: subprocess.Popen, words: str, again: Callable[[], object]) -> None:
-    """Kill the keeper and all that it started, as systemd does, when one of them does this.
+    """Kill the keeper and its descendants, as systemd does, once `words` is on a command line.
 
-    It may be over between two looks: `again` gives the keeper a reason to do it once more.
+    That command may finish between two polls, so `again` makes the keeper repeat it.
     """
     deadline = time.monotonic() + waiting.NEVER
     for look in itertools.count(1):
@@ -78,7 +78,7 @@ def kill_when(process: subprocess.Popen, words: str, again: Callable[[], object]
             again()
         time.sleep(0.005)
     stopped: set[int] = set()
-    while started := tree(process.pid).keys() - stopped:  # those that are stopped start no more
+    while started := tree(process.pid).keys() - stopped:  # stopped processes cannot fork
         send(signal.SIGSTOP, started)
         stopped |= started
     send(signal.SIGKILL, stopped)
@@ -102,9 +102,7 @@ def send(what: signal.Signals, pids: Iterable[int]) -> None:
         ("s3", "deletefile"),
     ],
 )
-def test_given_a_keeper_killed_at_work_when_another_works_then_nothing_is_left(
-    request, etcd, tmp_path, monkeypatch, kind, moment
-):
+def test_killed_keeper_leaves_nothing_behind(request, etcd, tmp_path, monkeypatch, kind, moment):
     store: rclone.Remote = request.getfixturevalue(kind)
     slow = dataclasses.replace(store.settings, bandwidth="2M" if moment == "copyto" else "")
     (tmp_path / "remote.json").write_text(slow.to_json())
@@ -157,7 +155,7 @@ def test_given_a_keeper_killed_at_work_when_another_works_then_nothing_is_left(
 
     try:
         until(lambda s: s.newest and s.newest not in before)
-        # One that is due again after every look of a busy machine is never proven.
+        # On a busy machine, a backup that is due at every poll would never be verified.
         rare = dataclasses.replace(settings, interval=3600.0)
         (tmp_path / "keeper.json").write_text(rare.to_json())
         until(lambda s: s.proven and not s.problems)

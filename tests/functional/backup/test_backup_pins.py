@@ -1,10 +1,10 @@
-"""Pinned backups on an S3 server, with a keeper that thins out around them."""
+"""Pinned backups on an S3 server, while a keeper prunes the others."""
 
 from __future__ import annotations
 
 import pytest
+from test_backup_end_to_end import reach
 from test_backup_keeper import Unit, write
-from test_backup_way import reach
 
 from backup.admin import operations
 from backup.catalog.repository import Catalog
@@ -29,9 +29,7 @@ def take(unit: Unit, etcd, text: str) -> str:
     return unit.until(lambda s: s.newest != before).newest
 
 
-def test_given_a_pinned_backup_when_others_come_and_go_then_it_stays_until_it_is_unpinned(
-    unit, etcd, s3, tmp_path
-):
+def test_pinned_backup_stays_until_unpinned(unit, etcd, s3, tmp_path):
     own = operations.Operations(s3, "here", None, tmp_path / "own", reach(etcd, etcd.endpoint))
     backups = Catalog(s3, "here")
     first = take(unit, etcd, "first")
@@ -46,16 +44,14 @@ def test_given_a_pinned_backup_when_others_come_and_go_then_it_stays_until_it_is
         own.delete(first)
     unlisted = backups.manifest(first)
     with pytest.raises(RemoteError, match="is pinned"):
-        backups.delete(unlisted)  # as a keeper does that listed them before
+        backups.delete(unlisted)  # like a keeper with an older listing
     assert own.unpin(first) == first
     take(unit, etcd, "fourth")
     assert unit.until(lambda s: s.count == 1)
     assert first not in {m.id for m in backups.read().manifests}
 
 
-def test_given_a_backup_that_goes_meanwhile_when_pinned_then_told_and_no_pin_is_left(
-    unit, etcd, s3, tmp_path, monkeypatch
-):
+def test_pin_of_deleted_backup_is_removed(unit, etcd, s3, tmp_path, monkeypatch):
     own = operations.Operations(s3, "here", None, tmp_path / "own", reach(etcd, etcd.endpoint))
     first = take(unit, etcd, "first")
     folder = s3.child("here/snapshots")
@@ -68,6 +64,6 @@ def test_given_a_backup_that_goes_meanwhile_when_pinned_then_told_and_no_pin_is_
         pin(self, *given)
 
     monkeypatch.setattr(Catalog, "pin", late)
-    with pytest.raises(operations.BackupError, match="was removed meanwhile: it is not pinned"):
+    with pytest.raises(operations.BackupError, match="before it could be pinned"):
         own.pin(first, "why", "etcd/0")
     assert folder.list() == ()

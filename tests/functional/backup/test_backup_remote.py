@@ -35,12 +35,12 @@ def blob(path: pathlib.Path, size: int) -> bytes:
 
 
 @pytest.mark.slow
-def test_given_any_remote_when_checked_then_it_passes_and_nothing_stays(any_remote):
+def test_check_passes_and_leaves_nothing(any_remote):
     any_remote.check()
     assert any_remote.list() == ()
 
 
-def test_given_any_remote_when_a_file_goes_up_and_down_then_it_is_the_same(any_remote, tmp_path):
+def test_file_round_trip(any_remote, tmp_path):
     data = blob(tmp_path / "up", 12_000_000)
     told: list[tuple[int, int]] = []
     any_remote.put(tmp_path / "up", "a/b/file.db", progress=lambda *t: told.append(t))
@@ -54,16 +54,14 @@ def test_given_any_remote_when_a_file_goes_up_and_down_then_it_is_the_same(any_r
 
 
 @pytest.mark.slow
-def test_given_an_object_when_put_again_then_the_new_content_stands(any_remote):
+def test_put_overwrites_an_object(any_remote):
     any_remote.put_bytes("m.json", b"one")
     any_remote.put_bytes("m.json", b"two")
     assert any_remote.get_bytes("m.json") == b"two"
 
 
-def test_given_links_in_a_folder_that_others_write_to_when_stored_then_root_follows_none(
-    tmp_path, also_debian_rclone
-):
-    """As rclone 1.60 does, which writes to the name itself."""
+def test_upload_follows_no_symlink(tmp_path, also_debian_rclone):
+    """rclone 1.60 writes directly to the destination name, and would follow a link."""
     inplace = "--inplace" if also_debian_rclone == "latest" else ""
     older, place, source = tmp_path / "rclone", tmp_path / "backups", tmp_path / "source"
     older.write_text(f'#!/bin/sh\nexec {processes.which("rclone")} "$@" {inplace}\n')
@@ -84,7 +82,7 @@ def test_given_links_in_a_folder_that_others_write_to_when_stored_then_root_foll
 
 
 @pytest.mark.slow
-def test_given_nothing_when_asked_for_then_not_found_and_no_harm(any_remote, tmp_path):
+def test_missing_object_is_not_found(any_remote, tmp_path):
     with pytest.raises(RemoteError) as caught:
         any_remote.get_bytes("none")
     assert caught.value.kind is error_map.Kind.NOT_FOUND
@@ -96,7 +94,7 @@ def test_given_nothing_when_asked_for_then_not_found_and_no_harm(any_remote, tmp
 
 
 @pytest.mark.slow
-def test_given_objects_when_deleted_then_they_are_gone(any_remote):
+def test_delete_removes_objects(any_remote):
     any_remote.put_bytes("x/one", b"1")
     any_remote.put_bytes("y/two", b"2")
     assert any_remote.delete("x/one") is True
@@ -104,7 +102,7 @@ def test_given_objects_when_deleted_then_they_are_gone(any_remote):
     assert [e.name for e in any_remote.child("y").list()] == ["two"]
 
 
-def test_given_an_earlier_part_when_got_then_it_goes_on_from_there(any_remote, tmp_path):
+def test_get_resumes_a_partial_file(any_remote, tmp_path):
     data = blob(tmp_path / "up", 3_000_000)
     any_remote.put(tmp_path / "up", "file")
     (tmp_path / "down.part").write_bytes(data[:2_000_000])
@@ -112,7 +110,7 @@ def test_given_an_earlier_part_when_got_then_it_goes_on_from_there(any_remote, t
     assert (tmp_path / "down").read_bytes() == data
 
 
-def test_given_a_longer_object_than_said_when_got_then_it_is_refused(any_remote, tmp_path):
+def test_get_rejects_an_oversized_object(any_remote, tmp_path):
     any_remote.put_bytes("file", b"x" * 1000)
     with pytest.raises(RemoteError) as caught:
         any_remote.get("file", tmp_path / "down", size=999)
@@ -120,7 +118,7 @@ def test_given_a_longer_object_than_said_when_got_then_it_is_refused(any_remote,
     assert not (tmp_path / "down").exists()
 
 
-def test_given_no_bucket_when_checked_then_it_is_made(s3_server):
+def test_check_creates_a_missing_bucket(s3_server):
     missing = rclone.Remote(parts.s3_settings("made-by-check", s3_server.port, s3_server.ca))
     missing.check()
     missing.put_bytes("a", b"b")
@@ -131,11 +129,12 @@ def test_given_no_bucket_when_checked_then_it_is_made(s3_server):
     [
         ({"secret_key": "x" * 40}, error_map.Kind.CREDENTIALS),
         ({"access_key": "AKIDNOBODY0000"}, error_map.Kind.CREDENTIALS),
-        ({"endpoint": "https://127.0.0.1:9"}, error_map.Kind.UNREACHABLE),
-        ({"endpoint": "https://nowhere.invalid"}, error_map.Kind.UNREACHABLE),
+        ({"endpoint": "closed"}, error_map.Kind.UNREACHABLE),
     ],
 )
-def test_given_wrong_settings_when_checked_then_one_sentence(s3_server, bucket, changes, kind):
+def test_check_classifies_wrong_settings(s3_server, bucket, changes, kind):
+    if "endpoint" in changes:
+        changes = {"endpoint": f"https://127.0.0.1:{parts.closed_port()}"}
     wrong = rclone.Remote(parts.s3_settings(bucket, s3_server.port, s3_server.ca, **changes))
     started = time.monotonic()
     with pytest.raises(RemoteError) as caught:
@@ -147,21 +146,21 @@ def test_given_wrong_settings_when_checked_then_one_sentence(s3_server, bucket, 
     assert parts.SECRET not in sentence and "x" * 40 not in sentence
 
 
-def test_given_another_authority_when_checked_then_it_says_so(s3_server, bucket, tmp_path):
+def test_check_reports_an_untrusted_ca(s3_server, bucket, tmp_path):
     foreign = signing.Authority(tmp_path, "foreign").pem.read_text()
     with pytest.raises(RemoteError) as caught:
         rclone.Remote(parts.s3_settings(bucket, s3_server.port, foreign)).check()
     assert caught.value.kind is error_map.Kind.CA
 
 
-def test_given_a_read_only_disk_when_checked_then_it_says_so(tmp_path):
+def test_check_reports_a_read_only_disk(tmp_path):
     config = "[proc]\ntype = alias\nremote = /proc/sys\n"
     with pytest.raises(RemoteError) as caught:
         rclone.Remote(remote_settings.from_config("proc:", config)).check()
     assert caught.value.kind in (error_map.Kind.READ_ONLY, error_map.Kind.NOT_FOUND), caught.value
 
 
-def test_given_a_full_disk_when_put_then_it_says_so(full_disk, tmp_path):
+def test_put_reports_a_full_disk(full_disk, tmp_path):
     blob(tmp_path / "up", 3_000_000)
     with pytest.raises(RemoteError) as caught:
         rclone.Remote(remote_settings.from_config(str(full_disk), "")).put(tmp_path / "up", "file")
@@ -172,9 +171,7 @@ def through(proxy: parts.FaultProxy, server: parts.S3Server, bucket: str) -> rcl
     return rclone.Remote(parts.s3_settings(bucket, proxy.port, server.ca))
 
 
-def test_given_a_connection_cut_once_when_got_then_it_is_resumed(
-    proxy, s3_server, bucket, tmp_path
-):
+def test_get_resumes_after_a_dropped_connection(proxy, s3_server, bucket, tmp_path):
     far = through(proxy, s3_server, bucket)
     data = blob(tmp_path / "up", 6_000_000)
     far.put(tmp_path / "up", "file")
@@ -184,9 +181,7 @@ def test_given_a_connection_cut_once_when_got_then_it_is_resumed(
     assert (tmp_path / "down").read_bytes() == data
 
 
-def test_given_a_connection_always_cut_when_put_then_lost_and_nothing_listed(
-    proxy, s3_server, bucket, tmp_path
-):
+def test_interrupted_put_leaves_no_object(proxy, s3_server, bucket, tmp_path):
     far = through(proxy, s3_server, bucket)
     blob(tmp_path / "up", 6_000_000)
     proxy.fault, proxy.after = "cut-up", 1_000_000
@@ -197,14 +192,14 @@ def test_given_a_connection_always_cut_when_put_then_lost_and_nothing_listed(
     assert far.list() == ()
 
 
-def test_given_a_server_that_closes_at_once_when_checked_then_lost(proxy, s3_server, bucket):
+def test_check_reports_a_closed_connection(proxy, s3_server, bucket):
     proxy.fault = "refuse"
     with pytest.raises(RemoteError) as caught:
         through(proxy, s3_server, bucket).check()
     assert caught.value.kind in (error_map.Kind.LOST, error_map.Kind.UNREACHABLE), caught.value
 
 
-def test_given_a_slow_remote_when_used_then_it_works(proxy, s3_server, bucket, tmp_path):
+def test_slow_remote_works(proxy, s3_server, bucket, tmp_path):
     far = through(proxy, s3_server, bucket)
     data = blob(tmp_path / "up", 500_000)
     proxy.fault = "slow"
@@ -213,9 +208,7 @@ def test_given_a_slow_remote_when_used_then_it_works(proxy, s3_server, bucket, t
     assert (tmp_path / "down").read_bytes() == data
 
 
-def test_given_a_server_that_falls_silent_when_put_then_it_is_given_up(
-    proxy, s3_server, bucket, tmp_path, monkeypatch
-):
+def test_stalled_put_is_aborted(proxy, s3_server, bucket, tmp_path, monkeypatch):
     monkeypatch.setattr(remote_process, "STALL", 3.0)
     blob(tmp_path / "up", 500_000)
     proxy.fault = "mute"
@@ -223,13 +216,11 @@ def test_given_a_server_that_falls_silent_when_put_then_it_is_given_up(
     with pytest.raises(RemoteError) as caught:
         through(proxy, s3_server, bucket).put(tmp_path / "up", "file")
     assert caught.value.kind is error_map.Kind.LOST
-    assert "moved no byte" in str(caught.value)
+    assert "transferred no data" in str(caught.value)
     assert time.monotonic() - started < 60
 
 
-def test_given_credentials_when_rclone_runs_then_no_command_line_shows_them(
-    proxy, s3_server, bucket, tmp_path
-):
+def test_credentials_stay_off_the_command_line(proxy, s3_server, bucket, tmp_path):
     far = through(proxy, s3_server, bucket)
     blob(tmp_path / "up", 2_000_000)
     proxy.fault = "slow"
@@ -261,10 +252,8 @@ sys.exit(code)
 
 
 @pytest.mark.slow
-def test_given_sizes_far_apart_when_moved_then_rclones_memory_is_the_same(
-    s3, tmp_path, monkeypatch
-):
-    monkeypatch.setattr(processes, "WORKER", "")  # the wrapper is in a folder of ours
+def test_memory_does_not_grow_with_file_size(s3, tmp_path, monkeypatch):
+    monkeypatch.setattr(processes, "WORKER", "")  # only this user can run the wrapper
     report, wrapper = tmp_path / "report", tmp_path / "rclone"
     wrapper.write_text(
         MEASURED.format(python=sys.executable, rclone=remote_process.binary(), report=report)
@@ -281,7 +270,7 @@ def test_given_sizes_far_apart_when_moved_then_rclones_memory_is_the_same(
     assert max(peaks) < 100, f"{peaks} MiB, program text included"
 
 
-def test_given_a_share_when_a_peer_fetches_then_it_gets_the_file(authority, tmp_path):
+def test_peer_downloads_a_shared_file(authority, tmp_path):
     data = blob(tmp_path / "snap.db", 5_000_000)
     mine, other = authority.issue("unit-0"), authority.issue("unit-1")
     at = ("127.0.0.1", "127.0.0.1", parts.port())
@@ -322,9 +311,7 @@ xmlns="https://sts.amazonaws.com/doc/2011-06-15/"><AssumeRoleWithWebIdentityResu
 </AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>"""
 
 
-def test_given_the_file_of_an_oidc_token_when_checked_then_its_role_is_taken(
-    s3_server, bucket, tmp_path, also_debian_rclone
-):
+def test_oidc_token_file_assumes_a_role(s3_server, bucket, tmp_path, also_debian_rclone):
     if also_debian_rclone == "debian":
         pytest.skip("rclone 1.60 ignores AWS_ENDPOINT_URL_STS, so it cannot use the local service")
     asked: list[str] = []

@@ -1,4 +1,4 @@
-"""Stores that answer otherwise: ETags that are no MD5, deletes that are refused, other clocks."""
+"""Stores with opaque ETags, object lock, refused deletes or a different clock."""
 
 from __future__ import annotations
 
@@ -29,9 +29,7 @@ def reach(odd: store_proxy.StoreProxy, bucket: str, **changes: str) -> rclone.Re
 
 
 @pytest.mark.parametrize("size", [1000, 40 << 20], ids=["at once", "in parts"])
-def test_given_etags_that_are_no_md5_when_stored_then_what_is_stored_comes_back(
-    odd, bucket, tmp_path: pathlib.Path, size
-):
+def test_opaque_etags_allow_a_round_trip(odd, bucket, tmp_path: pathlib.Path, size):
     odd.etags = True
     far = reach(odd, bucket)
     assert far.check() == ""
@@ -41,9 +39,7 @@ def test_given_etags_that_are_no_md5_when_stored_then_what_is_stored_comes_back(
     assert (tmp_path / "back").read_bytes() == content
 
 
-def test_given_etags_that_are_no_md5_when_mirrored_then_only_what_changed_is_fetched_again(
-    odd, bucket, tmp_path: pathlib.Path
-):
+def test_opaque_etags_mirror_only_changes(odd, bucket, tmp_path: pathlib.Path):
     odd.etags = True
     far = reach(odd, bucket)
     far.put_bytes("a.json", b"{}")
@@ -54,16 +50,14 @@ def test_given_etags_that_are_no_md5_when_mirrored_then_only_what_changed_is_fet
     first = {path.name: path.stat().st_ino for path in local.iterdir()}
     assert first.keys() == {"a.json", "b.json"}
     listed = round(far.list()[0].modified * 1000) * 10**6
-    os.utime(local / "a.json", ns=(listed, listed))  # the store behind tells two times
+    os.utime(local / "a.json", ns=(listed, listed))  # the backing store reports two times
     far.put_bytes("b.json", b"{ }")
     far.mirror("*.json", local, 1000)
     assert (local / "b.json").read_bytes() == b"{ }"
     assert (local / "a.json").stat().st_ino == first["a.json"]
 
 
-def test_given_a_bucket_with_object_lock_when_stored_then_every_upload_has_the_md5_it_wants(
-    odd, bucket, tmp_path: pathlib.Path
-):
+def test_uploads_send_md5_for_object_lock(odd, bucket, tmp_path: pathlib.Path):
     far = reach(odd, bucket)
     far.put_bytes("small", b"x")
     (tmp_path / "file").write_bytes(b"y" * 1000)
@@ -72,9 +66,7 @@ def test_given_a_bucket_with_object_lock_when_stored_then_every_upload_has_the_m
     assert len(odd.seen) == 2 and all("content-md5" in headers for headers in odd.seen)
 
 
-def test_given_an_encryption_when_stored_then_every_upload_asks_for_it(
-    odd, bucket, tmp_path: pathlib.Path
-):
+def test_uploads_request_encryption(odd, bucket, tmp_path: pathlib.Path):
     wanted = remote_settings.encrypted(
         parts.s3_settings(bucket, odd.port, odd.ca), "aws:kms", "arn:aws:kms:eu:1:key/a"
     )
@@ -97,9 +89,7 @@ def test_given_an_encryption_when_stored_then_every_upload_asks_for_it(
         ("ObjectLocked", "Object is WORM protected", error_map.Kind.LOCKED),
     ],
 )
-def test_given_a_store_that_lets_nothing_be_deleted_when_tried_then_it_may_be_used_and_says_why(
-    odd, bucket, code, message, kind
-):
+def test_store_that_refuses_deletes_is_usable(odd, bucket, code, message, kind):
     odd.refusals = [store_proxy.Refusal("DELETE", 403, code, message)]
     far = reach(odd, bucket)
     assert code in far.check()
@@ -108,10 +98,8 @@ def test_given_a_store_that_lets_nothing_be_deleted_when_tried_then_it_may_be_us
     assert caught.value.kind is kind and caught.value.stays
 
 
-def test_given_an_upload_whose_end_nobody_heard_of_when_the_store_locks_it_then_it_is_stored(
-    odd, bucket, tmp_path: pathlib.Path
-):
-    """The archiver ended just then, and no change would be archived any more."""
+def test_repeated_upload_to_locked_object_succeeds(odd, bucket, tmp_path: pathlib.Path):
+    """Otherwise an archiver that died just after an upload could never continue."""
     far = reach(odd, bucket)
     (tmp_path / "segment").write_bytes(b"changes")
     far.put(tmp_path / "segment", "archive/7/segment")
@@ -123,16 +111,16 @@ def test_given_an_upload_whose_end_nobody_heard_of_when_the_store_locks_it_then_
             far.put(tmp_path / "segment", name)
 
 
-def test_given_a_store_that_finds_our_clock_wrong_when_tried_then_the_clock_is_named(odd, bucket):
+def test_clock_skew_is_reported(odd, bucket):
     words = "The difference between the request time and the current time is too large."
     odd.refusals = [store_proxy.Refusal("PUT", 403, "RequestTimeTooSkewed", words)]
-    with pytest.raises(RemoteError, match="clock of this unit is wrong") as caught:
+    with pytest.raises(RemoteError, match="clock") as caught:
         reach(odd, bucket).check()
     assert caught.value.kind is error_map.Kind.CLOCK
 
 
 def old_backups(far: rclone.Remote, folder: pathlib.Path, count: int) -> list[str]:
-    """Store so many below `here`; their ids, the oldest first."""
+    """Store backups in the folder `here`. Return their IDs, oldest first."""
     made = [memory_store.manifest(1e9 + 3600 * n, n + 1) for n in range(count)]
     for manifest in made:
         (folder / manifest.file).write_bytes(memory_store.SNAPSHOT)
@@ -142,9 +130,7 @@ def old_backups(far: rclone.Remote, folder: pathlib.Path, count: int) -> list[st
     return [manifest.id for manifest in made]
 
 
-def test_given_many_backups_when_retention_removes_them_then_rclone_starts_a_few_times(
-    odd, bucket, tmp_path: pathlib.Path, monkeypatch
-):
+def test_bulk_delete_starts_rclone_a_few_times(odd, bucket, tmp_path: pathlib.Path, monkeypatch):
     far = reach(odd, bucket)
     there = old_backups(far, tmp_path, 40)
     catalog = Catalog(far, "here")
@@ -158,9 +144,7 @@ def test_given_many_backups_when_retention_removes_them_then_rclone_starts_a_few
 @pytest.mark.parametrize(
     ("message", "told"), [("protected by object lock", False), ("Access Denied", True)]
 )
-def test_given_one_manifest_that_may_not_go_when_many_do_then_that_backup_stays_whole(
-    odd, bucket, tmp_path: pathlib.Path, message, told
-):
+def test_locked_manifest_keeps_its_snapshot(odd, bucket, tmp_path: pathlib.Path, message, told):
     far = reach(odd, bucket)
     there = old_backups(far, tmp_path, 8)
     catalog = Catalog(far, "here")

@@ -1,4 +1,4 @@
-"""A store that means harm: an S3 server whose listing and whose objects are lies."""
+"""A local S3 server that returns malformed listings and oversized objects."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("also_debian_rclone")]
 ID = "20261121T020849Z-g1-r7-abcdef"
 MANIFEST = memory_store.manifest(1_795_000_000.0, 7, bytes(1000), id=ID, file=f"{ID}.db")
 ENDLESS = None
-"""The body of an object that does not end."""
+"""The body of an endless object."""
 OTHER = ID.replace("abcdef", "0{:05}")
 
 
 class Store:
-    """Objects by name; what the listing says of their sizes may differ."""
+    """Objects by name. The listing may report other sizes."""
 
     def __init__(self) -> None:
         self.objects: dict[str, bytes | None] = {}
@@ -139,10 +139,8 @@ def named(number: int) -> str:
     return f"here/snapshots/{OTHER.format(number)}.json"
 
 
-def test_given_odd_objects_when_listed_then_the_good_backup_is_there_and_each_is_told(
-    store, tmp_path: pathlib.Path
-):
-    """Nested brackets, times that no calendar has, numbers that are none, not even text."""
+def test_malformed_objects_hide_no_backup(store, tmp_path: pathlib.Path):
+    """Covers deep nesting, impossible dates, invalid numbers and binary data."""
     good = MANIFEST.to_json()
     odd = [
         b"[" * 200_000,
@@ -165,9 +163,7 @@ def test_given_odd_objects_when_listed_then_the_good_backup_is_there_and_each_is
     assert all(problem.isprintable() and len(problem) < 300 for problem in listing.problems)
 
 
-def test_given_manifests_that_do_not_end_when_listed_then_the_others_are_read_and_no_disk_fills(
-    store, tmp_path: pathlib.Path
-):
+def test_endless_manifests_do_not_fill_the_disk(store, tmp_path: pathlib.Path):
     for number in range(2):
         store.objects[named(number)] = ENDLESS
     listing = Catalog(store.remote, "here", tmp_path / "cache").read()
@@ -176,9 +172,7 @@ def test_given_manifests_that_do_not_end_when_listed_then_the_others_are_read_an
     assert sum(path.stat().st_size for path in (tmp_path / "cache").iterdir()) < 2**20
 
 
-def test_given_a_snapshot_that_does_not_end_when_got_then_no_more_than_announced_is_written(
-    store, tmp_path: pathlib.Path
-):
+def test_endless_snapshot_stops_at_its_size(store, tmp_path: pathlib.Path):
     store.objects[f"here/snapshots/{MANIFEST.file}"] = ENDLESS
     backups = Catalog(store.remote, "here")
     with pytest.raises(RemoteError):
@@ -187,14 +181,14 @@ def test_given_a_snapshot_that_does_not_end_when_got_then_no_more_than_announced
     assert store.sent < 64 * 2**20
 
 
-def test_given_a_manifest_that_does_not_end_when_asked_for_alone_then_refused(store):
+def test_single_endless_manifest_is_rejected(store):
     store.objects[f"here/snapshots/{MANIFEST.id}.json"] = ENDLESS
     with pytest.raises(RemoteError, match="cannot be used"):
         Catalog(store.remote, "here").manifest(MANIFEST.id)
 
 
-def test_given_more_objects_than_anybody_takes_when_listed_then_one_sentence(store, monkeypatch):
-    monkeypatch.setattr(rclone, "_LISTING", 10_000)
+def test_oversized_listing_is_rejected(store, monkeypatch):
+    monkeypatch.setattr(rclone, "_MAX_LISTING", 10_000)
     for number in range(100):
         store.objects[named(number)] = dataclasses.replace(MANIFEST).to_json().encode()
     with pytest.raises(RemoteError, match="more than 10000 bytes"):

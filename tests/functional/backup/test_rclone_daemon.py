@@ -1,4 +1,4 @@
-"""An rclone that stays and uploads, against real servers."""
+"""Uploads through the rclone daemon, against real servers."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class Spooled:
-    """A folder with files, and what sends them."""
+    """A folder of files and its uploader."""
 
     def __init__(self, folder: pathlib.Path, remote: rclone.Remote) -> None:
         folder.mkdir(mode=0o700)
@@ -32,7 +32,7 @@ class Spooled:
         self.uploader = Uploader(remote)
 
     def send(self, *names: str) -> int:
-        """Send new files; the process that was there afterwards, 0 for none."""
+        """Upload new files. Return the daemon's process ID, or 0 if there is none."""
         for name in names:
             (self.folder / name).write_text(f"content of {name}")
             (self.folder / name).chmod(0o600)
@@ -40,7 +40,7 @@ class Spooled:
         return self.uploader._daemon._process.pid if self.uploader._daemon else 0
 
     def stored(self) -> list[str]:
-        """The names there, whose content is right."""
+        """Return the names on the remote, after checking their content."""
         names = [entry.name for entry in self.remote.list()]
         assert all(
             self.remote.get_bytes(name).decode() == f"content of {name[2:]}" for name in names
@@ -66,14 +66,14 @@ def proxied(
 
 
 @pytest.mark.slow
-def test_given_any_remote_when_files_go_up_then_one_process_sends_all_but_the_first(spooled):
+def test_daemon_sends_all_but_the_first_file(spooled):
     stays = spooled.send("1")
     assert bool(stays) == (not spooled.remote.settings.folders)
     assert spooled.send("2", "3", "4") == stays
     assert spooled.stored() == ["1", "2", "3", "4"]
 
 
-def test_given_a_daemon_when_files_go_up_then_one_connection_serves_until_it_is_ended(proxied):
+def test_daemon_reuses_one_connection(proxied):
     stays = proxied.send("1", "2")
     line = proxied.uploader._daemon._online.sock
     proxied.send("3")
@@ -84,15 +84,13 @@ def test_given_a_daemon_when_files_go_up_then_one_connection_serves_until_it_is_
     assert proxied.stored() == ["1", "2", "3", "4", "5"]
 
 
-def test_given_a_daemon_that_was_killed_when_a_file_comes_then_it_goes_up_all_the_same(proxied):
+def test_upload_survives_a_killed_daemon(proxied):
     os.kill(proxied.send("1", "2"), signal.SIGKILL)
-    assert proxied.send("3", "4") == 0  # not so soon again
+    assert proxied.send("3", "4") == 0  # the daemon is not restarted at once
     assert proxied.stored() == ["1", "2", "3", "4"]
 
 
-def test_given_a_remote_that_is_away_when_a_file_comes_then_it_is_said_as_without_a_daemon(
-    proxied, proxy
-):
+def test_unreachable_remote_gives_the_usual_error(proxied, proxy):
     assert proxied.send("1", "2")
     proxy.fault = "refuse"
     proxy.drop_all()
@@ -106,9 +104,7 @@ def test_given_a_remote_that_is_away_when_a_file_comes_then_it_is_said_as_withou
     assert proxied.stored() == ["1", "2", "3", "4"]
 
 
-def test_given_another_user_when_it_asks_the_daemon_or_listens_in_its_place_then_it_gets_nothing(
-    proxied, authority
-):
+def test_daemon_requires_mutual_tls(proxied, authority):
     proxied.send("1")
     daemon = proxied.uploader._daemon
     anybody = ssl.create_default_context()

@@ -99,7 +99,7 @@ def test_sftp_lists_backups_and_absent_folders(sftp, backups):
 def test_sftp_does_not_try_to_save_its_configuration(sftp, backups):
     """Each attempt to save fails, and is retried for seconds."""
     log: list[str] = []
-    sftp._run(["lsf", "--hash=md5", "--format=ph", "box:here/snapshots"], heed=log.append)
+    sftp._run(["lsf", "--hash=md5", "--format=ph", "box:here/snapshots"], on_stderr=log.append)
     assert "save config" not in log[0]
 
 
@@ -316,7 +316,7 @@ def test_remote_spellings_find_the_same_backups(remote, bucket, backups, path):
 
 @slow
 def test_archive_beyond_the_listing_limit_is_read_and_pruned(remote, root, monkeypatch):
-    monkeypatch.setattr(rclone, "_LISTING", 10_000)
+    monkeypatch.setattr(rclone, "_MAX_LISTING", 10_000)
     monkeypatch.setattr(archive, "NEWEST_LISTED", 20)
     monkeypatch.setattr(archive, "OLDEST_LISTED", 5)
     segments = [archive.Segment(7, n, n, n, n + 1, "0" * 32) for n in range(1, 101)]

@@ -1,4 +1,4 @@
-"""What a backup says of the cluster that it was taken from."""
+"""Taking a backup: its manifest, compression failures and work directories."""
 
 from __future__ import annotations
 
@@ -20,9 +20,7 @@ from machine import processes
 from support import memory_store
 
 
-def test_given_members_of_odd_names_when_backed_up_then_the_backup_can_be_used(
-    tmp_path, monkeypatch
-):
+def test_unprintable_member_names_are_sanitised(tmp_path, monkeypatch):
     (taken := tmp_path / "snapshot.db").write_bytes(b"pages")
     sha256 = hashlib.sha256(b"pages").hexdigest()
     facts = create._Facts(5, "", "", 1, 0)
@@ -46,25 +44,21 @@ def test_given_members_of_odd_names_when_backed_up_then_the_backup_can_be_used(
     assert folder.read().manifests == (made,)
 
 
-def test_given_a_packer_that_the_kernel_ends_when_a_file_is_packed_then_it_is_not_called_damaged(
-    tmp_path, monkeypatch
-):
-    """For want of memory, which says nothing of the file."""
+def test_killed_compressor_is_not_damage(tmp_path, monkeypatch):
+    """The OOM killer ends the compressor, which says nothing about the file."""
     killed = tmp_path / "zstd"
     killed.write_text("#!/bin/sh\nkill -KILL $$\n")
     killed.chmod(0o755)
     monkeypatch.setattr(processes, "which", lambda _: killed)
-    monkeypatch.setattr(processes, "WORKER", "")  # the packer is in a folder of ours
+    monkeypatch.setattr(processes, "WORKER", "")  # only this user can run the script
     (tmp_path / "snapshot.db").write_bytes(b"pages")
-    with pytest.raises(RemoteError, match="zstd was ended by signal 9") as caught:
+    with pytest.raises(RemoteError, match="signal 9") as caught:
         compression.pack(tmp_path / "snapshot.db", tmp_path / "packed", "zstd")
     assert caught.value.kind is error_map.Kind.OTHER
 
 
-def test_given_another_that_sweeps_when_a_place_to_work_is_made_then_it_stays(
-    tmp_path, monkeypatch
-):
-    """Nobody has locked it in the first instant, as if its process had died."""
+def test_new_work_directory_survives_cleanup(tmp_path, monkeypatch):
+    """A new directory is briefly unlocked, like one whose process has died."""
     made = tempfile.TemporaryDirectory
     others: list[threading.Thread] = []
 

@@ -1,4 +1,4 @@
-"""How the stream of a scheduled backup's snapshot gives way to those who write."""
+"""The worker process: rate limiting, timeouts and CPU priority."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> list[float]:
     return now
 
 
-def test_given_a_stream_when_some_of_it_was_read_then_it_rests_until_it_keeps_its_pace(clock):
+def test_stream_pauses_to_keep_its_rate(clock):
     told = []
-    progress = worker._resting(told.append, pace=worker._STRIDE / 0.1)
+    progress = worker._rate_limited(told.append, pace=worker._STRIDE / 0.1)
     for done in (1000, worker._STRIDE, worker._STRIDE + 1000):
         clock[0] += 0.01
         progress(done)
@@ -37,8 +37,8 @@ def test_given_a_stream_when_some_of_it_was_read_then_it_rests_until_it_keeps_it
     assert told == [1000, worker._STRIDE, worker._STRIDE + 1000]
 
 
-def test_given_a_stream_that_stood_still_when_it_goes_on_then_it_is_no_faster_than_its_pace(clock):
-    progress = worker._resting(lambda _: None, pace=worker._STRIDE / 0.1)
+def test_stream_does_not_burst_after_a_stall(clock):
+    progress = worker._rate_limited(lambda _: None, pace=worker._STRIDE / 0.1)
     clock[0] = 20.0
     progress(worker._STRIDE)
     clock[0] = 20.04
@@ -68,12 +68,12 @@ def test_verification_compares_with_the_majority(tmp_path, monkeypatch):
 
 
 @pytest.mark.skipif(not processes._AUTOGROUP.exists(), reason="this kernel weighs no sessions")
-def test_given_a_nice_keeper_when_its_child_begins_then_the_session_of_that_is_as_nice(tmp_path):
-    """A thread stands for the keeper: Linux keeps a niceness for each, and its children get it."""
+def test_child_session_inherits_niceness(tmp_path):
+    """A thread stands in for the keeper: Linux keeps a niceness per thread."""
     seen: list[int] = []
 
     def look(child) -> None:
-        """It waits for its request meanwhile."""
+        """Inspect the child while it waits for its request."""
         session, deadline = pathlib.Path(f"/proc/{child.pid}/autogroup"), time.monotonic() + 60
         while session.read_text().endswith(" 0\n") and time.monotonic() < deadline:
             time.sleep(0.02)

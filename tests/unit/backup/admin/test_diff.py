@@ -1,4 +1,4 @@
-"""What differs between two moments, and which keys come back."""
+"""Comparing two points in time, and bringing back deleted keys."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def keys(**values: str) -> list[responses.KeyValue]:
 
 
 class Cluster:
-    """Holds keys, and one that somebody writes just before we do."""
+    """A cluster in which another client creates a key just before we do."""
 
     def __init__(self) -> None:
         self.held: dict[bytes, bytes] = {b"raced": b"theirs"}
@@ -27,7 +27,7 @@ THEN = keys(a="1", b="1", c="1", leased="1", raced="1", z="1")
 NOW = keys(b="1", c="2", d="1")
 
 
-def test_given_two_moments_when_compared_then_each_key_that_differs_once_in_order():
+def test_differences_are_in_key_order():
     found = [(each.key.decode(), each.what) for each in diff.differences(THEN, NOW)]
     assert found == [
         ("a", "deleted"), ("c", "changed"), ("d", "added"), ("leased", "deleted"),
@@ -36,7 +36,7 @@ def test_given_two_moments_when_compared_then_each_key_that_differs_once_in_orde
     assert list(diff.differences([], [])) == list(diff.differences(NOW, NOW)) == []
 
 
-def test_given_deleted_keys_when_they_come_back_then_nothing_newer_is_overwritten():
+def test_undelete_overwrites_nothing():
     counted = diff.undelete(diff.differences(THEN, NOW), None)
     assert (counted.deleted, counted.newer, counted.leased) == (3, 1, 1)
     cluster = Cluster()

@@ -1,4 +1,4 @@
-"""What an operator asks of a folder that may be another application's."""
+"""Operator commands on a folder of backups."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ THEIRS = owner.Owner("etcd", "stage", "76543210-89ab", "abc", "theirs")
 
 
 class Folder(Catalog):
-    """A folder that is what a test says, and notes what is done to it."""
+    """A catalog with a fixed listing, which records deletes."""
 
     def __init__(self, listing: Listing) -> None:
         self.listing = listing
@@ -60,7 +60,7 @@ def ours(monkeypatch: pytest.MonkeyPatch):
     return asked, folder
 
 
-def test_given_anothers_folder_when_told_to_delete_then_refused_and_nothing_is(ours):
+def test_delete_is_rejected_in_a_foreign_folder(ours):
     asked, folder = ours
     folder.listing = Listing((manifest(), manifest(NOW - 60)), owner=THEIRS, claimed=True)
     with pytest.raises(operations.BackupError, match="belongs to application etcd of model stage"):
@@ -71,18 +71,16 @@ def test_given_anothers_folder_when_told_to_delete_then_refused_and_nothing_is(o
     assert folder.deleted == [folder.listing.manifests[0].id]
 
 
-def test_given_backups_that_should_be_gone_when_listed_then_it_is_told_once_they_had_time(ours):
+def test_undeleted_backups_are_reported_after_a_delay(ours):
     asked, folder = ours
     folder.listing = Listing((manifest(NOW - 60), manifest(NOW - 120)))
     assert asked.moments().listing.problems == ()
     folder.listing = Listing((manifest(NOW - 3600), manifest(NOW - 7200)))
-    assert (
-        "1 backups stay that backup-retention does not keep" in asked.moments().listing.problems[0]
-    )
+    assert "1 backups are past backup-retention" in asked.moments().listing.problems[0]
     assert asked.moments("another").listing.problems == ()
 
 
-def test_given_manifests_of_several_hands_when_shown_then_what_each_is_worth(ours):
+def test_listing_shows_which_backups_are_authentic(ours):
     one, other = manifest(NOW, revision=9), manifest(NOW - 60, revision=8)
     keys = Keys().renewed(NOW)
     there = [lsjson.Entry(m.file, m.stored_size, NOW) for m in (one, other)]
@@ -93,14 +91,12 @@ def test_given_manifests_of_several_hands_when_shown_then_what_each_is_worth(our
     (ours,) = (line for line in shown.splitlines() if one.id in line)
     (others,) = (line for line in shown.splitlines() if other.id in line)
     assert "| yes " in ours and "| no " in others
-    assert "this application's key did not seal the manifest" in shown
+    assert "not authentic" in shown
     assert [record["authentic"] for record in operations.records(listing)] == [True, False]
 
 
-def test_given_an_archive_that_is_proven_when_a_backup_is_verified_then_both_proofs_stay(
-    tmp_path, monkeypatch
-):
-    """Else EtcdArchiveNotProven fires for as long as nobody writes."""
+def test_verify_keeps_the_archive_verification(tmp_path, monkeypatch):
+    """Otherwise EtcdArchiveNotProven would fire until the next write."""
     store, keys = memory_store.Store(), Keys().renewed(NOW)
     made = memory_store.add(store, 0, 30, keys, proven_at=None)
     asked = operations.Operations(

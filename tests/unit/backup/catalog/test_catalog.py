@@ -1,4 +1,4 @@
-"""Manifests and names: what is read is what was written, and nothing else gets through."""
+"""Manifests, listings and the catalog: parsing, ordering, signatures and interrupted uploads."""
 
 from __future__ import annotations
 
@@ -40,12 +40,12 @@ def texts(*manifests: Manifest) -> dict[str, str]:
     return {f"{each.id}.json": each.to_json() for each in manifests}
 
 
-def test_given_a_manifest_when_written_and_read_then_the_same():
+def test_manifest_round_trip():
     for each in (manifest(), manifest(proven_at=NOW), manifest(hash=1, hash_compacted=-1)):
         assert Manifest.from_json(each.to_json()) == each
 
 
-def test_given_a_manifest_of_an_earlier_charm_when_read_then_its_revision_is_what_it_knows():
+def test_old_manifest_has_no_high_revision():
     raw = json.loads(manifest(revision=40).to_json())
     del raw["high"]
     old = Manifest.from_json(json.dumps(raw))
@@ -58,16 +58,16 @@ def test_given_a_manifest_of_an_earlier_charm_when_read_then_its_revision_is_wha
 
 
 @pytest.mark.parametrize("took", [-0.4, 50 * 365 * 86400.0])
-def test_given_a_manifest_that_an_earlier_revision_wrote_while_the_clock_was_set_then_it_is_read(
+def test_manifest_with_implausible_duration_is_read(
     took,
 ):
-    """Its backup is as good as any, and stood in the way of others for good."""
+    """Earlier charm revisions stored such durations. The backup itself is good."""
     made = manifest(duration=took)
     read = Manifest.from_json(made.to_json())
     assert read == dataclasses.replace(made, duration=0.0)
 
 
-def test_given_a_manifest_when_a_person_looks_then_times_and_ids_are_readable():
+def test_manifest_times_and_ids_are_readable():
     raw = json.loads(manifest().to_json())
     assert raw["cluster_id"] == "cdf818194e3a8c32"
     assert raw["taken"] == "2026-11-18T11:06:40Z"
@@ -111,7 +111,7 @@ def test_given_a_manifest_when_a_person_looks_then_times_and_ids_are_readable():
         {"cluster_id": 5},
     ],
 )
-def test_given_a_wrong_manifest_when_read_then_one_sentence(change):
+def test_invalid_manifest_is_rejected(change):
     text = json.dumps({**json.loads(manifest().to_json()), **change})
     with pytest.raises(ValueError, match=r"^\S.*$") as caught:
         Manifest.from_json(text)
@@ -126,7 +126,7 @@ json_values = st.recursive(
 
 
 @hypothesis.given(st.sampled_from([f.name for f in dataclasses.fields(Manifest)]), json_values)
-def test_given_any_value_in_any_field_when_read_then_a_manifest_or_a_value_error(name, value):
+def test_arbitrary_field_raises_only_value_error(name, value):
     text = json.dumps({**json.loads(manifest().to_json()), name: value})
     try:
         assert isinstance(Manifest.from_json(text), Manifest)
@@ -135,7 +135,7 @@ def test_given_any_value_in_any_field_when_read_then_a_manifest_or_a_value_error
 
 
 @hypothesis.given(st.text(max_size=200))
-def test_given_any_text_when_read_then_a_value_error(text):
+def test_arbitrary_text_raises_value_error(text):
     with pytest.raises(ValueError, match=r"it|number"):
         Manifest.from_json(text)
 
@@ -143,12 +143,12 @@ def test_given_any_text_when_read_then_a_value_error(text):
 @hypothesis.given(
     st.lists(st.text(max_size=40), max_size=8), st.dictionaries(st.text(max_size=9), st.text())
 )
-def test_given_any_listing_when_judged_then_problems_and_no_exception(names, found):
+def test_arbitrary_listing_never_raises(names, found):
     listing = backup_listing.judge([lsjson.Entry(n, 1, NOW) for n in names], found, NOW)
     assert listing.manifests == () and listing.leftovers == ()
 
 
-def test_given_complete_backups_when_judged_then_newest_first():
+def test_listing_is_newest_first():
     old, new = manifest(NOW - 60), manifest(NOW)
     listing = backup_listing.judge(entries(old, new), texts(old, new), NOW)
     assert listing.manifests == (new, old)
@@ -156,41 +156,39 @@ def test_given_complete_backups_when_judged_then_newest_first():
     assert listing.newest == new and listing.proven is None
 
 
-def test_given_a_stale_listing_when_judged_then_what_is_not_whole_is_not_listed():
+def test_incomplete_backups_are_not_listed():
     one = manifest()
     listing = backup_listing.judge(entries(one)[1:], texts(one), NOW)
-    assert listing.manifests == () and "is not" in listing.problems[0]
+    assert listing.manifests == () and "is missing" in listing.problems[0]
 
 
 @pytest.mark.parametrize(("size", "whole"), [(10, True), (9, False), (-1, True)])
-def test_given_a_backup_that_the_store_has_a_part_of_when_listed_then_nobody_is_offered_it(
-    size, whole
-):
-    """Some stores tell no size."""
+def test_truncated_backup_is_not_listed(size, whole):
+    """Some stores report no size, which must not count as truncation."""
     before, one = manifest(NOW - 60, revision=6), manifest()
     there = [*entries(before), *entries(dataclasses.replace(one, stored_size=size))]
     listing = backup_listing.judge(there, texts(before, one), NOW)
     assert backup_listing.select(listing, "latest") == (one if whole else before)
 
 
-def test_given_a_manifest_under_another_name_when_judged_then_refused():
+def test_misnamed_manifest_is_rejected():
     one, two = manifest(revision=1), manifest(revision=2)
     listing = backup_listing.judge(
         entries(one, two), {f"{n.id}.json": one.to_json() for n in (one, two)}, NOW
     )
     assert listing.manifests == (one,)
-    assert "another backup's" in listing.problems[0]
+    assert "another backup" in listing.problems[0]
 
 
-def test_given_a_newer_format_when_judged_then_said_and_file_left():
+def test_newer_format_is_reported_and_kept():
     one = manifest()
     text = json.dumps({**json.loads(one.to_json()), "format": 2})
     later = lsjson.Entry("y", 1, NOW + 1e6)
     listing = backup_listing.judge([*entries(one), later], {f"{one.id}.json": text}, NOW + 1e6)
-    assert listing.leftovers == () and "format 2" in listing.problems[0]
+    assert listing.leftovers == () and "format is 2" in listing.problems[0]
 
 
-def test_given_words_when_selecting_then_the_backup_meant():
+def test_select_finds_the_named_backup():
     old = manifest(NOW - 60, proven_at=NOW)
     new = manifest(NOW)
     both = Listing((new, old))
@@ -201,21 +199,21 @@ def test_given_words_when_selecting_then_the_backup_meant():
     assert backup_listing.select(both, new.id[-6:]) == new
 
 
-def test_given_no_name_when_selecting_then_no_backup_is_meant():
-    """`delete-backup backup-id=$ID` with an empty variable."""
-    with pytest.raises(LookupError, match="no backup was named"):
+def test_select_rejects_an_empty_name():
+    """This happens with `delete-backup backup-id=$ID` if the variable is empty."""
+    with pytest.raises(LookupError, match="list-backups"):
         backup_listing.select(Listing((manifest(NOW), manifest(NOW - 60))), "")
 
 
 @pytest.mark.parametrize("wanted", ["nothing", "2026", "proven"])
-def test_given_no_or_several_when_selecting_then_one_sentence(wanted):
+def test_select_needs_exactly_one_match(wanted):
     with pytest.raises(LookupError):
         backup_listing.select(Listing((manifest(NOW), manifest(NOW - 60))), wanted)
     with pytest.raises(LookupError, match="no backup on the remote"):
         backup_listing.select(Listing(()), wanted)
 
 
-def test_given_model_and_application_when_named_then_a_folder_of_its_own():
+def test_folder_is_unique_per_application():
     assert repository.folder("prod", "0123456789abcdef", "etcd") == "prod-01234567/etcd"
     assert repository.folder("prod", "0123456789abcdef", "etcd", "old/one") == "old/one"
     for bad in ("../x", "/x", "a//b", "a b", "a/../b", ".hidden", "x\n"):
@@ -223,12 +221,12 @@ def test_given_model_and_application_when_named_then_a_folder_of_its_own():
             repository.folder(cluster_name=bad)
 
 
-# By rclone, and by rclone while we had it write to another name first.
+# rclone's own temporary name, and the same on top of the charm's temporary name.
 PARTS = pytest.mark.parametrize("part", ["1a2b3c4d.partial", "1a2b3c4d.partial.5e6f7a8b.partial"])
 
 
 @PARTS
-def test_given_a_broken_upload_under_its_partial_name_when_judged_then_swept_after_a_day(part):
+def test_partial_upload_is_leftover_after_a_day(part):
     one = manifest()
     partials = [lsjson.Entry(f"{name}.{part}", 1, NOW) for name in (one.file, "x")]
     young = backup_listing.judge([*entries(one), *partials], texts(one), NOW)
@@ -241,14 +239,14 @@ def test_given_a_broken_upload_under_its_partial_name_when_judged_then_swept_aft
 
 
 @PARTS
-def test_given_a_claim_that_broke_off_when_judged_then_it_is_swept_after_a_day(part):
+def test_partial_owner_file_is_leftover_after_a_day(part):
     one, name = manifest(), f"{owner.FILE}.{part}"
     listed = [*entries(one), lsjson.Entry(name, 1, NOW)]
     assert backup_listing.judge(listed, texts(one), NOW).leftovers == ()
     later = lsjson.Entry("y", 1, NOW + 2 * 86400)
     old = backup_listing.judge([*listed, later], texts(one), NOW + 2 * 86400)
     assert old.leftovers == (f"snapshots/{name}",)
-    assert not [told for told in old.problems if "left alone" in told and "owner" in told]
+    assert not [told for told in old.problems if "ignored" in told and "owner" in told]
 
 
 KEYS = Keys().renewed(NOW)
@@ -258,7 +256,7 @@ def sealed(*manifests: Manifest, keys: Keys = KEYS) -> dict[str, str]:
     return {f"{each.id}.json": each.to_json(keys, NOW) for each in manifests}
 
 
-def test_given_manifests_of_several_hands_when_judged_then_only_ours_are_believed():
+def test_only_signed_manifests_are_authentic():
     ours, forged, others, old = (manifest(NOW - n, revision=9 - n) for n in range(4))
     found = sealed(ours, forged)
     found[f"{forged.id}.json"] = found[f"{forged.id}.json"].replace(
@@ -270,12 +268,12 @@ def test_given_manifests_of_several_hands_when_judged_then_only_ours_are_believe
     assert listing.authentic == {ours.id}
     assert listing.manifests[1].proven_at and listing.proven is None
     assert backup_listing.judge(entries(ours), sealed(ours), NOW).authentic == frozenset()
-    with pytest.raises(LookupError, match="no backup was proven"):
+    with pytest.raises(LookupError, match="verify-backup"):
         backup_listing.select(listing.without({forged.id}), "proven")
     assert backup_listing.select(listing, "proven").id == forged.id, "by hand, an operator may"
 
 
-def test_given_a_proof_of_ours_when_asked_for_the_proven_one_then_no_newer_word_outdoes_it():
+def test_signed_verification_beats_unsigned():
     ours = manifest(NOW - 60, revision=5, proven_at=NOW)
     forged = manifest(NOW, revision=6, proven_at=NOW)
     listing = backup_listing.judge(entries(ours, forged), sealed(ours) | texts(forged), NOW, KEYS)
@@ -283,10 +281,10 @@ def test_given_a_proof_of_ours_when_asked_for_the_proven_one_then_no_newer_word_
     assert listing.proven == ours == backup_listing.select(listing, "proven")
 
 
-def test_given_a_clock_that_was_ahead_when_judged_then_revisions_order_and_the_fault_is_named():
-    """On a store with a clock of its own, and on one that takes a unit's word."""
+def test_wrong_clock_is_reported_and_keeps_order():
+    """Covers a store with its own clock, and one that keeps the uploader's time."""
     ahead, later = manifest(NOW + 30 * 86400, revision=8), manifest(NOW - 60, revision=9)
-    for modified, word in ((NOW - 3600, "after it was stored"), (0.0, "in the future")):
+    for modified, word in ((NOW - 3600, "after its upload"), (0.0, "in the future")):
         there = [lsjson.Entry(e.name, e.size, modified) for e in entries(ahead)]
         there += entries(later)
         listing = backup_listing.judge(there, texts(ahead, later), NOW)
@@ -297,20 +295,20 @@ def test_given_a_clock_that_was_ahead_when_judged_then_revisions_order_and_the_f
     assert backup_listing.judge(there, texts(ahead), NOW).at(ahead) == NOW - 3600
 
 
-def test_given_two_of_one_revision_when_judged_then_the_one_from_the_future_is_the_older():
+def test_future_time_sorts_as_oldest():
     ahead, now = manifest(NOW + 30 * 86400), manifest(NOW)
     there = [lsjson.Entry(e.name, e.size, 0.0) for e in entries(ahead, now)]
     assert backup_listing.judge(there, texts(ahead, now), NOW).newest == now
 
 
-def test_given_a_restored_cluster_with_lower_revisions_when_judged_then_the_last_one_comes_first():
+def test_restored_cluster_sorts_first():
     before = manifest(NOW - 60, revision=900)
     after = manifest(NOW, revision=7, cluster_id=5)
     listing = backup_listing.judge(entries(before, after), texts(before, after), NOW)
     assert listing.manifests == (after, before)
 
 
-def test_given_a_clock_that_is_ahead_when_thinned_by_age_then_nothing_goes_for_that():
+def test_fast_clock_expires_nothing():
     old, new = manifest(NOW - 3600, revision=8), manifest(NOW - 60, revision=9)
     listing = backup_listing.judge(entries(old, new), texts(old, new), NOW)
     rule = schedule.Retention(age=86400.0)
@@ -319,7 +317,7 @@ def test_given_a_clock_that_is_ahead_when_thinned_by_age_then_nothing_goes_for_t
     assert listing.doomed(schedule.Retention(last=1), NOW) == {old.id}
 
 
-def test_given_one_from_the_future_when_thinned_then_it_pushes_out_none_that_is_newer():
+def test_future_backup_displaces_no_newer_one():
     ahead = manifest(NOW + 30 * 86400, revision=8)
     later = [manifest(NOW - 60 * n, revision=20 - n) for n in range(3)]
     there = [lsjson.Entry(e.name, e.size, 0.0) for e in entries(ahead, *later)]
@@ -327,7 +325,7 @@ def test_given_one_from_the_future_when_thinned_then_it_pushes_out_none_that_is_
     assert listing.doomed(schedule.Retention(last=3), NOW) == {ahead.id}
 
 
-def test_given_proofs_of_an_earlier_charm_when_thinned_then_the_newest_stays_until_we_have_one():
+def test_unsigned_verified_backup_is_protected():
     old, new = manifest(NOW - 60, revision=5, proven_at=NOW), manifest(NOW, revision=6)
     rule = schedule.Retention(last=1)
     assert (
@@ -339,7 +337,7 @@ def test_given_proofs_of_an_earlier_charm_when_thinned_then_the_newest_stays_unt
     assert listing.doomed(rule, NOW) == {old.id}
 
 
-def test_given_an_owner_when_judged_then_it_is_told_and_no_problem():
+def test_listing_reports_the_owner():
     one = manifest()
     mine = owner.Owner("etcd", "prod", "0123", "cd", "t")
     there = [*entries(one), lsjson.Entry(owner.FILE, 9, NOW)]
@@ -350,23 +348,23 @@ def test_given_an_owner_when_judged_then_it_is_told_and_no_problem():
     assert garbled.owner is None and garbled.claimed and owner.FILE in garbled.problems[0]
 
 
-def test_given_a_backup_that_retention_removes_when_it_is_proven_then_no_manifest_is_left():
+def test_verifying_deleted_backup_leaves_no_manifest():
     store = memory_store.Store()
     folder = memory_store.folder(store)
     kept, gone = (memory_store.add(store, days, 5, proven_at=None) for days in (0, 1))
     folder.delete(gone)
-    with pytest.raises(RemoteError, match="was removed while it was proven"):
+    with pytest.raises(RemoteError, match="was deleted"):
         folder.mark_proven(gone, NOW)
     folder.mark_proven(kept, NOW)
     found = folder.read()
     assert found.problems == () and found.proven is None and found.guarded
 
 
-def test_given_a_connection_lost_behind_a_manifest_when_published_then_it_is_whole_or_not_there(
+def test_publish_is_atomic_when_connection_drops(
     tmp_path,
 ):
     class Lossy(memory_store.Store):
-        """It takes a manifest, and loses the connection for a moment."""
+        """Store a manifest, then briefly lose the connection."""
 
         def put_bytes(self, name, data):
             super().put_bytes(name, data)
@@ -386,9 +384,7 @@ def test_given_a_connection_lost_behind_a_manifest_when_published_then_it_is_who
 
 
 @pytest.mark.parametrize("step", [-5.0, 50 * 365 * 86400.0])
-def test_given_a_clock_that_is_set_during_a_backup_when_published_then_it_can_be_used(
-    tmp_path, monkeypatch, step
-):
+def test_publish_survives_a_clock_change(tmp_path, monkeypatch, step):
     (tmp_path / "db").write_bytes(CONTENT)
     folder = memory_store.folder(memory_store.Store())
     monkeypatch.setattr(repository.time, "time", lambda: NOW + step)
@@ -396,10 +392,10 @@ def test_given_a_clock_that_is_set_during_a_backup_when_published_then_it_can_be
     assert folder.read().manifests == (made,)
 
 
-def test_given_the_backups_of_years_when_thinned_then_the_guarded_one_is_looked_for_once(
+def test_retention_finds_protected_backup_once(
     monkeypatch,
 ):
-    """Where none was proven each search goes through all of them: minutes, at every look."""
+    """Without a verified backup each search scans all of them, which would take minutes."""
     listing = Listing(tuple(manifest(NOW - n * 3600) for n in range(50)))
     searched: list[None] = []
     monkeypatch.setattr(Listing, "guarded", property(lambda _: searched.append(None)))
@@ -407,9 +403,7 @@ def test_given_the_backups_of_years_when_thinned_then_the_guarded_one_is_looked_
     assert len(searched) == 1
 
 
-def test_given_units_that_copy_the_same_backup_when_the_slow_one_fails_then_the_copy_stays(
-    tmp_path, monkeypatch
-):
+def test_failed_duplicate_copy_keeps_the_backup(tmp_path, monkeypatch):
     store = memory_store.Store()
     folder, made = memory_store.folder(store), memory_store.add(store, 0, 5)
     copied = dict(store.objects)

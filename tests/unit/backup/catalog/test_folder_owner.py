@@ -1,4 +1,4 @@
-"""Whose folder it is, and who may write there."""
+"""Which application may write to a folder on the remote."""
 
 from __future__ import annotations
 
@@ -24,28 +24,28 @@ def listed(*manifests: Manifest, by: owner.Owner | None = None) -> Listing:
     return Listing(manifests, owner=by, claimed=by is not None)
 
 
-def test_given_a_folder_of_another_application_when_asked_then_refused_with_the_way_out():
+def test_foreign_folder_suggests_take_over():
     refused = OURS.refused(listed(by=THEIRS), "shared", 0xDEF)
     assert "application etcd of model stage (76543210)" in refused
     assert "juju run etcd/leader create-backup take-over=true" in refused
-    assert "nothing is written or deleted" in refused
+    assert "cluster-name" in refused
 
 
 @pytest.mark.parametrize(
     "changes",
     [
-        {"application": "etcd", "model_uuid": "01234567-89ab"},  # ours, of an earlier generation
+        {"application": "etcd", "model_uuid": "01234567-89ab"},  # our earlier generation
         {"cluster_id": "def"},
         {"cluster_id": "c0de"},
     ],
 )
-def test_given_our_folder_or_that_of_the_cluster_that_we_continue_when_asked_then_ours(changes):
+def test_own_or_continued_folder_is_writable(changes):
     heir = dataclasses.replace(OURS, continues="c0de")
     by = dataclasses.replace(THEIRS, **changes)
     assert heir.refused(listed(by=by), "shared", 0xDEF) == ""
 
 
-def test_given_nobodys_folder_when_asked_then_the_newest_backup_tells():
+def test_newest_backup_decides_without_owner_file():
     other = manifest(NOW, token="x")
     assert OURS.refused(NOBODYS, "shared", 1) == ""
     assert "another cluster" in OURS.refused(listed(other), "shared", 1)
@@ -58,16 +58,16 @@ def test_given_nobodys_folder_when_asked_then_the_newest_backup_tells():
     assert continuing.refused(listed(other), "shared", 1) == ""
 
 
-def test_given_a_document_that_cannot_be_read_when_asked_then_refused():
+def test_unreadable_owner_file_denies_access():
     unknown = Listing((), claimed=True)
     assert OURS.refused(unknown, "shared", 1)
 
 
-def test_given_a_keeper_that_was_not_told_who_it_is_when_asked_then_it_goes_on():
+def test_unknown_application_is_not_checked():
     assert Claimant().refused(listed(by=THEIRS), "shared", 1) == ""
 
 
-def test_given_an_owner_when_written_and_read_then_the_same():
+def test_owner_round_trip():
     mine = OURS.owner(0xABC)
     assert owner.Owner.from_json(mine.to_json()) == mine
     assert mine.cluster_id == "abc"
@@ -83,17 +83,17 @@ def test_given_an_owner_when_written_and_read_then_the_same():
         {"model": None},
     ],
 )
-def test_given_a_wrong_owner_when_read_then_one_sentence(change):
+def test_invalid_owner_is_rejected(change):
     text = json.dumps({**json.loads(THEIRS.to_json()), **change})
     with pytest.raises(ValueError, match=r"^it"):
         owner.Owner.from_json(text)
 
 
-def test_given_a_store_without_times_when_a_folder_is_taken_over_then_the_new_owner_is_read(
+def test_new_owner_is_read_without_modification_times(
     tmp_path,
 ):
     class Dateless(memory_store.Store):
-        """As rclone copies from WebDAV: what has the same size is the same."""
+        """Skip files of the same size, as rclone does with WebDAV."""
 
         def mirror(self, _, local, __):
             for entry in self.list():

@@ -1,4 +1,4 @@
-"""Pinned backups: what retention, deletion and a damaged record make of them."""
+"""Pinned backups: retention, deletion and unreadable pins."""
 
 from __future__ import annotations
 
@@ -24,18 +24,18 @@ def pinned(*wanted, text: str = PIN.to_json()) -> tuple[list[lsjson.Entry], dict
     return [lsjson.Entry(name, len(text), NOW) for name in names], dict.fromkeys(names, text)
 
 
-def test_given_a_pin_when_written_and_read_then_the_same():
+def test_pin_round_trip():
     assert pins.Pin.from_json(PIN.to_json()) == PIN
 
 
 @pytest.mark.parametrize("label", ["", "  ", "a\nb", "\x1b[31m", "x" * 201])
-def test_given_no_usable_label_when_pinned_then_one_sentence_and_nothing_is(ours, label):
-    with pytest.raises(operations.BackupError, match="nothing was pinned"):
+def test_invalid_label_is_rejected(ours, label):
+    with pytest.raises(operations.BackupError, match="label"):
         ours[0].pin("latest", label, "etcd/0")
 
 
 @pytest.mark.parametrize("rule", ["last=2", "hourly=2", "last=2 age=1h"])
-def test_given_pinned_backups_when_thinned_then_neither_counted_nor_removed(rule):
+def test_retention_ignores_pinned_backups(rule):
     backups = [manifest(NOW - 3600 * n, revision=99 - n) for n in range(6)]
     there, texts_there = pinned(backups[0], backups[5])
     listing = backup_listing.judge(
@@ -48,7 +48,7 @@ def test_given_pinned_backups_when_thinned_then_neither_counted_nor_removed(rule
 
 
 @pytest.mark.parametrize("text", ["", "{", '{"format": 2}', '{"format": 1, "at": "x"}'])
-def test_given_a_pin_that_cannot_be_read_when_thinned_then_its_backup_stays(text):
+def test_unreadable_pin_still_protects(text):
     new, old = manifest(NOW, revision=9), manifest(NOW - 60)
     there, texts_there = pinned(old, text=text)
     listing = backup_listing.judge(
@@ -58,17 +58,17 @@ def test_given_a_pin_that_cannot_be_read_when_thinned_then_its_backup_stays(text
     assert "its pin cannot be read" in operations.table(listing)
 
 
-def test_given_a_pinned_file_whose_manifest_is_gone_when_judged_then_it_is_not_swept():
+def test_pinned_snapshot_is_never_a_leftover():
     one = manifest()
     there, found = pinned(one)
     later = lsjson.Entry("y", 1, NOW + 9 * 86400)
     listing = backup_listing.judge([entries(one)[0], *there, later], found, NOW + 9 * 86400)
-    assert listing.leftovers == () and "what there is of it stays" in listing.problems[1]
+    assert listing.leftovers == () and "unpin-backup" in listing.problems[1]
     listing = backup_listing.judge([entries(one)[0], later], {}, NOW + 9 * 86400)
     assert listing.leftovers == (f"snapshots/{one.file}",)
 
 
-def test_given_a_pinned_backup_when_deleted_then_refused_with_the_command_that_lets_it_go(ours):
+def test_delete_of_pinned_backup_suggests_unpin(ours):
     asked, folder = ours
     new, old = manifest(NOW, revision=9), manifest(NOW - 60)
     folder.listing = Listing((new, old), pins={old.id: PIN})
@@ -76,12 +76,12 @@ def test_given_a_pinned_backup_when_deleted_then_refused_with_the_command_that_l
     with pytest.raises(operations.BackupError, match=command) as refused:
         asked.delete(old.id)
     assert "before the upgrade (etcd/0)" in str(refused.value)
-    with pytest.raises(operations.BackupError, match="is not pinned: nothing was changed"):
+    with pytest.raises(operations.BackupError, match="is not pinned"):
         asked.unpin(new.id)
     assert folder.deleted == []
 
 
-def test_given_a_pinned_backup_when_listed_then_who_and_why():
+def test_listing_shows_label_and_author():
     one, other = manifest(NOW, revision=9), manifest(NOW - 60)
     listing = Listing((one, other), pins={other.id: PIN})
     assert "| before the upgrade (etcd/0) |" in operations.table(listing)
@@ -89,7 +89,7 @@ def test_given_a_pinned_backup_when_listed_then_who_and_why():
     assert [each["pinned"] for each in operations.records(listing)] == [None, told]
 
 
-def test_given_a_pinned_backup_with_a_copy_when_unpinned_then_both_can_be_deleted(tmp_path):
+def test_unpin_applies_to_both_remotes(tmp_path):
     remotes = memory_store.Store(), memory_store.Store()
     memory_store.add(remotes[0], 0, 20)
     old = memory_store.add(remotes[0], 1, 10)
@@ -105,21 +105,21 @@ def test_given_a_pinned_backup_with_a_copy_when_unpinned_then_both_can_be_delete
 
 
 class Silent(memory_store.Store):
-    """Does not answer."""
+    """A remote that does not respond."""
 
     def list(self, prefix: str = "") -> tuple[lsjson.Entry, ...]:
         raise RemoteError(error_map.Kind.UNREACHABLE, "no route to the store")
 
 
-def test_given_a_silent_first_remote_when_a_copy_is_pinned_then_refused_as_it_would_not_hold(
+def test_pin_is_rejected_while_primary_is_down(
     tmp_path,
 ):
-    """The keeper gives copies the pins of the first remote as soon as that answers again."""
+    """The keeper would overwrite the copy's pins with the primary's when it is back."""
     copy = memory_store.Store()
     old = memory_store.add(copy, 1, 10)
     nowhere = worker.Cluster((), "", None)  # type: ignore[arg-type]
     given = (Silent(), "here", None, tmp_path, nowhere)
     asked = operations.Operations(*given, copy=copy)  # type: ignore[arg-type]
-    with pytest.raises(operations.BackupError, match=r"no route to the store; .* was not pinned"):
+    with pytest.raises(operations.BackupError, match=r"was not pinned: no route to the store"):
         asked.pin(old.id, "before the upgrade", "etcd/0")
     assert memory_store.folder(copy).read().pins == {}

@@ -1,4 +1,4 @@
-"""Documents on a remote, and who may have written them."""
+"""HMAC signatures of documents on a remote, and key rotation."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def keys(now: float = NOW) -> Keys:
     return Keys().renewed(now)
 
 
-def test_given_a_sealed_document_when_read_back_in_any_layout_then_its_key_holds():
+def test_signature_survives_reformatting():
     ours = keys()
     sealed = ours.sealed("manifest", DOCUMENT, NOW)
     for text in (json.dumps(sealed, indent=2), json.dumps(dict(reversed(sealed.items())))):
@@ -27,7 +27,7 @@ def test_given_a_sealed_document_when_read_back_in_any_layout_then_its_key_holds
 
 
 @hypothesis.given(st.sampled_from(sorted(DOCUMENT)), st.none() | st.floats(0, 1e9) | st.text())
-def test_given_a_sealed_document_when_any_value_changes_then_it_does_not_hold(name, value):
+def test_changed_value_fails_verification(name, value):
     ours = keys()
     sealed = ours.sealed("manifest", DOCUMENT, NOW)
     hypothesis.assume(sealed[name] != value)
@@ -35,7 +35,7 @@ def test_given_a_sealed_document_when_any_value_changes_then_it_does_not_hold(na
     assert not ours.holds("manifest", {**sealed, "more": value})
 
 
-def test_given_another_kind_or_another_application_when_asked_then_it_does_not_hold():
+def test_other_kind_or_key_fails_verification():
     ours = keys()
     sealed = ours.sealed("manifest", DOCUMENT, NOW)
     assert not ours.holds("owner", sealed)
@@ -44,18 +44,18 @@ def test_given_another_kind_or_another_application_when_asked_then_it_does_not_h
 
 
 @pytest.mark.parametrize("code", [None, 5, "", "é", ["x"], {"x": 1}])
-def test_given_a_code_that_is_none_when_asked_then_it_does_not_hold(code):
+def test_malformed_signature_fails_verification(code):
     ours = keys()
     sealed = ours.sealed("manifest", DOCUMENT, NOW)
     assert not ours.holds("manifest", {**sealed, "hmac_sha256": code})
     assert not ours.holds("manifest", {**sealed, "hmac_key": code})
 
 
-def test_given_no_key_when_sealed_then_the_document_is_as_it_was():
+def test_document_is_unchanged_without_keys():
     assert Keys().sealed("manifest", DOCUMENT, NOW) == DOCUMENT
 
 
-def test_given_a_year_when_renewed_then_the_new_key_signs_only_once_all_units_have_it():
+def test_new_key_signs_only_after_a_delay():
     old = keys()
     assert old.renewed(NOW + 300 * DAY) is old
     both = old.renewed(then := NOW + 366 * DAY)
@@ -67,13 +67,13 @@ def test_given_a_year_when_renewed_then_the_new_key_signs_only_once_all_units_ha
     assert both.holds("manifest", old.sealed("manifest", DOCUMENT, NOW)), "old backups stay"
 
 
-def test_given_keys_when_written_and_read_then_the_same_and_shown_nowhere():
+def test_keys_round_trip_and_stay_out_of_repr():
     both = keys().renewed(NOW + 366 * DAY)
     assert Keys.from_json(both.to_json()) == both
     assert all(key.value not in repr(both) for key in both.keys)
 
 
 @pytest.mark.parametrize("text", ["", "{}", "[5]", '[{"name": "a"}]', "nonsense"])
-def test_given_no_keys_when_read_then_one_sentence(text):
+def test_malformed_keys_are_rejected(text):
     with pytest.raises(ValueError, match="cannot be read"):
         Keys.from_json(text)

@@ -1,4 +1,4 @@
-"""How rclone's words become ours."""
+"""Classification of rclone's errors."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ from backup.remote import error_map
         (1, "something new", error_map.Kind.OTHER),
     ],
 )
-def test_given_rclones_words_when_classified_then_the_kind(code, said, kind):
+def test_error_text_is_classified(code, said, kind):
     found, reason = error_map.classify(code, said)
     assert found is kind
     assert reason and "\n" not in reason
@@ -46,30 +46,30 @@ def test_given_rclones_words_when_classified_then_the_kind(code, said, kind):
 @pytest.mark.parametrize(
     "place", ["/srv/backups-503", "/srv/507/etcd", "s3:etcd-403", "s3:worm", "/mnt/read-only"]
 )
-def test_given_a_name_like_an_error_when_an_object_is_missing_then_that_is_what_is_heard(place):
-    """Else a snapshot stays whose manifest was refused: that one is deleted first."""
+def test_folder_name_does_not_affect_the_kind(place):
+    """Otherwise cleanup after a failed upload stops at the manifest and leaves the snapshot."""
     said = f"Failed to deletefile: {place}/a.json is a directory or doesn't exist"
     assert error_map.refusal(place, 1, said, "").kind is error_map.Kind.NOT_FOUND
 
 
-def test_given_a_host_with_a_number_when_it_is_away_then_it_cannot_be_reached():
+def test_host_name_is_not_a_status_code():
     said = 'Get "https://minio-403.lan/b": dial tcp: lookup minio-403.lan: no such host'
     assert error_map.classify(1, said)[0] is error_map.Kind.UNREACHABLE
 
 
-def test_given_the_numbers_of_a_request_when_classified_then_the_cause_above_them_is_the_reason():
+def test_request_ids_are_not_the_reason():
     said = "Failed to rcat: InternalError: no room\n\tstatus code: 500, request id: , host id: "
     assert error_map.classify(1, said) == (error_map.Kind.SERVER, "InternalError: no room")
 
 
-def test_given_long_words_when_classified_then_cut():
+def test_long_reason_is_shortened():
     _, reason = error_map.classify(
         1, "2026/01/01 00:00:00 ERROR : x: Failed to copy: " + "y" * 5000
     )
     assert len(reason) <= 240
 
 
-def test_given_words_with_a_secret_of_the_configuration_when_refused_then_it_is_not_shown():
+def test_secrets_are_redacted():
     config = "[vault]\ntype = s3\nsecret_access_key = hunter22\nregion = eu-west\n"
     said = "Failed to rcat: InvalidToken: hunter22 of eu-west"
     error = error_map.refusal("vault:b", 1, said, config)

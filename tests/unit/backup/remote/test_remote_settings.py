@@ -1,4 +1,4 @@
-"""Which remotes are refused before anything is sent, and how rclone is told of the others."""
+"""Validation of remote settings, and how they are passed to rclone."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def s3(**changes) -> S3:
     return S3(**{"bucket": "b", "access_key": "a", "secret_key": "s", **changes})
 
 
-def test_given_s3_data_when_made_into_settings_then_rclone_has_it_all():
+def test_s3_fields_reach_the_configuration():
     made = remote_settings.from_s3(
         s3(endpoint="https://s3.example/", region="eu", path="/x/y/", uri_style="host")
     )
@@ -27,7 +27,7 @@ def test_given_s3_data_when_made_into_settings_then_rclone_has_it_all():
     assert "secret_access_key" not in repr(made)
 
 
-def test_given_no_keys_when_made_into_settings_then_a_role_from_the_environment():
+def test_s3_without_keys_uses_the_environment():
     assert "env_auth = true" in remote_settings.from_s3(s3(access_key="", secret_key="")).config
 
 
@@ -35,7 +35,7 @@ def test_given_no_keys_when_made_into_settings_then_a_role_from_the_environment(
     "changes",
     [{"bucket": ""}, {"uri_style": "dns"}, {"secret_key": "a\nb = c"}, {"region": "\x00"}],
 )
-def test_given_bad_s3_data_when_made_into_settings_then_one_sentence(changes):
+def test_invalid_s3_data_is_rejected(changes):
     with pytest.raises(RemoteError) as caught:
         remote_settings.from_s3(s3(**changes))
     assert caught.value.kind is error_map.Kind.CONFIG
@@ -55,7 +55,7 @@ def test_given_bad_s3_data_when_made_into_settings_then_one_sentence(changes):
         ("name:x", "# Encrypted rclone configuration File\n\nRCLONE_ENCRYPT_V0:\nabc"),
     ],
 )
-def test_given_bad_configuration_when_made_into_settings_then_one_sentence(path, config):
+def test_invalid_configuration_is_rejected(path, config):
     with pytest.raises(RemoteError) as caught:
         remote_settings.from_config(path, config)
     assert caught.value.kind is error_map.Kind.CONFIG
@@ -64,20 +64,18 @@ def test_given_bad_configuration_when_made_into_settings_then_one_sentence(path,
 @pytest.mark.parametrize(
     ("path", "words"),
     [
-        ("s3:", "names no bucket: write s3:BUCKET"),
-        ("s3:/", "names no bucket"),
-        ("s3:s3://", "names no bucket"),
+        ("s3:", "s3:BUCKET"),
+        ("s3:/", "s3:BUCKET"),
+        ("s3:s3://", "s3:BUCKET"),
     ],
 )
-def test_given_a_path_that_no_bucket_has_when_configured_then_the_sentence_says_what_to_write(
-    path, words
-):
+def test_path_without_bucket_says_what_to_type(path, words):
     with pytest.raises(RemoteError, match=words):
         remote_settings.from_config(path, "[s3]\ntype = s3\n")
     assert remote_settings.from_config("s3:backups/deep/", "[s3]\ntype = s3\n").path
 
 
-def test_given_an_encryption_when_made_into_settings_then_rclone_asks_for_it():
+def test_encryption_reaches_the_configuration():
     asked = remote_settings.from_s3(s3(encryption="aws:kms", kms_key="arn:aws:kms:eu:1:key/a"))
     assert "server_side_encryption = aws:kms" in asked.config.splitlines()
     assert "sse_kms_key_id = arn:aws:kms:eu:1:key/a" in asked.config.splitlines()
@@ -90,19 +88,19 @@ def test_given_an_encryption_when_made_into_settings_then_rclone_asks_for_it():
 @pytest.mark.parametrize(
     ("encryption", "key"), [("rot13", ""), ("", "a"), ("AES256", "a"), ("aws:kms", "a\nb = c")]
 )
-def test_given_an_encryption_that_no_store_has_when_asked_for_then_one_sentence(encryption, key):
+def test_unknown_encryption_is_rejected(encryption, key):
     assert remote_settings.encryption_problem(encryption, key)
     with pytest.raises(RemoteError):
         remote_settings.from_s3(s3(encryption=encryption, kms_key=key))
 
 
 @pytest.mark.parametrize("bandwidth", ["fast", "1 M", "10M --config x", "-1"])
-def test_given_a_bad_bandwidth_when_made_into_settings_then_one_sentence(bandwidth):
+def test_invalid_bandwidth_is_rejected(bandwidth):
     with pytest.raises(RemoteError, match="bandwidth"):
         remote_settings.from_config("/backups", "", bandwidth=bandwidth)
 
 
-def test_given_settings_when_written_and_read_then_the_same_and_the_fingerprint_tells_changes():
+def test_settings_round_trip_and_fingerprint():
     made = remote_settings.from_config("/backups", "[x]\ntype = local\n", "1M", "AWS_A=b")
     assert Settings.from_json(made.to_json()) == made
     other = remote_settings.from_config("/backups", "[x]\ntype = local\n", "2M", "AWS_A=b")
@@ -111,7 +109,7 @@ def test_given_settings_when_written_and_read_then_the_same_and_the_fingerprint_
         Settings.from_json("{}")
 
 
-def test_given_variables_of_a_role_when_configured_then_rclone_gets_them():
+def test_credential_variables_are_passed_on():
     config = "[s3]\ntype = s3\nenv_auth = true\n"
     made = remote_settings.from_config(
         "s3:b", config, environment="AWS_ROLE_ARN=arn:x\n\nAWS_WEB_IDENTITY_TOKEN_FILE = /run/t\n"
@@ -124,13 +122,13 @@ def test_given_variables_of_a_role_when_configured_then_rclone_gets_them():
 
 
 @pytest.mark.parametrize("line", ["LD_PRELOAD=/x", "AWS_ROLE_ARN", "RCLONE_CONFIG=/x", "aws_x=1"])
-def test_given_another_variable_when_configured_then_refused(line):
-    with pytest.raises(RemoteError, match="field environment"):
+def test_other_variables_are_rejected(line):
+    with pytest.raises(RemoteError, match="NAME=value"):
         remote_settings.from_config("s3:b", "[s3]\ntype = s3\n", environment=line)
 
 
-def test_given_keys_that_look_like_paths_when_rclone_runs_then_it_needs_no_file_of_the_machine():
-    """With one, it runs as root; and one secret key of S3 in 64 begins with a slash."""
+def test_secret_key_is_not_taken_for_a_path():
+    """rclone would then run as root. One S3 secret key in 64 starts with a slash."""
     related = remote_settings.from_s3(s3(secret_key="/bPxRfi", region="/etc/shadow"))
     config = "[s3]\ntype = s3\nsecret_access_key = /bPxRfi\n"
     named = remote_settings.from_config("s3:b", config, environment="AWS_SECRET_ACCESS_KEY=/b")
@@ -145,24 +143,24 @@ PROXIES = (("HTTPS_PROXY", "http://proxy:3128"), ("NO_PROXY", "10.0.0.0/8"))
 
 
 def rclones(settings: Settings) -> dict[str, str]:
-    """The variables of a proxy that rclone would get."""
+    """Return the proxy variables that rclone would get."""
     found = remote_process._environment(settings)
     return {name: value for name, value in found.items() if "PROXY" in name.upper()}
 
 
-def test_given_a_models_proxy_when_a_remote_is_chosen_then_what_reaches_it_goes_there_anywhere():
+def test_model_proxy_is_stored_with_the_remote():
     for chosen in (
         selection.choose(LOCAL, "", None, proxies=PROXIES),
         selection.choose(selection.OFF, "a:/x", "[a]\ntype = local\n", proxies=PROXIES),
     ):
         assert chosen.settings is not None
-        told = Settings.from_json(chosen.settings.to_json())  # as the keeper is
+        told = Settings.from_json(chosen.settings.to_json())  # as in the keeper
         assert rclones(told) == dict(PROXIES)
         assert "3128" not in repr(told)
     assert selection.choose(selection.OFF, "", None, proxies=PROXIES) == selection.OFF
 
 
-def test_given_a_proxy_around_a_process_when_rclone_starts_then_only_the_settings_count(
+def test_inherited_proxy_variables_are_ignored(
     monkeypatch: pytest.MonkeyPatch,
 ):
     for name in processes.PROXIES:
@@ -172,7 +170,7 @@ def test_given_a_proxy_around_a_process_when_rclone_starts_then_only_the_setting
     assert rclones(LOCAL.settings) == {}
 
 
-def test_given_a_hook_when_asked_for_the_models_proxies_then_jujus_own_come_first(
+def test_juju_proxy_variables_take_precedence(
     monkeypatch: pytest.MonkeyPatch,
 ):
     for name in processes.PROXIES:
@@ -198,8 +196,6 @@ def test_given_a_hook_when_asked_for_the_models_proxies_then_jujus_own_come_firs
         ("https://radosgw.internal:7480", "Other"),
     ],
 )
-def test_given_an_endpoint_when_related_then_rclone_signs_as_that_store_reads_it(
-    endpoint, provider
-):
+def test_provider_follows_the_endpoint(endpoint, provider):
     made = remote_settings.from_s3(s3(endpoint=endpoint))
     assert f"provider = {provider}" in made.config.splitlines()

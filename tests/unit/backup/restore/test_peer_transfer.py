@@ -1,4 +1,4 @@
-"""Who is let in to the file that a unit serves to the others."""
+"""Access control and robustness of the server that shares a file with other units."""
 
 from __future__ import annotations
 
@@ -22,17 +22,17 @@ SIGNER = Authority.create("peers")
 
 
 def folder(at: pathlib.Path, name: str) -> pathlib.Path:
-    """Where a unit has its peer certificate."""
+    """Return the paths of a unit's peer certificate."""
     held, pair = store.Store(at / name, owner=None), SIGNER.sign(name, ["127.0.0.1"])
     held.publish("peer", pair.cert, pair.key, SIGNER.ca)
     return held.path("peer")
 
 
 @pytest.mark.parametrize("revoked", [False, True])
-def test_given_a_unit_that_is_gone_when_it_asks_for_the_file_then_it_is_refused(
+def test_revoked_certificate_is_rejected(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch, revoked: bool
 ):
-    """As by etcd's own ports: the machine may be another's by now."""
+    """The removed unit's machine may have another owner by now."""
     ours, theirs = folder(tmp_path, "etcd-0"), folder(tmp_path, "etcd-1")
     serial = certificate.parse((theirs / "cert.pem").read_bytes(), SIGNER.ca).serial
     listed = tmp_path / "revoked.crl"
@@ -60,11 +60,9 @@ def test_given_a_unit_that_is_gone_when_it_asks_for_the_file_then_it_is_refused(
     assert answered == (b"" if revoked else b"all keys")
 
 
-def test_given_a_stranger_that_says_nothing_when_served_then_it_soon_makes_room(
-    tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
-):
-    """Some sixty of them would be all that the server may answer."""
-    monkeypatch.setattr(peer_server, "_STRANGER", 0.1)
+def test_idle_handshake_times_out(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch):
+    """About sixty idle connections would use all of the server's threads."""
+    monkeypatch.setattr(peer_server, "_HANDSHAKE_TIMEOUT", 0.1)
     ours = folder(tmp_path, "etcd-0")
     files = [ours / f"{each}.pem" for each in ("cert", "key", "ca")]
     share = peer_transfer.Share(tmp_path / "snapshot.db", "127.0.0.1", "127.0.0.1", 0, *files)
@@ -75,12 +73,12 @@ def test_given_a_stranger_that_says_nothing_when_served_then_it_soon_makes_room(
         server.shutdown()
 
 
-def test_given_strangers_that_say_nothing_when_too_many_come_then_one_has_to_go_at_once(
+def test_excess_handshake_drops_the_oldest(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ):
-    """Seven a second would use up all threads otherwise, and no peer got its snapshot."""
-    monkeypatch.setattr(peer_server, "_STRANGER", 600.0)
-    monkeypatch.setattr(peer_server, "_STRANGERS", 2)
+    """With only a timeout, seven connections a second would lock out the peers."""
+    monkeypatch.setattr(peer_server, "_HANDSHAKE_TIMEOUT", 600.0)
+    monkeypatch.setattr(peer_server, "_MAX_HANDSHAKES", 2)
     ours = folder(tmp_path, "etcd-0")
     files = [ours / f"{each}.pem" for each in ("cert", "key", "ca")]
     share = peer_transfer.Share(tmp_path / "snapshot.db", "127.0.0.1", "127.0.0.1", 0, *files)
@@ -93,10 +91,8 @@ def test_given_strangers_that_say_nothing_when_too_many_come_then_one_has_to_go_
         assert [each.recv(1) for each in gone] == [b""]
 
 
-def test_given_a_dns_that_is_silent_when_a_file_is_served_then_no_name_is_looked_up(
-    tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
-):
-    """The others ask for it at once, and give the restore up where nobody listens."""
+def test_server_start_needs_no_dns(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch):
+    """Peers connect at once, and abort the restore if the server is not listening."""
     asked: list[str] = []
     monkeypatch.setattr(socket, "getfqdn", lambda host="": asked.append(host) or host)
     ours = folder(tmp_path, "etcd-0")
@@ -106,10 +102,10 @@ def test_given_a_dns_that_is_silent_when_a_file_is_served_then_no_name_is_looked
     assert not asked
 
 
-def test_given_a_port_that_is_taken_when_one_is_chosen_then_another_that_no_connection_gets(
+def test_free_port_is_unused_and_not_ephemeral(
     monkeypatch: pytest.MonkeyPatch,
 ):
-    """It is served only when all that could refuse the restore has been asked."""
+    """The port must stay free until the server starts, after all checks of the restore."""
     assert peer_transfer.free_port("127.0.0.1") < 32768, "Linux's ip_local_port_range"
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))

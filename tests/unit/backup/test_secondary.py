@@ -1,4 +1,4 @@
-"""Two remotes as one folder: what is copied, what is listed, and what is not known."""
+"""The secondary remote: what is copied to it, and how both remotes are listed together."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class Silent(Folder):
 
 
 def backups(count: int = 3) -> list:
-    """Proven ones, newest first, an hour apart."""
+    """Return verified backups, newest first, an hour apart."""
     return [
         manifest(NOW - 3600 * n, revision=99 - n, proven_at=NOW - 3600 * n) for n in range(count)
     ]
@@ -41,7 +41,7 @@ def listed(*found) -> Listing:
     return Listing(tuple(found), authentic=frozenset(m.id for m in found))
 
 
-def test_given_proven_backups_when_copied_then_those_that_the_copy_lacks_and_keeps_newest_first():
+def test_missing_verified_backups_are_copied():
     one, two, three = backups()
     new = manifest(NOW + 60, revision=200)
     first = listed(new, one, two, three)
@@ -54,7 +54,7 @@ def test_given_proven_backups_when_copied_then_those_that_the_copy_lacks_and_kee
     assert secondary.missing(pinned, listed(one, two), last, NOW, True) == (three,)
 
 
-def test_given_manifests_that_others_wrote_when_copied_then_only_ours_as_a_copy_is_sealed_anew():
+def test_unsigned_backups_are_not_copied():
     one, two, _ = backups()
     first = dataclasses.replace(listed(one, two), authentic=frozenset({two.id}))
     assert secondary.missing(first, listed(), ALL, NOW, True) == (two,)
@@ -63,7 +63,7 @@ def test_given_manifests_that_others_wrote_when_copied_then_only_ours_as_a_copy_
     assert secondary.missing(forged, listed(), ALL, NOW, False) == (one, two)
 
 
-def test_given_both_remotes_when_listed_then_each_backup_once_and_what_of_it_is_where():
+def test_merged_listing_has_each_backup_once():
     one, two, three = backups()
     found = secondary.read(Folder(listed(one, two)), Folder(listed(two, three)))
     assert found.manifests == (one, two, three)
@@ -74,7 +74,7 @@ def test_given_both_remotes_when_listed_then_each_backup_once_and_what_of_it_is_
     assert "| COPY " not in operations.table(listed(one))
 
 
-def test_given_a_first_remote_that_is_silent_when_listed_then_copies_by_their_ids_alone():
+def test_copies_need_an_id_while_primary_is_down():
     one, two, _ = backups()
     found = secondary.read(Silent(listed()), Folder(listed(one, two)))
     assert found.manifests == (one, two) and found.unseen == "far cannot be reached"
@@ -82,12 +82,12 @@ def test_given_a_first_remote_that_is_silent_when_listed_then_copies_by_their_id
     assert told == {"yes"}, "a remote that does not answer has lost nothing"
     assert listing.select(found, two.id) == two
     for wanted in ("latest", "proven"):
-        with pytest.raises(LookupError, match="which backup is meant is not known"):
+        with pytest.raises(LookupError, match="list-backups"):
             listing.select(found, wanted)
 
 
-def test_given_a_first_remote_that_lost_its_backups_when_listed_then_copies_are_worth_as_much():
-    """A cluster without a disk left is founded from a proven one of ours, wherever it is."""
+def test_copies_count_when_primary_is_empty():
+    """Recovery from total loss uses a signed, verified backup on either remote."""
     one, two, _ = backups()
     pin = {two.id: pins.Pin("why", "etcd/0", NOW)}
     copied = dataclasses.replace(listed(one, two), pins=pin)
@@ -96,14 +96,14 @@ def test_given_a_first_remote_that_lost_its_backups_when_listed_then_copies_are_
 
 
 class Elsewhere(memory_store.Store):
-    """Shows nothing, as it is not what was meant: a disk that is not mounted."""
+    """A remote that looks empty because its disk is not mounted."""
 
     def refuse_unseen(self) -> None:
         raise RemoteError(error_map.Kind.NOT_FOUND, "it is not mounted")
 
 
-def test_given_a_remote_that_is_not_mounted_when_it_shows_no_backup_then_there_may_be_some():
-    """Else an empty cluster would be founded beside them."""
+def test_unmounted_remote_is_not_taken_as_empty():
+    """Otherwise an empty cluster would be bootstrapped although backups exist."""
     one, two, _ = backups()
     there, away = memory_store.Store(), Elsewhere()
     nothing, copy_alone = Listing(()), secondary.joined(listed(), listed(two))
@@ -115,16 +115,16 @@ def test_given_a_remote_that_is_not_mounted_when_it_shows_no_backup_then_there_m
     secondary.refuse_unseen(secondary.joined(listed(one), listed(two)), away, away)
 
 
-def test_given_a_second_remote_that_is_silent_when_listed_then_all_of_the_first_and_said():
+def test_unreachable_secondary_is_reported():
     one, two, _ = backups()
     found = secondary.read(Folder(listed(one, two)), Silent(listed()))
     assert found.manifests == (one, two) and found.copy_of(one.id) == "" and not found.unseen
-    assert "which backups have a copy is not known" in found.problems[0]
+    assert "which backups have a copy" in found.problems[0]
     with pytest.raises(RemoteError):
         secondary.read(Silent(listed()), Silent(listed()))
 
 
-def test_given_an_archive_when_copied_then_what_lacks_in_parts_and_what_is_too_old_goes():
+def test_archive_is_copied_in_batches_and_pruned():
     old, *recorded = [segment(first, first + 9) for first in range(51, 451, 10)]
     copied = Listing((base(100), base(50)))
     found = secondary.changes((old, *recorded), (old,), copied, 0.0)
@@ -140,16 +140,16 @@ def test_given_an_archive_when_copied_then_what_lacks_in_parts_and_what_is_too_o
     assert Changes(frozenset(), (old, other), ()).next == ((old,), (other,))
 
 
-def test_given_a_part_of_a_segment_when_copied_then_it_is_copied_again():
-    """Where a remote has files, a unit that dies while it copies leaves a part of one."""
+def test_partial_segment_is_copied_again():
+    """On a file-based remote, a unit that dies while copying leaves a partial segment."""
     whole = segment(51, 60)
-    for size, missing in ((4, (whole,)), (10, ()), (-1, ())):  # some stores tell no size
+    for size, missing in ((4, (whole,)), (10, ()), (-1, ())):  # some stores report no size
         there = dataclasses.replace(whole, size=size)
         found = secondary.changes((whole,), (there,), Listing((base(50),)), 0.0)
         assert found.missing == missing
 
 
-def test_given_a_first_remote_that_lost_its_archive_when_copied_then_the_copy_keeps_it():
+def test_secondary_keeps_archive_lost_by_primary():
     recorded = tuple(segment(first, first + 9) for first in range(51, 451, 10))
     copied = Listing((base(50),))
     assert secondary.changes((), recorded, copied, 0.0) == (frozenset({base(50).id}), (), ())
@@ -172,23 +172,21 @@ NEAR = alone("near:etcd")
             NEAR,
             "gone:etcd",
             RCLONE,
-            "rclone-config has no section [gone], which",
+            "backup-copy-remote uses the remote gone",
         ),
         (NEAR, "far", RCLONE, "backup-copy-remote 'far' is not of the form name:path"),
         (NEAR, "far:etcd", "", "the secret rclone-config cannot be read"),
-        (NEAR, "near:etcd", RCLONE, "backup-copy-remote is where the backups are"),
-        (selection.OFF, "far:etcd", RCLONE, "there are no backups: set backup-remote"),
+        (NEAR, "near:etcd", RCLONE, "backup-copy-remote is the same"),
+        (selection.OFF, "far:etcd", RCLONE, "there are no backups to copy"),
     ],
 )
-def test_given_a_second_remote_that_cannot_be_when_chosen_then_why_and_no_copy(
-    first, path, config, sentence
-):
+def test_invalid_secondary_remote_is_rejected(first, path, config, sentence):
     chosen = selection.choose_copy(first, alone(path, config))
     assert chosen.settings is None
     assert chosen.sentence.startswith(f"Backups are not copied: {sentence}")
 
 
-def test_given_a_second_remote_when_chosen_then_it_beside_a_bucket_of_the_relation_too():
+def test_secondary_works_with_the_s3_relation():
     bucket = Choice(selection.State.READY, Settings("", "/s3"))
     for first in (NEAR, bucket):
         assert selection.choose_copy(first, alone("far:etcd")).settings.path == "far:etcd"

@@ -1,4 +1,4 @@
-"""The whole way: etcd, snapshot, remote, back, proof; and what can lie on the remote instead."""
+"""Backups end to end: take, upload, list, fetch and verify, also with damaged objects."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def stored(manifest: Manifest) -> fetch.Stored:
 def etcd(
     tmp_path_factory: pytest.TempPathFactory, authority: signing.Authority
 ) -> Iterator[Member]:
-    """An etcd of this module's own: what others put into theirs may not compress."""
+    """Run a separate etcd, because other modules' data may not be compressible."""
     (started,) = parts.cluster(tmp_path_factory.mktemp("way"), authority)
     yield started
     started.stop()
@@ -87,7 +87,7 @@ def fill(etcd, text: str, count: int = 300) -> int:
 
 
 @pytest.mark.slow
-def test_given_a_cluster_when_backed_up_then_listed_fetched_and_proven(etcd, any_remote, tmp_path):
+def test_backup_is_listed_fetched_and_verified(etcd, any_remote, tmp_path):
     revision = fill(etcd, "abc")
     said: list[str] = []
     manifest = take(etcd, any_remote, tmp_path, say=said.append)
@@ -125,7 +125,7 @@ def test_given_a_cluster_when_backed_up_then_listed_fetched_and_proven(etcd, any
 
 
 @pytest.mark.slow
-def test_given_no_zstd_when_backed_up_then_gzip_and_back(etcd, local, tmp_path, monkeypatch):
+def test_gzip_is_used_without_zstd(etcd, local, tmp_path, monkeypatch):
     which = processes.which
     monkeypatch.setattr(processes, "which", lambda name: None if name == "zstd" else which(name))
     fill(etcd, "gzip")
@@ -135,15 +135,13 @@ def test_given_no_zstd_when_backed_up_then_gzip_and_back(etcd, local, tmp_path, 
     fetch.fetch(stored(manifest), tmp_path / "got", local)
 
 
-def test_given_random_content_when_chosen_then_not_packed(tmp_path):
+def test_random_data_is_not_compressed(tmp_path):
     (tmp_path / "random").write_bytes(parts.os.urandom(2_000_000))
     assert compression.choose(tmp_path / "random") == ""
 
 
 @pytest.mark.slow
-def test_given_a_remote_that_breaks_when_backed_up_then_nothing_is_listed(
-    etcd, s3_server, proxy, bucket, tmp_path
-):
+def test_failed_upload_lists_nothing(etcd, s3_server, proxy, bucket, tmp_path):
     far = rclone.Remote(parts.s3_settings(bucket, proxy.port, s3_server.ca))
     proxy.fault, proxy.after = "cut-up", 1
     with pytest.raises(RemoteError):
@@ -153,14 +151,14 @@ def test_given_a_remote_that_breaks_when_backed_up_then_nothing_is_listed(
     assert list((tmp_path / "work").iterdir()) == []
 
 
-def test_given_a_defragmentation_when_backed_up_then_one_sentence(etcd, local, tmp_path):
+def test_defragmentation_blocks_a_backup(etcd, local, tmp_path):
     with create.member_alone(tmp_path / "lock") as alone:
         assert alone
         with pytest.raises(errors.UnreachableError, match="defragmented"):
-            take(etcd, local, tmp_path, patience=0)
+            take(etcd, local, tmp_path, lock_timeout=0)
 
 
-def test_given_another_backup_under_way_when_backed_up_then_its_files_stay(etcd, local, tmp_path):
+def test_concurrent_backup_keeps_its_files(etcd, local, tmp_path):
     work = tmp_path / "work"
     work.mkdir()
     with create.scratch(work) as living:
@@ -171,7 +169,7 @@ def test_given_another_backup_under_way_when_backed_up_then_its_files_stay(etcd,
 
 
 @pytest.mark.slow
-def test_given_two_clusters_when_listed_then_neither_sees_the_other(etcd, local, tmp_path):
+def test_clusters_do_not_see_each_other(etcd, local, tmp_path):
     mine = take(etcd, local, tmp_path)
     other = Catalog(local, "another")
     assert other.read().manifests == ()
@@ -180,7 +178,7 @@ def test_given_two_clusters_when_listed_then_neither_sees_the_other(etcd, local,
 
 @pytest.fixture
 def backed(etcd, local, tmp_path) -> tuple[Manifest, pathlib.Path]:
-    """One backup, and the folder that it lies in."""
+    """Return one backup and its folder."""
     fill(etcd, "damage")
     manifest = take(etcd, local, tmp_path)
     return manifest, tmp_path / "disk" / "backups" / FOLDER / "snapshots"
@@ -194,26 +192,26 @@ def problem(local) -> str:
 
 
 @pytest.mark.slow
-def test_given_a_manifest_without_file_when_listed_then_said(backed, local):
+def test_manifest_without_snapshot_is_reported(backed, local):
     manifest, folder = backed
     (folder / manifest.file).unlink()
     assert f"{manifest.file} is not" in problem(local)
 
 
-def test_given_a_file_without_manifest_when_listed_then_said_and_swept_after_a_day(backed, local):
+def test_orphan_snapshot_is_deleted_after_a_day(backed, local):
     manifest, folder = backed
     (folder / f"{manifest.id}.json").unlink()
     assert "no manifest yet" in problem(local)
     old = time.time() - 2 * 86400
     parts.os.utime(folder / manifest.file, (old, old))
-    (later := folder / "later").touch()  # by which the store's clock is known
+    (later := folder / "later").touch()  # this sets the store's time
     backups = Catalog(local, FOLDER)
     backups.sweep(backups.read().leftovers)
     later.unlink()
     assert backups.read() == Listing(())
 
 
-def test_given_a_truncated_file_when_listed_and_fetched_then_said(backed, local, tmp_path):
+def test_truncated_snapshot_is_reported(backed, local, tmp_path):
     manifest, folder = backed
     with (folder / manifest.file).open("r+b") as file:
         file.truncate(manifest.stored_size - 1)
@@ -222,7 +220,7 @@ def test_given_a_truncated_file_when_listed_and_fetched_then_said(backed, local,
         fetch.fetch(stored(manifest), tmp_path / "got", local)
 
 
-def test_given_an_altered_file_when_fetched_then_refused_and_nothing_kept(backed, local, tmp_path):
+def test_altered_snapshot_is_rejected(backed, local, tmp_path):
     manifest, folder = backed
     with (folder / manifest.file).open("r+b") as file:
         file.seek(manifest.stored_size // 2)
@@ -236,7 +234,7 @@ def test_given_an_altered_file_when_fetched_then_refused_and_nothing_kept(backed
 
 
 @pytest.mark.slow
-def test_given_another_backups_part_when_fetched_then_it_starts_anew(backed, local, tmp_path):
+def test_foreign_partial_download_is_restarted(backed, local, tmp_path):
     manifest, _ = backed
     (tmp_path / "got").mkdir()
     (tmp_path / "got" / f"{manifest.file}.part").write_bytes(b"x" * 1000)
@@ -249,7 +247,7 @@ def test_given_another_backups_part_when_fetched_then_it_starts_anew(backed, loc
     ["", "{", "[]", "{}", '{"format": 99}', json.dumps({"format": 1, "id": "x"}), "\x00\xff"],
 )
 @pytest.mark.slow
-def test_given_a_garbled_manifest_when_listed_then_said(backed, local, text):
+def test_malformed_manifest_is_reported(backed, local, text):
     manifest, folder = backed
     (folder / f"{manifest.id}.json").write_text(text)
     said = problem(local)
@@ -258,19 +256,17 @@ def test_given_a_garbled_manifest_when_listed_then_said(backed, local, text):
         Catalog(local, FOLDER).manifest(manifest.id)
 
 
-def test_given_foreign_objects_when_listed_then_left_alone(backed, local):
+def test_foreign_objects_are_ignored(backed, local):
     manifest, folder = backed
     (folder / "holiday.jpg").write_bytes(b"x")
     listing = Catalog(local, FOLDER).read()
     assert [m.id for m in listing.manifests] == [manifest.id]
-    assert listing.problems == ("holiday.jpg is not a backup's: left alone",)
+    assert listing.problems == ("holiday.jpg is not part of a backup: ignored",)
     assert listing.leftovers == ()
 
 
 @pytest.mark.slow
-def test_given_a_stale_listing_when_read_then_what_is_gone_is_said_and_hides_nothing(
-    etcd, swift, swift_server, tmp_path
-):
+def test_stale_listing_hides_no_backup(etcd, swift, swift_server, tmp_path):
     gone, stays = (fill(etcd, text) and take(etcd, swift, tmp_path) for text in ("a", "b"))
     swift_server.lose(f'"id": "{gone.id}"'.encode())
 
@@ -283,13 +279,11 @@ def test_given_a_stale_listing_when_read_then_what_is_gone_is_said_and_hides_not
 
 
 @pytest.mark.slow
-def test_given_a_remote_that_fills_up_when_backed_up_then_one_sentence_and_nothing_listed(
-    etcd, full_disk, tmp_path
-):
+def test_full_remote_lists_nothing(etcd, full_disk, tmp_path):
     remote = rclone.Remote(remote_settings.from_config(str(full_disk), ""))
     fill(etcd, "x")
     ballast = full_disk / "ballast"
-    for pages in range(1, 60):  # at last too few for the manifest alone
+    for pages in range(1, 60):  # eventually only the manifest does not fit
         leave(ballast, pages * 4096)
         try:
             made = take(etcd, remote, tmp_path)
@@ -303,47 +297,45 @@ def test_given_a_remote_that_fills_up_when_backed_up_then_one_sentence_and_nothi
 
 
 def leave(ballast: pathlib.Path, room: int) -> None:
-    """Fill a disk but for this many bytes."""
+    """Fill a disk, leaving this many bytes free."""
     ballast.unlink(missing_ok=True)
     free = os.statvfs(ballast.parent)
     ballast.write_bytes(bytes(free.f_bavail * free.f_frsize - room))
 
 
-def test_given_a_backup_changed_since_chosen_when_fetched_then_refused(backed, local, tmp_path):
+def test_backup_changed_after_selection_is_rejected(backed, local, tmp_path):
     manifest, _ = backed
     chosen = fetch.Stored(FOLDER, manifest.id, "0" * 64, manifest.size)
     with pytest.raises(RemoteError, match="changed"):
         fetch.fetch(chosen, tmp_path / "got", local)
 
 
-def test_given_no_such_backup_when_fetched_then_said(local, tmp_path):
+def test_fetch_reports_a_missing_backup(local, tmp_path):
     source = fetch.Stored(FOLDER, "20260101T000000Z-g1-r1-abcdef", "", 0)
     with pytest.raises(RemoteError, match="there is no backup"):
         fetch.fetch(source, tmp_path / "got", local)
 
 
-def test_given_a_foreign_file_when_proven_then_refused(tmp_path):
+def test_verify_rejects_a_foreign_file(tmp_path):
     (tmp_path / "foreign").write_bytes(b"not a snapshot" * 1000)
     with pytest.raises(errors.EtcdError):
         verify.prove(tmp_path / "foreign", tmp_path / "proof")
     assert not (tmp_path / "proof").exists()
 
 
-def test_given_a_backup_of_other_content_when_proven_then_refused(etcd, backed, local, tmp_path):
+def test_verify_rejects_different_content(etcd, backed, local, tmp_path):
     manifest, _ = backed
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", local)
     with etcd.client() as client:
         real = client.hash_kv(etcd.endpoint, manifest.revision)
     false = type(real)(real.hash ^ 1, real.compact_revision, real.revision)
-    with pytest.raises(ProofError, match="not a true copy"):
+    with pytest.raises(ProofError, match="does not match the cluster"):
         verify.prove(fetched.path, tmp_path / "proof", manifest, cluster=lambda _: false)
 
 
 @pytest.mark.slow
-def test_given_a_lease_that_ends_while_a_backup_is_proven_then_the_backup_is_not_blamed(
-    etcd, local, tmp_path, leased
-):
-    """A large one, or a busy machine: etcd deletes the keys of the lease, at a new revision."""
+def test_verify_tolerates_an_expiring_lease(etcd, local, tmp_path, leased):
+    """If verification is slow, etcd deletes the leased keys and so advances its revision."""
     with etcd.client() as client:
         client.put(leased, "x", client.grant(2))
         manifest, keys = take(etcd, local, tmp_path), client.count()
@@ -352,23 +344,21 @@ def test_given_a_lease_that_ends_while_a_backup_is_proven_then_the_backup_is_not
     assert (found.revision, found.keys) == (manifest.revision, keys)
 
 
-def test_given_little_memory_when_proven_then_given_up(backed, local, tmp_path):
+def test_memory_limit_is_inconclusive(backed, local, tmp_path):
     manifest, _ = backed
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", local)
     with pytest.raises(HinderedError, match="memory"):
         verify.prove(fetched.path, tmp_path / "proof", manifest, limits=Limits(1 << 20))
 
 
-def test_given_little_time_when_proven_then_given_up(backed, local, tmp_path):
+def test_time_limit_is_inconclusive(backed, local, tmp_path):
     manifest, _ = backed
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", local)
     with pytest.raises(HinderedError, match=r"0 s"):
         verify.prove(fetched.path, tmp_path / "proof", manifest, limits=Limits(1 << 30, 0.01))
 
 
-def test_given_a_full_disk_when_proven_then_the_backup_is_not_blamed(
-    backed, local, tmp_path, full_disk
-):
+def test_full_disk_is_inconclusive(backed, local, tmp_path, full_disk):
     manifest, _ = backed
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", local)
     with pytest.raises(HinderedError):
@@ -376,10 +366,8 @@ def test_given_a_full_disk_when_proven_then_the_backup_is_not_blamed(
     assert not (full_disk / "proof").exists()
 
 
-def test_given_a_disk_that_fills_while_etcd_starts_when_proven_then_the_backup_is_not_blamed(
-    backed, local, tmp_path
-):
-    """The data fits, etcd's preallocated log does not."""
+def test_disk_full_at_etcd_start_is_inconclusive(backed, local, tmp_path):
+    """The data fits, but etcd's preallocated WAL does not."""
     manifest, _ = backed
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", local)
     small = tmp_path / "small"
@@ -397,7 +385,7 @@ def test_given_a_disk_that_fills_while_etcd_starts_when_proven_then_the_backup_i
 
 
 def provers(folder: pathlib.Path) -> set[int]:
-    """Who runs the scratch etcd of a proof in this folder now: others prove at the same time."""
+    """Find the user of the temporary etcd in this folder. Other tests run theirs in parallel."""
     found = set()
     for process in pathlib.Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):
@@ -409,9 +397,7 @@ def provers(folder: pathlib.Path) -> set[int]:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root has others work")
-def test_given_a_proof_when_made_then_by_a_user_without_rights_and_nothing_of_it_is_left(
-    backed, local, tmp_path
-):
+def test_verify_runs_unprivileged_and_cleans_up(backed, local, tmp_path):
     manifest, _ = backed
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", local)
     seen: set[int] = set()
@@ -437,9 +423,7 @@ print(found.revision, found.memory > 0, left.exists())
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can let capabilities go")
-def test_given_roots_few_capabilities_of_the_keeper_when_proven_then_it_works_and_is_cleared(
-    backed, local, tmp_path
-):
+def test_verify_works_with_keeper_capabilities(backed, local, tmp_path):
     manifest, _ = backed
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", local)
     source = pathlib.Path(verify.__file__).parent.parent
@@ -462,7 +446,7 @@ def test_given_roots_few_capabilities_of_the_keeper_when_proven_then_it_works_an
     assert done.stdout.split() == [str(manifest.revision), "True", "False"], done.stderr
 
 
-def test_given_sources_when_written_and_read_then_the_same():
+def test_source_round_trip():
     for source in (
         fetch.File("/a/b", "0" * 64, 5),
         fetch.Shared("https://127.0.0.1:1/snapshot.db", "0" * 64, 5),
@@ -470,13 +454,11 @@ def test_given_sources_when_written_and_read_then_the_same():
     ):
         detail = dataclasses.replace(fetch.to_detail(source), bump=7)
         assert fetch.from_detail(detail) == source
-    with pytest.raises(ValueError, match="does not say"):
+    with pytest.raises(ValueError, match="source"):
         fetch.from_detail(Detail())
 
 
-def test_given_200_backups_when_listed_then_not_one_by_one_and_newest_first(
-    local, tmp_path, etcd, monkeypatch
-):
+def test_many_backups_are_listed_in_bulk(local, tmp_path, etcd, monkeypatch):
     manifest = take(etcd, local, tmp_path)
     folder = tmp_path / "disk" / "backups" / FOLDER / "snapshots"
     for number in range(200):
@@ -501,7 +483,7 @@ def test_given_200_backups_when_listed_then_not_one_by_one_and_newest_first(
     assert listing.manifests[0] == manifest
 
 
-def test_given_a_share_and_its_detail_when_fetched_then_verified(authority, tmp_path):
+def test_shared_snapshot_is_fetched_and_checked(authority, tmp_path):
     (tmp_path / "snap.db").write_bytes(parts.os.urandom(300_000))
     mine = authority.issue("unit-0")
     at = ("127.0.0.1", "127.0.0.1", parts.port())
@@ -521,14 +503,12 @@ def test_given_a_share_and_its_detail_when_fetched_then_verified(authority, tmp_
         parts.end(process)
 
 
-def test_given_a_host_name_and_a_models_proxy_when_a_peer_fetches_then_directly_from_there(
-    authority, tmp_path, monkeypatch
-):
+def test_peer_fetch_bypasses_the_model_proxy(authority, tmp_path, monkeypatch):
     name = socket.gethostname()
     bind = socket.getaddrinfo(name, 0, type=socket.SOCK_STREAM)[0][4][0]
     for variable in processes.PROXIES[:2]:
         for each in (variable, variable.lower(), f"JUJU_CHARM_{variable}"):
-            monkeypatch.setenv(each, "http://127.0.0.1:9")  # nobody is there
+            monkeypatch.setenv(each, f"http://127.0.0.1:{parts.closed_port()}")
     (tmp_path / "snap.db").write_bytes(parts.os.urandom(300_000))
     found = compression.digest(tmp_path / "snap.db")
     mine = authority.issue("unit-named", name)
@@ -545,7 +525,7 @@ def test_given_a_host_name_and_a_models_proxy_when_a_peer_fetches_then_directly_
 
 
 def eventually(fetch):
-    """What it answers, once the server listens."""
+    """Retry a call until the server listens, and return its result."""
     until = time.monotonic() + waiting.NEVER
     while True:
         try:
@@ -561,9 +541,7 @@ def by_hand(etcd, remote, tmp_path, *endpoints: str) -> operations.Operations:
 
 
 @pytest.mark.slow
-def test_given_an_operator_when_backups_are_asked_for_then_made_proven_listed_and_deleted(
-    etcd, local, tmp_path
-):
+def test_operator_creates_verifies_and_deletes(etcd, local, tmp_path):
     fill(etcd, "by hand")
     asked = by_hand(etcd, local, tmp_path, etcd.endpoint)
     first, second = asked.create(print), asked.create(print)
@@ -573,21 +551,19 @@ def test_given_an_operator_when_backups_are_asked_for_then_made_proven_listed_an
         second.id,
         first.id,
     ]
-    with pytest.raises(operations.BackupError, match="newest proven backup"):
+    with pytest.raises(operations.BackupError, match="newest verified backup"):
         asked.delete(first.id)
     assert asked.delete("latest")[0] == second
     for wrong in ("nonsense", second.id):
         with pytest.raises(operations.BackupError, match="there is no backup"):
             asked.verify(wrong)
     assert asked.moments("another").listing.manifests == ()
-    with pytest.raises(operations.BackupError, match="has more than letters"):
+    with pytest.raises(operations.BackupError, match="cluster-name"):
         asked.moments("../else where")
     assert list((tmp_path / "work").iterdir()) == []
 
 
-def test_given_no_etcd_when_a_backup_is_verified_then_proven_and_not_compared(
-    etcd, local, tmp_path
-):
+def test_verify_works_without_a_cluster(etcd, local, tmp_path):
     made = take(etcd, local, tmp_path)
     _, found = by_hand(etcd, local, tmp_path).verify(made.id)
     assert found.matched is None and found.revision == made.revision

@@ -1,4 +1,4 @@
-"""What the keeper is told of the remote, and what `juju status` says, as the choice changes."""
+"""The keeper's configuration and the unit's status as the selected remote changes."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from support import fake_unit
 
 
 class Told:
-    """A unit whose keeper is told of endpoints and of a remote; both are kept."""
+    """A unit that records the endpoints and remotes configured for its keeper."""
 
     def __init__(self, folder: pathlib.Path) -> None:
         self.endpoints = ("https://198.18.0.1:2379",)
@@ -74,7 +74,7 @@ def fails(tmp_path: pathlib.Path) -> Choice:
 WAITING = Choice(selection.State.WAITING, sentence="Waiting for s3 to give S3 credentials")
 
 
-def test_given_a_second_remote_when_chosen_then_told_of_and_a_wrong_one_is_said(unit, works):
+def test_secondary_is_configured_or_reported(unit, works):
     asked = Backups(unit.node, works, "here", works)
     assert asked.ensure() is None and unit.copy == works.settings
     wrong = Choice(selection.State.WRONG, sentence="Backups are not copied: why")
@@ -83,14 +83,12 @@ def test_given_a_second_remote_when_chosen_then_told_of_and_a_wrong_one_is_said(
     assert unit.remote == works.settings and unit.copy is None
 
 
-def test_given_a_remote_that_works_when_chosen_then_the_keeper_is_told_of_it(unit, works):
+def test_working_remote_is_configured(unit, works):
     assert unit.settle(works) is None
     assert unit.remote == works.settings
 
 
-def test_given_a_changed_remote_that_fails_when_members_change_then_the_keeper_learns_of_them(
-    unit, works, fails
-):
+def test_failing_new_remote_still_updates_endpoints(unit, works, fails):
     unit.settle(works)
     unit.endpoints = (*unit.endpoints, "https://198.18.0.2:2379")
     problem = unit.settle(fails)
@@ -100,30 +98,26 @@ def test_given_a_changed_remote_that_fails_when_members_change_then_the_keeper_l
     assert unit.config.endpoints == unit.endpoints
 
 
-def test_given_a_first_remote_that_fails_when_chosen_then_it_is_said_and_not_used(unit, fails):
+def test_failing_first_remote_is_not_used(unit, fails):
     problem = unit.settle(fails)
     assert problem is not None and problem.sentence.startswith("Backups are not running: ")
     assert unit.remote is None and unit.config.endpoints == unit.endpoints
 
 
-def test_given_a_remote_in_use_that_fails_after_a_reboot_when_checked_then_it_stays_in_use(
-    unit, fails
-):
+def test_current_remote_is_kept_after_a_failed_check(unit, fails):
     unit.remote = fails.settings
     problem = unit.settle(fails)
     assert problem is not None and problem.sentence.startswith("Backups are not running: ")
     assert unit.remote == fails.settings
 
 
-def test_given_credentials_that_have_not_come_when_related_then_waiting_and_told_of_members(unit):
+def test_missing_credentials_are_awaited(unit):
     problem = unit.settle(WAITING)
     assert problem == Problem(WAITING.sentence, waiting=True)
     assert unit.remote is None and unit.config.endpoints == unit.endpoints
 
 
-def test_given_a_secret_that_cannot_be_read_for_a_moment_when_looked_at_then_backups_go_on(
-    unit, works
-):
+def test_unreadable_secret_keeps_backups_running(unit, works):
     unit.settle(works)
     unread = selection.choose(selection.OFF, "x:y", "")
     problem = unit.settle(unread)
@@ -131,7 +125,7 @@ def test_given_a_secret_that_cannot_be_read_for_a_moment_when_looked_at_then_bac
     assert unit.remote == works.settings
 
 
-def test_given_two_places_when_looked_at_then_backups_go_where_they_went_before(unit, works):
+def test_conflicting_remotes_keep_the_previous_one(unit, works):
     unit.settle(works)
     wrong = Choice(selection.State.WRONG, sentence="Two places for backups")
     words = "Two places for backups. Backups still go to the previous remote"
@@ -139,7 +133,7 @@ def test_given_two_places_when_looked_at_then_backups_go_where_they_went_before(
     assert unit.remote == works.settings
 
 
-def test_given_another_limit_when_changed_then_the_keeper_is_told(unit, works):
+def test_bandwidth_change_reaches_the_keeper(unit, works):
     unit.settle(works)
     limited = dataclasses.replace(works.settings, bandwidth="512K")
     assert unit.settle(Choice(selection.State.READY, limited)) is None

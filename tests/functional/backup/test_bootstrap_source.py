@@ -1,4 +1,4 @@
-"""What an application without data is founded from: the folder on a real remote decides."""
+"""How the backups on a real remote decide what an application without data starts from."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def publish(
     )
 
 
-def test_given_a_proven_backup_when_recovery_is_allowed_then_it_is_the_origin(ready, tmp_path):
+def test_recovery_uses_the_verified_backup(ready, tmp_path):
     made = publish(ready, tmp_path, proven=True)
     detail, held = origin(ready, recover=True)
     assert detail.id == made.id
@@ -74,9 +74,7 @@ def test_given_a_proven_backup_when_recovery_is_allowed_then_it_is_the_origin(re
 
 
 @pytest.mark.slow
-def test_given_changes_archived_since_when_recovery_is_allowed_then_they_are_part_of_the_origin(
-    ready, tmp_path
-):
+def test_recovery_includes_archived_changes(ready, tmp_path):
     made = publish(ready, tmp_path, proven=True)
     recorded = archive.Archive(rclone.Remote(ready.settings), "old")
     (tmp_path / "segment").write_bytes(b"changes")
@@ -86,9 +84,7 @@ def test_given_changes_archived_since_when_recovery_is_allowed_then_they_are_par
     detail, held = origin(ready, recover=True)
     assert (detail.source, detail.id, detail.revision, held) == ("moment", made.id, 20, "")
     assert isinstance(fetch.from_detail(detail), fetch.Moment)
-    recorded.remote.put(
-        tmp_path / "segment", second.name
-    )  # whose, nobody can tell: no reason to lose more
+    recorded.remote.put(tmp_path / "segment", second.name)  # the author is unknown
     recorded.remote.put(tmp_path / "segment", third.sealed(KEYS, time.time()).name)
     detail, _ = origin(ready, recover=True)
     assert (detail.source, detail.revision) == ("moment", 20)
@@ -96,10 +92,8 @@ def test_given_changes_archived_since_when_recovery_is_allowed_then_they_are_par
 
 @pytest.mark.parametrize("keys", [Keys(), Keys().renewed(time.time())])
 @pytest.mark.slow
-def test_given_a_proof_that_others_wrote_when_recovery_is_allowed_then_it_asks(
-    ready, tmp_path, monkeypatch, keys
-):
-    """Another application's, an earlier charm's, or that of whoever may write to the store."""
+def test_recovery_ignores_unsigned_backups(ready, tmp_path, monkeypatch, keys):
+    """Another application, an earlier charm or anyone with write access may have written them."""
     made = publish(ready, tmp_path, proven=True, keys=keys)
     detail, held = origin(ready, recover=True)
     assert detail is None
@@ -110,9 +104,7 @@ def test_given_a_proof_that_others_wrote_when_recovery_is_allowed_then_it_asks(
     assert (chosen.id, by_hand.authentic) == (made.id, "no")
 
 
-def test_given_backups_that_know_of_more_when_one_is_restored_then_the_highest_counts(
-    ready, tmp_path, monkeypatch
-):
+def test_highest_revision_covers_all_backups(ready, tmp_path, monkeypatch):
     old = publish(ready, tmp_path, proven=True)
     publish(ready, tmp_path, proven=False, high=9000)
     publish(ready, tmp_path, proven=False, folder="own", high=9500)
@@ -127,21 +119,21 @@ def test_given_backups_that_know_of_more_when_one_is_restored_then_the_highest_c
     assert Backups(node, selection.OFF, "own").high() == 0
 
 
-def test_given_backups_when_recovery_is_not_allowed_then_the_action_is_named(ready, tmp_path):
+def test_disabled_recovery_suggests_the_action(ready, tmp_path):
     publish(ready, tmp_path, proven=True)
     detail, held = origin(ready, recover=False)
     assert detail is None
     assert "juju run etcd/leader restore backup-id=latest" in held
 
 
-def test_given_no_proven_backup_when_recovery_is_allowed_then_it_asks(ready, tmp_path):
+def test_recovery_waits_without_a_verified_backup(ready, tmp_path):
     publish(ready, tmp_path, proven=False)
     detail, held = origin(ready, recover=True)
     assert detail is None
     assert "none verified" in held
 
 
-def test_given_an_empty_folder_when_asked_then_an_empty_cluster_is_founded(ready):
+def test_empty_folder_bootstraps_an_empty_cluster(ready):
     assert origin(ready, recover=True) == (None, "")
     assert origin(ready, recover=False) == (None, "")
 
@@ -155,40 +147,37 @@ def test_given_an_empty_folder_when_asked_then_an_empty_cluster_is_founded(ready
         (Choice(selection.State.WRONG, sentence="Two places"), "old", True),
     ],
 )
-def test_given_no_remote_to_look_at_when_recovery_is_allowed_then_only_a_stranger_founds(
-    chosen, named, held
-):
+def test_bootstrap_without_a_usable_remote(chosen, named, held):
     detail, sentence = origin(chosen, recover=True, named=named)
     assert detail is None
     assert bool(sentence) == held
 
 
-LOST = Choice(selection.State.READY, remote_settings.from_config("gone:x", "[gone]\ntype = ftp\n"))
+_BROKEN = "[gone]\ntype = alias\nremote = undefined:\n"
+LOST = Choice(selection.State.READY, remote_settings.from_config("gone:x", _BROKEN))
 
 
-def test_given_a_remote_that_fails_when_recovery_is_allowed_then_nothing_is_founded():
+def test_failing_remote_blocks_bootstrap():
     detail, held = origin(LOST, recover=True)
     assert detail is None
     assert "cannot check" in held
 
 
-def test_given_a_disk_that_is_not_mounted_when_recovery_is_allowed_then_nothing_is_founded(
-    ready, tmp_path
-):
-    """An empty cluster would take the place of all that lies on it, or an older copy."""
+def test_unmounted_disk_blocks_bootstrap(ready, tmp_path):
+    """Otherwise an empty cluster, or an older copy, would replace the data on that disk."""
     unmounted = Choice(
         selection.State.READY, remote_settings.from_config(str(tmp_path / "disk" / "b"), "")
     )
     publish(ready, tmp_path, proven=True)
     for copy in (selection.OFF, ready):
         detail, held = origin(unmounted, recover=True, copy=copy)
-        assert detail is None and "is not there: mount it" in held
+        assert detail is None and "Mount it" in held
 
 
-def test_given_names_that_a_password_does_not_decrypt_when_recovery_is_allowed_then_held(
+def test_wrong_crypt_password_blocks_bootstrap(
     tmp_path,
 ):
-    """rclone passes over all of them, and shows an empty folder."""
+    """rclone skips the names that it cannot decrypt, so the folder looks empty."""
 
     def crypt(password: str) -> Choice:
         obscured = subprocess.run(
@@ -205,24 +194,20 @@ def test_given_names_that_a_password_does_not_decrypt_when_recovery_is_allowed_t
     assert detail is None and "does not decrypt" in held
 
 
-def test_given_copies_when_recovery_is_allowed_then_used_only_where_the_first_remote_is_empty(
-    ready, tmp_path
-):
+def test_copies_are_used_only_if_primary_is_empty(ready, tmp_path):
     made = publish(ready, tmp_path, proven=True)
     (tmp_path / "empty").mkdir()
     empty = Choice(selection.State.READY, remote_settings.from_config(str(tmp_path / "empty"), ""))
     detail, held = origin(empty, recover=True, copy=ready)
     assert (detail.id, held) == (made.id, "")
-    for first, copy in ((LOST, ready), (empty, LOST)):  # a newer one may lie there
+    for first, copy in ((LOST, ready), (empty, LOST)):  # it may hold a newer backup
         detail, held = origin(first, recover=True, copy=copy)
         assert detail is None and "cannot check" in held
     detail, held = origin(ready, recover=True, copy=LOST)
     assert (detail.id, held) == (made.id, "")
 
 
-def test_given_a_backup_of_a_newer_etcd_when_chosen_then_it_is_refused(
-    ready, tmp_path, monkeypatch
-):
+def test_backup_of_a_newer_etcd_is_rejected(ready, tmp_path, monkeypatch):
     made = publish(ready, tmp_path, proven=True)
     monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 4, 23))
     wanted = Settings(cluster_name="old")
