@@ -13,7 +13,7 @@ from backup.pitr import archive, rebuild
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
 from backup.restore import peer_transfer
-from cluster.model.generation import Detail
+from cluster.model import generation
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -83,7 +83,7 @@ class Moment(Stored):
     Attributes:
         revision: the revision to build.
         segments: the digest of the segments to replay, or "" if the backup is truncated instead.
-        carries: as in `Detail`. If it has `authentication`, that is enabled in the snapshot even
+        carries: as in `Snapshot`. If it has `authentication`, that is enabled in the snapshot even
             if the backup has it disabled.
     """
 
@@ -114,27 +114,25 @@ class Fetched:
     manifest: Manifest | None = None
 
 
-def to_detail(source: Source) -> Detail:
-    """Return a source in the form that the generation record stores. It holds no credentials."""
-    kind = {File: "file", Shared: "share", Stored: "remote", Moment: "moment"}[type(source)]
-    return Detail(source=kind, **dataclasses.asdict(source))
+def to_detail(source: Stored) -> generation.RemoteBackup:
+    """Return a backup in the form that the generation record stores. It holds no credentials."""
+    kind = generation.PointInTime if isinstance(source, Moment) else generation.RemoteBackup
+    return kind(**dataclasses.asdict(source))
 
 
-def from_detail(detail: Detail) -> Source:
-    """Return the source that `to_detail` stored. Other fields of the record are ignored.
+def from_detail(detail: generation.Detail) -> Source:
+    """Return where to fetch the snapshot that a generation record describes.
 
     Raises:
         ValueError: the record has no usable source.
     """
-    if detail.source == "file" and detail.path:
-        return File(detail.path, detail.sha256, detail.size)
-    if detail.source == "share" and detail.url:
+    if isinstance(detail, generation.SharedFile) and detail.url:
         return Shared(detail.url, detail.sha256, detail.size)
-    if detail.source == "remote" and detail.folder and detail.id:
-        return Stored(detail.folder, detail.id, detail.sha256, detail.size)
-    if detail.source == "moment" and detail.folder and detail.id:
-        place = (detail.folder, detail.id, detail.sha256, detail.size)
-        return Moment(*place, detail.revision, detail.segments, detail.carries)
+    if isinstance(detail, generation.RemoteBackup) and detail.folder and detail.id:
+        backup = (detail.folder, detail.id, detail.sha256, detail.size)
+        if isinstance(detail, generation.PointInTime):
+            return Moment(*backup, detail.revision, detail.segments, detail.carries)
+        return Stored(*backup)
     raise ValueError(f"the generation record has no usable snapshot source: {detail.source!r}")
 
 

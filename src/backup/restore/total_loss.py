@@ -16,17 +16,17 @@ from backup.pitr import archive, auth_history, recovery_points
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from cluster.model import generation
-from cluster.model.generation import Detail, Generation
+from cluster.model.generation import Generation, RemoteBackup
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
 
 def with_changes(
-    detail: Detail,
+    detail: RemoteBackup,
     recorded: Iterable[archive.Segment],
     keys: Keys,
-) -> Detail:
+) -> RemoteBackup:
     """Extend a backup with the unbroken run of signed segments that follows it.
 
     Args:
@@ -39,9 +39,7 @@ def with_changes(
     if not segments:
         return detail
     last = segments[-1].last
-    return dataclasses.replace(
-        detail,
-        source="moment",
+    return detail.to_point_in_time(
         revision=last,
         segments=archive.digest(segments),
         high=max(detail.high, last),
@@ -53,7 +51,7 @@ def restored(
     listing: Listing,
     verified: Manifest,
     folder: str,
-) -> Detail | None:
+) -> RemoteBackup | None:
     """Return the source of the last restore if no backup was verified after it, otherwise None.
 
     In that case the newest verified backup holds the data that the operator undid with the
@@ -73,10 +71,13 @@ def restored(
     if verified.token == record.token or verified.generation > record.number:
         return None
     detail, present = record.detail, {manifest.id for manifest in listing.manifests}
-    if not detail.id or (detail.folder == folder and detail.id not in present):
+    if not isinstance(detail, RemoteBackup) or (
+        detail.folder == folder and detail.id not in present
+    ):
+        name = detail.id if isinstance(detail, RemoteBackup) else "a file"
         raise RemoteError(
             error_map.Kind.NOT_FOUND,
-            f"the source of the last restore ({detail.id or 'a file'}) is gone, and {verified.id} "
+            f"the source of the last restore ({name}) is gone, and {verified.id} "
             "holds the data that the restore undid",
         )
     refuse_older(listing, detail.high)
@@ -109,12 +110,12 @@ def auth_last_enabled(listing: Listing, recorded: archive.Archive, since: int) -
     return auth_history.last_enabled((m for m in ours if m.cluster_id == cluster_id), headers)
 
 
-def with_authentication(detail: Detail) -> Detail:
+def with_authentication(detail: RemoteBackup) -> RemoteBackup:
     """Return the same source, changed so that it is restored with authentication enabled."""
     if auth_history.AUTHENTICATION in detail.carries:
         return detail
     carries = auth_history.with_authentication(detail.carries)
-    return dataclasses.replace(detail, source="moment", carries=carries)
+    return detail.to_point_in_time(carries=carries)
 
 
 def refuse_older(listing: Listing, revision: int) -> None:

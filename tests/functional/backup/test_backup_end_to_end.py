@@ -32,7 +32,7 @@ from backup.remote import settings as remote_settings
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch, peer_transfer
 from backup.verify import HinderedError, Limits, ProofError
-from cluster.model.generation import Detail
+from cluster.model.generation import Detail, SharedFile
 from etcd.offline import snapshot
 from machine import processes
 from support import waiting
@@ -448,12 +448,13 @@ def test_verify_works_with_keeper_capabilities(backed, local, tmp_path):
 
 def test_source_round_trip():
     for source in (
-        fetch.File("/a/b", "0" * 64, 5),
-        fetch.Shared("https://127.0.0.1:1/snapshot.db", "0" * 64, 5),
+        fetch.Moment(FOLDER, "id", "0" * 64, 5, revision=3),
         fetch.Stored(FOLDER, "id", "0" * 64, 5),
     ):
         detail = dataclasses.replace(fetch.to_detail(source), bump=7)
         assert fetch.from_detail(detail) == source
+    shared = fetch.Shared("https://peer/snapshot.db", "0" * 64, 5)
+    assert fetch.from_detail(SharedFile(**dataclasses.asdict(shared))) == shared
     with pytest.raises(ValueError, match="source"):
         fetch.from_detail(Detail())
 
