@@ -28,7 +28,7 @@ from etcd.client.api import Client
 from etcd.offline import snapshot as etcd_snapshot
 from etcd.storage import bbolt, bbolt_compact
 from etcd.storage.bbolt import FormatError
-from machine import untrusted
+from machine import files, untrusted, waiting
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
@@ -36,7 +36,6 @@ if TYPE_CHECKING:
 
 LOCK = pathlib.Path("/run/etcd-charm/member.lock")
 """Only root can write to its directory, so no other user can hold the lock or redirect it."""
-_MARGIN = 64 << 20  # bytes to leave free on the disk
 _TRIES = 5  # snapshots to take from a follower that lags behind the leader
 _PROGRESS_INTERVAL = 5.0  # seconds between progress messages
 _PREFIX = "etcd-backup-"
@@ -76,10 +75,7 @@ def member_alone(
     path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
     descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
     try:
-        until = time.monotonic() + wait
-        while not (acquired := _try_lock(descriptor, shared)) and time.monotonic() < until:
-            time.sleep(0.2)
-        yield acquired
+        yield waiting.wait_until(lambda: _try_lock(descriptor, shared), wait)
     finally:
         os.close(descriptor)
 
@@ -157,7 +153,8 @@ def create_backup(
         if (trusted := source.restrict(cluster, membership)) is not cluster:
             cluster, client = trusted, stack.enter_context(trusted.client())
         status = client.status(cluster.local if pace else None)
-        _check_free_space(folder, status.db_size)
+        if problem := files.space_problem(workdir, 2 * status.db_size):
+            raise errors.TargetError(f"no backup was taken: {problem}. Free some space")
         with member_alone(lock, wait=lock_timeout, shared=True) as acquired:
             if not acquired:
                 raise errors.UnreachableError(
@@ -329,13 +326,3 @@ def _read_facts(path: pathlib.Path) -> _Facts:
             )
     except (OSError, ValueError) as error:
         raise errors.BadHashError(f"cannot read the new snapshot: {error}") from error
-
-
-def _check_free_space(folder: pathlib.Path, size: int) -> None:
-    needed = 2 * size + _MARGIN
-    free = shutil.disk_usage(folder).free
-    if free < needed:
-        raise errors.TargetError(
-            f"{folder.parent} has {free >> 20} MiB free, but a backup needs {needed >> 20} MiB. "
-            "Free some space and try again"
-        )

@@ -22,7 +22,7 @@ from backup.remote.error_map import RemoteError
 from backup.remote.process import Process
 from backup.remote.settings import Settings
 from etcd.server import temporary
-from machine import files, processes
+from machine import files, processes, waiting
 from tls.ca import Authority
 
 if TYPE_CHECKING:
@@ -80,12 +80,12 @@ class Daemon(Process):
             self._wait_until_ready()
 
     def _wait_until_ready(self) -> None:
-        until = time.monotonic() + _START_TIMEOUT
-        while not self._responds():
-            if self._process.poll() is not None or time.monotonic() > until:
-                self.close()
-                raise RemoteError(error_map.Kind.TOOL, "the rclone daemon did not start")
-            time.sleep(0.05)
+        waiting.wait_until(
+            lambda: self._process.poll() is not None or self._responds(), _START_TIMEOUT, 0.05
+        )
+        if not self._responds():
+            self.close()
+            raise RemoteError(error_map.Kind.TOOL, "the rclone daemon did not start")
 
     def _responds(self) -> bool:
         try:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 import pathlib
-import shutil
 from typing import TYPE_CHECKING
 
 from backup.catalog import compression
@@ -14,6 +13,7 @@ from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
 from backup.restore import peer_transfer
 from cluster.model import generation
+from machine import files
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -22,7 +22,6 @@ if TYPE_CHECKING:
     from backup.catalog.signing import Keys
 
 
-_MARGIN = 64 << 20  # bytes to leave free on the disk
 _FILE = "snapshot.db"
 
 
@@ -308,10 +307,5 @@ def _partial_size(target: pathlib.Path) -> int:
 
 
 def _check_free_space(directory: pathlib.Path, needed: int) -> None:
-    free = shutil.disk_usage(directory).free
-    if free < needed + _MARGIN:
-        raise RemoteError(
-            error_map.Kind.FULL,
-            f"{directory} has {free >> 20} MiB free, but the snapshot needs "
-            f"{(needed + _MARGIN) >> 20} MiB. Free some space and try again",
-        )
+    if problem := files.space_problem(directory, needed):
+        raise RemoteError(error_map.Kind.FULL, f"{problem}. Free some space and try again")

@@ -25,7 +25,6 @@ from machine.untrusted import OutsideError
 if TYPE_CHECKING:
     import pathlib
 
-_MARGIN = 64 << 20  # bytes to leave free on the disk
 _MAX_CANDIDATES = 100  # files of a folder that are open at the same time
 _MAX_FOLDER_DEPTH = 32
 _BASE_TIMEOUT = 120.0  # seconds
@@ -89,7 +88,7 @@ def _unpack(path: pathlib.Path, directory: pathlib.Path, max_size: int) -> Copy:
     for leftover in (output, target):
         files.remove(leftover)
     output.mkdir(mode=0o700)
-    room = max(files.free_bytes(directory) - _MARGIN, 0)
+    room = max(files.free_bytes(directory) - files.SPACE_MARGIN, 0)
     limits = unpacker.Limits(room, min(room, max_size or room))
     with contextlib.ExitStack() as stack:
         stack.callback(files.remove, output)
