@@ -1,5 +1,5 @@
-# Alert rules of one application, as Prometheus reads them. %%juju_topology%% becomes the matchers that
-# name the model and the application. Limits of etcd's own metrics are those of its mixin.
+# Prometheus alert rules for one application. %%juju_topology%% is replaced by label matchers for the
+# model and the application. Thresholds on etcd's own metrics follow etcd's monitoring mixin.
 groups:
   - name: etcd
     rules:
@@ -12,8 +12,8 @@ groups:
         labels: {severity: critical}
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdmemberdown
-          summary: etcd of {{ $labels.juju_unit }} does not answer
-          description: "`juju status` says what is wrong, and what ends it."
+          summary: etcd on {{ $labels.juju_unit }} is not responding
+          description: Run `juju status` to see the cause and the fix.
       - alert: EtcdMemberSilent
         expr: >-
           avg by (juju_model, juju_model_uuid, juju_application, member)
@@ -22,9 +22,9 @@ groups:
         labels: {severity: warning}
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdmembersilent
-          summary: The member {{ $labels.member }} of {{ $labels.juju_application }} does not answer
+          summary: Member {{ $labels.member }} of {{ $labels.juju_application }} is unreachable
           description: >-
-            Start its machine, or mend the network to it. Where the machine is gone for good:
+            Start its machine, or fix the network to it. If the machine is permanently lost, run
             `juju remove-unit --force UNIT`.
       - alert: EtcdMembersMissing
         expr: >-
@@ -37,8 +37,8 @@ groups:
         labels: {severity: critical}
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdmembersmissing
-          summary: Only {{ $value }} members of {{ $labels.juju_application }} answer
-          description: "`juju status` says which one does not, and what to do."
+          summary: Only {{ $value }} members of {{ $labels.juju_application }} are responding
+          description: Run `juju status` to see which member is missing and what to do.
       - alert: EtcdQuorumAtRisk
         expr: >-
           max by (juju_model, juju_model_uuid, juju_application)
@@ -49,8 +49,8 @@ groups:
         labels: {severity: critical}
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdquorumatrisk
-          summary: The next member of {{ $labels.juju_application }} that is lost stops all writes
-          description: "`juju status` says which member does not answer. Bring it back, or replace its unit."
+          summary: "{{ $labels.juju_application }} will lose quorum if one more member fails"
+          description: Run `juju status` to find the unreachable member. Bring it back, or replace its unit.
       - alert: EtcdQuorumLost
         expr: >-
           max by (juju_model, juju_model_uuid, juju_application)
@@ -59,40 +59,40 @@ groups:
         labels: {severity: critical}
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdquorumlost
-          summary: No quorum of the members of {{ $labels.juju_application }} answers, and nobody can write
-          description: "`juju status` says what to do."
+          summary: "{{ $labels.juju_application }} has lost quorum and cannot accept writes"
+          description: Run `juju status` to see how to recover.
       - alert: EtcdNothingScraped
         expr: absent(etcd_charm_member_up{%%juju_topology%%})
         for: 10m
         labels: {severity: critical}
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdnothingscraped
-          summary: No unit of {{ $labels.juju_application }} publishes metrics
-          description: All machines may be down, or the agents on them. `juju status` shows them.
+          summary: No metrics are arriving from any unit of {{ $labels.juju_application }}
+          description: All machines, or their monitoring agents, may be down. Check `juju status`.
       - alert: EtcdNotScraped
         expr: up{%%juju_topology%%} == 0
         for: 5m
         labels: {severity: warning}
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdnotscraped
-          summary: The metrics of {{ $labels.juju_unit }} cannot be read
-          description: "`juju ssh {{ $labels.juju_unit }} systemctl status etcd-keeper` says why."
+          summary: Cannot scrape the metrics of {{ $labels.juju_unit }}
+          description: Run `juju ssh {{ $labels.juju_unit }} systemctl status etcd-keeper` to see why.
       - alert: EtcdNoLeader
         expr: etcd_server_has_leader{%%juju_topology%%} == 0
         for: 1m
         labels: {severity: critical}
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdnoleader
-          summary: etcd of {{ $labels.juju_unit }} knows no leader
-          description: It takes no write. `juju status` says what to do.
+          summary: etcd on {{ $labels.juju_unit }} has no leader
+          description: This member cannot accept writes. Run `juju status` to see what to do.
       - alert: EtcdLeaderChanges
         expr: increase(etcd_server_leader_changes_seen_total{%%juju_topology%%}[15m]) >= 4
         for: 5m
         labels: {severity: warning}
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdleaderchanges
-          summary: etcd of {{ $labels.juju_unit }} saw {{ $value | printf "%.0f" }} leaders come in 15 minutes
-          description: Disks or the network are slower than election-timeout bears.
+          summary: etcd on {{ $labels.juju_unit }} saw {{ $value | printf "%.0f" }} leader changes in 15 minutes
+          description: The disks or the network may be too slow for the configured election-timeout.
       - alert: EtcdSlowFsync
         expr: >-
           histogram_quantile(0.99,
@@ -101,8 +101,8 @@ groups:
         labels: {severity: warning}
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdslowfsync
-          summary: The disk of {{ $labels.juju_unit }} takes {{ $value | humanizeDuration }} for the log (p99)
-          description: Give etcd's data a faster disk, or one of its own (the data storage).
+          summary: WAL fsync on {{ $labels.juju_unit }} takes {{ $value | humanizeDuration }} (p99)
+          description: Move etcd's data to a faster or dedicated disk by attaching the `data` storage.
       - alert: EtcdSlowCommit
         expr: >-
           histogram_quantile(0.99,
@@ -111,8 +111,8 @@ groups:
         labels: {severity: warning}
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdslowcommit
-          summary: The disk of {{ $labels.juju_unit }} takes {{ $value | humanizeDuration }} for the database (p99)
-          description: Give etcd's data a faster disk, or one of its own (the data storage).
+          summary: Database commits on {{ $labels.juju_unit }} take {{ $value | humanizeDuration }} (p99)
+          description: Move etcd's data to a faster or dedicated disk by attaching the `data` storage.
       - alert: EtcdDatabaseNearQuota
         expr: >-
           etcd_mvcc_db_total_size_in_bytes{%%juju_topology%%}
@@ -121,9 +121,9 @@ groups:
         labels: {severity: critical}
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcddatabasenearquota
-          summary: The database of {{ $labels.juju_unit }} fills {{ $value | humanizePercentage }} of its quota
+          summary: The database on {{ $labels.juju_unit }} uses {{ $value | humanizePercentage }} of its quota
           description: >-
-            At the quota the whole cluster refuses writes. Run
+            When the quota is reached, the whole cluster rejects writes. Run
             `juju run {{ $labels.juju_application }}/leader compact`, then
             `juju run {{ $labels.juju_application }}/leader defrag --wait=1h`, or raise
             quota-backend-bytes.
@@ -133,10 +133,10 @@ groups:
         labels: {severity: critical}
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcddisknearlyfull
-          summary: Only {{ $value | humanize1024 }}B are free on the disk of etcd's data of {{ $labels.juju_unit }}
+          summary: Only {{ $value | humanize1024 }}B is free on the data disk of {{ $labels.juju_unit }}
           description: >-
-            At a full disk etcd stops. `juju ssh {{ $labels.juju_unit }} sudo du -xhd2 /var/lib/etcd
-            /home/ubuntu` shows what takes it.
+            etcd stops when the disk is full. To see what uses the space, run
+            `juju ssh {{ $labels.juju_unit }} sudo du -xhd2 /var/lib/etcd /home/ubuntu`.
       - alert: EtcdDatabaseFragmented
         expr: >-
           etcd_mvcc_db_total_size_in_use_in_bytes{%%juju_topology%%}
@@ -146,15 +146,15 @@ groups:
         labels: {severity: info}
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcddatabasefragmented
-          summary: Over half of the database file of {{ $labels.juju_unit }} is free
-          description: "`juju run {{ $labels.juju_application }}/leader defrag --wait=1h` gives the space back."
+          summary: Over half of the database file on {{ $labels.juju_unit }} is unused
+          description: Run `juju run {{ $labels.juju_application }}/leader defrag --wait=1h` to reclaim the space.
       - alert: EtcdAlarmArmed
         expr: etcd_charm_alarms{%%juju_topology%%} > 0
         labels: {severity: critical}
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdalarmarmed
-          summary: The alarm {{ $labels.alarm }} is armed
-          description: The cluster refuses writes. `juju status` says what to do.
+          summary: etcd has raised the {{ $labels.alarm }} alarm
+          description: The cluster rejects writes. Run `juju status` to see what to do.
       - alert: EtcdMemberStalled
         expr: >-
           max without (fault)
@@ -164,7 +164,7 @@ groups:
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdmemberstalled
           summary: etcd on {{ $labels.juju_unit }} runs but serves no reads
-          description: "`juju status` says whether it is hung, busy or waiting for its disk."
+          description: Run `juju status` to see whether it is hung, busy or waiting for its disk.
       - alert: EtcdMemberDiverged
         expr: etcd_charm_member_fault{fault=~"diverged|disputed",%%juju_topology%%} == 1
         labels: {severity: critical}
@@ -173,7 +173,7 @@ groups:
           summary: The data on {{ $labels.juju_unit }} differs from that of other members
           description: >-
             Clients of this member may read wrong data. The charm replaces the member if a
-            majority agrees. Otherwise `juju status` says what to do.
+            majority agrees on the data. Otherwise run `juju status` to see what to do.
       - alert: EtcdLearnerStays
         expr: >-
           max by (juju_model, juju_model_uuid, juju_application)
@@ -186,16 +186,16 @@ groups:
           runbook_url: docs/troubleshooting/alerts.md#etcdlearnerstays
           summary: A member of {{ $labels.juju_application }} has been a learner for an hour
           description: >-
-            It does not catch up. `juju status` names it: look at its disk, and at
-            the network to it.
+            The learner is not catching up. Run `juju status` to find it, then check its disk and
+            network.
       - alert: EtcdOutdated
         expr: etcd_charm_outdated{%%juju_topology%%} == 1
         for: 30m
         labels: {severity: warning}
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdoutdated
-          summary: etcd {{ $labels.version }} of {{ $labels.juju_unit }} is out of support or lacks fixes
-          description: "`juju run {{ $labels.juju_unit }} health` says which ones, and which release to attach."
+          summary: etcd {{ $labels.version }} on {{ $labels.juju_unit }} is unsupported or lacks fixes
+          description: Run `juju run {{ $labels.juju_unit }} health` to see the missing fixes and the release to attach.
       - alert: EtcdMemberCountMismatch
         expr: >-
           max by (juju_model, juju_model_uuid, juju_application)
@@ -210,9 +210,9 @@ groups:
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdmembercountmismatch
           summary: >-
-            {{ $labels.juju_application }} has {{ $value }} members in etcd, and another number of
-            units in Juju
-          description: "`juju status` says which unit does not join or does not leave."
+            {{ $labels.juju_application }} has {{ $value }} etcd members but a different number of
+            Juju units
+          description: Run `juju status` to see which unit is failing to join or leave.
       - alert: EtcdCertificateEnds
         expr: >-
           etcd_charm_certificate_days{certificate!~".+-authority",%%juju_topology%%} < 14
@@ -221,10 +221,10 @@ groups:
         labels: {severity: critical}
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdcertificateends
-          summary: The {{ $labels.certificate }} certificate of {{ $labels.juju_unit }} ends in {{ $value | printf "%.1f" }} days
+          summary: The {{ $labels.certificate }} certificate of {{ $labels.juju_unit }} expires in {{ $value | printf "%.1f" }} days
           description: >-
-            It should have been renewed when a third of its lifetime was left. `juju status`
-            says why, of the unit or of the application on the certificates relation.
+            It should have been renewed when a third of its lifetime was left. In `juju status`,
+            check this unit and the application on the certificates relation.
       - alert: EtcdAuthorityEnds
         expr: >-
           etcd_charm_certificate_days{certificate=~".+-authority",%%juju_topology%%} < 365
@@ -233,11 +233,11 @@ groups:
         labels: {severity: warning}
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdauthorityends
-          summary: The {{ $labels.certificate }} of {{ $labels.juju_unit }} ends in {{ $value | printf "%.1f" }} days
+          summary: A CA of {{ $labels.juju_unit }} ({{ $labels.certificate }}) expires in {{ $value | printf "%.1f" }} days
           description: >-
-            Whatever it signed ends with it. `juju run {{ $labels.juju_unit }} certificates` shows it.
-            Give the application on the certificates relation another one well before, so that
-            clients can learn it.
+            Every certificate that it signed stops working then. For details, run
+            `juju run {{ $labels.juju_unit }} certificates`. Give the application on the certificates
+            relation a new CA early, so that clients have time to trust it.
       - alert: EtcdAuthorityEndsSoon
         expr: >-
           etcd_charm_certificate_days{certificate=~".+-authority",%%juju_topology%%} < 30
@@ -246,10 +246,11 @@ groups:
         labels: {severity: critical}
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdauthorityendssoon
-          summary: The {{ $labels.certificate }} of {{ $labels.juju_unit }} ends in {{ $value | printf "%.1f" }} days
+          summary: A CA of {{ $labels.juju_unit }} ({{ $labels.certificate }}) expires in {{ $value | printf "%.1f" }} days
           description: >-
-            Whatever it signed ends with it. `juju run {{ $labels.juju_unit }} certificates` shows it.
-            Give the application on the certificates relation another one.
+            Every certificate that it signed stops working then. For details, run
+            `juju run {{ $labels.juju_unit }} certificates`. Give the application on the certificates
+            relation a new CA now.
   - name: etcd-backup
     rules:
       - alert: EtcdBackupTooOld
@@ -263,17 +264,19 @@ groups:
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdbackuptooold
           summary: >-
-            The writes of the last {{ $value | humanizeDuration }} are in no backup of
-            {{ $labels.juju_application }}
-          description: "`juju run {{ $labels.juju_application }}/leader health` says why. +Inf: there is no backup."
+            Writes to {{ $labels.juju_application }} in the last {{ $value | humanizeDuration }} are
+            not backed up
+          description: >-
+            Run `juju run {{ $labels.juju_application }}/leader health` to see why. A value of +Inf
+            means that there is no backup.
       - alert: EtcdBackupFails
         expr: etcd_backup_failures{%%juju_topology%%} >= 3
         for: 5m
         labels: {severity: warning}
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdbackupfails
-          summary: "{{ $value }} tries of {{ $labels.juju_unit }} to take a backup failed in a row"
-          description: "`juju run {{ $labels.juju_unit }} health` says why."
+          summary: The last {{ $value }} backup attempts on {{ $labels.juju_unit }} failed
+          description: Run `juju run {{ $labels.juju_unit }} health` to see why.
       - alert: EtcdArchiveLate
         expr: >-
           max by (juju_model, juju_model_uuid, juju_application)
@@ -284,8 +287,8 @@ groups:
         labels: {severity: warning}
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdarchivelate
-          summary: The archive of {{ $labels.juju_application }} lacks the changes of {{ $value | humanizeDuration }}
-          description: "`juju run {{ $labels.juju_application }}/leader health` says why."
+          summary: The change archive of {{ $labels.juju_application }} is {{ $value | humanizeDuration }} behind
+          description: Run `juju run {{ $labels.juju_application }}/leader health` to see why.
       - alert: EtcdArchiveStopped
         expr: >-
           max by (juju_model, juju_model_uuid, juju_application)
@@ -296,8 +299,8 @@ groups:
         labels: {severity: warning}
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdarchivestopped
-          summary: No unit archives the changes of {{ $labels.juju_application }}
-          description: "`juju run {{ $labels.juju_application }}/leader health` says why."
+          summary: No unit of {{ $labels.juju_application }} is archiving changes
+          description: Run `juju run {{ $labels.juju_application }}/leader health` to see why.
       - alert: EtcdArchiveNotProven
         expr: >-
           min by (juju_model, juju_model_uuid, juju_application)
@@ -311,9 +314,9 @@ groups:
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdarchivenotproven
           summary: >-
-            The archive of {{ $labels.juju_application }} is proven {{ $value | humanizeDuration }} less
-            far than backups
-          description: "`juju run {{ $labels.juju_application }}/leader health` says why. Backups can be restored."
+            Verification of the change archive of {{ $labels.juju_application }} is
+            {{ $value | humanizeDuration }} behind that of the backups
+          description: Backups can still be restored. Run `juju run {{ $labels.juju_application }}/leader health` to see the cause.
       - alert: EtcdArchiveNotCopied
         expr: >-
           min by (juju_model, juju_model_uuid, juju_application)
@@ -325,9 +328,9 @@ groups:
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdarchivenotcopied
           summary: >-
-            The second remote of {{ $labels.juju_application }} lacks the changes of the last
-            {{ $value | humanizeDuration }}
-          description: "`juju run {{ $labels.juju_application }}/leader health` says why. The archive goes on."
+            The change archive on the secondary remote of {{ $labels.juju_application }} is
+            {{ $value | humanizeDuration }} behind
+          description: Archiving to the primary remote continues. Run `juju run {{ $labels.juju_application }}/leader health` to see the cause.
       - alert: EtcdBackupNotProven
         expr: >-
           min by (juju_model, juju_model_uuid, juju_application)
@@ -338,19 +341,19 @@ groups:
         labels: {severity: warning}
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdbackupnotproven
-          summary: The newest proven backup of {{ $labels.juju_application }} is {{ $value | humanizeDuration }} old
+          summary: The newest verified backup of {{ $labels.juju_application }} is {{ $value | humanizeDuration }} old
           description: >-
-            `juju run {{ $labels.juju_application }}/leader verify-backup --wait=1h` proves one now, or says
-            why it cannot be restored.
+            Run `juju run {{ $labels.juju_application }}/leader verify-backup --wait=1h` to verify a
+            backup now, or to see why it cannot be restored.
       - alert: EtcdProofFailed
         expr: etcd_backup_last_error{%%juju_topology%%, of="proof"} > 0
         labels: {severity: critical}
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdprooffailed
-          summary: The newest backup of {{ $labels.juju_application }} could not be proven
+          summary: The newest backup of {{ $labels.juju_application }} failed verification
           description: >-
-            {{ $labels.error }}. `juju run {{ $labels.juju_application }}/leader create-backup --wait=1h`
-            takes another one.
+            {{ $labels.error }}. To take a new backup, run
+            `juju run {{ $labels.juju_application }}/leader create-backup --wait=1h`.
       - alert: EtcdBackupNotCopied
         expr: >-
           min by (juju_model, juju_model_uuid, juju_application)
@@ -364,6 +367,6 @@ groups:
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdbackupnotcopied
           summary: >-
-            The second remote of {{ $labels.juju_application }} lacks the backups of the last
-            {{ $value | humanizeDuration }}
-          description: "`juju run {{ $labels.juju_application }}/leader health` says why. Backups go on."
+            The backups on the secondary remote of {{ $labels.juju_application }} are
+            {{ $value | humanizeDuration }} behind
+          description: Backups to the primary remote continue. Run `juju run {{ $labels.juju_application }}/leader health` to see the cause.

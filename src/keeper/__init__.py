@@ -1,1 +1,1 @@
-"""The service that runs on every unit and works between hooks."""
+"""etcd-keeper, the service that does a unit's work between hooks. Start at `keeper.service`."""

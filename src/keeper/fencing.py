@@ -1,10 +1,10 @@
-"""Who runs data of an older generation stops, as soon as anything it can reach serves a newer one.
+"""Stops this unit's etcd if a newer generation has replaced its data, or its unit was removed.
 
-A unit that is removed by force may leave its machine, its etcd and this keeper behind, and no hook
-comes there any more. So the keeper itself looks: while a member of its cluster does not take part,
-it asks every peer that it ever knew which generation that serves (`tls.served`). It also stops
-etcd when the unit is gone from the machine. Nothing is deleted: a file beside the data keeps
-systemd from starting it again.
+A unit that is removed with `--force` can leave its machine, etcd and keeper running, and no hook
+runs there again. So the keeper checks for itself. While any member is disconnected, it asks every
+peer that it has ever known which generation that peer serves (`tls.generation_uri`).
+
+Fencing deletes nothing. It writes a file next to the data that keeps systemd from starting etcd.
 """
 
 from __future__ import annotations
@@ -37,21 +37,21 @@ if TYPE_CHECKING:
 log = logging.getLogger("etcd-keeper")
 
 FILE = pathlib.Path("/etc/etcd/fence.json")
-CALM = 5.0  # seconds between two looks while all members take part
-ALERT = 2.0  # seconds between two looks while one does not
-GONE = 3.0  # seconds after which a unit that is still gone is gone
-_ANSWER = 2.0  # seconds that this unit's etcd has for an answer
+CALM = 5.0  # seconds between checks while all members are connected
+ALERT = 2.0  # seconds between checks while a member is disconnected
+GONE = 3.0  # seconds for which the unit's directory must be missing to count as removed
+_ETCD_TIMEOUT = 2.0  # seconds for a request to this unit's etcd
 
 
 @dataclasses.dataclass(frozen=True)
 class Known:
-    """What the charm tells about the members of this cluster and of those before it.
+    """The fencing configuration that the charm writes: current and former members.
 
     Attributes:
-        home: the directory on the machine that goes with the unit.
+        home: the unit's directory on the machine. Juju deletes it when the unit is removed.
         root: the data root.
-        members: the other members, as a quorum last told: peer URL to unit.
-        former: all others that were ever seen, the newest last.
+        members: the other members as last confirmed by a quorum, from peer URL to unit name.
+        former: all other members ever seen, in the same form, newest last.
     """
 
     home: str
@@ -60,43 +60,42 @@ class Known:
     former: dict[str, str]
 
     def to_json(self) -> str:
-        """The file's text."""
-        return json.dumps(_KNOWN.to_object(self), indent=1) + "\n"  # in the order of `former`
+        """Return the contents of the file."""
+        return json.dumps(_KNOWN.to_object(self), indent=1) + "\n"  # unsorted: `former` is ordered
 
     @classmethod
     def read(cls, path: pathlib.Path | None = None) -> Known | None:
-        """What the charm told last, None when it told nothing that can be used.
+        """Read the file. Return None if it is missing or malformed.
 
         Raises:
-            errors.UnreadError: it cannot be read now: all who ever were members stand there alone.
+            errors.UnreadError: the file exists but cannot be read. It must not be treated as
+                missing, because it is the only record of former members.
         """
         try:
             return _KNOWN.read_json((path or FILE).read_text())
         except (FileNotFoundError, ValueError):
             return None
         except OSError as error:
-            raise errors.UnreadError(
-                f"{path or FILE} cannot be read now: {error.strerror}"
-            ) from error
+            raise errors.UnreadError(f"cannot read {path or FILE}: {error.strerror}") from error
 
     @property
     def peers(self) -> dict[str, str]:
-        """All of them, peer URL to unit."""
+        """Current and former members, from peer URL to unit name."""
         return {**self.former, **self.members}
 
 
-# Whoever may add members to etcd names them.
+# Member names are untrusted: any client that can add a member can choose them.
 _FORMS = {"members": codec.Form(told=True), "former": codec.Form(told=True, count=10_000)}
 _KNOWN = codec.Codec(Known, _FORMS)
 
 
 def place(peers: Mapping[str, str], url: str) -> str:
-    """A unit and where it is, in words."""
+    """Return a peer's unit name and address, for messages."""
     return f"{peers[url]} at {url.removeprefix('https://')}"
 
 
 class Guard:
-    """Stops the etcd of this unit when its data must not run any more."""
+    """Stops this unit's etcd when its data must no longer be served."""
 
     def __init__(
         self,
@@ -107,15 +106,15 @@ class Guard:
         runs: Callable[[], bool] | None = None,
         stop_etcd: Callable[[], object] | None = None,
     ) -> None:
-        """Begin with nothing known.
+        """Create the guard.
 
         Args:
-            wake: runs the charm.
-            known: the charm's file for this.
-            config: the charm's file for the keeper.
-            certificate: this unit's peer certificate.
-            runs: whether etcd is up.
-            stop_etcd: stops it, within seconds.
+            wake: triggers a hook.
+            known: the fencing configuration file.
+            config: the keeper's configuration file.
+            certificate: the directory of this unit's peer certificate.
+            runs: returns whether etcd is running.
+            stop_etcd: stops etcd within seconds.
         """
         self._wake = wake
         self._known = known
@@ -123,40 +122,40 @@ class Guard:
         self._certificate = certificate or etcd_config.TLS / "peer"
         self._runs = runs or (lambda: systemd.service_active(service.UNIT))
         self._stop_etcd = stop_etcd or service.end
-        self._missed: float | None = None
+        self._missing_since: float | None = None
 
     def run(self, stop: threading.Event) -> None:
-        """Look until told to stop, or until the unit is gone; then tell the keeper to stop."""
+        """Check until `stop` is set. If the unit was removed, set `stop` to stop the keeper."""
         pause = ALERT
         while not stop.wait(pause):
             try:
                 pause = self.look()
             except (OSError, ValueError, errors.EtcdError) as error:
-                log.warning("whether this generation is the newest cannot be seen: %s", error)
+                log.warning("cannot check for a newer generation: %s", error)
                 pause = ALERT
-            except Exception:  # a guard that died would guard nothing
-                log.exception("unexpected")
+            except Exception:  # the guard must outlive any error
+                log.exception("unexpected error while checking for a newer generation")
                 pause = ALERT
             if pause <= 0:
                 stop.set()
 
     def look(self) -> float:
-        """Look once; answers seconds until the next look, 0 when there is nothing left to do."""
+        """Check once. Return the seconds until the next check, or 0 if the unit was removed."""
         known = Known.read(self._known)
         if known is None:
             return CALM
         root = Root(pathlib.Path(known.root), owner=None)
-        if self._gone(known):
+        if self._unit_removed(known):
             self._fence(root, self._stamp(root), 0, "")
             return 0.0
-        if self._missed is not None:
+        if self._missing_since is not None:
             return GONE
         if not self._runs():
             return ALERT
         stamp = root.stamp()
-        if stamp is None or self._all_take_part(known):
+        if stamp is None or self._all_connected(known):
             return CALM
-        own = self._own(stamp)
+        own = self._own_generation(stamp)
         found = generation_uri.ask_all(known.peers, self._certificate)
         newer = {url: other for url, other in found.items() if other.replaces(own)}
         if newer:
@@ -166,47 +165,51 @@ class Guard:
                 self._wake()
         return ALERT
 
-    def _gone(self, known: Known) -> bool:
-        """Whether the unit's own directory was not there in two looks, seconds apart."""
+    def _unit_removed(self, known: Known) -> bool:
+        """Return whether the unit's directory was missing in two checks, some seconds apart."""
         if files.is_folder(pathlib.Path(known.home)):
-            self._missed = None
+            self._missing_since = None
             return False
         now = time.monotonic()
-        if self._missed is None:
-            self._missed = now
-        return now - self._missed >= GONE
+        if self._missing_since is None:
+            self._missing_since = now
+        return now - self._missing_since >= GONE
 
-    def _own(self, stamp: Stamp) -> Served:
-        """What this unit serves: since a rollback, an older generation's data by a new number."""
+    def _own_generation(self, stamp: Stamp) -> Served:
+        """Return the generation that this unit serves.
+
+        After a rollback, old data is served under a higher generation number than its stamp has.
+        That number is in the peer certificate.
+        """
         own = Served.of(stamp.generation, stamp.token)
         with contextlib.suppress(OSError, ValueError, KeyError, TypeError):
             facts = json.loads((self._certificate / "facts.json").read_text())
-            said = Served.read(map(str, facts["uris"]))
-            if said.token == own.token and said.number > own.number:
-                return said
+            certified = Served.read(map(str, facts["uris"]))
+            if certified.token == own.token and certified.number > own.number:
+                return certified
         return own
 
-    def _all_take_part(self, known: Known) -> bool:
+    def _all_connected(self, known: Known) -> bool:
         """Whether this unit's etcd is connected to all other members of its cluster."""
         try:
             config = keeper_files.Config.read(self._config)
-            dialled = connected.dialled(config.local, config.tls, _ANSWER)
+            dialled = connected.dialled(config.local, config.tls, _ETCD_TIMEOUT)
         except (OSError, ValueError):
             return False
         return len(dialled) >= len(known.members)
 
     def _fence(self, root: Root, stamp: Stamp | None, number: int, where: str) -> None:
-        """Mark the data of `stamp`, so that nothing starts it again, and stop etcd at once."""
+        """Mark the data of `stamp` as fenced, so that it cannot start again, and stop etcd."""
         now = datetime.datetime.now(datetime.timezone.utc).isoformat(timespec="seconds")
         try:
             if stamp and not root.fence(stamp.token, Fence(number, where, now)):
-                return  # another generation's data was put in place meanwhile
+                return  # another generation's data has been installed since the check
         except FileNotFoundError:
-            return  # or is about to be: the charm has stopped etcd, and starts it for that
+            return  # the charm has stopped etcd and is installing another generation's data
         except (OSError, ValueError) as error:
-            log.warning("the data in %s could not be marked: %s", root.current, error)
-        why = f"generation {number} is served at {where}" if where else "this unit is gone"
-        log.warning("etcd stops: %s", why)
+            log.warning("cannot mark the data in %s as fenced: %s", root.current, error)
+        why = f"{where} serves the newer generation {number}" if where else "this unit was removed"
+        log.warning("stopping etcd: %s", why)
         self._stop_etcd()
 
     @staticmethod

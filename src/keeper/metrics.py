@@ -1,7 +1,8 @@
-"""What monitoring reads: etcd's own metrics and the keeper's, over TLS, on loopback only.
+"""The Prometheus exporter: serves etcd's metrics and the keeper's, over TLS on loopback.
 
-The keeper serves them on each unit. etcd's come through its client port, which wants a client
-certificate that an agent on the machine does not have; these carry no keys and no values.
+etcd serves its metrics on the client port, which requires a client certificate that a monitoring
+agent does not have. The keeper therefore fetches them and serves them without client
+authentication. They contain no keys or values.
 """
 
 from __future__ import annotations
@@ -39,24 +40,24 @@ if TYPE_CHECKING:
 log = logging.getLogger("etcd-keeper")
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
-_ANSWER = 3.0  # seconds for each look at etcd: together under Prometheus's ten
-_PATIENCE = 10.0  # seconds that a scraper may take to ask
-_POLL = 5.0  # seconds until it notices that it shall end
-_THREADS = 32  # of the keeper, which has some ten besides those of scrapers
+_ETCD_TIMEOUT = 3.0  # seconds per request to etcd; all three fit in Prometheus's 10 s timeout
+_SCRAPER_TIMEOUT = 10.0  # seconds that a scraper has to send its request
+_POLL = 5.0  # seconds between the server's checks for a shutdown
+_MAX_THREADS = 32  # in the whole keeper, which uses about ten for other work
 _DAY = 86400
-_SENTENCE = 200  # characters of an error that become a label
+_MAX_ERROR_LENGTH = 200  # characters of an error message that go into a label
 _VERSION = re.compile(r'^etcd_server_version\{server_version="([^"]+)"\} 1$', re.MULTILINE)
 
 
 @dataclasses.dataclass(frozen=True)
 class Seen:
-    """What this unit's etcd says when it is asked.
+    """The data that one scrape gets from this unit's etcd.
 
     Attributes:
-        text: its own metrics, as it writes them.
-        members: voters and learners that it knows, None when it does not tell.
-        learners: those without a vote.
-        alarms: armed alarms by kind, None when it does not tell.
+        text: etcd's own metrics page, unchanged.
+        members: the number of voters and learners, or None if that request failed.
+        learners: the number of learners.
+        alarms: the number of active alarms of each kind, or None if that request failed.
     """
 
     text: str
@@ -66,17 +67,17 @@ class Seen:
 
 
 def look(config: keeper_files.Config) -> Seen | None:
-    """Ask this unit's etcd, within seconds; None when it does not answer, or not clients yet."""
+    """Query this unit's etcd. Return None if it does not respond or client access is blocked."""
     if service.is_closed():
         return None
     seen = None
-    online = Client((config.local,), config.tls, _ANSWER)
-    with contextlib.suppress(errors.EtcdError), online:
-        seen = Seen(online.metrics(config.local))
-        members = online.members(linearizable=False).members
+    client = Client((config.local,), config.tls, _ETCD_TIMEOUT)
+    with contextlib.suppress(errors.EtcdError), client:
+        seen = Seen(client.metrics(config.local))
+        members = client.members(linearizable=False).members
         learners = sum(member.learner for member in members)
         seen = dataclasses.replace(seen, members=len(members), learners=learners)
-        kinds = [alarm.kind for alarm in online.alarms()]
+        kinds = [alarm.kind for alarm in client.alarms()]
         alarms = {kind: kinds.count(kind) for kind in ("CORRUPT", "NOSPACE")}
         seen = dataclasses.replace(seen, alarms=alarms)
     return seen
@@ -94,34 +95,34 @@ def render(
     free: int | None = None,
     faults: Iterable[Fault] = (),
 ) -> str:
-    """The page: the keeper's metrics, then etcd's.
+    """Return the metrics page: the keeper's metrics, followed by etcd's.
 
     Args:
-        config: what the charm told the keeper, None when it told nothing.
-        status: what the keeper said last.
-        seen: what etcd says, None when it does not answer.
-        now: seconds since the epoch.
-        closed: etcd takes no clients yet, and that is as it should be.
-        sight: which members answer this unit, None when it cannot tell.
-        reason: why the unit shows what it shows in `juju status`, "" where that is not known.
-        archived: what the archiver of this unit said last.
-        free: bytes free on the disk of etcd's data, None where that is not known.
-        faults: what the watchdog reports about this unit's member.
+        config: the keeper's configuration, or None if it has none yet.
+        status: the backup scheduler's latest status.
+        seen: the data from this unit's etcd, or None if it does not respond.
+        now: the Unix time.
+        closed: client access is deliberately blocked until a restore is confirmed.
+        sight: which members respond to this unit, or None if that is unknown.
+        reason: the reason key of the unit's Juju status, or "" if that is unknown.
+        archived: the latest status of this unit's archiver.
+        free: the free bytes on etcd's data disk, or None if that is unknown.
+        faults: the faults that the watchdog reports for this unit's member.
     """
-    up = [_gauge("etcd_charm_member_up", "Whether this unit's etcd answers.", seen is not None)]
-    words = "Whether this unit's etcd takes no clients until its restore is confirmed."
-    up.append(_gauge("etcd_charm_member_closed", words, closed))
+    up = [_gauge("etcd_charm_member_up", "Whether this unit's etcd responds.", seen is not None)]
+    help_text = "Whether this unit's etcd blocks clients until a restore is confirmed."
+    up.append(_gauge("etcd_charm_member_closed", help_text, closed))
     families = [
         *up,
         *_reason(reason),
         *_disk(free),
         _faults(faults),
         *_cluster(config, seen, now),
-        *_others(sight),
+        *_reachability(sight),
         *_backups(config, status, now),
         *_archive(config, status, archived or archiver_status.Status(), now),
     ]
-    return "".join(map(_family, families)) + (seen.text if seen else "")
+    return "".join(map(_format_gauge, families)) + (seen.text if seen else "")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -131,14 +132,14 @@ class _Gauge:
     samples: tuple[tuple[Mapping[str, str], float], ...]
 
 
-def _gauge(name: str, words: str, value: float) -> _Gauge:
-    return _Gauge(name, words, (({}, value),))
+def _gauge(name: str, help_text: str, value: float) -> _Gauge:
+    return _Gauge(name, help_text, (({}, value),))
 
 
 def _reason(reason: str) -> Iterable[_Gauge]:
     if reason:
-        words = "Reason for the unit's Juju status; see docs/reference/statuses.md."
-        yield _Gauge("etcd_charm_status", words, (({"reason": reason}, 1),))
+        help_text = "Reason for the unit's Juju status; see docs/reference/statuses.md."
+        yield _Gauge("etcd_charm_status", help_text, (({"reason": reason}, 1),))
 
 
 def _faults(faults: Iterable[Fault]) -> _Gauge:
@@ -152,14 +153,14 @@ def _faults(faults: Iterable[Fault]) -> _Gauge:
 
 
 def _disk(free: int | None) -> Iterable[_Gauge]:
-    """Also while etcd does not answer: a full disk ends it."""
+    """Yield the free space, even while etcd is down: a full disk may be the cause."""
     if free is not None:
-        words = "Bytes free on the disk of etcd's data."
-        yield _gauge("etcd_charm_disk_free_bytes", words, free)
+        help_text = "Free space on etcd's data disk, in bytes."
+        yield _gauge("etcd_charm_disk_free_bytes", help_text, free)
 
 
-def _left(config: keeper_files.Config, now: float) -> Iterable[tuple[str, float]]:
-    """How much of each certificate's lifetime is left, 1 for all of it, negative afterwards."""
+def _lifetime_left(config: keeper_files.Config, now: float) -> Iterable[tuple[str, float]]:
+    """Yield the remaining fraction of each certificate's lifetime, negative after expiry."""
     for name, end in config.certificates.items():
         if (begin := config.certificates_from.get(name, end)) < end:
             yield name, (end - now) / (end - begin)
@@ -169,48 +170,52 @@ def _cluster(
     config: keeper_files.Config | None, seen: Seen | None, now: float
 ) -> Iterable[_Gauge]:
     if config is not None:
-        yield _gauge("etcd_charm_units", "Units that Juju has.", config.units)
+        yield _gauge("etcd_charm_units", "Number of Juju units.", config.units)
         days = {name: (at - now) / _DAY for name, at in config.certificates.items()}
         yield _Gauge(
             "etcd_charm_certificate_days",
-            "Days until a certificate of this unit ends, or the authority above it.",
+            "Days until each of this unit's certificates and CAs expires.",
             tuple(({"certificate": name}, left) for name, left in sorted(days.items())),
         )
         yield _Gauge(
             "etcd_charm_certificate_left_ratio",
-            "Share of its lifetime that is left; below a third a certificate is renewed.",
-            tuple(({"certificate": name}, left) for name, left in sorted(_left(config, now))),
+            "Fraction of a certificate's lifetime that remains. Renewal starts below one third.",
+            tuple(
+                ({"certificate": name}, left) for name, left in sorted(_lifetime_left(config, now))
+            ),
         )
     if seen is not None and (version := _VERSION.search(seen.text)):
-        words = (
-            "Whether this unit's etcd is out of support or lacks fixes; health says what to do."
+        help_text = (
+            "Whether this etcd version is unsupported or lacks fixes. See the health action."
         )
         outdated = bool(versions.outdated(version[1]))
-        yield _Gauge("etcd_charm_outdated", words, (({"version": version[1]}, outdated),))
+        yield _Gauge("etcd_charm_outdated", help_text, (({"version": version[1]}, outdated),))
     if seen is not None and seen.members is not None:
-        yield _gauge("etcd_charm_members", "Members that etcd knows.", seen.members)
-        yield _gauge("etcd_charm_learners", "Members without a vote.", seen.learners)
+        yield _gauge("etcd_charm_members", "Number of members, including learners.", seen.members)
+        yield _gauge("etcd_charm_learners", "Number of learners.", seen.learners)
     if seen is not None and seen.alarms is not None:
         yield _Gauge(
             "etcd_charm_alarms",
-            "Members with an armed alarm.",
+            "Number of members on which an alarm is active.",
             tuple(({"alarm": kind}, count) for kind, count in seen.alarms.items()),
         )
 
 
-def _others(sight: Sight | None) -> Iterable[_Gauge]:
-    """What outlives a machine that has died: the others say it of that one."""
+def _reachability(sight: Sight | None) -> Iterable[_Gauge]:
+    """Yield metrics about all members, so that a dead machine is reported by the other units."""
     if sight is None:
         return
     yield _Gauge(
         "etcd_charm_member_answers",
-        "Whether a member answers this unit.",
+        "Whether a member responds to this unit.",
         tuple(({"member": name}, answered) for name, answered in sorted(sight.answers.items())),
     )
-    answering = sum(sight.answers.values())
-    yield _gauge("etcd_charm_members_answering", "Members that answer this unit.", answering)
-    words = "Voters more that may be lost, as this unit sees it; below 0, no quorum answers."
-    yield _gauge("etcd_charm_quorum_margin", words, sight.margin)
+    help_text = "Number of members that respond to this unit."
+    yield _gauge("etcd_charm_members_answering", help_text, sum(sight.answers.values()))
+    help_text = (
+        "How many more voters can fail, as seen from this unit. Negative if quorum is lost."
+    )
+    yield _gauge("etcd_charm_quorum_margin", help_text, sight.margin)
 
 
 def _backups(
@@ -219,98 +224,102 @@ def _backups(
     on = config is not None and not config.off
     yield _gauge(
         "etcd_backup_interval_seconds",
-        "Time between two backups, 0 is off.",
+        "Configured time between backups, or 0 if backups are off.",
         config.interval if config is not None and on else 0,
     )
     if not on:
         return
     yield _gauge(
         "etcd_backup_age_seconds",
-        "Age of the newest backup, infinite without one or when its time lies in the future.",
+        "Age of the newest backup. +Inf if there is none, or its time is in the future.",
         _age(status.newest_at, now),
     )
     yield _gauge(
         "etcd_backup_exposed_seconds",
-        "Time in which writes came, or may have come, that no backup holds.",
+        "Time since the backups were last known to contain every write.",
         _age(status.covered_at(now), now),
     )
     yield _gauge(
         "etcd_backup_revision_lag",
-        "Revisions that the newest backup does not hold.",
+        "Revisions written since the newest backup.",
         status.revision - status.newest_revision if status.newest else math.inf,
     )
     yield _gauge(
         "etcd_backup_proven_age_seconds",
-        "Age of the newest backup that was proven by restoring it, infinite without one.",
+        "Age of the newest backup that was verified by a test restore. +Inf if there is none.",
         _age(status.proven_at, now),
     )
     yield _gauge(
         "etcd_backup_worst_case_seconds",
-        "Most that a loss of everything costs: the interval and the time that a backup takes.",
+        "Most seconds of writes that backups can miss: the interval plus a backup's duration.",
         status.worst_case,
     )
-    yield _gauge("etcd_backup_stored", "Backups on the remote.", status.count)
-    yield _gauge("etcd_backup_holder", "Whether this unit takes them.", status.role == "holder")
-    yield _gauge("etcd_backup_failures", "Failed tries in a row.", status.failures)
-    yield _gauge(
-        "etcd_backup_problems", "Objects on the remote that are not right.", len(status.problems)
-    )
+    yield _gauge("etcd_backup_stored", "Number of backups on the remote.", status.count)
+    help_text = "Whether this unit is elected to take the backups."
+    yield _gauge("etcd_backup_holder", help_text, status.role == "holder")
+    yield _gauge("etcd_backup_failures", "Consecutive failed backup attempts.", status.failures)
+    help_text = "Number of problems found with objects on the remote."
+    yield _gauge("etcd_backup_problems", help_text, len(status.problems))
     if config is not None and config.copy:
-        words = "Age of the newest backup on the second remote, infinite without one."
-        yield _gauge("etcd_backup_copy_age_seconds", words, _age(status.copied_at, now))
-        words = "Proven backups that the second remote is to have, and has not."
-        yield _gauge("etcd_backup_uncopied", words, status.uncopied)
-    sentences = (
+        help_text = "Age of the newest backup on the secondary remote. +Inf if there is none."
+        yield _gauge("etcd_backup_copy_age_seconds", help_text, _age(status.copied_at, now))
+        help_text = "Verified backups that are not yet copied to the secondary remote."
+        yield _gauge("etcd_backup_uncopied", help_text, status.uncopied)
+    messages = (
         ("backup", status.error or status.foreign),
         ("proof", status.proof_error),
         ("copy", status.copy_error),
     )
     yield _Gauge(
         "etcd_backup_last_error",
-        "Why the last backup, its proof or its copy failed; absent when it did not.",
-        tuple(({"of": of, "error": text[:_SENTENCE]}, 1) for of, text in sentences if text),
+        "Error of the last backup, verification (proof) or copy. Absent if it succeeded.",
+        tuple(({"of": of, "error": text[:_MAX_ERROR_LENGTH]}, 1) for of, text in messages if text),
     )
 
 
 def _archive(
     config: keeper_files.Config | None,
-    kept: keeper_files.Status,
+    backups: keeper_files.Status,
     status: archiver_status.Status,
     now: float,
 ) -> Iterable[_Gauge]:
-    """One unit archives, and tells how far it is."""
+    """Yield the archive's metrics. Only the unit that runs the archiver reports its progress."""
     if config is None or config.off or not config.archive_interval:
         return
-    words = "Time between two uploads of the archive of changes; absent without one."
-    yield _gauge("etcd_archive_interval_seconds", words, config.archive_interval)
-    words = (
-        "Age of the newest moment to which the archive was proven to lead, or of its beginning."
+    help_text = (
+        "Configured time between uploads to the change archive. Absent if archiving is off."
     )
-    proven = schedule.last((kept.archive_proven_at, kept.archive_since), now) or 0.0
-    yield _gauge("etcd_archive_proven_age_seconds", words, _age(proven, now))
+    yield _gauge("etcd_archive_interval_seconds", help_text, config.archive_interval)
+    help_text = "Age of the archive's newest verified point, or of its start if none is verified."
+    proven = schedule.last((backups.archive_proven_at, backups.archive_since), now) or 0.0
+    yield _gauge("etcd_archive_proven_age_seconds", help_text, _age(proven, now))
     if not status.works(now):
         return
     if config.copy:
-        words = "Age of the newest change that the second remote has, infinite without one."
-        yield _gauge("etcd_archive_copy_age_seconds", words, _age(kept.changes_copied_at, now))
-    words = "Age of the oldest change that the remote does not have, 0 where it has all."
-    yield _gauge("etcd_archive_lag_seconds", words, status.lag(now))
-    if kept.window_since:
-        words = "How far back every moment can be restored, without a gap."
-        yield _gauge("etcd_archive_window_seconds", words, max(now - kept.window_since, 0.0))
-    words = "Revisions that the remote does not have."
-    yield _gauge("etcd_archive_lag_revisions", words, max(status.head - status.stored, 0))
-    yield _gauge("etcd_archive_pending", "Segments that wait for the remote.", status.pending)
-    words = "Time since changes were not archived, infinite where all were."
-    yield _gauge("etcd_archive_gap_age_seconds", words, _age(status.gap_at, now))
+        help_text = "Age of the newest change on the secondary remote. +Inf if there is none."
+        yield _gauge(
+            "etcd_archive_copy_age_seconds", help_text, _age(backups.changes_copied_at, now)
+        )
+    help_text = "Age of the oldest change that is not uploaded yet, or 0 if all are uploaded."
+    yield _gauge("etcd_archive_lag_seconds", help_text, status.lag(now))
+    if backups.window_since:
+        help_text = "How far back any point in time can be restored, without a gap."
+        yield _gauge(
+            "etcd_archive_window_seconds", help_text, max(now - backups.window_since, 0.0)
+        )
+    help_text = "Revisions that are not uploaded yet."
+    yield _gauge("etcd_archive_lag_revisions", help_text, max(status.head - status.stored, 0))
+    yield _gauge("etcd_archive_pending", "Segments waiting to be uploaded.", status.pending)
+    help_text = "Time since the archiver last skipped revisions. +Inf if it has skipped none."
+    yield _gauge("etcd_archive_gap_age_seconds", help_text, _age(status.gap_at, now))
 
 
 def _age(at: float, now: float) -> float:
-    known = 0 < at <= now + schedule.SKEW  # of the future nobody knows
+    known = 0 < at <= now + schedule.SKEW  # a time in the future means that a clock is wrong
     return max(now - at, 0.0) if known else math.inf
 
 
-def _family(gauge: _Gauge) -> str:
+def _format_gauge(gauge: _Gauge) -> str:
     lines = [f"# HELP {gauge.name} {gauge.help}", f"# TYPE {gauge.name} gauge"]
     for labels, value in gauge.samples:
         inside = ",".join(f'{key}="{_escaped(text)}"' for key, text in labels.items())
@@ -324,7 +333,7 @@ def _escaped(text: str) -> str:
 
 
 class Exporter:
-    """Serves the page on the port that the charm named, from a thread of its own."""
+    """Serves the metrics page on the configured port, in a background thread."""
 
     def __init__(
         self,
@@ -333,23 +342,23 @@ class Exporter:
         tls: pem_files.TLSFiles | None = None,
         sight: Callable[[], Sight | None] = lambda: None,
     ) -> None:
-        """Serve nothing yet.
+        """Create the exporter. It starts to listen in `apply_config`.
 
         Args:
-            config: the charm's file.
-            status: the keeper's file.
-            tls: certificate and key to show, by default those that etcd's clients see.
-            sight: tells which members answer this unit.
+            config: the keeper's configuration file.
+            status: the keeper's status file.
+            tls: the certificate and key to serve with. Defaults to etcd's server certificate.
+            sight: returns which members respond to this unit.
         """
         self._config = config
         self._status = status
         self._tls = tls or etcd_config.tls_files("server")
         self._sight = sight
         self._server: _Server | None = None
-        self._told = ""
+        self._last_logged = ""
 
     def follow(self) -> None:
-        """Serve where the charm wants it now; a port that is taken is tried again next time."""
+        """Listen on the configured port. If the port is in use, the next call tries again."""
         try:
             port = keeper_files.Config.read(self._config).metrics_port
         except ValueError:
@@ -359,28 +368,25 @@ class Exporter:
         self.close()
         if not port:
             return
+        address = f"{keeper_files.METRICS_HOST}:{port}"
         try:
             self._server = _Server(port, self)
         except OSError as error:
-            self._tell(
-                f"metrics are not served: {keeper_files.METRICS_HOST}:{port}: {error.strerror}"
-            )
+            self._log_once(f"cannot serve metrics on {address}: {error.strerror}")
             return
-        self._tell(
-            f"metrics are served on https://{keeper_files.METRICS_HOST}:{port}{keeper_files.METRICS_PATH}"
-        )
+        self._log_once(f"serving metrics on https://{address}{keeper_files.METRICS_PATH}")
         poll = {"poll_interval": _POLL}
         threading.Thread(target=self._server.serve_forever, kwargs=poll, daemon=True).start()
 
     def close(self) -> None:
-        """Serve no more."""
+        """Stop serving."""
         server, self._server = self._server, None
         if server is not None:
             server.shutdown()
             server.server_close()
 
     def page(self) -> str:
-        """The page as it is now."""
+        """Collect the current metrics and return the page."""
         try:
             config = keeper_files.Config.read(self._config)
         except ValueError:
@@ -403,20 +409,20 @@ class Exporter:
         )
 
     def context(self) -> ssl.SSLContext:
-        """What to show a scraper; read anew for each connection, so that it follows etcd's."""
-        made = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        made.minimum_version = ssl.TLSVersion.TLSv1_2
-        with contextlib.suppress(ValueError):  # the charm has told the keeper nothing yet
+        """Return a new TLS context. Each connection gets its own, so renewals apply at once."""
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.minimum_version = ssl.TLSVersion.TLSv1_2
+        with contextlib.suppress(ValueError):  # the keeper has no configuration yet
             if keeper_files.Config.read(self._config).tls_min_version != etcd_config.TLS_1_2:
-                made.minimum_version = ssl.TLSVersion.TLSv1_3
-        made.set_ciphers(etcd_config.OPENSSL_CIPHERS)
-        made.load_cert_chain(self._tls.cert, self._tls.key)
-        return made
+                tls.minimum_version = ssl.TLSVersion.TLSv1_3
+        tls.set_ciphers(etcd_config.OPENSSL_CIPHERS)
+        tls.load_cert_chain(self._tls.cert, self._tls.key)
+        return tls
 
-    def _tell(self, sentence: str) -> None:
-        if sentence != self._told:
-            log.info("%s", sentence)
-        self._told = sentence
+    def _log_once(self, message: str) -> None:
+        if message != self._last_logged:
+            log.info("%s", message)
+        self._last_logged = message
 
 
 class _Server(socketserver.ThreadingTCPServer):
@@ -428,24 +434,24 @@ class _Server(socketserver.ThreadingTCPServer):
         self.exporter = exporter
 
     def verify_request(self, request: Any, client_address: Any) -> bool:
-        """Refuse those that are too many: any user may connect, and backups need threads, too."""
-        return threading.active_count() < _THREADS
+        """Limit connections: any local user can connect, and backups need threads too."""
+        return threading.active_count() < _MAX_THREADS
 
     def finish_request(self, request: Any, client_address: Any) -> None:
-        """Shake hands in the connection's own thread: a silent client stops nobody else."""
+        """Do the TLS handshake in the connection's thread, so an idle client blocks no others."""
         plain: socket.socket = request
-        plain.settimeout(_PATIENCE)
+        plain.settimeout(_SCRAPER_TIMEOUT)
         with self.exporter.context().wrap_socket(plain, server_side=True) as secured:
             super().finish_request(secured, client_address)
 
     def handle_error(self, request: Any, client_address: Any) -> None:
-        """A connection that broke off is the scraper's to tell."""
-        log.debug("a scraper's connection broke off", exc_info=True)
+        """Log a failed connection at debug level only, because the scraper reports it."""
+        log.debug("a scraper's connection failed", exc_info=True)
 
 
 class _Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self) -> None:
-        """Answer with the page."""
+        """Respond with the metrics page."""
         if urllib.parse.urlsplit(self.path).path != keeper_files.METRICS_PATH:
             self.send_error(http.HTTPStatus.NOT_FOUND)
             return
@@ -457,4 +463,4 @@ class _Handler(http.server.BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     def log_message(self, format: str, *args: Any) -> None:  # noqa: A002 - http.server's name
-        """Say nothing: a scraper comes each minute."""
+        """Do not log requests: a scraper sends one every minute."""

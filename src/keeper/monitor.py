@@ -1,8 +1,8 @@
-"""What changes in a cluster between hooks, and is a reason to wake the charm.
+"""Watches the cluster between hooks, and triggers a hook when its health changes.
 
-Juju announces neither an alarm, nor that nobody leads, nor that a machine has died, and its tick
-is five minutes apart. A unit that is removed by force is announced to nobody at all, where Juju's
-own list of peers keeps it.
+Juju sends no event for an etcd alarm, a lost leader or a dead machine, and `update-status` runs
+only every five minutes. It may also send no event for a unit that was removed with `--force`, if
+that unit stays in the peer relation.
 """
 
 from __future__ import annotations
@@ -25,27 +25,27 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("etcd-keeper")
 
-_LOOK = 5.0  # seconds between two looks
-_CONFIRM = 3.0  # seconds until a look that found something new is confirmed
-_ANSWER = 3.0  # seconds that this unit's etcd has for an answer
-_OTHERS = 2.0  # seconds that the other members have, all together
-_FRESH = 30.0  # seconds for which a look is news
-_GAPS = (15.0, 120.0)  # seconds between two wakes, at least, and where they never end
-_AGAIN = 40.0  # seconds after which Juju's leader looks again while a member is silent
-_PATIENCE = 3600.0  # seconds for which it does so
+_POLL_INTERVAL = 5.0  # seconds between polls
+_CONFIRM_DELAY = 3.0  # seconds until the second poll that confirms a change
+_LOCAL_TIMEOUT = 3.0  # seconds for a request to this unit's etcd
+_PROBE_TIMEOUT = 2.0  # seconds for probing all other members
+_MAX_AGE = 30.0  # seconds for which the result of a poll is valid
+_BACKOFF = (15.0, 120.0)  # seconds between triggered hooks: initial and maximum backoff
+_RECHECK_INTERVAL = 40.0  # seconds between hooks on the Juju leader while a member is unreachable
+_RECHECK_PERIOD = 3600.0  # seconds after which those repeated hooks stop
 
 
 @dataclasses.dataclass(frozen=True)
 class Sight:
-    """Which members answer this unit.
+    """Which members respond to this unit.
 
     Attributes:
-        answers: by the member's name, or its ID in hexadecimal where it has none yet; without
-            learners that do not answer, as one does not while it receives the data.
-        silent: those that were started once and do not answer.
-        voters: how many have a vote.
-        answering: how many of these answer.
-        reported: what this unit's etcd reports against itself.
+        responds: whether each member responds, by name, or by hexadecimal ID if it has no name.
+            Learners that do not respond are left out: that is normal while they receive the data.
+        unreachable: the members that have started before and do not respond now.
+        voters: the number of voting members.
+        responding_voters: how many of them respond.
+        local_errors: the errors in the status of this unit's member, such as alarms.
     """
 
     answers: Mapping[str, bool]
@@ -56,19 +56,19 @@ class Sight:
 
     @property
     def margin(self) -> int:
-        """How many voters more may be lost; below zero, no quorum answers."""
+        """How many more voters can fail before quorum is lost. Negative if it is already lost."""
         return self.answering - (self.voters // 2 + 1)
 
     @property
     def news(self) -> tuple[tuple[str, ...], tuple[str, ...]]:
-        """What `juju status` is to follow."""
+        """The findings that affect `juju status`: local errors and unreachable members."""
         return self.reported, self.silent
 
 
 class Watch:
-    """Looks at the members and wakes the charm when two looks in a row find something new.
+    """Polls the members, and triggers a hook when two polls in a row find the same change.
 
-    One alone may be an election, or a member that restarts.
+    A single poll may only have caught an election or a restart.
     """
 
     def __init__(
@@ -77,78 +77,82 @@ class Watch:
         config: pathlib.Path = keeper_files.CONFIG,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        """Begin with nothing known.
+        """Create the monitor.
 
         Args:
-            wake: runs the charm.
-            config: the charm's file.
-            clock: seconds that only grow.
+            wake: triggers a hook.
+            config: the keeper's configuration file.
+            clock: returns monotonic seconds.
         """
         self._wake = wake
         self._config = config
         self._clock = clock
         self._seen: Sight | None = None
         self._seen_at = 0.0
-        self._told: tuple[tuple[str, ...], tuple[str, ...]] = ((), ())
-        self._told_at: float | None = None
-        self._gap = _GAPS[0]
-        self._looked_again: float | None = None
+        self._reported: tuple[tuple[str, ...], tuple[str, ...]] = ((), ())
+        self._reported_at: float | None = None
+        self._gap = _BACKOFF[0]
+        self._rechecked_at: float | None = None
 
     def run(self, stop: threading.Event) -> None:
-        """Look until told to stop."""
-        pause = _LOOK
+        """Poll until `stop` is set."""
+        pause = _POLL_INTERVAL
         while not stop.wait(pause):
             try:
                 pause = self.look()
-            except Exception:  # noqa: PERF203 - a watch that died would see nothing
-                log.exception("unexpected")
-                pause = _LOOK
+            except Exception:  # noqa: PERF203 - the monitor must outlive any error
+                log.exception("unexpected error while polling the members")
+                pause = _POLL_INTERVAL
 
     @property
     def sight(self) -> Sight | None:
-        """What the last look found, None where that is no news, or nothing was seen."""
-        return self._seen if self._clock() - self._seen_at < _FRESH else None
+        """The result of the last successful poll, or None if there is no recent result."""
+        return self._seen if self._clock() - self._seen_at < _MAX_AGE else None
 
     def look(self) -> float:
-        """Look once; answers seconds until the next look.
+        """Poll once, and return the seconds until the next poll.
 
-        An etcd of this unit that does not answer is systemd's to tell of.
+        If this unit's own etcd does not respond, nothing is done: systemd reports its failure.
         """
         try:
             config = keeper_files.Config.read(self._config)
             found = see(config)
         except (ValueError, OSError, errors.EtcdError):
-            return _LOOK
+            return _POLL_INTERVAL
         now, before = self._clock(), self._seen
         self._seen, self._seen_at = found, now
         if before is None or before.news != found.news:
-            return _LOOK if found.news == self._told else _CONFIRM
-        if found.news != self._told:
-            if self._told_at is None or now - self._told_at >= self._gap:
-                self._tell(found, now)
-        elif config.leads and found.silent and self._is_owed(now) and self._called():
-            self._looked_again = now
-        return _LOOK
+            return _POLL_INTERVAL if found.news == self._reported else _CONFIRM_DELAY
+        if found.news != self._reported:
+            if self._reported_at is None or now - self._reported_at >= self._gap:
+                self._report(found, now)
+        elif config.leads and found.silent and self._recheck_due(now) and self._trigger_hook():
+            self._rechecked_at = now
+        return _POLL_INTERVAL
 
-    def _tell(self, found: Sight, now: float) -> None:
-        """Wake the charm for news, the later the more often there were some.
+    def _report(self, found: Sight, now: float) -> None:
+        """Trigger a hook for a change, and back off if changes are frequent.
 
-        Juju runs a wake-up before relation events: too many would keep these away for ever.
+        Juju runs a triggered hook before queued relation events, so frequent triggers could starve
+        those events.
         """
-        if not self._called():
+        if not self._trigger_hook():
             return
-        least, most = _GAPS
-        rested = self._told_at is None or now - self._told_at > 2 * most
+        least, most = _BACKOFF
+        rested = self._reported_at is None or now - self._reported_at > 2 * most
         self._gap = least if rested else min(2 * self._gap, most)
-        self._told, self._told_at, self._looked_again = found.news, now, now
+        self._reported, self._reported_at, self._rechecked_at = found.news, now, now
 
-    def _is_owed(self, now: float) -> bool:
-        """Whether to see again if Juju was told that the silent member's unit is gone."""
-        if self._told_at is None or self._looked_again is None:
+    def _recheck_due(self, now: float) -> bool:
+        """Return whether the leader should check again if an unreachable unit was removed."""
+        if self._reported_at is None or self._rechecked_at is None:
             return False
-        return now - self._told_at <= _PATIENCE and now - self._looked_again >= _AGAIN
+        return (
+            now - self._reported_at <= _RECHECK_PERIOD
+            and now - self._rechecked_at >= _RECHECK_INTERVAL
+        )
 
-    def _called(self) -> bool:
+    def _trigger_hook(self) -> bool:
         try:
             self._wake()
         except errors.EtcdError:
@@ -157,17 +161,17 @@ class Watch:
 
 
 def see(config: keeper_files.Config) -> Sight:
-    """Ask this unit's etcd which members there are, and each of them whether it answers.
+    """Get the member list from this unit's etcd, and probe each of the other members.
 
     Raises:
-        errors.EtcdError: this unit's etcd does not answer.
+        errors.EtcdError: this unit's etcd does not respond.
     """
-    with Client([config.local], config.tls, _ANSWER) as online:
-        own = online.status(config.local)
-        members = online.members(linearizable=False).members
+    with Client([config.local], config.tls, _LOCAL_TIMEOUT) as client:
+        own = client.status(config.local)
+        members = client.members(linearizable=False).members
         others = [m for m in members if m.client_urls and m.id != own.member_id]
         urls = [m.client_urls[0] for m in others]
-        probes = online.statuses(urls, _OTHERS)
+        probes = client.statuses(urls, _PROBE_TIMEOUT)
     answered = {own.member_id} | {p.status.member_id for p in probes if p.status}
     voters = [m for m in members if not m.learner]
     return Sight(

@@ -1,8 +1,25 @@
 #!/usr/bin/env python3
-"""etcd-keeper, the resident service of every unit: what must not wait for a hook.
+"""Entry point of etcd-keeper, the service on every unit that does what cannot wait for a hook.
 
-It takes backups (`keeper.scheduled`), serves metrics, watches etcd and fences what was replaced.
-The charm tells it everything in one file and reads its status from another.
+The charm configures the keeper through one file and reads its status from another
+(`backup.keeper_files`). The keeper never changes Juju state. When it finds something that the
+charm must act on, it triggers a hook.
+
+The main thread runs the backup scheduler (`keeper.backups.scheduler`). The schedulers of all units
+elect one of them through a key in etcd. That unit takes and prunes the backups. It also verifies
+them and copies them to the secondary remote, each in a background thread, and runs the archiver
+(`keeper.archiver`) as a child process.
+
+The other parts have their own threads, so that a slow backup cannot delay them:
+
+- `keeper.monitor` notices alarms and unreachable members.
+- `keeper.watchdog` notices that this unit's member is stalled or has different data.
+- `keeper.auth_watch` notices that authentication was enabled or disabled.
+- `keeper.fencing` stops an etcd whose data has been replaced, or whose unit was removed.
+- `keeper.metrics` serves etcd's metrics and the keeper's own to Prometheus.
+
+The keeper exits when the charm is refreshed, and systemd restarts it with the new code. Do not
+move this file: the systemd unit names it, and a running keeper detects a refresh by its ctime.
 """
 
 from __future__ import annotations
@@ -23,8 +40,8 @@ from machine import juju_exec, untrusted
 log = logging.getLogger("etcd-keeper")
 
 
-def _code() -> int:
-    """Changes when the charm is refreshed under a running keeper, whatever times it carries."""
+def _code_ctime() -> int:
+    """Return this file's ctime, which every refresh changes, or 0 if the file is missing."""
     try:
         return pathlib.Path(__file__).stat().st_ctime_ns
     except OSError:
@@ -32,23 +49,23 @@ def _code() -> int:
 
 
 def main() -> int:
-    """Run until told to stop."""
+    """Run the keeper until it is stopped, the charm is refreshed, or the unit is removed."""
     logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s", stream=sys.stderr)
     untrusted.guard_logs()
     stop = threading.Event()
 
-    def end(*_: object) -> None:
+    def on_signal(*_: object) -> None:
         stop.set()
         sys.exit(0)
 
-    signal.signal(signal.SIGTERM, end)
-    signal.signal(signal.SIGINT, end)
+    signal.signal(signal.SIGTERM, on_signal)
+    signal.signal(signal.SIGINT, on_signal)
     os.environ.setdefault("PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION", "python")
-    watched = Watch(juju_exec.wake_now)
-    keeper, exporter = Keeper(), metrics.Exporter(sight=lambda: watched.sight)
-    code = _code()
+    monitor = Watch(juju_exec.wake_now)
+    keeper, exporter = Keeper(), metrics.Exporter(sight=lambda: monitor.sight)
+    started_with = _code_ctime()
     for run in (
-        watched.run,
+        monitor.run,
         Guard(juju_exec.wake_now).run,
         auth_watch.AuthWatch(juju_exec.wake_now).run,
     ):
@@ -60,12 +77,13 @@ def main() -> int:
         exporter.follow()
         while not stop.wait(keeper.step()):
             exporter.follow()
-            if _code() not in (code, 0):  # a charm that is gone takes its etcd along
-                log.info("the charm was refreshed: starting anew")
+            # 0 means that the charm was removed, which the fence guard handles.
+            if _code_ctime() not in (started_with, 0):
+                log.info("the charm was refreshed; exiting so that systemd starts the new code")
                 return 0
     finally:
         keeper.close()
-    return systemd_unit.ORPHANED  # the guard ends the loop for nothing else
+    return systemd_unit.ORPHANED  # only the fence guard ends the loop, when the unit is removed
 
 
 if __name__ == "__main__":

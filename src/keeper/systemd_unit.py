@@ -1,4 +1,4 @@
-"""The keeper as a service of this unit: its files, its systemd unit."""
+"""Installs and configures etcd-keeper: its configuration files and its systemd unit."""
 
 from __future__ import annotations
 
@@ -16,22 +16,18 @@ from machine import files, processes, sandbox, systemd
 UNIT = "etcd-keeper.service"
 ORPHANED_UNIT = "etcd-orphaned.service"
 ORPHANED_PATH_UNIT = "etcd-orphaned.path"
-"""Cleans up where the unit is gone from the machine: see `hook.removal`."""
+"""These two units clean up after a Juju unit that was force-removed (`hook.lifecycle.removal`)."""
 ORPHANED = 75
-"""The keeper's exit code where its unit is gone: it has nothing left to do."""
-_NO_PROGRAM = 203  # systemd's own exit code where a program is gone (systemd.exec)
-_GONE = 3  # seconds after which a unit that is still gone is gone
+"""The keeper's exit code when its Juju unit was removed. systemd does not restart it then."""
+_NO_PROGRAM = 203  # systemd's exit code for a missing executable (systemd.exec)
+_REMOVAL_GRACE = 3  # seconds for which the unit's directory must be missing to count as removed
 _FIRST_UNPRIVILEGED_PORT = 1024
 _HOMES = ("/home", "/root", "/run/user")
-_BESIDES = 384 << 20  # bytes for everything but the scratch etcd of a proof, a backup included
+_BASE_MEMORY = 384 << 20  # bytes for everything, backups included, except a verification's etcd
 
 
 def install(charm_dir: pathlib.Path) -> None:
-    """Have the service ready to start, so that no later hook waits for systemd to read it.
-
-    Args:
-        charm_dir: where the charm is.
-    """
+    """Install the unit file early, so that later hooks need not wait for systemd to reload."""
     workdir = str(service.DATA_ROOT / "backup")
     systemd.ensure_services({UNIT: unit_text(charm_dir, keeper_files.Config.memory, workdir)})
 
@@ -44,16 +40,17 @@ def ensure(
     keys: Keys,
     copy: Settings | None = None,
 ) -> bool:
-    """Tell this unit's keeper what to do, and have it run; True when anything changed.
+    """Write the keeper's configuration and make sure that it runs. Return whether it changed.
 
     Args:
-        charm_dir: where the charm is.
-        config: what to tell it; `remote`, `copy`, `mark`, `keys` and `charm_dir` are filled in
-            here.
-        settings: how to reach the remote, None where there is none.
-        chosen: that of actions, which are not kept waiting for the check of a changed one.
-        keys: the application's, for manifests.
-        copy: how to reach the remote for copies, None where there is none.
+        charm_dir: the charm's directory.
+        config: the configuration. Its `remote`, `copy`, `mark`, `keys` and `charm_dir` fields
+            are filled in here.
+        settings: the remote for scheduled backups, or None if there is none.
+        chosen: the remote for actions. Actions use a changed remote at once, while the keeper
+            stays on the previous remote until the new one has been checked.
+        keys: the application's signing keys.
+        copy: the secondary remote, or None if there is none.
     """
     for path in (keeper_files.CONFIG.parent, keeper_files.STATUS.parent):
         files.ensure_dir(path)
@@ -93,16 +90,16 @@ def ensure(
 
 
 def remote() -> Settings | None:
-    """The remote that the keeper was told last, None when it was told none."""
-    return _told(keeper_files.REMOTE)
+    """Return the remote that the keeper is configured with, or None."""
+    return _read_settings(keeper_files.REMOTE)
 
 
 def copy_remote() -> Settings | None:
-    """The remote for copies that the keeper was told last, None when it was told none."""
-    return _told(keeper_files.COPY)
+    """Return the secondary remote that the keeper is configured with, or None."""
+    return _read_settings(keeper_files.COPY)
 
 
-def _told(path: pathlib.Path) -> Settings | None:
+def _read_settings(path: pathlib.Path) -> Settings | None:
     try:
         return Settings.from_json(path.read_text())
     except (OSError, RemoteError):
@@ -110,7 +107,7 @@ def _told(path: pathlib.Path) -> Settings | None:
 
 
 def absent(path: pathlib.Path) -> str:
-    """Shell text that succeeds where nothing is at a path: `test -e` fails on any error."""
+    """Return a shell test that a path does not exist. `! test -e` would pass on any error."""
     return f"LC_ALL=C stat {path} 2>&1 | grep -q No.such.file"
 
 
@@ -121,53 +118,55 @@ def unit_text(
     *remotes: Settings | None,
     metrics_port: int = 0,
 ) -> str:
-    """The service's systemd unit.
+    """Return the text of the keeper's systemd unit.
 
-    Root without capabilities reads what root owns, and no disk of etcd's or of a person.
+    The keeper runs as root with few capabilities. It can read files that root owns, but not etcd's
+    data or users' files.
 
     Args:
-        charm_dir: where the charm is.
-        memory: bytes that a proof may take; pages of files that it reads and writes are counted
-            by systemd, and taken back by the kernel at the limit.
-        workdir: where it works, in the data root; that is not named, because it is renamed in.
-        remotes: each may be a folder of the machine, or need a file of it.
-        metrics_port: where it serves metrics, 0 for nowhere.
+        charm_dir: the charm's directory.
+        memory: the bytes that a verification may use. systemd counts page cache toward the
+            limit, and the kernel reclaims that cache when the limit is reached.
+        workdir: the working directory, inside the data root. The sandbox names its parent,
+            because the directory itself is put in place by a rename.
+        remotes: the remotes, which may be local folders or need local files.
+        metrics_port: the port for metrics, or 0 if they are off.
     """
     home = charm_dir.parent
     stop = f"systemctl stop --no-block {service.UNIT}"
     clean = f"systemctl start --no-block {ORPHANED_UNIT}"
-    orphaned = f"{absent(home)} && sleep {_GONE} && {absent(home)}"
+    orphaned = f"{absent(home)} && sleep {_REMOVAL_GRACE} && {absent(home)}"
     return f"""# Written by the charm; changes made here are lost.
 [Unit]
-Description=etcd-keeper, backups of etcd on schedule
-# Not after etcd, which is up only once it finds a quorum: the keeper tells where there is none.
+Description=etcd-keeper: backups, monitoring and fencing for etcd
+# Not After=etcd: etcd is ready only once it has quorum, and the keeper must report lost quorum.
 After=network-online.target
 Wants=network-online.target
-# Looked for once, below: on a disk that comes later it would be missed until a hook.
+# The conditions below are checked only once, so wait until the charm's disk is mounted.
 RequiresMountsFor={home}
 ConditionPathExists={keeper_files.CONFIG}
 ConditionPathExists={charm_dir}/src/keeper/service.py
 
 [Service]
 ExecStart={shlex.join(processes.charm_python(charm_dir, "keeper.service"))}
-# However the keeper ends: where its unit is gone, nobody is left to stop etcd.
+# However the keeper exits, stop etcd if the Juju unit was removed: no hook will do it.
 ExecStopPost=-/bin/sh -c 'if {orphaned}; then {stop}; {clean}; fi'
 Restart=always
 RestartSec=5
-# systemd looks at no condition before it starts a service anew.
+# systemd does not check the conditions again before a restart.
 RestartPreventExitStatus={ORPHANED} {_NO_PROGRAM}
 TimeoutStopSec=20
 # Only the keeper gets SIGTERM. It then lets the archiver upload its last segment.
 KillMode=mixed
 UMask=0077
 Nice=10
-# But for the archiver: etcd pays for a watch that falls behind.
+# Let the archiver return to normal priority: a watch that falls behind is costly for etcd.
 LimitNICE=+0
 IOSchedulingClass=best-effort
 IOSchedulingPriority=7
 CPUWeight=20
 IOWeight=20
-MemoryMax={memory + _BESIDES}
+MemoryMax={memory + _BASE_MEMORY}
 TasksMax=256
 OOMScoreAdjust=300
 # If the kernel kills a child for memory, such as the temporary etcd, the keeper continues.
@@ -183,22 +182,24 @@ WantedBy=multi-user.target
 
 
 def _sandbox(workdir: str, remotes: list[Settings], metrics_port: int) -> str:
-    """What it may do: more only where a remote is on this machine, or needs a file of it."""
+    """Return the sandbox options, relaxed only for local remotes, their files, and low ports."""
     folders = tuple(dict.fromkeys(folder for each in remotes for folder in each.folders))
     read = [path for each in remotes for path in each.files]
-    able = ["CAP_SETUID", "CAP_SETGID", "CAP_KILL"]  # to have another user work, and to end it
+    caps = ["CAP_SETUID", "CAP_SETGID", "CAP_KILL"]  # to run and stop children as another user
     if folders or read:
-        able.append("CAP_DAC_OVERRIDE" if folders else "CAP_DAC_READ_SEARCH")
+        caps.append("CAP_DAC_OVERRIDE" if folders else "CAP_DAC_READ_SEARCH")
     if 0 < metrics_port < _FIRST_UNPRIVILEGED_PORT:
-        able.append("CAP_NET_BIND_SERVICE")
-    changes = {"CapabilityBoundingSet": " ".join(able)}
+        caps.append("CAP_NET_BIND_SERVICE")
+    changes = {"CapabilityBoundingSet": " ".join(caps)}
     if any(path.startswith(_HOMES) for path in (*folders, *read)):
         changes["ProtectHome"] = "read-only"
-    return sandbox.lines([str(pathlib.Path(workdir).parent), *map(_present, folders)], **changes)
+    return sandbox.lines(
+        [str(pathlib.Path(workdir).parent), *map(_nearest_existing, folders)], **changes
+    )
 
 
-def _present(folder: str) -> str:
-    """The folder, or what there is of the way to it."""
+def _nearest_existing(folder: str) -> str:
+    """Return the folder if it exists, otherwise its nearest existing ancestor."""
     path = pathlib.Path(folder)
     while not path.exists() and path.parent != pathlib.Path("/"):
         path = path.parent

@@ -1,7 +1,7 @@
 """Check this unit's member between hooks: that it serves reads, and that its data is right.
 
-The watchdog only diagnoses. It writes a report (`etcd.fault_reports`) and triggers a hook, and
-the planner decides whether to restart or replace the member.
+The watchdog only diagnoses. It writes a report (`etcd.faults.fault_reports`) and triggers a
+hook, and the planner decides whether to restart or replace the member.
 """
 
 from __future__ import annotations

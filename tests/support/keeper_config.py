@@ -1,4 +1,4 @@
-"""What the charm tells the keeper, and the keeper the charm, as tests need it."""
+"""Builds the keeper's configuration and status for tests."""
 
 from __future__ import annotations
 

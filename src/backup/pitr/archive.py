@@ -1,8 +1,10 @@
-"""The archive of changes on a remote: segments (`etcd.segment`), listed by names that tell all.
+"""The change archive on a remote: lists, downloads and deletes segments.
 
-`archive/<cluster ID>/<first>-<last>-<from>-<until>-<sha256>-<key>-<code>.seg`: revisions, times in
-milliseconds since the epoch, and the application's code over all of that (`backup.seal`). A
-segment never changes, so that two units may archive the same stretch and do no harm.
+A segment (`etcd.changelog.segment`) is stored as `archive/<cluster
+ID>/<first>-<last>-<from>-<until>-<sha256>-<key>-<hmac>.seg`. The name holds its revisions, its
+times in Unix milliseconds, its checksum, and the application's signature over all of these
+(`backup.catalog.signing`). Segments are immutable, so it is harmless if two units archive the same
+revisions.
 """
 
 from __future__ import annotations
@@ -27,13 +29,13 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 FOLDER = "archive"
-KIND = "segment"  # what a segment's code is made for
+KIND = "segment"  # the kind of object, which is part of what is signed
 NEWEST_LISTED = 150_000
-"""Segments: `moments.MOST`, and the most that lead up to them from a backup, with a margin."""
+"""Covers `recovery_points.MAX_SEGMENTS`, the segments back to their base, and a margin."""
 OLDEST_LISTED = 10_000
-"""Segments: more than are written between two rounds of pruning."""
+"""More segments than are written between two rounds of pruning."""
 _BATCH = 1000  # segments deleted at once: for more, rclone would list the folder into memory
-_LARGEST = 512 << 20  # bytes: the archiver ends one at 16 MiB, or behind one write of 256 MiB
+_LARGEST = 512 << 20  # bytes; the archiver stops at 16 MiB, but one write can be 256 MiB
 _BROKEN = (error_map.Kind.LOST, error_map.Kind.CORRUPT, error_map.Kind.OTHER)
 _NAME = re.compile(
     r"([0-9a-f]{1,16})/([0-9]{16})-([0-9]{16})-([0-9]{13})-([0-9]{13})-([0-9a-f]{32})-([0-9a-f-]*)"
@@ -44,19 +46,19 @@ _PART = re.compile(r"[0-9a-f]{1,16}/[0-9a-z.-]{1,255}\.partial")  # rclone short
 
 @dataclasses.dataclass(frozen=True)
 class Segment:
-    """A stretch of recorded changes, as its name tells.
+    """The metadata of a segment, taken from its name and the remote's listing.
 
     Attributes:
-        cluster_id: the cluster, which each restore makes another one.
-        first: its first revision.
-        last: its last one, `first - 1` where nothing was written.
-        began: from when on it was recorded, seconds since the epoch.
-        ended: until when: every write that was acknowledged before is in it, or before it.
-        digest: the first 32 digits of the file's SHA-256.
-        code: the name of the application's key and its code, "" without keys.
-        size: bytes on the remote; 0 or -1 where that does not tell it.
-        stored: when it came there, seconds since the epoch, by the remote's clock; 0 where that
-            is not told.
+        cluster_id: etcd's cluster ID, which changes with every restore.
+        first: the first revision.
+        last: the last revision, or `first - 1` if the segment has no changes.
+        began: the Unix time at which recording started.
+        ended: the Unix time at which it stopped. Every write acknowledged before then is in this
+            segment or an earlier one.
+        digest: the first 32 hexadecimal digits of the file's SHA-256.
+        code: the name of the signing key and the HMAC, or "" if the segment is unsigned.
+        size: the size on the remote in bytes, or 0 or -1 if that is unknown.
+        stored: the Unix time of the upload by the remote's clock, or 0 if that is unknown.
     """
 
     cluster_id: int
@@ -71,32 +73,32 @@ class Segment:
 
     @property
     def name(self) -> str:
-        """Its name below the archive's folder; names sort by revision."""
-        return f"{self.cluster_id:x}/{self._told}-{self.code}.seg"
+        """The path inside the archive's folder. Paths sort by revision."""
+        return f"{self.cluster_id:x}/{self._stem}-{self.code}.seg"
 
     @property
     def file(self) -> str:
-        """The last part of that."""
+        """The file name, without the cluster's folder."""
         return self.name.rpartition("/")[2]
 
     @property
     def order(self) -> tuple[int, int, float]:
-        """By which the segments of a cluster are sorted."""
+        """The key by which one cluster's segments are sorted."""
         return self.first, self.last, self.ended
 
     @property
     def largest(self) -> int:
-        """Bytes that it has at most."""
+        """The most bytes to accept when downloading this segment."""
         return self.size if self.size > 0 else _LARGEST
 
     @property
-    def _told(self) -> str:
+    def _stem(self) -> str:
         began, ended = (round(at * 1000) for at in (self.began, self.ended))
         return f"{self.first:016}-{self.last:016}-{began:013}-{ended:013}-{self.digest}"
 
     @classmethod
     def read(cls, name: str, size: int = 0, stored: float = 0.0) -> Segment | None:
-        """What a name tells, None where it is no segment's."""
+        """Parse a path inside the archive's folder. Return None if it is not a segment's path."""
         match = _NAME.fullmatch(name)
         if not match:
             return None
@@ -107,20 +109,20 @@ class Segment:
         return cls(cluster_id, first, last, began, ended, match[6], match[7], size, stored)
 
     def sealed(self, keys: Keys, now: float) -> Segment:
-        """This, with the application's code over all that the name tells."""
+        """Return a copy with the application's signature over the rest of the name."""
         return dataclasses.replace(self, code=keys.stamp(KIND, self._document, now))
 
     def authentic(self, keys: Keys) -> bool:
-        """Whether this application wrote it."""
+        """Return whether this application signed the segment."""
         return keys.stamped(KIND, self._document, self.code)
 
     @property
     def _document(self) -> dict[str, str]:
-        return {"cluster": f"{self.cluster_id:x}", "told": self._told}
+        return {"cluster": f"{self.cluster_id:x}", "told": self._stem}
 
 
 class Archive:
-    """One cluster's archive on a remote, with what a copy of it has besides."""
+    """The archive in one backup folder, with an optional secondary remote to fall back on."""
 
     def __init__(
         self,
@@ -129,105 +131,105 @@ class Archive:
         copy: rclone.Remote | None = None,
         keys: Keys | None = None,
     ) -> None:
-        """Look at a cluster's folder; nothing is sent.
+        """Create the handle. This does not contact the remote.
 
         Args:
-            remote: the root that several clusters share.
-            folder: the cluster's, see `catalog.folder`.
-            copy: the root of another remote with the same folder: what the first lacks is read
-                from there, as far as it answers.
-            keys: the application's, by which `read` knows what it wrote.
+            remote: the root of the remote, which several clusters may share.
+            folder: this application's backup folder on it.
+            copy: the root of the secondary remote. Segments that the primary lacks are read from
+                there, if it responds.
+            keys: the application's signing keys, with which `list_segments` checks signatures.
         """
         self.remote = remote.child(folder).child(FOLDER)
         self._copy = copy.child(folder).child(FOLDER) if copy else None
         self._keys = keys
-        self._left: tuple[str, ...] = ()  # by uploads that broke off, as seen last
+        self._leftovers: tuple[str, ...] = ()  # interrupted uploads in the last listing
 
     def read(self, cluster_id: int | None = None) -> tuple[Segment, ...]:
-        """All segments, or those of one cluster, in the order of their names; see `believed`.
+        """Return the trusted segments of all clusters, or of one cluster, sorted by name.
 
-        Of an archive that has outgrown its limit, only the newest and the oldest are returned.
+        If the archive has outgrown its limit, only the newest and the oldest are returned.
 
         Raises:
-            rclone_errors.RemoteError: the remote cannot be read.
+            RemoteError: the remote cannot be read.
         """
-        place = f"{cluster_id:x}" if cluster_id is not None else ""
-        listed = _list_segments(self.remote, place)
-        self._left = listed.leftovers()
+        subfolder = f"{cluster_id:x}" if cluster_id is not None else ""
+        listed = _list_segments(self.remote, subfolder)
+        self._leftovers = listed.leftovers()
         found = listed.segments()
         if self._copy:
             try:
-                found |= _list_segments(self._copy, place).segments()
+                found |= _list_segments(self._copy, subfolder).segments()
             except RemoteError as error:
-                log.warning("the archive is read without its copy: %s", error)
+                log.warning("cannot list the archive on the secondary remote: %s", error)
         return believed([found[name] for name in sorted(found)], self._keys)
 
     def is_whole(self, segment: Segment, path: pathlib.Path) -> bool:
-        """Whether a segment is what its name says; it is downloaded to a new file for that.
+        """Download a segment to the new file `path`, and return whether its checksum matches.
 
-        On an encrypted remote a part of one reads as a connection that breaks off. So what breaks
-        off twice is none where the remote gives back something else in between.
-        A segment in an archive storage class cannot be checked, and is assumed to be whole.
+        On an encrypted remote, a truncated file looks like a dropped connection. So a segment also
+        counts as damaged if its download fails twice while the remote passes a check in between. A
+        segment in an archive storage class cannot be checked, and is assumed to be intact.
 
         Raises:
-            rclone_errors.RemoteError: it cannot be had, which says nothing of it.
+            RemoteError: the remote fails, so the segment's state is unknown.
         """
         size = segment.size if segment.size > 0 else None
-        for again in (True, False):
+        for first_try in (True, False):
             try:
                 self.remote.get(segment.name, path, size=size, largest=segment.largest)
                 return compression.digest(path).sha256.startswith(segment.digest)
             except RemoteError as error:  # noqa: PERF203 - twice at most
                 if error.kind is error_map.Kind.ARCHIVED:
                     return True
-                if error.kind not in _BROKEN or (again and not self._gives_back()):
+                if error.kind not in _BROKEN or (first_try and not self._remote_works()):
                     raise
         return False
 
-    def _gives_back(self) -> bool:
-        """Whether the remote gives back what it takes."""
+    def _remote_works(self) -> bool:
+        """Return whether the remote passes a write-and-read check."""
         with contextlib.suppress(RemoteError):
             self.remote.check()
             return True
         return False
 
     def put_all(self, segments: Sequence[Segment], folder: pathlib.Path) -> None:
-        """Store segments of one cluster that `get` downloaded.
+        """Upload segments of one cluster from a folder that `download` filled.
 
         Raises:
-            rclone_errors.RemoteError: some could not be stored.
+            RemoteError: some segments could not be uploaded.
         """
         self.remote.child(f"{segments[0].cluster_id:x}").put_all(
             [s.file for s in segments], folder
         )
 
     def get(self, segments: Sequence[Segment], folder: pathlib.Path) -> list[pathlib.Path]:
-        """Download segments of one cluster; those that are there already are not sent again.
+        """Download segments of one cluster, except those that are already in the folder.
 
         Args:
-            segments: which ones.
-            folder: where to put them, in a folder that nobody else can enter.
+            segments: the segments to download.
+            folder: a private directory for the files.
 
         Returns:
-            Their files, in the same order.
+            The files, in the order of `segments`.
 
         Raises:
-            rclone_errors.RemoteError: one cannot be had, or is not what its name says.
+            RemoteError: a segment cannot be downloaded, or is damaged.
         """
         missing, refused = self._download(segments, folder)
         if missing:
             first, last = missing[0].first, missing[0].last
             raise refused or RemoteError(
                 error_map.Kind.CORRUPT,
-                f"the archive's revisions {first} to {last} are damaged",
+                f"the archive segment with revisions {first} to {last} is damaged",
             )
         return [folder / segment.file for segment in segments]
 
     def get_sound(self, segments: Sequence[Segment], folder: pathlib.Path) -> tuple[Segment, ...]:
-        """Download segments as `get` does, but for those that are damaged; which ones are there.
+        """Download like `download`, but skip damaged segments. Return the intact segments.
 
         Raises:
-            rclone_errors.RemoteError: the remote cannot be read.
+            RemoteError: the remote cannot be read.
         """
         missing, refused = self._download(segments, folder)
         if missing and refused and refused.kind is not error_map.Kind.CORRUPT:
@@ -242,7 +244,7 @@ class Archive:
     def _download(
         self, segments: Sequence[Segment], folder: pathlib.Path
     ) -> tuple[list[Segment], RemoteError | None]:
-        """Which ones could not be had, and what a remote said to that."""
+        """Try both remotes. Return the segments that are still missing, and the first error."""
         missing, refused = _missing(segments, folder), None
         for remote in filter(None, (self.remote, self._copy)):
             if not missing:
@@ -256,33 +258,39 @@ class Archive:
         return missing, refused
 
     def delete(self, segments: Iterable[Segment]) -> int:
-        """Remove segments, the oldest first, and leftovers; so many segments at least are gone.
+        """Delete segments, oldest first, and the leftovers of interrupted uploads.
 
-        Where the store does not let one go, it and all behind it stay, which is no fault.
+        If the store refuses to delete a segment, it and all newer segments stay. That is not an
+        error.
+
+        Returns:
+            A lower bound on the number of segments deleted.
 
         Raises:
-            rclone_errors.RemoteError: some are still there for another reason.
+            RemoteError: the remote fails for another reason.
         """
         names = [each.name for each in sorted(segments, key=lambda segment: segment.ended)]
         done, count = 0, 1
         with error_map.held():
-            self.remote.delete_all(self._left)
+            self.remote.delete_all(self._leftovers)
         with error_map.held():
-            while done < len(names):  # more at a time as long as they go: each refusal takes time
+            while done < len(names):  # start with small batches, because each refusal is slow
                 self.remote.delete_all(names[done : done + count])
                 done, count = min(done + count, len(names)), min(10 * count, _BATCH)
         return done
 
 
 def believed(segments: Sequence[Segment], keys: Keys | None) -> tuple[Segment, ...]:
-    """The segments that count: of a cluster that this application archived, only its own.
+    """Filter out segments that may be forged.
 
-    Whoever may write to the store could lay others beside them that lead further, or elsewhere.
-    Of clusters that it did not archive those count that began before: it took their place.
+    Anyone with write access to the remote could add segments that extend or alter the history. So
+    for a cluster that this application has archived, only its signed segments are trusted. Another
+    cluster's segments are trusted only if they start before this application's, because that
+    cluster was then a predecessor. If no segment is signed by this application, all are trusted.
 
     Args:
-        segments: all of some clusters.
-        keys: the application's; without any, all count.
+        segments: all segments of one or more clusters.
+        keys: the application's signing keys, if it has any.
     """
     ours = {segment for segment in segments if keys and segment.authentic(keys)}
     if not ours:
@@ -297,7 +305,7 @@ def believed(segments: Sequence[Segment], keys: Keys | None) -> tuple[Segment, .
 
 
 def digest(segments: Iterable[Segment]) -> str:
-    """Tells apart what a store is rolled forward through, "" for nothing."""
+    """Return a fingerprint of a sequence of segments, or "" if it is empty."""
     names = "\n".join(segment.name for segment in segments)
     return hashlib.sha256(names.encode()).hexdigest() if names else ""
 
@@ -310,8 +318,8 @@ class _BoundedListing:
     oldest become deletable first. Callers see the segments in between as a gap.
     """
 
-    def __init__(self, place: str) -> None:
-        self._prefix = f"{place}/" if place else ""
+    def __init__(self, subfolder: str) -> None:
+        self._prefix = f"{subfolder}/" if subfolder else ""
         self._segments: list[Segment] = []
         self._partial: list[tuple[str, float]] = []  # name, and when it was stored
         self._store_clock = 0.0
@@ -346,10 +354,10 @@ class _BoundedListing:
             self.skipped += excess
 
 
-def _list_segments(remote: rclone.Remote, place: str) -> _BoundedListing:
+def _list_segments(remote: rclone.Remote, subfolder: str) -> _BoundedListing:
     """List the segments below a folder of an archive."""
-    listed = _BoundedListing(place)
-    remote.scan(place, listed.add)
+    listed = _BoundedListing(subfolder)
+    remote.scan(subfolder, listed.add)
     if listed.skipped:
         log.warning(
             "%s has more than %d segments, so older ones are ignored. Allow deletes there, or "
@@ -361,7 +369,7 @@ def _list_segments(remote: rclone.Remote, place: str) -> _BoundedListing:
 
 
 def _missing(segments: Iterable[Segment], folder: pathlib.Path) -> list[Segment]:
-    """Those whose files are not there, or are not what their names say: these are removed."""
+    """Return the segments that have no intact file in a folder, and delete damaged files."""
     found: list[Segment] = []
     for segment in segments:
         path = folder / segment.file

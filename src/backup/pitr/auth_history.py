@@ -1,9 +1,10 @@
 """What is known about authentication at a recovery point, and which backup matches it best.
 
 A restored cluster gets its users and roles from the base backup, because etcd's API never reveals
-password hashes. The archiver only polls the auth state (`etcd.auth`) and records each reading in a
-segment header. Every backup is a reading too. The state at a recovery point lies between the last
-reading before it and the first reading after it. If these two differ, the state is uncertain:
+password hashes. The archiver only polls the auth state (`etcd.changelog.auth`) and records each
+reading in a segment header. Every backup is a reading too. The state at a recovery point lies
+between the last reading before it and the first reading after it. If these two differ, the state
+is uncertain:
 
 - the earlier users and roles are used;
 - authentication is enabled if it was enabled in either reading.
@@ -94,7 +95,7 @@ def read_headers(
     """Download segments of one cluster and return their headers. Damaged segments are skipped.
 
     Raises:
-        rclone_errors.RemoteError: the remote cannot be read.
+        RemoteError: the remote cannot be read.
         errors.ArchiveError: a file matches its checksum but is not a segment.
     """
     headers: list[segment.Header] = []

@@ -58,7 +58,7 @@ def time_of(text: str, now: float) -> float:
     """Return the Unix time that an operator names, in any form that `values.times` accepts.
 
     Raises:
-        moments.MomentError: the text is not a time, is ambiguous, or is in the future.
+        RecoveryPointError: the text is not a time, is ambiguous, or is in the future.
     """
     try:
         at = times.parse(text, now)
@@ -75,7 +75,7 @@ class Records:
     """Reads the segments of an archive to answer queries.
 
     Every method can raise `errors.ArchiveError` if a segment is damaged, and
-    `rclone_errors.RemoteError` if it cannot be downloaded.
+    `RemoteError` if it cannot be downloaded.
     """
 
     def __init__(self, found: Moments, place: archive.Archive, folder: pathlib.Path):
@@ -94,7 +94,7 @@ class Records:
         """Return the newest revision at a Unix time.
 
         Raises:
-            moments.MomentError: the archive does not cover that time.
+            RecoveryPointError: the archive does not cover that time.
         """
         held = self.found.recorded_at(time)
         (path,) = self._place.get([held], self._folder)
@@ -133,7 +133,7 @@ class Records:
         """Return the last `count` changes up to a recovery point, and the next `count`.
 
         Raises:
-            moments.MomentError: the archive does not cover the recovery point.
+            RecoveryPointError: the archive does not cover the recovery point.
         """
         before: collections.deque[Change] = collections.deque(maxlen=count)
         after: list[Change] = []

@@ -1,4 +1,4 @@
-"""A snapshot of one revision, made of a backup and the archive, without an etcd."""
+"""Builds a snapshot of one revision from a backup and the archive, without running etcd."""
 
 from __future__ import annotations
 
@@ -34,43 +34,45 @@ def rebuild(
     *,
     enable_auth: bool = False,
 ) -> None:
-    """Cut a backup back to a revision, or roll it forward to one, in place.
+    """Truncate a backup to a revision, or roll it forward to that revision, in place.
 
     Args:
-        path: the backup, unpacked and verified, in a folder that nobody else can enter.
+        path: the backup, decompressed and checked, in a private directory.
         base: its manifest.
-        revision: the last one that stays.
-        digest: of the segments to roll it forward through (`archive.digest`), "" for a cut.
-        recorded: where they are, read without keys.
-        keys: the application's, by which they were chosen.
+        revision: the last revision of the result.
+        digest: the `archive.chain_digest` of the segments to replay, or "" for none.
+        recorded: the archive, opened without keys so that it lists every segment.
+        keys: the signing keys that were used to select the segments.
         enable_auth: enable authentication in the result, even if the backup has it disabled.
 
     Raises:
-        rclone_errors.RemoteError: that cannot be done, in one sentence; `path` is of no use then.
+        RemoteError: the rebuild failed. The file at `path` is then unusable.
     """
-    place = path.with_name("segments")
+    downloads = path.with_name("segments")
     try:
         if revision < base.revision:
-            known = functools.partial(_granted, recorded, keys, base.cluster_id, place)
+            known = functools.partial(_archived_ttls, recorded, keys, base.cluster_id, downloads)
             replay.cut(path, revision, leases=known)
         elif revision > base.revision:
             every = recorded.read(base.cluster_id)
-            found = _chosen(every, keys, base.revision, revision, digest)
-            _refuse_full(path.parent, sum(each.size for each in found))  # etcd writes there, too
-            place.mkdir(mode=0o700, exist_ok=True)
-            files = recorded.get(found, place)
-            told = _headers(files)
-            _refuse_full(path.parent, sum(header.size for header in told))
+            found = _planned_segments(every, keys, base.revision, revision, digest)
+            _check_space(path.parent, sum(each.size for each in found))  # etcd shares this disk
+            downloads.mkdir(mode=0o700, exist_ok=True)
+            files = recorded.get(found, downloads)
+            headers = _headers(files)
+            _check_space(path.parent, sum(header.size for header in headers))
             replay.roll_forward(
-                path, files, revision, base.cluster_id, leases=lambda _: _ttls(told)
+                path, files, revision, base.cluster_id, leases=lambda _: _ttls(headers)
             )
-            _compare(path, base, revision, [hashed for each in told for hashed in each.hashes])
+            _check_hash(
+                path, base, revision, [hashed for each in headers for hashed in each.hashes]
+            )
         if enable_auth:
             _enable_auth(path)
     except errors.ArchiveError as error:
         raise RemoteError(error_map.Kind.CORRUPT, str(error)) from error
     finally:
-        shutil.rmtree(place, ignore_errors=True)
+        shutil.rmtree(downloads, ignore_errors=True)
 
 
 def _enable_auth(path: pathlib.Path) -> None:
@@ -80,34 +82,35 @@ def _enable_auth(path: pathlib.Path) -> None:
         raise errors.ArchiveError(f"{path.name} is damaged: {error}") from error
 
 
-def _chosen(
+def _planned_segments(
     every: tuple[archive.Segment, ...],
     keys: Keys | None,
     after: int,
     until: int,
     digest: str,
 ) -> tuple[archive.Segment, ...]:
-    """The segments that were chosen: by who knew the application's, or had no keys yet."""
-    for counted in (archive.believed(every, keys), every):
-        found = recovery_points.chain(counted, after, until)
+    """Return the segments that match `digest`, selected either with the keys or without."""
+    for candidates in (archive.believed(every, keys), every):
+        found = recovery_points.chain(candidates, after, until)
         if archive.digest(found) == digest:
             return found
     raise RemoteError(
         error_map.Kind.CORRUPT,
-        f"the archive is not what it was when revision {until} was chosen",
+        f"the archive has changed since the restore to revision {until} was planned",
     )
 
 
-def _granted(
+def _archived_ttls(
     recorded: archive.Archive,
     keys: Keys | None,
     cluster_id: int,
-    place: pathlib.Path,
+    downloads: pathlib.Path,
     puts: Mapping[int, int],
 ) -> dict[int, int]:
-    """Times to live of leases that had ended by the backup, as far as the archive has them.
+    """Return the archived TTLs of leases that no longer existed when the backup was taken.
 
-    The segment that put a key with one tells of it, or the next where many came at once.
+    A TTL is in the header of the segment that put a key with that lease. If many leases appeared
+    at once, it may be in the next segment.
     """
     revisions = sorted(puts.values())
     every = archive.believed(recorded.read(cluster_id), keys)
@@ -117,9 +120,11 @@ def _granted(
             wanted |= dict.fromkeys(every[at : at + 2])
     if not wanted:
         return {}
-    _refuse_full(place.parent, sum(each.size for each in wanted))
-    place.mkdir(mode=0o700, exist_ok=True)
-    return _ttls(_headers([place / each.file for each in recorded.get_sound([*wanted], place)]))
+    _check_space(downloads.parent, sum(each.size for each in wanted))
+    downloads.mkdir(mode=0o700, exist_ok=True)
+    return _ttls(
+        _headers([downloads / each.file for each in recorded.get_sound([*wanted], downloads)])
+    )
 
 
 def _ttls(headers: list[segment.Header]) -> dict[int, int]:
@@ -134,27 +139,30 @@ def _headers(paths: list[pathlib.Path]) -> list[segment.Header]:
     return found
 
 
-def _refuse_full(folder: pathlib.Path, size: int) -> None:
-    """Refuse changes that there is no room for."""
+def _check_space(folder: pathlib.Path, size: int) -> None:
+    """Raise an error if the disk has no space for `size` more bytes."""
     needed, free = _MARGIN + size, shutil.disk_usage(folder).free
     if free < needed:
         raise RemoteError(
             error_map.Kind.FULL,
-            f"{folder} has {free >> 20} MiB free, but the changes of that time need "
-            f"{needed >> 20} MiB: make room and try again",
+            f"{folder} has {free >> 20} MiB free, but the archived changes need "
+            f"{needed >> 20} MiB. Free some space and try again",
         )
 
 
-def _compare(
+def _check_hash(
     path: pathlib.Path,
     base: Manifest,
     revision: int,
     hashes: list[responses.HashKV],
 ) -> None:
-    """Refuse a store whose hash is not what a member said that it was, as far as that is known.
+    """Check the rebuilt data against the newest usable hash that a member reported, if any.
 
-    The hash of a store counts what a compaction left: a backup that was compacted since then
-    cannot tell.
+    HashKV covers the history since the last compaction. So a hash is unusable if the backup was
+    compacted further than the member was when it computed the hash.
+
+    Raises:
+        errors.ArchiveError: the hashes differ.
     """
     known = (h for h in hashes if base.revision < h.revision <= revision)
     known = [h for h in known if max(h.compact_revision, 1) >= base.first]
@@ -163,6 +171,6 @@ def _compare(
     nearest = max(known, key=lambda hashed: hashed.revision)
     if not kv_hash.agrees(path, nearest.revision, nearest.compact_revision, nearest.hash):
         raise errors.ArchiveError(
-            f"the archive is not what the cluster held at revision {nearest.revision}: restore a "
-            "backup, or a moment before"
+            f"the rebuilt data does not match the cluster's hash at revision {nearest.revision}. "
+            "Restore a backup, or an earlier point in time"
         )

@@ -1,9 +1,12 @@
-"""Which moments of a cluster can be restored, and how: a function of what a remote holds.
+"""Works out which revisions can be restored, and how, from the listing of a remote.
 
-A revision is reached in one of two ways. A backup that was taken later still has its history, down
-to the last compaction before it: it is cut back. Or one that was taken earlier is rolled forward
-through the archive's segments. A timeline is a cluster by its ID, which each restore changes; its
-revisions go on above all that were ever seen. Those of a new deployment in the same folder do not.
+There are two methods to reach a revision. A later backup holds its history back to the last
+compaction, so it can be truncated. An earlier backup can be rolled forward through the archive's
+segments.
+
+A timeline is the history of one cluster ID. Each restore starts a new timeline, whose revisions
+are higher than all earlier ones. A new deployment that uses the same folder also starts a
+timeline, but may repeat revision numbers.
 """
 
 from __future__ import annotations
@@ -26,23 +29,23 @@ if TYPE_CHECKING:
 
 
 MOST = 120_000
-"""Segments that an archive keeps: so many can be listed, with those of some hours more."""
-_FAR = 20_000  # segments on the way from a backup, after which another one stays as well
-_SLOWNESS = 4  # how many times as long a byte of changes takes as a byte of a snapshot
+"""The most segments that an archive keeps. A listing has room for a few more hours' worth."""
+_MAX_CHAIN = 20_000  # segments after a base backup beyond which another backup is kept as a base
+_REPLAY_COST = 4  # time to replay a byte of changes, relative to restoring a byte of snapshot
 
 
 class MomentError(LookupError):
-    """There is no way to that moment; the text is one sentence."""
+    """The requested time or revision cannot be restored. The message is for the operator."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Way:
-    """How a revision is reached.
+    """How to rebuild one revision.
 
     Attributes:
-        revision: which one.
+        revision: the revision to rebuild.
         base: the backup to start from.
-        segments: what it is rolled forward through; none where it is cut back, or as it is.
+        segments: the segments to replay. Empty if the backup is truncated or used unchanged.
     """
 
     revision: int
@@ -51,28 +54,29 @@ class Way:
 
     @property
     def words(self) -> str:
-        """The way for people."""
+        """The plan, described for the operator."""
         if self.segments:
             return f"{self.base.id}, rolled forward through {len(self.segments)} segments"
-        cut = self.base.revision > self.revision
-        return f"{self.base.id}, cut back from {self.base.revision}" if cut else self.base.id
+        if self.base.revision > self.revision:
+            return f"{self.base.id}, truncated from revision {self.base.revision}"
+        return self.base.id
 
     @property
     def cost(self) -> int:
-        """Grows with the time that it takes."""
-        return self.base.size + _SLOWNESS * sum(segment.size for segment in self.segments)
+        """An estimate of the work, in snapshot bytes, for comparing plans."""
+        return self.base.size + _REPLAY_COST * sum(segment.size for segment in self.segments)
 
 
 @dataclasses.dataclass(frozen=True)
 class Window:
-    """Revisions of one timeline that can all be restored.
+    """A range of revisions in one timeline that can all be restored.
 
     Attributes:
         cluster_id: the timeline.
-        first: the first.
-        last: the last.
-        began: the earliest time that is known of one of them, seconds since the epoch.
-        ended: the latest.
+        first: the first revision.
+        last: the last revision.
+        began: the earliest known Unix time in the range.
+        ended: the latest known Unix time in the range.
     """
 
     cluster_id: int
@@ -84,11 +88,11 @@ class Window:
 
 @dataclasses.dataclass(frozen=True)
 class Moments:
-    """What can be restored from one folder.
+    """The recovery points in one backup folder.
 
     Attributes:
         listing: the backups.
-        segments: of the archive, in any order.
+        segments: the archive's segments, in any order.
     """
 
     listing: Listing
@@ -96,7 +100,7 @@ class Moments:
 
     @functools.cached_property
     def timelines(self) -> dict[int, list[archive.Segment]]:
-        """The segments of each timeline, by revision; the timeline that began last comes last."""
+        """The segments of each timeline, sorted by revision. The newest timeline comes last."""
         found: dict[int, list[archive.Segment]] = {}
         for segment in sorted(self.segments, key=lambda s: s.order):
             found.setdefault(segment.cluster_id, []).append(segment)
@@ -104,8 +108,8 @@ class Moments:
 
     @functools.cached_property
     def windows(self) -> tuple[Window, ...]:
-        """All that can be restored, the oldest first."""
-        parts = sorted(map(self._reach, self.listing.manifests), key=lambda w: w.first)
+        """All restorable ranges of revisions, oldest first."""
+        parts = sorted(map(self._window_of, self.listing.manifests), key=lambda w: w.first)
         found: dict[int, list[Window]] = {}
         for part in parts:
             own = found.setdefault(part.cluster_id, [])
@@ -121,8 +125,8 @@ class Moments:
         every = (window for own in found.values() for window in own)
         return tuple(sorted(every, key=lambda w: (w.ended, w.last)))
 
-    def _reach(self, base: Manifest) -> Window:
-        """What one backup makes possible."""
+    def _window_of(self, base: Manifest) -> Window:
+        """Return the range of revisions that can be rebuilt from one backup."""
         own, at = self.timelines.get(base.cluster_id, []), self.listing.at(base)
         held = (s.began for s in own if base.first <= s.first and s.last <= base.revision)
         last, ended = base.revision, at
@@ -136,36 +140,38 @@ class Moments:
     def way(
         self, revision: int, cluster_id: int | None = None, auth: auth_history.Target | None = None
     ) -> Way:
-        """The cheapest way to a revision; from a backup that this application sealed, if any can.
+        """Return the cheapest plan for a revision, preferring backups signed by us.
 
         Args:
-            revision: which one.
-            cluster_id: its timeline, None for the newest that has it.
+            revision: the revision to rebuild.
+            cluster_id: its timeline, or None for the newest timeline that has the revision.
             auth: the auth state to restore. Matching it takes priority over cost.
 
         Raises:
-            MomentError: there is none, and what there is instead.
+            RecoveryPointError: the revision cannot be restored. The message says what can be.
         """
-        sealed, mismatch = self.listing.authentic, (auth or auth_history.Target()).mismatch
-        newest = sorted(self.listing.manifests, key=lambda m: m.id not in sealed)
+        signed, mismatch = self.listing.authentic, (auth or auth_history.Target()).mismatch
+        newest = sorted(self.listing.manifests, key=lambda m: m.id not in signed)
         for timeline in dict.fromkeys(m.cluster_id for m in newest):
-            if cluster_id in (None, timeline) and (ways := self._ways(revision, timeline)):
-                return min(ways, key=lambda w: (w.base.id not in sealed, mismatch(w.base), w.cost))
+            if cluster_id in (None, timeline) and (plans := self._plans(revision, timeline)):
+                return min(
+                    plans, key=lambda w: (w.base.id not in signed, mismatch(w.base), w.cost)
+                )
         raise MomentError(f"revision {revision} cannot be restored: {self.words}")
 
-    def _ways(self, revision: int, cluster_id: int) -> list[Way]:
-        """Return the ways from the previous backup and from the next backup of each auth state."""
+    def _plans(self, revision: int, cluster_id: int) -> list[Way]:
+        """Return plans from the previous backup and from the next backup of each auth state."""
         later: dict[tuple[int, bool], Way] = {}
-        for base in itertools.chain(*self._choices(cluster_id)):
+        for base in itertools.chain(*self._candidates(cluster_id)):
             if base.first <= revision <= base.revision:
                 later.setdefault(auth_history.state_of(base), Way(revision, base))
-        ways = list(later.values())
+        plans = list(later.values())
         forward = self.forward(revision, cluster_id)
-        return [*ways, forward] if forward else ways
+        return [*plans, forward] if forward else plans
 
     def forward(self, revision: int, cluster_id: int) -> Way | None:
-        """The way from the backup before a revision, None where the archive has a gap there."""
-        for bases in self._choices(cluster_id):
+        """Return the plan from the last backup before a revision, or None if there is a gap."""
+        for bases in self._candidates(cluster_id):
             for base in [base for base in bases if base.revision < revision][-1:]:
                 way = chain(self.timelines.get(cluster_id, ()), base.revision, revision)
                 if way and way[-1].last >= revision:
@@ -173,16 +179,13 @@ class Moments:
         return None
 
     def recorded_at(self, at: float) -> archive.Segment:
-        """The segment that tells which revision was the newest at a time.
-
-        Args:
-            at: seconds since the epoch.
+        """Return the segment that shows which revision was current at a Unix time.
 
         Raises:
-            MomentError: nothing was recorded then.
+            RecoveryPointError: the archive does not cover that time.
         """
         begun = [own for own in self.timelines.values() if any(s.began <= at for s in own)]
-        if begun:  # the newest by revision: what was recorded by a clock that was ahead is not it
+        if begun:  # choose by revision, not by time: a unit's clock may have been ahead
             own = begun[-1]
             found = max((s for s in own if s.began <= at), key=lambda s: (s.first, s.began))
             if at > found.ended:  # another unit may have archived for longer
@@ -192,8 +195,9 @@ class Moments:
             same = (m for m in self._bases(found.cluster_id) if m.revision == found.last)
             if at <= found.ended or later or any(self.listing.at(m) >= at for m in same):
                 return found
-        instead = self._suggestion(at)
-        raise MomentError(f"nothing was archived at {manifest.stamp(at)}{instead}: {self.words}")
+        raise MomentError(
+            f"the archive does not cover {manifest.stamp(at)} ({self.words}){self._suggestion(at)}"
+        )
 
     def _suggestion(self, at: float) -> str:
         """Return a clause that names the newest restorable point before a time, "" if none."""
@@ -210,8 +214,8 @@ class Moments:
             return ""
         when, revision = max(earlier)
         return (
-            f"; restore, diff-backup and undelete take revision {revision} instead, the newest "
-            f"restorable point before that time, from {manifest.stamp(when)}"
+            f". The newest recovery point before that time is from {manifest.stamp(when)}. "
+            f"To use it, pass revision {revision} to restore, diff-backup or undelete"
         )
 
     def leading_to(
@@ -237,77 +241,76 @@ class Moments:
     def around(
         self, revision: int, count: int, cluster_id: int | None = None
     ) -> tuple[archive.Segment, ...]:
-        """The segments with a revision and `count` of its neighbours on both sides.
+        """Return the segments that hold a revision and the `count` revisions on each side of it.
 
-        Args:
-            revision: which one.
-            count: how many.
-            cluster_id: its timeline, None for the newest that has it.
+        A `cluster_id` of None means the newest timeline that has the revision.
 
         Raises:
-            MomentError: the archive does not have it.
+            RecoveryPointError: the archive does not have the revision.
         """
         for timeline, own in reversed(self.timelines.items()):
             if cluster_id not in (None, timeline):
                 continue
-            # Where the archive begins, the revision before is known, and has changes after it.
+            # The revision just before a segment counts too: the segment has its next changes.
             if any(segment.first - 1 <= revision <= segment.last for segment in own):
                 first, last = revision - count, revision + count
                 return tuple(s for s in own if max(s.first, first) <= min(s.last, last))
         raise MomentError(f"the archive does not have revision {revision}: {self.words}")
 
     def kept_since(self, retention: float) -> float:
-        """From when on every moment stays, seconds since the epoch.
+        """Return the Unix time from which every point in time must stay restorable.
 
-        The store's clock decides where it is behind: nothing goes because this unit's is ahead.
+        The earlier of this unit's clock and the store's clock is used, so a fast local clock
+        cannot cause early deletion.
 
         Args:
-            retention: seconds, as `archive-retention` says; 0 for ever.
+            retention: `archive-retention` in seconds, or 0 to keep everything.
         """
         now = time.time()
         clock = max((segment.stored for segment in self.segments), default=0.0)
         return min(now, max(clock, self.listing.clock) or now) - retention if retention else 0.0
 
     def needed(self, since: float) -> tuple[frozenset[str], tuple[archive.Segment, ...]]:
-        """What every moment since a time takes, as far as it can be restored at all.
+        """Work out what is needed to keep every recovery point since a Unix time.
 
-        Of more than `MOST` segments, the oldest go whatever the time.
-
-        Args:
-            since: seconds since the epoch.
+        Beyond `MAX_SEGMENTS`, the oldest segments expire regardless of their age.
 
         Returns:
-            The ids of backups that stay for it, and the segments that may go.
+            The IDs of the backups to keep, and the segments that can be deleted.
         """
         if len(self.segments) > MOST:
             since = max(since, sorted(segment.ended for segment in self.segments)[-MOST])
         bases: set[str] = set()
         kept: set[archive.Segment] = set()
         for own in self.timelines.values():
-            for stretch in _stretches([segment for segment in own if segment.ended >= since]):
-                base, way = self._beginning(own, stretch)
-                kept.update(stretch, way)
+            for run in _split_at_gaps([segment for segment in own if segment.ended >= since]):
+                base, way = self._base_for(own, run)
+                kept.update(run, way)
                 if base:
-                    bases.update((base.id, *self._steps(base, (*way, *stretch))))
+                    bases.update((base.id, *self._intermediate_bases(base, (*way, *run))))
         return frozenset(bases), tuple(s for s in self.segments if s not in kept)
 
     def unbroken_since(self, without: Iterable[archive.Segment] = ()) -> float:
-        """From when on any time is restored once these are gone; since the epoch, 0 for none."""
+        """Return the Unix time since which there is no gap, or 0 if nothing can be restored.
+
+        Args:
+            without: segments to ignore, because they are about to be deleted.
+        """
         gone = set(without)
         left = Moments(self.listing, tuple(s for s in self.segments if s not in gone))
         if not left.windows:
             return 0.0
         newest = left.windows[-1]
-        stretches = _stretches(left.timelines.get(newest.cluster_id, ()))
-        return max(newest.began, stretches[-1][0].began) if stretches else newest.ended
+        runs = _split_at_gaps(left.timelines.get(newest.cluster_id, ()))
+        return max(newest.began, runs[-1][0].began) if runs else newest.ended
 
     def lost_without(self, base: Manifest) -> str:
-        """The revisions that only this backup makes possible, for people; "" for none."""
+        """Describe the revisions that can be restored only from this backup, or return ""."""
         others = tuple(m for m in self.listing.manifests if m.id != base.id)
         left = dataclasses.replace(
             self, listing=dataclasses.replace(self.listing, manifests=others)
         )
-        reach = self._reach(base)
+        reach = self._window_of(base)
         found, first = list[str](), reach.first
         for window in (*left.windows, None):
             if window and (window.cluster_id != base.cluster_id or window.last < first):
@@ -318,15 +321,16 @@ class Moments:
             first = max(first, window.last + 1) if window else first
         return ", ".join(found)
 
-    def _beginning(
-        self, own: list[archive.Segment], stretch: list[archive.Segment]
+    def _base_for(
+        self, own: list[archive.Segment], run: list[archive.Segment]
     ) -> tuple[Manifest | None, tuple[archive.Segment, ...]]:
-        """The backup from which a stretch of the archive is reached, and the segments between.
+        """Return the base backup for a run of segments, and the segments that connect the two.
 
-        Behind a gap that is the first one taken since that has some of it, None without one yet.
+        If a gap precedes the run, the base is the first later backup that overlaps the run, or
+        None if there is no such backup yet.
         """
-        first, last = stretch[0].first, max(segment.last for segment in stretch)
-        choices = self._choices(stretch[0].cluster_id)
+        first, last = run[0].first, max(segment.last for segment in run)
+        choices = self._candidates(run[0].cluster_id)
         for bases in choices:
             for base in [base for base in bases if base.revision < first][-1:]:
                 way = chain(own, base.revision, first - 1)
@@ -335,30 +339,30 @@ class Moments:
         every = itertools.chain(*choices)
         return next((b for b in every if first <= b.revision and b.first <= last), None), ()
 
-    def _steps(self, base: Manifest, way: Iterable[archive.Segment]) -> Iterator[str]:
-        """The ids of backups on the way from one, with which it can begin later.
+    def _intermediate_bases(self, base: Manifest, way: Iterable[archive.Segment]) -> Iterator[str]:
+        """Yield the IDs of backups along a long chain of segments, to keep as future bases.
 
-        Where retention left none, all segments since the first backup would be needed for ever.
+        If retention deleted them all, every segment since the first base would be needed forever.
         """
         starts = [segment.first for segment in way]
-        sealed, every = self._choices(base.cluster_id)
+        signed, every = self._candidates(base.cluster_id)
         reached = bisect.bisect_right(starts, base.revision)
         for each, after in itertools.pairwise(
-            b for b in sealed or every if b.revision > base.revision
+            b for b in signed or every if b.revision > base.revision
         ):
-            if bisect.bisect_right(starts, after.revision) - reached > _FAR:
+            if bisect.bisect_right(starts, after.revision) - reached > _MAX_CHAIN:
                 yield each.id
                 reached = bisect.bisect_right(starts, each.revision)
 
     @property
     def words(self) -> str:
-        """What can be restored, for people."""
+        """The restorable range and the number of gaps in it, described for the operator."""
         if not self.windows:
-            return "no moment can be restored"
+            return "there are no recovery points"
         first, last = self.windows[0], self.windows[-1]
         count = len(self.windows) - 1
         gaps = {0: "no gap", 1: "1 gap"}.get(count, f"{count} gaps")
-        began = manifest.stamp(math.ceil(first.began))  # in its second there is none before
+        began = manifest.stamp(math.ceil(first.began))  # round up to a time that is restorable
         return (
             f"recoverable from {began} (revision {first.first}) to "
             f"{manifest.stamp(last.ended)} (revision {last.last}), {gaps}"
@@ -366,18 +370,18 @@ class Moments:
 
     @property
     def gaps(self) -> tuple[str, ...]:
-        """A sentence for each stretch between two windows."""
-        return tuple(map(_gap, self.windows, self.windows[1:]))
+        """A description of each gap between two windows."""
+        return tuple(map(_describe_gap, self.windows, self.windows[1:]))
 
     def trusted_backups(self, cluster_id: int) -> list[Manifest]:
         """Return a cluster's backups that this application signed, or all if it signed none."""
-        signed, every = self._choices(cluster_id)
+        signed, every = self._candidates(cluster_id)
         return signed or every
 
-    def _choices(self, cluster_id: int) -> tuple[list[Manifest], ...]:
-        """By revision: the backups of a cluster that this application sealed, and then all.
+    def _candidates(self, cluster_id: int) -> tuple[list[Manifest], ...]:
+        """Return a cluster's signed backups, then all its backups, each sorted by revision.
 
-        Others may have laid theirs beside them, nearer to each moment.
+        Signed backups are tried first, because a forged backup could be closer to the target.
         """
         every = sorted(
             self._bases(cluster_id), key=lambda base: (base.revision, auth_history.state_of(base))
@@ -391,11 +395,11 @@ class Moments:
 def chain(
     segments: Iterable[archive.Segment], after: int, until: int
 ) -> tuple[archive.Segment, ...]:
-    """The segments that lead on from a revision without a hole, as far as `until` or a hole.
+    """Return consecutive segments from a revision up to `until`, or up to the first gap.
 
     Args:
-        segments: of one cluster; of those that overlap the one is taken that leads furthest.
-        after: the revision that is known already.
+        segments: one cluster's segments. If they overlap, the one that reaches furthest is used.
+        after: the last revision that the caller already has.
         until: the last revision wanted.
     """
     found: list[archive.Segment] = []
@@ -413,8 +417,8 @@ def chain(
     return tuple(found)
 
 
-def _stretches(segments: Iterable[archive.Segment]) -> list[list[archive.Segment]]:
-    """Segments of one cluster, by revision, apart where some are missing."""
+def _split_at_gaps(segments: Iterable[archive.Segment]) -> list[list[archive.Segment]]:
+    """Split one cluster's sorted segments into runs that have no gap."""
     found: list[list[archive.Segment]] = []
     reached = 0
     for segment in segments:
@@ -425,8 +429,8 @@ def _stretches(segments: Iterable[archive.Segment]) -> list[list[archive.Segment
     return found
 
 
-def _gap(before: Window, after: Window) -> str:
+def _describe_gap(before: Window, after: Window) -> str:
     since, until = manifest.stamp(before.ended), manifest.stamp(math.ceil(after.began))
     if before.cluster_id != after.cluster_id:
-        return f"gap: {since} to {until}: another cluster took the place of {before.cluster_id:x}"
+        return f"gap: {since} to {until}: cluster {before.cluster_id:x} was replaced"
     return f"gap: revisions {before.last + 1} to {after.first - 1}, {since} to {until}"

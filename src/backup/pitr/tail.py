@@ -121,7 +121,7 @@ def _find_end(
     """Return where a cluster's restorable history ends.
 
     Raises:
-        rclone_errors.RemoteError: the remote cannot be read, or shows no backup of the cluster,
+        RemoteError: the remote cannot be read, or shows no backup of the cluster,
             as a disk that is not mounted does.
     """
     listing = catalog.read()

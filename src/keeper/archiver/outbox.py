@@ -2,7 +2,7 @@
 
 There are two sources. An archiver leaves its spool behind when another unit takes over. And the
 charm leaves the last segments of a replaced cluster here when the remote is unreachable
-(`backup.tail`). Both may be the only copy of their revisions, so every unit's keeper uploads them.
+(`backup.pitr.tail`). Both may be the only copy of their revisions, so every keeper uploads them.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What the archiver asks etcd beside its watch, for the headers of segments."""
+"""Polls etcd for the facts in a segment's header, which the watch stream does not carry."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ from etcd.client.api import Client
 
 log = logging.getLogger("etcd-archiver")
 
-_SLOW = 30.0  # seconds behind, above which a watch costs etcd more than a snapshot
-LOOK = 1.0  # seconds between two linearizable reads
-_METRICS = 5.0  # seconds between two pages of metrics, where only they tell of users and roles
-_CHECK = 3600.0  # seconds between two hashes of the store, for which a member's writes wait
-_LEASES = 200  # whose time to live is asked for at once
-_KNOWN = 100_000  # leases that are not asked for again, and that a segment's header takes
-_MOMENTS = 1000  # at most in a segment's header
-_READINGS = 1000  # auth readings in a segment's header, at most
+_MAX_LAG = 30.0  # seconds of lag above which catching up costs etcd more than a snapshot
+LOOK = 1.0  # seconds between linearizable reads
+_SCRAPE_INTERVAL = 5.0  # seconds between auth readings if they need the metrics page (etcd 3.4)
+_HASH_INTERVAL = 3600.0  # seconds between HashKV requests, which block that member's writes
+_LEASE_BATCH = 200  # TTLs fetched per call
+_MAX_LEASES = 100_000  # TTLs that are cached, and that fit in a segment's header
+_MAX_SAMPLES = 1000  # polled revisions in a segment's header, at most
+_MAX_READINGS = 1000  # auth readings in a segment's header, at most
 
 
 class Told(NamedTuple):
-    """What a segment's header says besides; see `segments.Header`."""
+    """Polled facts for one segment. `etcd.changelog.segment.Header` describes the fields."""
 
     moments: tuple[Moment, ...]
     leases: dict[str, int]
@@ -36,62 +36,62 @@ class Told(NamedTuple):
 
 
 class Lookout:
-    """What the watch does not carry: when a revision was current, leases' times to live, users.
+    """Polls the current revision, the TTLs of leases, the auth state and, hourly, a HashKV.
 
-    And what proves the archive: now and then, what a member says is the hash of its store.
+    The revisions map times to revisions. The hashes let a restore check the data that it rebuilt.
 
     Attributes:
-        head: the cluster's newest revision, as last seen.
-        auth: the latest auth state, None before the first reading.
+        head: the cluster's revision at the last poll.
+        auth: the latest auth state, or None before the first reading.
     """
 
     def __init__(self, client: Client) -> None:
-        """Look through a client that nobody else uses."""
+        """Create the poller. No other thread may use `client`."""
         self._client = client
         self._lock = threading.Lock()
-        self._moments: list[Moment] = []
-        self._asked: dict[int, None] = {}
-        self._known: dict[int, int] = {}  # to its time to live, 0 where that is not known
+        self._samples: list[Moment] = []
+        self._unfetched: dict[int, None] = {}
+        self._ttls: dict[int, int] = {}  # lease ID to TTL in seconds, 0 if unknown
         self._leases: dict[str, int] = {}
         self._hashes: list[responses.HashKV] = []
-        self._checked = self._scraped = -math.inf
+        self._hashed_at = self._scraped_at = -math.inf
         self._readings: list[AuthReading] = []
         self.head = 0
         self.auth: auth.AuthState | None = None
 
     def run(self) -> None:
-        """Look each second, for ever."""
+        """Poll every second, forever."""
         while True:
             began = time.monotonic()
             try:
                 self.look()
             except errors.EtcdError as error:
-                log.info("%s", error)  # the stream ends as well, and says so
+                log.info("%s", error)  # the watch fails too, and reports the error
             time.sleep(max(LOOK - (time.monotonic() - began), LOOK / 10))
 
     def look(self) -> None:
-        """Look once.
+        """Poll once.
 
         Raises:
-            errors.EtcdError: etcd does not answer.
+            errors.EtcdError: etcd does not respond.
         """
         asked = time.time_ns()
         head = self._client.revision()
         with self._lock:
-            self._moments.append(Moment(asked, head, max(time.time_ns(), asked)))
-            if len(self._moments) > 2 * _MOMENTS:  # nobody takes them while the remote is away
-                self._moments = self._moments[::2]
+            self._samples.append(Moment(asked, head, max(time.time_ns(), asked)))
+            if len(self._samples) > 2 * _MAX_SAMPLES:  # they pile up while the remote is down
+                self._samples = self._samples[::2]
         self.head = head
-        if time.monotonic() - self._scraped >= _METRICS:
+        if time.monotonic() - self._scraped_at >= _SCRAPE_INTERVAL:
             self.read_auth(self._client, head)
         self.find_leases(self._client)
-        if time.monotonic() - self._checked >= _CHECK:
-            follower, before = self._follower(), self._checked
-            self._checked = time.monotonic()  # one that is too slow would work on several at once
+        if time.monotonic() - self._hashed_at >= _HASH_INTERVAL:
+            follower, before = self._follower(), self._hashed_at
+            self._hashed_at = time.monotonic()  # do not retry a timeout: hashes would overlap
             try:
                 hashed = self._client.hash_kv(follower, head)
             except errors.RefusedError:
-                self._checked = before  # it is not as far yet, or compacted that meanwhile
+                self._hashed_at = before  # the member lacks that revision or compacted it: retry
                 raise
             with self._lock:
                 self._hashes.append(hashed)
@@ -108,7 +108,7 @@ class Lookout:
         """
         asked, revision = time.time_ns(), client.auth_revision()
         if not revision:  # etcd 3.4 reports it only in its metrics, which are costly to fetch
-            self._scraped = time.monotonic()
+            self._scraped_at = time.monotonic()
             revision = client.auth_revision_of_metrics()
         # Disabling authentication increments the auth revision.
         still_enabled = revision > 0 and self.auth == (revision, True)
@@ -118,7 +118,7 @@ class Lookout:
             # Keep only the first and the last reading of each state.
             if [(r.auth_revision, r.enabled) for r in self._readings[-2:]] == [state, state]:
                 self._readings.pop()
-            if len(self._readings) >= _READINGS:
+            if len(self._readings) >= _MAX_READINGS:
                 self._readings = self._readings[::2]
             self._readings.append(reading)
             self.auth = max(state, self.auth) if revision and self.auth else state
@@ -136,56 +136,61 @@ class Lookout:
         return readings
 
     def _follower(self) -> str:
-        """The member whose writes nobody waits for, where there is another than the leader."""
+        """Return the endpoint to hash on: a follower if possible, as hashing blocks its writes."""
         answers = [probe.status for probe in self._client.statuses() if probe.status]
         voters = [member for member in answers if not member.learner]
         if not voters:
-            raise errors.UnreachableError("no member answers")
+            raise errors.UnreachableError("no member responds")
         return next((m for m in voters if m.member_id != m.leader), voters[0]).endpoint
 
     def ask(self, lease: int) -> None:
-        """Have the segment with a key tell how long the lease lives that it was put with."""
+        """Have the TTL of a key's lease recorded in the segment's header. 0 means no lease."""
         if not lease:
             return
         with self._lock:
-            if seconds := self._known.get(lease):
+            if seconds := self._ttls.get(lease):
                 self._leases[f"{lease:x}"] = seconds
-            if lease in self._known:
+            if lease in self._ttls:
                 return
-            if len(self._known) >= _KNOWN:
-                self._known.clear()
-                self._asked.clear()  # they come faster than etcd tells of them
-            self._known[lease] = 0
-            self._asked[lease] = None
+            if len(self._ttls) >= _MAX_LEASES:
+                self._ttls.clear()
+                self._unfetched.clear()  # leases appear faster than their TTLs can be fetched
+            self._ttls[lease] = 0
+            self._unfetched[lease] = None
 
     def find_leases(self, client: Client) -> None:
-        """Ask for the times to live of leases that were met since.
+        """Fetch the TTLs of a batch of newly tracked leases.
 
         Raises:
-            errors.EtcdError: etcd does not answer.
+            errors.EtcdError: etcd does not respond.
         """
         with self._lock:
-            wanted = list(itertools.islice(self._asked, _LEASES))
+            wanted = list(itertools.islice(self._unfetched, _LEASE_BATCH))
         for lease in wanted:
             seconds = client.granted(lease)
             with self._lock:
-                self._asked.pop(lease, None)
+                self._unfetched.pop(lease, None)
                 if seconds > 0:
-                    self._leases[f"{lease:x}"] = self._known[lease] = seconds
+                    self._leases[f"{lease:x}"] = self._ttls[lease] = seconds
 
     def late(self, received: int, since: int) -> bool:
-        """Whether a stream that could begin then has not come as far as half a minute ago."""
+        """Return whether the watch still lacks a revision that was polled over 30 seconds ago.
+
+        Args:
+            received: the last revision that the watch has delivered.
+            since: when the watch started, in Unix nanoseconds. Earlier time does not count.
+        """
         with self._lock:
-            missed = next((m for m in self._moments if m.revision > received), None)
-        return missed is not None and time.time_ns() - max(missed.answered, since) > _SLOW * 1e9
+            missed = next((m for m in self._samples if m.revision > received), None)
+        return missed is not None and time.time_ns() - max(missed.answered, since) > _MAX_LAG * 1e9
 
     def told(self, received: int) -> Told:
-        """What is known since this was asked last: moments and hashes up to a revision, leases."""
+        """Remove and return the polled revisions and hashes up to `received`, and lease TTLs."""
         with self._lock:
-            moments = tuple(m for m in self._moments if m.revision <= received)
-            self._moments = [m for m in self._moments if m.revision > received]
+            moments = tuple(m for m in self._samples if m.revision <= received)
+            self._samples = [m for m in self._samples if m.revision > received]
             hashes = tuple(h for h in self._hashes if h.revision <= received)
             self._hashes = [h for h in self._hashes if h.revision > received]
-            found = iter(self._leases.items())  # a header with more of them is not read again
-            leases, self._leases = dict(itertools.islice(found, _KNOWN)), dict(found)
-        return Told(moments[:: len(moments) // _MOMENTS + 1], leases, hashes)
+            found = iter(self._leases.items())  # readers reject a header with too many leases
+            leases, self._leases = dict(itertools.islice(found, _MAX_LEASES)), dict(found)
+        return Told(moments[:: len(moments) // _MAX_SAMPLES + 1], leases, hashes)

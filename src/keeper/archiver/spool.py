@@ -1,4 +1,4 @@
-"""Segments of the archive on the local disk, and their way to the remote."""
+"""The on-disk queue of finished segments that wait to be uploaded."""
 
 from __future__ import annotations
 
@@ -22,42 +22,42 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("etcd-archiver")
 
-_MOST = 256 << 20  # bytes that may wait for the remote
-_FREE = 1 << 30  # bytes of the disk that stay free
-_RETRY = (1.0, 30.0)  # seconds until the next try, at first and at most
+_MAX_SIZE = 256 << 20  # bytes in the spool
+_MIN_FREE = 1 << 30  # bytes to leave free on the disk
+_RETRY = (1.0, 30.0)  # seconds between attempts: initial and maximum backoff
 
 
 class Spool:
-    """What waits for the remote: bounded, so that it never fills the disk.
+    """Uploads segments in order. The writer checks `is_full`, so the disk never fills up.
 
     Attributes:
-        folder: where it waits.
-        stored: the newest revision that went up, 0 before the first.
-        error: why none goes up, "" while they do.
+        folder: the directory that holds the segments.
+        uploaded_revision: the last revision uploaded, or 0 before the first upload.
+        error: why the last upload failed, or "" if it succeeded.
     """
 
     def __init__(self, folder: pathlib.Path, remote: Uploader | rclone.Remote) -> None:
-        """Take over what a predecessor left.
+        """Open the spool, and queue the segments that an earlier process left in it.
 
         Args:
-            folder: made where it is not.
-            remote: the archive's folder there.
+            folder: the spool directory. It is created if it is missing.
+            remote: the archive's folder on the remote.
         """
         self.folder = folder
         self.stored = 0
         self.error = ""
         self._remote = remote
-        self._news = threading.Event()
+        self._added = threading.Event()
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         for path in folder.iterdir():
             if path.is_file():
-                path.unlink()  # it was not finished
-        self._waiting = {segment.name: segment for segment in self._whole()}
+                path.unlink()  # an unfinished segment
+        self._waiting = {segment.name: segment for segment in self._recover()}
 
-    def _whole(self) -> Iterator[archive.Segment]:
-        """What is here as it was written, up to the first that a power failure has damaged.
+    def _recover(self) -> Iterator[archive.Segment]:
+        """Yield each cluster's segments up to the first damaged one, as after a power failure.
 
-        That one is removed, with those that follow it: their changes are archived again.
+        The damaged segment and those after it are deleted. Their changes are archived again.
         """
         damaged: set[int] = set()
         names = sorted(str(path.relative_to(self.folder)) for path in self.folder.glob("*/*.seg"))
@@ -66,41 +66,41 @@ class Spool:
             if not compression.digest(path).sha256.startswith(segment.digest):
                 damaged.add(segment.cluster_id)
             if segment.cluster_id in damaged:
-                log.warning("%s waited for the remote, and is damaged or behind one", path)
+                log.warning("deleting %s: it is damaged or follows a damaged segment", path)
                 path.unlink()
             else:
                 yield segment
 
     @property
     def idle(self) -> bool:
-        """Whether nothing waits for the remote."""
+        """Whether every segment has been uploaded."""
         return not self._waiting
 
     def waiting(self) -> tuple[archive.Segment, ...]:
-        """What is not on the remote yet, by cluster and revision."""
+        """Return the segments that are not uploaded yet, sorted by cluster and revision."""
         return tuple(segment for _, segment in sorted(self._waiting.copy().items()))
 
     def add(self, segment: archive.Segment, file: pathlib.Path) -> None:
-        """Take a finished file."""
+        """Move a finished segment file into the spool."""
         target = self.folder / segment.name
         target.parent.mkdir(mode=0o700, exist_ok=True)
         file.replace(target)
         self._waiting[segment.name] = segment
-        self._news.set()
+        self._added.set()
 
     def full(self) -> bool:
-        """Whether no more may come before the remote has taken some."""
+        """Return whether the spool has reached its size limit or the disk is low on space."""
         disk, size = os.statvfs(self.folder), 0
         for path in self.folder.glob("*/*"):
-            with contextlib.suppress(FileNotFoundError):  # it went up meanwhile
+            with contextlib.suppress(FileNotFoundError):  # it has just been uploaded
                 size += path.stat().st_size
-        return disk.f_bavail * disk.f_frsize < _FREE or size > _MOST
+        return disk.f_bavail * disk.f_frsize < _MIN_FREE or size > _MAX_SIZE
 
     def run(self) -> None:
-        """Send what is there and what comes, for ever."""
+        """Upload segments as they arrive, forever. Retry failed uploads with backoff."""
         wait = _RETRY[0]
         while True:
-            self._news.clear()
+            self._added.clear()
             try:
                 self.send()
             except (RemoteError, OSError) as error:
@@ -110,18 +110,18 @@ class Spool:
                 wait = min(2 * wait, _RETRY[1])
             else:
                 self.error, wait = "", _RETRY[0]
-                self._news.wait()
+                self._added.wait()
 
     def send(self) -> None:
-        """Send what waits, in its order.
+        """Upload the waiting segments in order.
 
         Raises:
-            rclone_errors.RemoteError: the remote does not take it; it waits on.
-            OSError: it cannot be read.
+            RemoteError: an upload failed. The segment stays in the spool.
+            OSError: a segment cannot be read.
         """
         for segment in self.waiting():
             path = self.folder / segment.name
-            if path.exists():  # else somebody made room
+            if path.exists():  # an operator may have deleted it to free space
                 self._remote.put(path, segment.name)
                 self.stored = segment.last
                 path.unlink()

@@ -1,4 +1,4 @@
-"""The keeper's hold on its archiver (`keeper.archiver`): started, ended, and listened to."""
+"""Starts, stops and monitors the archiver process (`keeper.archiver`), and prunes the archive."""
 
 from __future__ import annotations
 
@@ -29,31 +29,32 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("etcd-keeper")
 
-_END = 10.0  # seconds for it to end
-_THIN = 3600.0  # seconds between two looks for segments that are too old
-_REST = 60.0  # seconds between a backup and one that is taken for the archive
+_STOP_TIMEOUT = 10.0  # seconds that the archiver has to exit
+_PRUNE_INTERVAL = 3600.0  # seconds between prunings of the archive
+_MIN_BACKUP_GAP = 60.0  # seconds between a backup and an extra one that the archiver asks for
 
 
 class Archiving:
-    """One process at most, on the unit that takes the backups.
+    """Runs one archiver process while this unit is elected to take backups.
 
     Attributes:
-        needed: ids of the backups that the archive begins from, as last seen.
-        since: from when on every moment can be restored, seconds since the epoch; 0 where this
-            unit has not looked.
+        needed_backups: the IDs of the backups that the archive is replayed onto, as of the last
+            pruning.
+        restorable_since: the Unix time from which every point in time can be restored, or 0 if
+            this unit has not checked.
     """
 
     def __init__(self, status: pathlib.Path = archiver_status.FILE) -> None:
-        """Start nothing yet.
+        """Create the supervisor. The archiver is started by `ensure`.
 
         Args:
-            status: the file that it writes; segments wait in the folder of that name beside it.
+            status: the archiver's status file. Its spool is the same path without the suffix.
         """
         self._status = status
         self._process: subprocess.Popen[bytes] | None = None
-        self._told = ""
-        self._thinned = -math.inf
-        self._wanted = 0.0
+        self._config_json = ""
+        self._pruned_at = -math.inf
+        self._requested_at = 0.0
         self._unread = Unread()
         self._spool = status.with_suffix("")
         self._outbox = outbox.Outbox(status.with_name(outbox.FOLDER.name))
@@ -61,22 +62,22 @@ class Archiving:
         self.since = 0.0
 
     def follow(self, config: keeper_files.Config, base: Manifest | None) -> None:
-        """Have it run exactly where this unit takes the backups, with what the charm says now.
+        """Start, restart or stop the archiver to match the configuration and the election.
 
         Args:
-            config: what that is.
-            base: the newest backup of the cluster, from which the archive can go on; None where
-                there is none yet, or another unit takes them.
+            config: the keeper's configuration.
+            base: the cluster's newest backup, from which the archive can continue. None stops the
+                archiver: there is no backup yet, or another unit is elected.
         """
-        told = config.to_json() if base and config.archive_interval else ""
+        config_json = config.to_json() if base and config.archive_interval else ""
         ended = self._process is not None and self._process.poll() is not None
-        if told == self._told and not ended:
+        if config_json == self._config_json and not ended:
             return
-        if ended and told:
-            self._tell_for_it()
+        if ended and config_json:
+            self._record_exit()
         self.close()
-        if base and told:
-            self._start(told, base)
+        if base and config_json:
+            self._start(config_json, base)
 
     def upload_leftovers(self, config: keeper_files.Config) -> None:
         """Upload, in the background, segments on this unit that no archiver is going to upload."""
@@ -84,19 +85,21 @@ class Archiving:
             try:
                 self._outbox.take_all(self._spool)
             except OSError as error:  # a full disk must not stop the backups
-                log.warning("segments in %s cannot be moved: %s", self._spool, error.strerror)
+                log.warning("cannot move the segments in %s: %s", self._spool, error.strerror)
         self._outbox.upload(config)
 
-    def _tell_for_it(self) -> None:
-        """Tell of an archiver that ended: one that was killed looks like one on another unit."""
+    def _record_exit(self) -> None:
+        """Record that the archiver exited. Otherwise it would seem to run on another unit."""
         before, now = archiver_status.Status.read(self._status), time.time()
         since = before.waiting_since or before.at or now
-        why = "the archiver ended: see `journalctl -u etcd-keeper`"
-        told = dataclasses.replace(before, at=now, waiting_since=since, error=before.error or why)
-        with contextlib.suppress(OSError):  # a full disk, for which it ended: backups go on
-            keeper_files.write(self._status, told.to_json())
+        why = "the archiver exited; see `journalctl -u etcd-keeper`"
+        status = dataclasses.replace(
+            before, at=now, waiting_since=since, error=before.error or why
+        )
+        with contextlib.suppress(OSError):  # the disk may be full, which must not stop backups
+            keeper_files.write(self._status, status.to_json())
 
-    def _start(self, told: str, base: Manifest) -> None:
+    def _start(self, config_json: str, base: Manifest) -> None:
         self._process = processes.start(
             processes.python("keeper.archiver"),
             stdin=processes.PIPE,
@@ -104,74 +107,80 @@ class Archiving:
             session=True,
         )
         auth = auth_history.state_of(base)
-        given = {
-            "config": told,
+        settings = {
+            "config": config_json,
             "status": str(self._status),
             "spool": str(self._spool),
             "base": [base.revision, base.taken_at, auth.revision, base.first, auth.enabled],
         }
         assert self._process.stdin  # noqa: S101
-        self._process.stdin.write(json.dumps(given).encode() + b"\n")
+        self._process.stdin.write(json.dumps(settings).encode() + b"\n")
         self._process.stdin.flush()
-        self._told = told
-        self._thinned = -math.inf  # what the archive needs was not seen yet, or moved since
-        log.info("this unit archives the cluster's changes")
+        self._config_json = config_json
+        self._pruned_at = -math.inf  # prune soon: `needed_backups` is unknown or out of date
+        log.info("started the archiver on this unit")
 
     def close(self) -> None:
         """Stop the archiver. Closing its standard input makes it upload its last segment."""
-        process, self._process, self._told = self._process, None, ""
+        process, self._process, self._config_json = self._process, None, ""
         self.since = 0.0
         if process is None:
             return
         assert process.stdin  # noqa: S101
         with contextlib.suppress(OSError):
             process.stdin.close()
-        processes.end(process, _END)
+        processes.end(process, _STOP_TIMEOUT)
 
     def wants(self, taken: float) -> bool:
-        """Whether the archive needs a newer backup than the newest.
+        """Return whether the archiver has asked for a backup since the newest one was taken.
 
         Args:
-            taken: when that was taken, seconds since the epoch.
+            taken: the Unix time of the newest backup.
         """
-        now, told = time.time(), archiver_status.Status.read(self._status)
-        self._wanted = min(max(self._wanted, told.wanted), now)  # also by one that has ended since
-        return self._process is not None and now - taken >= _REST and self._wanted > taken
+        now, status = time.time(), archiver_status.Status.read(self._status)
+        # Remember the request, because the archiver forgets it when it restarts.
+        self._requested_at = min(max(self._requested_at, status.wanted), now)
+        return (
+            self._process is not None
+            and now - taken >= _MIN_BACKUP_GAP
+            and self._requested_at > taken
+        )
 
     def trouble(self, now: float) -> str:
-        """What `juju status` is to say of the archive, "" for nothing."""
+        """Return the archive's problem for `juju status`, or "" if there is none."""
         return archiver_status.Status.read(self._status).trouble(now)
 
     @property
     def thins(self) -> bool:
-        """Whether it is time to do so again."""
-        return self._process is not None and time.monotonic() - self._thinned > _THIN
+        """Whether it is time to call `prune` again."""
+        return self._process is not None and time.monotonic() - self._pruned_at > _PRUNE_INTERVAL
 
     def thin(self, config: keeper_files.Config, listing: Listing, remote: rclone.Remote) -> None:
-        """Remove segments that are older than the archive reaches back, and see what it needs.
+        """Delete segments older than `archive-retention`, and update this object's attributes.
 
-        Not while the backup that they lead on from may be one that cannot be read now.
+        Nothing is deleted while a backup that may be the base of those segments is unreadable.
 
         Raises:
-            rclone_errors.RemoteError: that cannot be done now.
+            RemoteError: the remote fails, or a needed backup has been deleted.
         """
-        self._thinned, awaited = time.monotonic(), self._unread.awaited(listing.unread)
+        self._pruned_at, awaited = time.monotonic(), self._unread.awaited(listing.unread)
         recorded = archive.Archive(remote, config.folder, keys=config.seals())
         found = Moments(listing, recorded.read())
         self.needed, old = found.needed(found.kept_since(config.archive_retention))
         self.since = found.unbroken_since(old)
         if old and awaited:
-            log.info("old changes stay: %s has no manifest that can be read", awaited)
+            log.info("not pruning the archive: the manifest of %s is unreadable", awaited)
             return
-        if old and (gone := self.needed - _there(remote.child(config.folder))):
+        if old and (gone := self.needed - _stored_backup_ids(remote.child(config.folder))):
             raise RemoteError(
-                error_map.Kind.NOT_FOUND, f"{min(gone)}, which changes lead on from, is gone"
+                error_map.Kind.NOT_FOUND,
+                f"backup {min(gone)}, which the archive needs as a base, no longer exists",
             )
         if removed := recorded.delete(old):
-            log.info("%d segments of the archive removed by archive-retention", removed)
+            log.info("deleted %d segments, expired under archive-retention", removed)
 
 
-def _there(folder: rclone.Remote) -> set[str]:
-    """The ids of backups that are in a folder now: an operator may have deleted some."""
+def _stored_backup_ids(folder: rclone.Remote) -> set[str]:
+    """Return the IDs of the backups in a folder right now. An operator may have deleted some."""
     names = (entry.name for entry in folder.child(listing.SNAPSHOTS).list())
     return {name.removesuffix(".json") for name in names}

@@ -1,6 +1,7 @@
-"""Which unit takes the backups: the one that holds a key in etcd.
+"""Elects the unit that takes backups: the unit that holds a leased key in etcd.
 
-A follower where there is one; when it dies, another takes over within seconds.
+An etcd follower is preferred to the leader. If the elected unit dies, its lease expires and
+another unit takes over within seconds.
 """
 
 from __future__ import annotations
@@ -20,17 +21,18 @@ if TYPE_CHECKING:
 
 
 KEY = "/etcd-charm/keeper"
-TTL = 15  # seconds after which a dead holder is replaced
-_VACANT = 4 * TTL  # seconds without a holder after which the leader takes it as well
-_STANDS_IN = 3600.0  # seconds after which it lets go, for a follower that is back
-_RECONNECT = 3600.0  # seconds after which certificates are read anew
+TTL = 15  # seconds after which a dead unit loses the key
+_LEADER_DELAY = 4 * TTL  # seconds of vacancy after which the etcd leader campaigns too
+_LEADER_TERM = 3600.0  # seconds after which the etcd leader resigns, to let a follower take over
+_RECONNECT = 3600.0  # seconds between reconnections, which reload the certificates
 
 
 class Holder:
-    """The key, as this unit has it or sees it.
+    """This unit's part in the election, and its connections to etcd.
 
     Attributes:
-        place: how many others come before this unit where an alarm keeps the key from everybody.
+        rank: this unit's position in the fallback order, which applies while an alarm prevents
+            the election. 0 for the first unit, and whenever the election works.
     """
 
     def __init__(self) -> None:
@@ -38,55 +40,56 @@ class Holder:
         self._election_client: Client | None = None
         self._election: election.Election | None = None
         self._member = ""
-        self._connected = 0.0
-        self._vacant = 0.0
+        self._connected_at = 0.0
+        self._vacant_since = 0.0
         self.place = 0
 
     def forget_times(self) -> None:
-        """The clock was set back: what it noted would be waited for."""
-        self._connected = self._vacant = 0.0
+        """Reset the timers. Call this after the clock was set back."""
+        self._connected_at = self._vacant_since = 0.0
 
     def close(self) -> None:
-        """Let go of the key and of the connections."""
+        """Resign and close the connections."""
         if self._election:
             self._election.resign()
             self._election = None
         self.disconnect()
 
     def disconnect(self) -> None:
-        """Close the connections; the key stays."""
+        """Close the connections without resigning."""
         for client in (self._client, self._election_client):
             if client:
                 client.close()
         self._client = self._election_client = None
 
     def connect(self, config: keeper_files.Config, now: float) -> Client:
-        """Give the client of the whole cluster; now and then it reads certificates anew."""
-        if self._client is None or now - self._connected > _RECONNECT:
+        """Return a client for the whole cluster. Reconnect hourly to load renewed certificates."""
+        if self._client is None or now - self._connected_at > _RECONNECT:
             self.disconnect()
             cluster = worker.reach(config)
             self._client, self._election_client = cluster.client(), cluster.client()
             if self._election is None:
                 self._election = election.Election(self._election_client, KEY, config.member, TTL)
-            # Letting go and holding anew would cost two revisions of the users' keyspace.
+            # Keep the lease: resigning and campaigning again would create two revisions.
             self._election.go_through(self._election_client)
-            self._connected, self._member = now, config.member
+            self._connected_at, self._member = now, config.member
         return self._client
 
     def elected(
         self, voters: Sequence[Member], here: responses.EndpointStatus, now: float
     ) -> tuple[bool, bool]:
-        """Whether to take the backups, and whether etcd takes no writes.
+        """Return whether this unit should take backups, and whether etcd rejects writes.
 
-        With an alarm armed it gives no lease, and a backup matters most then. So all voters that
-        take the key for vacant take turns, followers first: the first is in time, and the others
-        find that nothing is due while it works.
+        While an alarm is active etcd grants no lease, yet a backup matters most then. So every
+        voter that finds the key vacant acts as if elected, and delays its backups by its `rank`,
+        followers first. As long as the first unit takes backups on time, the others find that none
+        is due.
         """
         if self._election:
             self._election.among([m.name for m in voters])
-        led = here.leader == here.member_id and len(voters) > 1
+        is_leader = here.leader == here.member_id and len(voters) > 1
         try:
-            held = self._campaign(not here.learner and not led, not here.learner, now)
+            held = self._campaign(not here.learner and not is_leader, not here.learner, now)
         except (errors.NoSpaceError, errors.CorruptError):
             order = sorted(voters, key=lambda m: (m.id == here.leader, m.name))
             self.place = [m.id for m in order].index(here.member_id)
@@ -94,48 +97,48 @@ class Holder:
         self.place = 0
         return held, False
 
-    def _campaign(self, suited: bool, able: bool, now: float) -> bool:
-        """Hold the key if this is the place for it, or if nobody else takes it."""
+    def _campaign(self, preferred: bool, eligible: bool, now: float) -> bool:
+        """Campaign if this unit is preferred, or if it is eligible and the key stays vacant."""
         if self._election is None:
             return False
-        if suited:
-            self._vacant = 0.0
+        if preferred:
+            self._vacant_since = 0.0
             return self._election.campaign()
-        stands_in = self._vacant and now - self._vacant < _STANDS_IN
-        if able and self.name() in ("", self._member if stands_in else ""):
-            self._vacant = self._vacant or now
-            if now - self._vacant > _VACANT:
+        stands_in = self._vacant_since and now - self._vacant_since < _LEADER_TERM
+        if eligible and self.name() in ("", self._member if stands_in else ""):
+            self._vacant_since = self._vacant_since or now
+            if now - self._vacant_since > _LEADER_DELAY:
                 return self._election.campaign()
         else:
-            self._vacant = 0.0
+            self._vacant_since = 0.0
             if self.name() == self._member:
                 self._election.resign()
             self._election.disown()
         return False
 
     def usurper(self) -> str:
-        """Who held the key and is no member, "" for nobody; told once."""
+        """Return the value that a non-member wrote to the key, or "". It is returned only once."""
         if self._election is None or not self._election.usurper:
             return ""
         found, self._election.usurper = self._election.usurper, ""
         return found
 
     def name(self) -> str:
-        """The member that holds the key, "" for none."""
+        """Return the name of the member that holds the key, or "" if it is vacant."""
         return self._election.holder() if self._election else ""
 
     @contextlib.contextmanager
     def holding(self) -> Generator[None]:
-        """Keep the key while work takes longer than it lives."""
+        """Renew the lease in the background during work that may outlast its TTL."""
         done = threading.Event()
         election = self._election
 
-        def hold() -> None:
+        def renew() -> None:
             while election and not done.wait(TTL / 3):
                 with contextlib.suppress(errors.EtcdError):
                     election.campaign()
 
-        thread = threading.Thread(target=hold, daemon=True)
+        thread = threading.Thread(target=renew, daemon=True)
         thread.start()
         try:
             yield

@@ -1,10 +1,8 @@
-"""The copy of proven backups, and of the archive of changes, on a second remote.
+"""Copies verified backups and the change archive to the secondary remote.
 
-It is made beside everything else the keeper does.
-
-A round runs in a thread of its own, so that a remote that hangs holds up no backup, and what fails
-here is told and tried again, and fails nothing else. Two units that take turns in the middle of a
-round store the same objects under the same names.
+Each round of copying runs in a background thread, so a remote that hangs delays no backup. A
+failure is reported and retried, and affects nothing else. It is safe for another unit to take over
+during a round, because both units store the same objects under the same names.
 """
 
 from __future__ import annotations
@@ -36,22 +34,22 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("etcd-keeper")
 
-_LOOK = 600.0  # seconds between two looks at what the copy has
+_LOOK = 600.0  # seconds between listings of the secondary remote
 _MARGIN = 64 << 20  # bytes to leave free on the disk
-_DAMAGED = 21600.0  # seconds until a backup that was damaged is tried again
-_END = 5.0  # seconds that a round may take to end with the keeper
+_DAMAGED_RETRY = 21600.0  # seconds before a damaged backup is tried again
+_STOP_TIMEOUT = 5.0  # seconds to wait for a running round when the keeper stops
 
 
 @dataclasses.dataclass(frozen=True)
 class Order:
-    """What a round works on.
+    """The input of one round of copying.
 
     Attributes:
-        config: what the charm told the keeper.
-        first: what is on the remote that backups go to.
-        retention: which backups stay, on either remote.
-        cluster: etcd's ID.
-        holds: this unit takes the backups, and copies them; the others only look.
+        config: the keeper's configuration.
+        primary: the contents of the primary remote.
+        retention: the retention policy, which applies to both remotes.
+        cluster: etcd's cluster ID.
+        elected: this unit takes the backups, so it copies them. Other units only list the copies.
     """
 
     config: keeper_files.Config
@@ -62,13 +60,13 @@ class Order:
 
 
 class Copying:
-    """The copy as this unit saw it last, and the round that is under way."""
+    """Starts rounds of copying, and remembers the result of the last round."""
 
     def __init__(self, cache: pathlib.Path) -> None:
-        """Begin with nothing known.
+        """Create the replicator.
 
         Args:
-            cache: a directory for the manifests of the copy.
+            cache: the directory in which the secondary remote's manifests are cached.
         """
         self._cache = cache
         self._thread: threading.Thread | None = None
@@ -76,120 +74,117 @@ class Copying:
         self._next = 0.0
         self._failures = 0
         self._more = False
-        self._damaged: dict[str, tuple[float, str]] = {}  # when, and what was said
+        self._damaged: dict[str, tuple[float, str]] = {}  # backup ID to Unix time and error
         self._unread = Unread()
-        self._told: dict[str, Any] = {}
+        self._status_fields: dict[str, Any] = {}
 
-    def follow(self, order: Order, now: float) -> dict[str, Any]:
-        """Begin a round where one is due; answers the fields of `keeper_files.Status` on it."""
-        if not order.config.copy:
+    def follow(self, job: Order, now: float) -> dict[str, Any]:
+        """Start a round if one is due. Return the `keeper_files.Status` fields about copies."""
+        if not job.config.copy:
             self._next = 0.0
-            return _told()
+            return _status_fields()
         if self._thread is None or not self._thread.is_alive():
-            proven = order.first.guarded.id if order.first.guarded else ""
-            seen = (order.config.mark, proven, order.holds)
+            proven = job.first.guarded.id if job.first.guarded else ""
+            seen = (job.config.mark, proven, job.holds)
             if seen[0] != self._seen[0]:
                 self._failures, self._next = 0, 0.0
-            news = seen != self._seen and not self._failures
-            if news or not 0 < self._next - now < 2 * _LOOK:
+            changed = seen != self._seen and not self._failures
+            if changed or not 0 < self._next - now < 2 * _LOOK:
                 self._seen = seen
-                self._thread = threading.Thread(target=self._round, args=(order,), daemon=True)
+                self._thread = threading.Thread(target=self._run_round, args=(job,), daemon=True)
                 self._thread.start()
-        return self._told
+        return self._status_fields
 
     def close(self) -> None:
-        """Wait a while for the round that is under way."""
+        """Wait a few seconds for the running round to finish."""
         if self._thread is not None:
-            self._thread.join(_END)
+            self._thread.join(_STOP_TIMEOUT)
 
-    def _round(self, order: Order) -> None:
-        """Look, and as the holder copy a part or remove what is not kept."""
+    def _run_round(self, job: Order) -> None:
+        """Run one round, record its result, and schedule the next round."""
         try:
-            self._told = self._work(order)
+            self._status_fields = self._sync(job)
         except (RemoteError, OSError) as error:
-            log.warning("the copy of the backups: %s", error)
-            self._fail(order, str(error))
-        except Exception as error:  # nobody else would tell
-            log.exception("unexpected")
-            self._fail(order, f"copying failed ({error!r}): see `journalctl -u etcd-keeper`")
+            log.warning("cannot update the secondary remote: %s", error)
+            self._fail(job, str(error))
+        except Exception as error:  # otherwise the error would be lost with the thread
+            log.exception("unexpected error while copying to the secondary remote")
+            self._fail(job, f"unexpected error {error!r}; see `journalctl -u etcd-keeper`")
         else:
             self._failures = 0
             self._next = time.time() + (0.0 if self._more else _LOOK)
 
-    def _fail(self, order: Order, sentence: str) -> None:
+    def _fail(self, job: Order, message: str) -> None:
         self._failures += 1
-        self._next = schedule.retry(time.time(), self._failures, order.config.interval)
-        self._told = {**_told(), **self._told, "copy_error": sentence}
+        self._next = schedule.retry(time.time(), self._failures, job.config.interval)
+        self._status_fields = {**_status_fields(), **self._status_fields, "copy_error": message}
 
-    def _work(self, order: Order) -> dict[str, Any]:
-        remote = order.config.copy_root()
+    def _sync(self, job: Order) -> dict[str, Any]:
+        """List the copies. If elected, also copy the next backup or segments, and prune."""
+        remote = job.config.copy_root()
         if remote is None:
-            return _told()
-        catalog = order.config.catalog(remote, self._cache)
-        there = catalog.read()
-        if order.holds:
-            there = self._mend(order, catalog, there)
-        sealed = bool(order.config.seals())
-        lacks = secondary.missing(order.first, there, order.retention, time.time(), sealed)
-        damaged = self._left_alone(lacks)
+            return _status_fields()
+        catalog = job.config.catalog(remote, self._cache)
+        copies = catalog.read()
+        if job.holds:
+            copies = self._sync_owner_and_pins(job, catalog, copies)
+        sealed = bool(job.config.seals())
+        lacks = secondary.missing(job.first, copies, job.retention, time.time(), sealed)
+        damaged = self._recently_damaged(lacks)
         missing = tuple(manifest for manifest in lacks if manifest.id not in damaged)
-        if missing and order.holds:
-            self._bring(order, remote, missing[0])
-            there, missing = catalog.read(), missing[1:]  # in their order, as retention needs them
-        self._more, reached = order.holds and bool(missing), 0.0
-        if order.holds and not missing:
-            # Also where nothing is archived any more: what was stays as long as on the first.
-            waits, awaited = retention.waits(order.config), self._unread.awaited(there.unread)
-            stay = waits or bool(awaited)
-            changes, copied, reached = _follow_changes(order, remote, there, stay)
-            there = dataclasses.replace(there, needed=changes.needed | order.first.needed)
+        if missing and job.holds:
+            self._copy_backup(job, remote, missing[0])
+            copies, missing = catalog.read(), missing[1:]  # relist: retention needs their order
+        self._more, reached = job.holds and bool(missing), 0.0
+        if job.holds and not missing:
+            # Do this even if archiving is off, so that old segments expire as on the primary.
+            waits, awaited = retention.waits(job.config), self._unread.awaited(copies.unread)
+            keep_old = waits or bool(awaited)
+            changes, copied, reached = _copy_segments(job, remote, copies, keep_old)
+            copies = dataclasses.replace(copies, needed=changes.needed | job.first.needed)
             self._more = 0 < copied < len(changes.missing)
-            doomed = frozenset[str]() if waits else there.doomed(order.retention, time.time())
-            removed, _ = retention.remove(catalog, there, doomed)
-            catalog.sweep(there.leftovers)
-            there = there.without(removed)
-        newest = there.newest
-        at = there.at(newest) if newest else 0.0
-        told = _told(len(there.manifests), at, len(missing) + len(damaged), reached)
-        return {**told, "copy_error": next(iter(damaged.values()), "")}
+            doomed = frozenset[str]() if waits else copies.doomed(job.retention, time.time())
+            removed, _ = retention.remove(catalog, copies, doomed)
+            catalog.sweep(copies.leftovers)
+            copies = copies.without(removed)
+        newest = copies.newest
+        at = copies.at(newest) if newest else 0.0
+        fields = _status_fields(len(copies.manifests), at, len(missing) + len(damaged), reached)
+        return {**fields, "copy_error": next(iter(damaged.values()), "")}
 
-    def _left_alone(self, lacks: Iterable[Manifest]) -> dict[str, str]:
-        """Those that were found damaged, and what was said: the others do not wait for them."""
-        since, found = time.time() - _DAMAGED, self._damaged
+    def _recently_damaged(self, lacks: Iterable[Manifest]) -> dict[str, str]:
+        """Return the errors of backups recently found damaged, by ID. Copying skips these."""
+        since, found = time.time() - _DAMAGED_RETRY, self._damaged
         return {m.id: found[m.id][1] for m in lacks if m.id in found and found[m.id][0] > since}
 
-    def _bring(self, order: Order, remote: rclone.Remote, manifest: Manifest) -> None:
-        """Copy one backup.
-
-        Raises:
-            rclone_errors.RemoteError: as for `_copy`.
-        """
+    def _copy_backup(self, job: Order, remote: rclone.Remote, manifest: Manifest) -> None:
+        """Copy one backup with `_copy`, and remember it if it turns out to be damaged."""
         try:
-            _copy(order, remote, manifest)
+            _copy(job, remote, manifest)
         except RemoteError as error:
             if error.kind is error_map.Kind.CORRUPT:
                 self._damaged[manifest.id] = time.time(), str(error)
             raise
 
-    def _mend(self, order: Order, catalog: Catalog, there: Listing) -> Listing:
-        """Make the folder this application's where it is nobody's, and pin what is pinned.
+    def _sync_owner_and_pins(self, job: Order, catalog: Catalog, copies: Listing) -> Listing:
+        """Claim the secondary folder if it has no owner, and mirror the primary remote's pins.
 
-        A pin that the remote does not let go holds until it does.
+        A pin that the remote does not allow to be deleted stays in force.
 
         Raises:
-            rclone_errors.RemoteError: it is another application's, or cannot be written to.
+            RemoteError: another application owns the folder, or it is not writable.
         """
-        claimant = order.config.claimant
-        refused = claimant.refused(there, order.config.folder, order.cluster)
+        claimant = job.config.claimant
+        refused = claimant.refused(copies, job.config.folder, job.cluster)
         if refused:
             raise RemoteError(error_map.Kind.CONFIG, refused)
-        owner = claimant.owner(order.cluster)
-        if order.config.application and there.owner != owner:
-            catalog.remote.check()  # which makes a bucket that is not there
+        owner = claimant.owner(job.cluster)
+        if job.config.application and copies.owner != owner:
+            catalog.remote.check()  # this creates the bucket if it is missing
             catalog.claim(owner)
-        pins = dict(there.pins)
-        for wanted in {m.id for m in there.manifests} & {m.id for m in order.first.manifests}:
-            pin = order.first.pins.get(wanted)
+        pins = dict(copies.pins)
+        for wanted in {m.id for m in copies.manifests} & {m.id for m in job.first.manifests}:
+            pin = job.first.pins.get(wanted)
             with error_map.held():
                 if pin and pins.get(wanted) != pin:
                     catalog.pin(wanted, pin)
@@ -197,87 +192,89 @@ class Copying:
                 elif not pin and wanted in pins:
                     catalog.unpin(wanted)
                     del pins[wanted]
-        return dataclasses.replace(there, pins=pins)
+        return dataclasses.replace(copies, pins=pins)
 
 
-def _copy(order: Order, remote: rclone.Remote, manifest: Manifest) -> None:
-    """Bring one backup over, as it is stored.
+def _copy(job: Order, remote: rclone.Remote, manifest: Manifest) -> None:
+    """Copy one backup byte for byte to the secondary remote.
 
     Raises:
-        rclone_errors.RemoteError: it could not be had or stored; the copy is as it was.
+        RemoteError: the download or upload failed. The secondary is unchanged.
     """
-    config, folder = order.config, order.config.own_workdir / "copy"
+    config, folder = job.config, job.config.own_workdir / "copy"
     pace = schedule.pace(manifest.stored_size, config.interval).moved
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     try:
-        _refuse_full(folder, manifest.stored_size, manifest.id)
+        _check_space(folder, manifest.stored_size, manifest.id)
         path = folder / manifest.file
         config.catalog(config.root().paced(pace)).get(manifest, path)
         found = compression.digest(path)
         if (found.size, found.sha256) != (manifest.stored_size, manifest.stored_sha256):
             raise RemoteError(
                 error_map.Kind.CORRUPT,
-                f"{manifest.id} is damaged where it is to be copied from",
+                f"backup {manifest.id} is damaged on the primary remote, so it was not copied",
             )
         catalog = config.catalog(remote.paced(pace))
         catalog.publish(manifest, path)
-        if pin := order.first.pins.get(manifest.id):
+        if pin := job.first.pins.get(manifest.id):
             catalog.pin(manifest.id, pin)
-        log.info("%s copied to %s", manifest.id, catalog.remote.words)
+        log.info("copied backup %s to %s", manifest.id, catalog.remote.words)
     finally:
         shutil.rmtree(folder, ignore_errors=True)
 
 
-def _follow_changes(
-    order: Order, remote: rclone.Remote, there: Listing, stay: bool
+def _copy_segments(
+    job: Order, remote: rclone.Remote, copies: Listing, keep_old: bool
 ) -> tuple[Changes, int, float]:
-    """Bring some of the archive's segments over, and remove those that are too old there.
+    """Copy the next batches of segments, and prune expired segments on the secondary remote.
 
-    None goes where they `stay`: a restore fetches them, or a backup from which they may lead on
-    cannot be read now.
+    Nothing is pruned if `keep_old` is set. The caller sets it while a restore may be downloading
+    segments, or while a backup that may be their base is unreadable.
 
     Returns:
-        What there was to do, how many segments were copied, and when the newest change was
-        recorded that the copy has, seconds since the epoch.
+        The work that was outstanding, the number of segments copied, and the Unix time up to
+        which the secondary remote has the changes.
 
     Raises:
-        rclone_errors.RemoteError: a remote cannot be read, or does not take them.
+        RemoteError: a remote cannot be read or written.
     """
-    config, folder = order.config, order.config.own_workdir / "copy"
+    config, folder = job.config, job.config.own_workdir / "copy"
     root, keys = config.root(), config.seals()
     copy = archive.Archive(remote, config.folder, keys=keys)
     recorded, have = archive.Archive(root, config.folder, keys=keys).read(), copy.read()
-    since = Moments(there, have).kept_since(config.archive_retention)
-    changes = secondary.changes(recorded, have, there, since)
+    since = Moments(copies, have).kept_since(config.archive_retention)
+    changes = secondary.changes(recorded, have, copies, since)
     copied: list[archive.Segment] = []
-    for some in changes.next:
-        size = sum(segment.size for segment in some)
+    for batch in changes.next:
+        size = sum(segment.size for segment in batch)
         pace = schedule.pace(size, config.interval).moved
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         try:
-            _refuse_full(folder, size, "the archive's changes")
-            sound = archive.Archive(root.paced(pace), config.folder).get_sound(some, folder)
-            if sound:
-                archive.Archive(remote.paced(pace), config.folder).put_all(sound, folder)
-            copied += sound
+            _check_space(folder, size, "archive segments")
+            intact = archive.Archive(root.paced(pace), config.folder).get_sound(batch, folder)
+            if intact:
+                archive.Archive(remote.paced(pace), config.folder).put_all(intact, folder)
+            copied += intact
         finally:
             shutil.rmtree(folder, ignore_errors=True)
-    if not stay:
+    if not keep_old:
         copy.delete(changes.old)
-    mine = [s.ended for s in (*have, *copied) if s.cluster_id == order.cluster]
+    mine = [s.ended for s in (*have, *copied) if s.cluster_id == job.cluster]
     return changes, len(copied), max(mine, default=0.0)
 
 
-def _refuse_full(folder: pathlib.Path, size: int, what: str) -> None:
-    """Raise an error where the disk has no room for so many bytes."""
+def _check_space(folder: pathlib.Path, size: int, what: str) -> None:
+    """Raise an error if the disk has no space for `size` more bytes."""
     if shutil.disk_usage(folder).free < size + _MARGIN:
-        raise RemoteError(error_map.Kind.FULL, f"the disk of this unit has no room to copy {what}")
+        raise RemoteError(
+            error_map.Kind.FULL, f"not enough disk space on this unit to copy {what}"
+        )
 
 
-def _told(
+def _status_fields(
     count: int = 0, newest_at: float = 0.0, missing: int = 0, reached: float = 0.0
 ) -> dict[str, Any]:
-    """The fields of `keeper_files.Status` on the copy."""
+    """Return the `keeper_files.Status` fields about the secondary remote."""
     return {
         "copies": count,
         "copied_at": newest_at,

@@ -1,4 +1,4 @@
-"""What retention does not keep goes from the remote."""
+"""Deletes the backups that the retention policy no longer keeps."""
 
 from __future__ import annotations
 
@@ -22,29 +22,35 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("etcd-keeper")
 
-_RESTORE = 6 * 3600.0  # seconds that units may take to prepare the largest database on a slow way
-_LEAST = 10.0  # seconds that a round may take, however often backups are taken
-_UNREAD = 86400.0  # seconds that segments wait for a backup whose manifest cannot be read
-_LOCKED = 3  # objects in a row that the store holds locked, after which the rest are left alone
-_ALONE = 2  # backups that go one by one: where a store locks them, one comes free in each round
-_TOGETHER = 50  # backups that go at once after those: the next backup may wait for that
+_RESTORE_TIMEOUT = 6 * 3600.0  # seconds to prepare the largest database over a slow link
+_MIN_TIME_LIMIT = 10.0  # seconds that pruning may take, however short the backup interval is
+_UNREADABLE_GRACE = 86400.0  # seconds that an unreadable manifest blocks pruning of the archive
+_MAX_LOCKED = 3  # consecutive locked backups after which pruning stops
+_SINGLE_DELETES = 2  # backups deleted singly first: object locks release only one per round
+_BATCH_SIZE = 50  # backups per batch after those; the next backup may have to wait for a batch
 
 
 class Unread:
-    """Backups whose manifests cannot be read: archived changes may lead on from them."""
+    """Tracks backups whose manifests cannot be read.
+
+    Such a backup may be the base that old segments are replayed onto. Pruning of the archive
+    therefore waits for a day, in case the manifest becomes readable again.
+    """
 
     def __init__(self) -> None:
-        self._since: dict[str, float] = {}  # by id; monotonic
+        self._since: dict[str, float] = {}  # backup ID to monotonic time first seen unreadable
 
     def awaited(self, ids: Iterable[str]) -> str:
-        """One of them that may be read again, "" for none: old changes stay until then."""
+        """Record the currently unreadable IDs. Return one that still blocks pruning, or ""."""
         now = time.monotonic()
         self._since = {each: self._since.get(each, now) for each in ids}
-        return min((i for i, since in self._since.items() if now - since < _UNREAD), default="")
+        return min(
+            (i for i, since in self._since.items() if now - since < _UNREADABLE_GRACE), default=""
+        )
 
 
 def retention(config: keeper_files.Config | None) -> schedule.Retention:
-    """What stays; all of it while the setting cannot be read."""
+    """Return the configured policy, or one that keeps everything if it is missing or invalid."""
     with contextlib.suppress(schedule.ScheduleError):
         if config:
             return schedule.Retention.parse(config.retention)
@@ -52,9 +58,9 @@ def retention(config: keeper_files.Config | None) -> schedule.Retention:
 
 
 def waits(config: keeper_files.Config) -> bool:
-    """Whether a restore is under way: all units fetch what it is made from, each at its pace."""
+    """Return whether a restore is being prepared: other units may still download its files."""
     root = Root(pathlib.Path(config.workdir).parent)
-    return root.is_preparing(_RESTORE)
+    return root.is_preparing(_RESTORE_TIMEOUT)
 
 
 def remove(
@@ -63,47 +69,54 @@ def remove(
     doomed: Collection[str],
     every: float = 0.0,
 ) -> tuple[set[str], str]:
-    """Remove backups; those that are gone, and why others stay where that is a lack of rights.
+    """Delete backups, oldest first.
 
-    What the store holds locked stays until it lets it go, which is no fault.
+    A backup that the store has locked is skipped. That is not an error.
 
     Args:
-        catalog: where they are.
-        listing: what is there.
-        doomed: ids of those to remove, the oldest first.
-        every: seconds between two backups, 0 where none waits for this: there may be those of
-            years, and what was not begun after a quarter of that stays until the next time.
+        catalog: the backup folder.
+        listing: its contents.
+        doomed: the IDs of the backups to delete.
+        every: the backup interval in seconds, or 0 for no time limit. There may be years of
+            backups to delete, so the call stops after a quarter of the interval.
+
+    Returns:
+        The IDs of the deleted backups, and the error message if the remote does not permit
+        deletion, otherwise "".
 
     Raises:
-        rclone_errors.RemoteError: the remote fails otherwise.
+        RemoteError: the remote fails for another reason.
     """
     removed: set[str] = set()
-    locked, until = 0, time.monotonic() + (max(every / 4, _LEAST) if every else math.inf)
-    waiting, together = [m for m in listing.manifests[::-1] if m.id in doomed], True
-    for behind, manifest in enumerate(waiting, 1):
+    locked = 0
+    deadline = time.monotonic() + (max(every / 4, _MIN_TIME_LIMIT) if every else math.inf)
+    waiting, batching = [m for m in listing.manifests[::-1] if m.id in doomed], True
+    for next_index, manifest in enumerate(waiting, 1):
         if manifest.id in removed:
             continue
-        if time.monotonic() > until:
-            log.info("%d more go after the next backup", len(doomed) - len(removed))
+        if time.monotonic() > deadline:
+            left = len(doomed) - len(removed)
+            log.info("%d more expired backups will be deleted after the next backup", left)
             break
         try:
             catalog.delete(manifest)
         except RemoteError as error:
             if error.kind is error_map.Kind.LOCKED:
-                log.info("%s stays: %s", manifest.id, error)
+                log.info("cannot delete locked backup %s yet: %s", manifest.id, error)
                 locked += 1
-                if locked == _LOCKED:
+                if locked == _MAX_LOCKED:
                     break
                 continue
             if error.stays:
                 return removed, str(error)
             raise
         locked, gone = 0, {manifest.id}
-        others = waiting[behind : behind + _TOGETHER]
-        if together and len(removed) + 1 >= _ALONE and len(others) > 1:
+        others = waiting[next_index : next_index + _BATCH_SIZE]
+        if batching and len(removed) + 1 >= _SINGLE_DELETES and len(others) > 1:
             gone |= catalog.delete_all(others, listing.authentic)
-            together = len(gone) > len(others)  # of one that stays, it tells why alone
+            # If any backup remains, delete singly from now on to get its error.
+            batching = len(gone) > len(others)
         removed |= gone
         for each in sorted(gone):
-            log.info("%s removed by backup-retention", each)
+            log.info("deleted backup %s, expired under backup-retention", each)
     return removed, ""

@@ -1,6 +1,7 @@
-"""The keeper's round of backups: taken on schedule, proven, and thinned out.
+"""The keeper's main loop: takes scheduled backups, has them verified, and prunes old ones.
 
-All units run it, and the one that holds a key in etcd works (`keeper.holder`).
+Every unit runs the loop, but only the elected unit (`keeper.backups.election`) takes backups. The
+other units list the remote, so that they can report its state and take over.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 import errors
-from backup import archiver_status, create, keeper_files, schedule
+from backup import archiver_status, create, keeper_files, schedule, worker
 from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
@@ -26,8 +27,7 @@ from etcd.changelog import auth
 from etcd.client.api import Client
 from etcd.faults import fault_reports
 from etcd.server import service
-from keeper.backups import paced, verifier
-from keeper.backups import retention as backups_retention
+from keeper.backups import retention, verifier
 from keeper.backups.archiver_supervisor import Archiving
 from keeper.backups.election import Holder
 from keeper.backups.replicator import Copying, Order
@@ -41,18 +41,45 @@ if TYPE_CHECKING:
 log = logging.getLogger("etcd-keeper")
 
 CACHE = pathlib.Path("/var/lib/etcd-keeper/manifests")
-_LOOK = 5.0  # seconds between two looks at etcd and at the configuration
-_LIST = (60.0, 600.0)  # seconds between two looks at the remote, at least and at most
-_SWEEP = 3600.0  # seconds between two looks for what broken uploads left
-_PAUSE = 60.0  # seconds at most between two looks while nothing answers
-_WRITE = 15.0  # seconds after which numbers that always move are written down
-_CLOSED = "the restored cluster is closed until it is confirmed; backups go on after that"
+_POLL_INTERVAL = 5.0  # seconds between polls of etcd and the configuration
+_LIST = (60.0, 600.0)  # seconds between listings of the remote: minimum and maximum
+_SWEEP = 3600.0  # seconds between clean-ups of interrupted uploads
+_MAX_BACKOFF = 60.0  # longest wait after an error, in seconds
+_STATUS_INTERVAL = 15.0  # seconds between status writes if only times and the revision changed
+_CLOSED = "backups are paused until the restore is confirmed"
 _DIVERGED = "this unit's data differs from the majority's, so another unit takes the backups"
 _ERRORS = (errors.EtcdError, RemoteError, OSError)
 
 
+def back_up(
+    config: keeper_files.Config,
+    client: Client,
+    remote: rclone.Remote,
+    cache: pathlib.Path | None = None,
+    lock: pathlib.Path = create.LOCK,
+) -> Manifest:
+    """Take a scheduled backup, rate-limited to keep its effect on etcd's writes small.
+
+    Raises:
+        errors.EtcdError: the snapshot failed.
+        RemoteError: the upload failed.
+    """
+    pace = schedule.pace(client.status(config.local).db_size, config.interval)
+    return create.create_backup(
+        client,
+        worker.reach(config),
+        config.catalog(remote.paced(pace.moved), cache),
+        config.own_workdir,
+        create.About(config.unit, config.generation, config.token, config.high),
+        pace=pace.read,
+        say=log.info,
+        lock=lock,
+        compact=config.compact,
+    )
+
+
 class Keeper:
-    """The loop's state between two looks."""
+    """Runs the backup schedule, one `step` at a time, and writes the keeper's status file."""
 
     def __init__(
         self,
@@ -63,95 +90,98 @@ class Keeper:
         wake: Callable[[], object] = juju_exec.wake_now,
         closed: Callable[[], bool] = service.is_closed,
     ) -> None:
-        """Begin with nothing known.
+        """Create the scheduler.
 
         Args:
-            config: the charm's file.
-            status: the keeper's file.
-            cache: directory for manifests.
-            lock: keeps snapshots apart from defragmentation.
-            wake: runs the charm when it has something to tell, by default through systemd.
-            closed: whether this unit's etcd takes no clients, and the keeper is one.
+            config: the keeper's configuration file.
+            status: the keeper's status file.
+            cache: the directory in which manifests are cached.
+            lock: the lock file that keeps snapshots and defragmentation from overlapping.
+            wake: triggers a hook.
+            closed: returns whether this unit's etcd blocks clients, which includes the keeper.
         """
         self._config_file = config
         self._status_file = status
         self._cache = cache
-        self._full = False  # the disk of that directory is
+        self._cache_full = False
         self._lock = lock
         self._wake = wake
         self._closed = closed
         self._text: str = ""
         self._config: keeper_files.Config | None = None
         self._remote: rclone.Remote | None = None
-        self._holder = Holder()
-        self._archiving = Archiving(status.with_name(archiver_status.FILE.name))
-        self._copying = Copying(cache.with_name("copies"))
+        self._election = Holder()
+        self._archiver = Archiving(status.with_name(archiver_status.FILE.name))
+        self._replicator = Copying(cache.with_name("copies"))
         self._listing = Listing(())
         self._listed = 0.0
         self._swept = 0.0
-        self._cluster, self._version = 0, ""  # as this unit's member has them
-        self._proving = Proving()
-        self._fewest = 0  # backups that retention does not keep, since some went last
-        self._failed = 0.0
-        self._owed = False  # a backup that was due has failed
-        self._looked = 0.0
-        self._sealed = False
-        self._told = ""
-        self._written = 0.0
-        self._lasting: keeper_files.Status | None = None  # what was written, but for what moves
+        self._cluster, self._version = 0, ""  # as reported by this unit's member
+        self._verifier = Proving()
+        self._fewest_overdue = 0  # expired backups that remained when their number last fell
+        self._failed_at = 0.0
+        self._backup_pending = False  # a due backup has not succeeded yet
+        self._polled_at = 0.0
+        self._has_keys = False
+        self._problem = ""
+        self._written_at = 0.0
+        self._written_status: keeper_files.Status | None = None  # without volatile fields
         self.status = keeper_files.Status.read(status)
 
     def step(self) -> float:
-        """Look once, and do what is due; answers seconds until the next look."""
+        """Do whatever is due, and return the seconds until the next step."""
         now = time.time()
-        self._mind_clock(now)
+        self._check_clock(now)
         try:
             config = self._read_config()
             if config is None or config.off:
                 self.close()
                 off = {"error": "", "proof_error": "", "failures": 0, "interval": 0.0}
-                self._say(now, role="off", archive_since=0.0, **off)
-                return _LOOK
+                self._update_status(now, role="off", archive_since=0.0, **off)
+                return _POLL_INTERVAL
             if self._closed():
-                self._archiving.close()
-                self._proving.close()
-                self._holder.disconnect()
-                self._say(now, role="blind", error=_CLOSED, failures=0)
-                return _LOOK
+                self._archiver.close()
+                self._verifier.close()
+                self._election.disconnect()
+                self._update_status(now, role="blind", error=_CLOSED, failures=0)
+                return _POLL_INTERVAL
             if fault_reports.read(fault_reports.DATA).fault is Fault.DIVERGED:
                 self.close()
-                self._say(now, role="blind", error=_DIVERGED, failures=0)
-                return _LOOK
-            if self.status.role == "off":  # the first look at a remote may take minutes
-                self._say(now, role="candidate")
-            return self._attend(config, now)
+                self._update_status(now, role="blind", error=_DIVERGED, failures=0)
+                return _POLL_INTERVAL
+            if self.status.role == "off":  # the first listing of a remote can take minutes
+                self._update_status(now, role="candidate")
+            return self._poll(config, now)
         except _ERRORS as error:
             self._fail(now, str(error))
-            wait = schedule.retry(self._failed, self.status.failures, _PAUSE) - self._failed
-            return min(wait, _PAUSE)
+            wait = (
+                schedule.retry(self._failed_at, self.status.failures, _MAX_BACKOFF)
+                - self._failed_at
+            )
+            return min(wait, _MAX_BACKOFF)
         except ValueError as error:
-            self._say(now, role="blind", error=str(error))
-        except Exception as error:  # a loop that died could not tell
-            log.exception("unexpected")
-            self._fail(now, f"the keeper failed ({error!r}): see `journalctl -u etcd-keeper`")
-        return _LOOK
+            self._update_status(now, role="blind", error=str(error))
+        except Exception as error:  # the loop must survive to report the error
+            log.exception("unexpected error in the backup scheduler")
+            self._fail(now, f"unexpected error {error!r}; see `journalctl -u etcd-keeper`")
+        return _POLL_INTERVAL
 
-    def _mind_clock(self, now: float) -> None:
-        """Forget what was noted by a clock that was set back since: it would be waited for."""
-        if now < self._looked - schedule.SKEW:
-            self._listed = self._swept = self._failed = self._proving.after = 0.0
-            self._written = 0.0
-            self._holder.forget_times()
-        self._looked = now
+    def _check_clock(self, now: float) -> None:
+        """Reset the timers if the clock was set back. Otherwise they would expire far too late."""
+        if now < self._polled_at - schedule.SKEW:
+            self._listed = self._swept = self._failed_at = self._verifier.after = 0.0
+            self._written_at = 0.0
+            self._election.forget_times()
+        self._polled_at = now
 
     def close(self) -> None:
-        """Let go of the key and of the connections."""
-        self._archiving.close()
-        self._proving.close()
-        self._copying.close()
-        self._holder.close()
+        """Stop background work, resign from the election and close the connections."""
+        self._archiver.close()
+        self._verifier.close()
+        self._replicator.close()
+        self._election.close()
 
-    # Looking
+    # Polling
 
     def _read_config(self) -> keeper_files.Config | None:
         try:
@@ -159,63 +189,66 @@ class Keeper:
         except FileNotFoundError:
             return None
         if text != self._text:
-            self._holder.disconnect()
+            self._election.disconnect()
             mark = self._config.mark if self._config else ""
-            begins, self._text, self._config = self._config is None, text, None
-            self._listed, self._failed = 0.0, 0.0
+            starting, self._text, self._config = self._config is None, text, None
+            self._listed, self._failed_at = 0.0, 0.0
             self._config = keeper_files.Config.from_json(text)
-            self._sealed = bool(self._config.keys)
+            self._has_keys = bool(self._config.keys)
             if self._config.mark != mark:
-                self._proving.close()  # what the other remote has is of no interest any more
-            if begins:  # later on a copy may be under way there
-                verifier.clear(self._config)  # of one that was killed
+                self._verifier.close()  # the remote or the keys have changed
+            if starting:  # only at start-up: later, the replicator may be using this directory
+                verifier.clear(self._config)
                 shutil.rmtree(self._config.own_workdir, ignore_errors=True)
             self._remote = None
         if self._config is None:
-            raise ValueError("the keeper's configuration cannot be used")
+            raise ValueError("the keeper's configuration is invalid")
         return self._config
 
-    def _attend(self, config: keeper_files.Config, now: float) -> float:
-        client = self._holder.connect(config, now)
+    def _poll(self, config: keeper_files.Config, now: float) -> float:
+        """Take part in the election, update the background jobs, and back up if elected."""
+        client = self._election.connect(config, now)
         here = client.status(config.local)
         voters = [m for m in client.members(linearizable=False).members if not m.learner]
         self._cluster, self._version = here.cluster_id, here.version
-        held, full = self._holder.elected(voters, here, now)
-        if usurper := self._holder.usurper():
-            self._say(now, usurper=usurper, usurped_at=now)
-        if ended := self._proving.ended():
-            self._say(now, **ended)
-        self._look_at_remote(config, now, held=held, anew=bool(ended))
+        held, full = self._election.elected(voters, here, now)
+        if usurper := self._election.usurper():
+            self._update_status(now, usurper=usurper, usurped_at=now)
+        if ended := self._verifier.ended():
+            self._update_status(now, **ended)
+        self._refresh_listing(config, now, held=held, force=bool(ended))
         if not held or self.status.foreign:
-            self._proving.close()
-        alone = held and not self._holder.place and not self.status.foreign
-        self._archiving.follow(config, self._newest() if alone else None)
+            self._verifier.close()
+        alone = held and not self._election.place and not self.status.foreign
+        self._archiver.follow(config, self._newest() if alone else None)
         if not self.status.foreign:
-            self._archiving.upload_leftovers(config)
-        retention = backups_retention.retention(config)
-        order = Order(config, self._listing, retention, self._cluster, alone)
-        self._say(now, **self._copying.follow(order, now))
-        self._say(
+            self._archiver.upload_leftovers(config)
+        policy = retention.retention(config)
+        job = Order(config, self._listing, policy, self._cluster, alone)
+        self._update_status(now, **self._replicator.follow(job, now))
+        self._update_status(
             now,
             role="holder" if held else "candidate",
-            holder=config.member if held else self._holder.name(),
+            holder=config.member if held else self._election.name(),
             interval=config.interval,
             revision=client.revision(),
             full=full,
             error="" if self.status.error in (_CLOSED, _DIVERGED) else self.status.error,
         )
         if not held:
-            # Who holds the key skips a backup that would hold nothing new, and tells nobody.
-            skipped = now - self.status.covered_at(now) >= config.interval and self._same(now)
+            # The elected unit skips a backup if nothing changed, but does not publish that.
+            skipped = now - self.status.covered_at(now) >= config.interval and self._is_unchanged(
+                now
+            )
             unchanged = now if skipped else self.status.unchanged_at
-            # Whatever did not answer before has answered now. The rest is the holder's to tell.
-            told = {"proof_error": "", "hindered": "", "stays": ""}
-            self._succeed(now, unchanged_at=unchanged, overdue=0, overdue_at=0.0, **told)
-            return _LOOK
-        return self._keep(config, client, now)
+            # Earlier connection errors are over. Only the elected unit reports other problems.
+            cleared = {"proof_error": "", "hindered": "", "stays": ""}
+            self._succeed(now, unchanged_at=unchanged, overdue=0, overdue_at=0.0, **cleared)
+            return _POLL_INTERVAL
+        return self._run_schedule(config, client, now)
 
     def _catalog(self, config: keeper_files.Config) -> Catalog:
-        cache = config.own_workdir / "manifests" if self._full else self._cache
+        cache = config.own_workdir / "manifests" if self._cache_full else self._cache
         return config.catalog(self._root(config), cache)
 
     def _root(self, config: keeper_files.Config) -> rclone.Remote:
@@ -223,260 +256,272 @@ class Keeper:
             self._remote = config.root()
         return self._remote
 
-    def _look_at_remote(
-        self, config: keeper_files.Config, now: float, *, held: bool, anew: bool = False
+    def _refresh_listing(
+        self, config: keeper_files.Config, now: float, *, held: bool, force: bool = False
     ) -> None:
-        """List what is there, from time to time and where a proof may have written `anew`."""
+        """List the remote if that is due, or if `force` is set because a manifest has changed."""
         wait = min(max(config.interval, _LIST[0]), _LIST[1])
-        if self._listed and now - self._listed < wait and not anew:
+        if self._listed and now - self._listed < wait and not force:
             return
-        create.sweep(pathlib.Path(config.workdir))  # of what killed actions left
-        try:  # a remote that is slow takes longer than the key lives
-            with self._holder.holding() if held else contextlib.nullcontext():
+        create.sweep(pathlib.Path(config.workdir))  # files left by killed actions
+        try:  # listing a slow remote can outlast the election's lease
+            with self._election.holding() if held else contextlib.nullcontext():
                 found = self._catalog(config).read()
         except RemoteError as error:
-            if error.kind is error_map.Kind.FULL and not self._full:
-                log.warning("%s: manifests are kept beside the data now", error)
-                self._full = True  # the data, and backups, may have another disk
-                self._look_at_remote(config, now, held=held, anew=anew)
+            if error.kind is error_map.Kind.FULL and not self._cache_full:
+                log.warning("%s; caching manifests on the data disk instead", error)
+                self._cache_full = True  # the working directory may be on another disk
+                self._refresh_listing(config, now, held=held, force=force)
                 return
             if not self._listed or error.kind is not error_map.Kind.FULL:
                 raise
-            log.warning("%s: what was there before counts", error)
+            log.warning("%s; using the previous listing", error)
             found = self._listing
-        self._adopt(found, now)
+        self._use_listing(found, now)
 
-    def _adopt(self, listing: Listing, now: float) -> None:
+    def _use_listing(self, listing: Listing, now: float) -> None:
+        """Store a new listing of the remote, and update the status fields that derive from it."""
         listing = dataclasses.replace(listing, needed=self._needed)
         self._listing, self._listed = listing, now
         newest = self._newest()
         same = newest is not None and newest.id == self.status.newest
-        proven = listing.proven if self._sealed else listing.guarded
-        proven_at = self._at(proven, now) if proven else 0.0
+        proven = listing.proven if self._has_keys else listing.guarded
+        proven_at = self._taken_at(proven, now) if proven else 0.0
         newer = proven is not None and proven.id != self.status.proven
         newer = newer and proven_at > self.status.proven_at
         rolled = listing.archive_proven
-        # What the archive needs only the one knows that takes the backups, and removes them.
-        holds = self.status.role == "holder"
-        overdue = (
-            len(listing.doomed(backups_retention.retention(self._config), now)) if holds else 0
-        )
+        # Only the elected unit knows which expired backups the archive still needs.
+        elected = self.status.role == "holder"
+        overdue = len(listing.doomed(retention.retention(self._config), now)) if elected else 0
         since = self.status.overdue_at if overdue else 0.0
-        if overdue and not (since and 0 < self._fewest <= overdue):
-            self._fewest, since = overdue, now
+        if overdue and not (since and 0 < self._fewest_overdue <= overdue):
+            self._fewest_overdue, since = overdue, now
         self.status = dataclasses.replace(
             self.status,
             count=len(listing.manifests),
             newest=newest.id if newest else "",
-            newest_at=self._at(newest, now) if newest else 0.0,
+            newest_at=self._taken_at(newest, now) if newest else 0.0,
             newest_revision=newest.revision if newest else 0,
             newest_seconds=newest.duration if newest else 0.0,
             unchanged_at=self.status.unchanged_at if same else 0.0,
             proven=proven.id if proven else "",
             proven_at=proven_at,
-            # Whichever unit proved that one: the backup that failed is not the newest any more.
+            # A newer verified backup, from any unit, makes an earlier failure irrelevant.
             proof_error="" if newer else self.status.proof_error,
             hindered="" if newer else self.status.hindered,
-            archive_proven_at=self._at(rolled, now) if rolled else 0.0,
-            window_since=self._archiving.since,
+            archive_proven_at=self._taken_at(rolled, now) if rolled else 0.0,
+            window_since=self._archiver.since,
             archive_since=self._archive_since(now),
             problems=listing.problems,
             unsealed=len(listing.manifests) - len(listing.authentic),
             overdue=overdue,
             overdue_at=since,
-            foreign=self._foreign(),
+            foreign=self._write_refusal(),
         )
 
     @property
     def _needed(self) -> frozenset[str]:
-        """The ids of backups that stay whatever retention says."""
-        return self._archiving.needed | self._proving.reads
+        """The IDs of the backups that must be kept regardless of the retention policy."""
+        return self._archiver.needed | self._verifier.reads
 
     def _archive_since(self, now: float) -> float:
-        """When there was last no backup to which the archive could lead from one before."""
+        """Return the last time at which the archive could not be verified yet, 0 if it is off.
+
+        Verifying the archive takes two backups with different revisions.
+        """
         if self._config is None or not self._config.archive_interval:
             return 0.0
         revisions = {m.revision for m in self._listing.manifests if m.cluster_id == self._cluster}
         return now if len(revisions) < 2 else self.status.archive_since or now
 
-    def _foreign(self) -> str:
-        """Why nothing may be written to the folder, "" when it may."""
+    def _write_refusal(self) -> str:
+        """Return why this application may not write to the backup folder, or "" if it may."""
         config = self._config
         if config is None:
             return ""
         return config.claimant.refused(self._listing, config.folder, self._cluster)
 
-    def _at(self, manifest: Manifest, now: float) -> float:
-        """When a backup was taken: of this unit's own, this unit's clock tells its age best."""
+    def _taken_at(self, manifest: Manifest, now: float) -> float:
+        """Return when a backup was taken. For this unit's own backups, trust this unit's clock."""
         own = self._config is not None and manifest.taken_by == self._config.unit
         if own and manifest.taken_at <= now + schedule.SKEW:
             return manifest.taken_at
         return self._listing.at(manifest)
 
     def _newest(self) -> Manifest | None:
-        """The newest backup of the cluster as it is now, not of what it was restored from."""
+        """Return the current cluster's newest backup. Ignore those from before a restore."""
         mine = (m for m in self._listing.manifests if m.cluster_id == self._cluster)
         return next(mine, None)
 
-    def _same(self, now: float) -> bool:
-        """Whether nothing was written since the newest backup, and that one is ours."""
+    def _is_unchanged(self, now: float) -> bool:
+        """Return whether the newest backup is ours and nothing has been written since."""
         newest = self._newest()
         if newest is None or not self._is_ours(newest):
             return False
-        if newest.id == self._proving.refuted and newest.proven_at is None:
-            return False  # it is there, and no backup
+        if newest.id == self._verifier.refuted and newest.proven_at is None:
+            return False  # it failed verification, so it does not count as a backup
         here = self._cluster, self.status.revision
         before = newest.cluster_id, newest.revision
-        return schedule.unchanged(before, here, self._at(newest, now), now)
+        return schedule.unchanged(before, here, self._taken_at(newest, now), now)
 
-    # Working, as the holder
+    # Work of the elected unit
 
-    def _keep(self, config: keeper_files.Config, client: Client, now: float) -> float:
+    def _run_schedule(self, config: keeper_files.Config, client: Client, now: float) -> float:
+        """Take a backup if one is due, or else prune and verify. Return the seconds to wait."""
         if self.status.foreign:
-            self._succeed(now)  # nothing failed, and nothing is tried
-            return _LOOK
-        if self._failed and not self._owed:
-            self._succeed(now)  # what did not answer answers again: the schedule goes on
-        due = self._due(config, now)
-        self._say(now, next_at=max(due, now))
+            self._succeed(now)  # nothing is attempted, so nothing has failed
+            return _POLL_INTERVAL
+        if self._failed_at and not self._backup_pending:
+            self._succeed(now)  # a transient error has cleared, so resume the normal schedule
+        due = self._next_backup_at(config, now)
+        self._update_status(now, next_at=max(due, now))
         if now < due:
-            if self._archiving.thins:
-                self._thin(config)
-            self._prove_if_due(config)
-            return min(max(due - time.time(), 0.1), _LOOK)
+            if self._archiver.thins:
+                self._prune(config)
+            self._verify_if_due(config)
+            return min(max(due - time.time(), 0.1), _POLL_INTERVAL)
         if self.status.full and self._listed < now:
-            self._adopt(self._catalog(config).read(), now)  # somebody before may have been there
-            if now < self._due(config, now):
+            # Without an election, a unit of lower rank may just have taken this backup.
+            self._use_listing(self._catalog(config).read(), now)
+            if now < self._next_backup_at(config, now):
                 return 0.1
         newest = self._newest()
-        taken = self._at(newest, now) if newest else 0.0
-        enough = newest and newest.is_of(self._version) and self._same(now)
+        taken = self._taken_at(newest, now) if newest else 0.0
+        up_to_date = newest and newest.is_of(self._version) and self._is_unchanged(now)
         # Enabling authentication creates no revision.
-        enough = enough and newest and not auth.differs(client, auth_history.state_of(newest))
-        if enough and not self._archiving.wants(taken):
-            log.info("nothing changed since %s", newest.id if newest else "")
+        up_to_date = (
+            up_to_date and newest and not auth.differs(client, auth_history.state_of(newest))
+        )
+        if up_to_date and not self._archiver.wants(taken):
+            log.info("skipping the backup: nothing changed since %s", newest.id if newest else "")
             self._succeed(now, unchanged_at=now)
-            if self.status.overdue:  # retention is another one now, or left off at many
-                self._thin(config)
-            return _LOOK
-        self._owed = True
-        self._say(now, **self._proving.make_way())
-        with self._holder.holding():
+            if self.status.overdue:  # the policy has changed, or pruning ran out of time
+                self._prune(config)
+            return _POLL_INTERVAL
+        self._backup_pending = True
+        self._update_status(now, **self._verifier.make_way())
+        with self._election.holding():
             self._claim(config)
             self._back_up(config, client)
-        self._thin(config)
+        self._prune(config)
         return 0.1
 
-    def _due(self, config: keeper_files.Config, now: float) -> float:
-        """When the next backup is due, seconds since the epoch."""
+    def _next_backup_at(self, config: keeper_files.Config, now: float) -> float:
+        """Return the Unix time at which the next backup is due."""
         newest = self._newest()
-        times = (self._at(newest, now), self.status.unchanged_at) if newest else ()
+        times = (self._taken_at(newest, now), self.status.unchanged_at) if newest else ()
         due = (
             schedule.due(
                 schedule.last(times, now), config.interval, f"{self._cluster:x}", config.cron
             )
             or 0.0
         )
-        if newest and self._archiving.wants(self._at(newest, now)):
+        if newest and self._archiver.wants(self._taken_at(newest, now)):
             due = min(due, now)
-        if self._failed:
-            due = schedule.retry(self._failed, self.status.failures, config.interval)
-        return due + self._holder.place * max(_LIST[0], config.interval / 2)
+        if self._failed_at:
+            due = schedule.retry(self._failed_at, self.status.failures, config.interval)
+        return due + self._election.place * max(_LIST[0], config.interval / 2)
 
     def _claim(self, config: keeper_files.Config) -> None:
-        """Write down that the folder is this application's, where that is news."""
+        """Record this application as the owner of the backup folder, unless it already is."""
         owner = config.claimant.owner(self._cluster)
         if config.application and self._listing.owner != owner:
             self._catalog(config).claim(owner)
             self._listing = dataclasses.replace(self._listing, owner=owner, claimed=True)
 
     def _back_up(self, config: keeper_files.Config, client: Client) -> None:
-        manifest = paced.back_up(config, client, self._root(config), self._cache, self._lock)
-        log.info("%s stored in %.1f s", manifest.id, manifest.duration)
-        self._adopt(self._listing.having(manifest), self._listed)
+        manifest = back_up(config, client, self._root(config), self._cache, self._lock)
+        log.info("stored backup %s in %.1f s", manifest.id, manifest.duration)
+        self._use_listing(self._listing.having(manifest), self._listed)
         self._succeed(time.time())
 
-    def _thin(self, config: keeper_files.Config) -> None:
-        """Remove what retention does not keep; a failure here loses nothing and is tried again."""
-        if backups_retention.waits(config):
+    def _prune(self, config: keeper_files.Config) -> None:
+        """Prune expired backups and segments. A failure loses nothing, so it is only logged."""
+        if retention.waits(config):
             return
         try:
-            with self._holder.holding():
-                self._remove_old(config, self._catalog(config))
+            with self._election.holding():
+                self._delete_expired(config, self._catalog(config))
         except RemoteError as error:
-            log.warning("old backups were not removed: %s", error)
+            log.warning("cannot delete expired backups, will retry: %s", error)
 
-    def _remove_old(self, config: keeper_files.Config, catalog: Catalog) -> None:
-        self._archiving.thin(config, self._listing, self._root(config))
-        self._adopt(self._listing, self._listed)
-        retention = backups_retention.retention(config)
-        if not self._listing.doomed(retention, time.time()) and not self._sweeps():
-            self._say(time.time(), stays="")
+    def _delete_expired(self, config: keeper_files.Config, catalog: Catalog) -> None:
+        self._archiver.thin(config, self._listing, self._root(config))
+        self._use_listing(self._listing, self._listed)
+        policy = retention.retention(config)
+        if not self._listing.doomed(policy, time.time()) and not self._sweep_due():
+            self._update_status(time.time(), stays="")
             return
-        # Others may have been at it: decide on what is there now.
+        # Another unit or an operator may have changed the remote, so list it again.
         listing = dataclasses.replace(catalog.read(), needed=self._needed)
         if config.claimant.refused(listing, config.folder, self._cluster):
-            self._adopt(listing, time.time())
+            self._use_listing(listing, time.time())
             return
-        doomed = listing.doomed(retention, time.time())
-        removed, stays = backups_retention.remove(catalog, listing, doomed, config.interval)
-        self._adopt(listing.without(removed), time.time())
-        self._say(time.time(), stays=stays)
+        doomed = listing.doomed(policy, time.time())
+        removed, stays = retention.remove(catalog, listing, doomed, config.interval)
+        self._use_listing(listing.without(removed), time.time())
+        self._update_status(time.time(), stays=stays)
         catalog.sweep(listing.leftovers)
 
-    def _sweeps(self) -> bool:
-        """Whether it is time to look for what broken uploads left."""
+    def _sweep_due(self) -> bool:
+        """Return whether to clean up after interrupted uploads now. If so, restart the timer."""
         if time.time() - self._swept <= _SWEEP:
             return False
         self._swept = time.time()
         return True
 
-    def _prove_if_due(self, config: keeper_files.Config) -> None:
-        """Have our newest backup proven when its turn has come."""
+    def _verify_if_due(self, config: keeper_files.Config) -> None:
+        """Start verifying this application's newest backup if that is due."""
         mine = [m for m in self._listing.manifests if m.cluster_id == self._cluster]
         ours = [m for m in mine if self._is_ours(m)]
-        if ours and self._holder.place and ours[0].taken_by != config.unit:
-            return  # who took it proves it
+        if ours and self._election.place and ours[0].taken_by != config.unit:
+            return  # the unit that took the backup verifies it
         if ours and not ours[0].is_of(self._version):
-            return  # another minor version may refuse a good one: the next is of this one
-        if self._proving.due(config, ours, proven=bool(self.status.proven)):
-            self._proving.begin(config, self._listing, ours[0])
+            return  # it is from another minor version and could fail wrongly; wait for the next
+        if self._verifier.due(config, ours, proven=bool(self.status.proven)):
+            self._verifier.begin(config, self._listing, ours[0])
 
     def _is_ours(self, manifest: Manifest) -> bool:
-        """Whether this application wrote it, where that can be told: a proof tells nothing of it.
+        """Return whether this application signed a backup. Without signing keys, assume it did.
 
-        Anybody can lay a snapshot there that restores well, of a revision that no member knows.
+        Verification cannot show this. Anyone with write access to the remote can upload a snapshot
+        that restores correctly but holds a revision that the cluster never had.
         """
-        return manifest.id in self._listing.authentic or not self._sealed
+        return manifest.id in self._listing.authentic or not self._has_keys
 
-    # Telling
+    # Status
 
     def _succeed(self, now: float, **changes: Any) -> None:
-        self._failed, self._owed = 0.0, False
-        self._say(now, failures=0, error="", **changes)
+        self._failed_at, self._backup_pending = 0.0, False
+        self._update_status(now, failures=0, error="", **changes)
 
-    def _fail(self, now: float, sentence: str) -> None:
-        log.warning("%s", sentence)
-        self._failed = time.time()
+    def _fail(self, now: float, message: str) -> None:
+        log.warning("%s", message)
+        self._failed_at = time.time()
         holder = self.status.role == "holder"
         failures = self.status.failures + 1 if holder else self.status.failures
         role = "holder" if holder else "blind"
-        self._say(now, role=role, error=sentence, failures=max(failures, 1))
+        self._update_status(now, role=role, error=message, failures=max(failures, 1))
 
-    def _say(self, now: float, **changes: Any) -> None:
-        """Write the status, and wake the charm when it is another one for `juju status`."""
+    def _update_status(self, now: float, **changes: Any) -> None:
+        """Update the status, and trigger a hook if a problem has appeared or cleared."""
         unit = self._config.unit if self._config else self.status.unit
         self.status = dataclasses.replace(self.status, at=now, unit=unit, **changes)
-        lasting = dataclasses.replace(self.status, at=0.0, revision=0, next_at=0.0)
-        trouble = self.status.trouble(now) or self._archiving.trouble(now)
-        news = bool(trouble) != bool(self._told)
-        if news or lasting != self._lasting or now - self._written > _WRITE:
-            self._written, self._lasting = now, lasting  # whoever is woken reads it
+        stable = dataclasses.replace(self.status, at=0.0, revision=0, next_at=0.0)
+        trouble = self.status.trouble(now) or self._archiver.trouble(now)
+        problem_changed = bool(trouble) != bool(self._problem)
+        if (
+            problem_changed
+            or stable != self._written_status
+            or now - self._written_at > _STATUS_INTERVAL
+        ):
+            # Write the file before triggering the hook that reads it.
+            self._written_at, self._written_status = now, stable
             try:
                 keeper_files.write(self._status_file, self.status.to_json())
-            except OSError as error:  # a full disk: the data, and backups, may have another
-                log.warning("%s is not written: %s", self._status_file, error.strerror)
-        if news and self._config:
+            except OSError as error:  # this disk may be full while backups use another
+                log.warning("cannot write %s: %s", self._status_file, error.strerror)
+        if problem_changed and self._config:
             with contextlib.suppress(errors.EtcdError):
                 self._wake()
-        self._told = trouble
+        self._problem = trouble

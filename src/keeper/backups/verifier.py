@@ -1,8 +1,8 @@
-"""Proof of what the remote holds: of a backup, and of the changes since the one before it.
+"""Verifies a backup, and the archived changes that lead to it from the previous backup.
 
-It is made beside everything else the keeper does: a large backup takes hours, in which the next
-ones are due. It runs in a thread of its own, which waits for a child to do the work: where that is
-killed, the proof ends.
+Verifying a large backup can take hours, and the next backups must not wait for it. So it runs in a
+background thread, which waits for a child process to do the work. Killing that child cancels the
+verification.
 """
 
 from __future__ import annotations
@@ -32,45 +32,50 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("etcd-keeper")
 
-_HINDERED = (60.0, 21600.0)  # seconds until a proof that could not be made is tried again
-_END = 5.0  # seconds that one which is given up may take to remove its files
-_COPIES = 4  # of a database: a proof has two on the disk at once, and so has a backup
+_BACKOFF = (60.0, 21600.0)  # seconds before retrying if verification cannot run: first, maximum
+_STOP_TIMEOUT = 5.0  # seconds that a cancelled verification has to remove its files
+_COPIES = 4  # of the database on disk at once: two for a verification and two for a backup
 _MARGIN = 64 << 20  # bytes to leave free on the disk
-_NO_ROOM = "the disk of this unit has no room for a proof beside a backup"
+_NO_ROOM = "not enough disk space on this unit to verify one backup while taking the next"
 
 
 class Proving:
-    """The proof that is under way, one at most, and when the next one is made.
+    """Runs at most one verification at a time, and decides when the next one starts.
 
     Attributes:
-        after: no earlier than then, seconds since the epoch.
-        refuted: id of a backup that was found not to be right.
-        reads: ids of the backups that the one under way is made from: they stay until it ends.
+        not_before: the Unix time before which no verification starts.
+        failed_id: the ID of the last backup that failed verification.
+        backups_in_use: the IDs of the backups being read, which must not be pruned meanwhile.
     """
 
     def __init__(self) -> None:
         self.after = 0.0
         self.refuted = ""
         self.reads: frozenset[str] = frozenset()
-        self._tried = ""
-        self._wait = _HINDERED[0]
+        self._attempted_id = ""
+        self._wait = _BACKOFF[0]
         self._thread: threading.Thread | None = None
         self._child: subprocess.Popen[bytes] | None = None
-        self._given_up = False
-        self._crowds = False  # the disk has no room for a backup beside it
+        self._cancelled = False
+        self._disk_tight = False  # the disk cannot hold a backup in addition to this verification
         self._error: Exception | None = None
 
     def due(self, config: keeper_files.Config, ours: Sequence[Manifest], *, proven: bool) -> bool:
-        """Whether it is the turn of the first one.
+        """Return whether to verify the newest backup now.
 
         Args:
-            config: what the charm told the keeper.
-            ours: this application's backups of the cluster, the newest first.
-            proven: any was, ever.
+            config: the keeper's configuration.
+            ours: this application's backups of the current cluster, newest first.
+            proven: whether any backup has been verified before.
         """
-        if self._thread or not ours or ours[0].proven_at is not None or ours[0].id == self._tried:
+        if (
+            self._thread
+            or not ours
+            or ours[0].proven_at is not None
+            or ours[0].id == self._attempted_id
+        ):
             return False
-        # Whoever took them: another unit before, or an operator.
+        # Count all backups since the last verified one, whichever unit or operator took them.
         since = next((n for n, m in enumerate(ours) if m.proven_at is not None), len(ours))
         return time.time() >= self.after and schedule.prove_now(config.prove_every, since, proven)
 
@@ -80,52 +85,52 @@ class Proving:
         listing: Listing,
         manifest: Manifest,
     ) -> None:
-        """Prove a backup, and the archive's way to it; `ended` tells what came of that."""
+        """Start verifying a backup and the archive up to it. `take_result` returns the outcome."""
         before = (m for m in listing.manifests if m.cluster_id == manifest.cluster_id)
         base = next((m for m in before if m.revision < manifest.revision), manifest)
-        self.reads, self._tried = frozenset({manifest.id, base.id}), manifest.id
-        self._given_up, self._child, self._error = False, None, None
-        self._crowds = True  # until the disk was looked at
-        round_ = (config, listing, manifest)
-        self._thread = threading.Thread(target=self._round, args=round_, daemon=True)
+        self.reads, self._attempted_id = frozenset({manifest.id, base.id}), manifest.id
+        self._cancelled, self._child, self._error = False, None, None
+        self._disk_tight = True  # until the free space has been checked
+        args = (config, listing, manifest)
+        self._thread = threading.Thread(target=self._run, args=args, daemon=True)
         self._thread.start()
 
     def ended(self) -> dict[str, str]:
-        """The fields of `keeper_files.Status` on a proof that ended, once; {} for none."""
+        """Return the `keeper_files.Status` fields of a finished verification once, else {}."""
         if self._thread is None or self._thread.is_alive():
             return {}
         self._thread, self.reads = None, frozenset()
-        if self._given_up:
+        if self._cancelled:
             return {}
         if self._error:
-            return self._judge(self._error)
-        self._wait = _HINDERED[0]
+            return self._handle_failure(self._error)
+        self._wait = _BACKOFF[0]
         return {"proof_error": "", "hindered": ""}
 
     def close(self) -> None:
-        """Give up the one that is under way, which is made anew another time."""
-        if self._thread is None or self._given_up:
+        """Cancel the running verification. It starts from the beginning later."""
+        if self._thread is None or self._cancelled:
             return
-        log.info("the proof of %s stops, and begins again later", self._tried)
-        self._given_up, self._tried = True, ""
+        log.info("cancelling the verification of %s; it will be retried later", self._attempted_id)
+        self._cancelled, self._attempted_id = True, ""
         if self._child:
             self._child.kill()
-        self._thread.join(_END)
+        self._thread.join(_STOP_TIMEOUT)
 
     def make_way(self) -> dict[str, str]:
-        """Give it up where a backup has no room beside it; answers as `ended` does."""
-        if self._thread is None or self._given_up or not self._crowds:
+        """Cancel the verification if a backup needs its disk space. Return status fields."""
+        if self._thread is None or self._cancelled or not self._disk_tight:
             return {}
         self.close()
-        self._put_off()
+        self._back_off()
         return {"hindered": _NO_ROOM}
 
-    def _hold(self, child: subprocess.Popen[bytes]) -> None:
+    def _track_child(self, child: subprocess.Popen[bytes]) -> None:
         self._child = child
-        if self._given_up:
+        if self._cancelled:
             child.kill()
 
-    def _round(
+    def _run(
         self,
         config: keeper_files.Config,
         listing: Listing,
@@ -134,39 +139,39 @@ class Proving:
         try:
             config.own_workdir.mkdir(mode=0o700, parents=True, exist_ok=True)
             free = shutil.disk_usage(config.own_workdir).free
-            self._crowds = free < _COPIES * (manifest.full_size or manifest.size) + _MARGIN
+            self._disk_tight = free < _COPIES * (manifest.full_size or manifest.size) + _MARGIN
             root = config.root()
             catalog = config.catalog(root)
-            proven = prove(config, catalog, manifest, self._hold)
+            proven = prove(config, catalog, manifest, self._track_child)
             if config.archive_interval:
                 listing = listing.having(proven)
-                prove_archive(config, root, catalog, listing, proven, self._hold)
+                prove_archive(config, root, catalog, listing, proven, self._track_child)
         except (errors.EtcdError, RemoteError, OSError) as error:
-            if not self._given_up:  # of that, `close` has told
-                log.warning("%s could not be proven: %s", manifest.id, error)
+            if not self._cancelled:  # `close` has already logged a cancellation
+                log.warning("cannot verify backup %s: %s", manifest.id, error)
             self._error = error
-        except Exception as error:  # nobody else would tell
-            log.exception("unexpected")
-            sentence = f"proving failed ({error!r}): see `journalctl -u etcd-keeper`"
-            self._error = HinderedError(sentence)
+        except Exception as error:  # otherwise the error would be lost with the thread
+            log.exception("unexpected error while verifying backup %s", manifest.id)
+            message = f"unexpected error {error!r}; see `journalctl -u etcd-keeper`"
+            self._error = HinderedError(message)
 
-    def _judge(self, error: Exception) -> dict[str, str]:
-        """What hindered a proof may pass, and what it found stays so."""
+    def _handle_failure(self, error: Exception) -> dict[str, str]:
+        """Return the status fields for an error. Retry only if the backup is not at fault."""
         if blames(error):
-            self.refuted = self._tried
+            self.refuted = self._attempted_id
             return {"proof_error": str(error), "hindered": ""}
         if not (isinstance(error, RemoteError) and error.stays):
-            self._put_off()
+            self._back_off()
         return {"hindered": str(error)}
 
-    def _put_off(self) -> None:
-        """Each try fetches all of it, and what a large one lacks may lack for good."""
-        self._tried, self.after = "", time.time() + self._wait
-        self._wait = min(2 * self._wait, _HINDERED[1])
+    def _back_off(self) -> None:
+        """Back off: each attempt downloads the whole backup, and the cause may be permanent."""
+        self._attempted_id, self.after = "", time.time() + self._wait
+        self._wait = min(2 * self._wait, _BACKOFF[1])
 
 
 def clear(config: keeper_files.Config) -> None:
-    """Remove what a proof left that was killed."""
+    """Remove the working files of a verification, including one that was killed."""
     verify.clear(config.own_workdir / "proof")
     shutil.rmtree(config.own_workdir / "proof-fetched", ignore_errors=True)
 
@@ -177,17 +182,17 @@ def prove(
     manifest: Manifest,
     started: worker.Started | None = None,
 ) -> Manifest:
-    """Restore a backup into an etcd of its own, and write down that it was right.
+    """Restore a backup into a temporary etcd, and mark it as verified in its manifest.
 
     Args:
-        config: what the charm told the keeper.
-        catalog: the cluster's.
+        config: the keeper's configuration.
+        catalog: the cluster's backup folder.
         manifest: the backup.
-        started: told of the child that does it.
+        started: called with the child process that does the work.
 
     Raises:
-        errors.EtcdError: it is not right, or could not be proven.
-        rclone_errors.RemoteError: that cannot be written down.
+        errors.EtcdError: the backup is bad, or the verification could not run.
+        RemoteError: the manifest cannot be updated.
     """
     began, folder = time.monotonic(), config.own_workdir
     try:
@@ -196,7 +201,7 @@ def prove(
         clear(config)
     hashed = (found.hash, found.compacted)
     proven = catalog.mark_proven(manifest, time.time(), found.keys, hashed)
-    log.info("%s proven in %.1f s", manifest.id, time.monotonic() - began)
+    log.info("verified backup %s in %.1f s", manifest.id, time.monotonic() - began)
     return proven
 
 
@@ -208,66 +213,67 @@ def prove_archive(
     manifest: Manifest,
     started: worker.Started | None = None,
 ) -> Manifest:
-    """Roll the backup before forward to a proven one: both must hold the same.
+    """Roll the previous backup forward to a verified backup, and check that their data is equal.
 
     Args:
-        config: what the charm told the keeper.
-        remote: the root that several clusters share.
-        catalog: the cluster's.
-        listing: what is in it.
-        manifest: the proven one.
-        started: as for `prove`.
+        config: the keeper's configuration.
+        remote: the root of the remote, which several clusters may share.
+        catalog: the cluster's backup folder.
+        listing: its contents.
+        manifest: the verified backup.
+        started: called with the child process that does the work.
 
     Returns:
-        The manifest, which tells of that proof where it could be made.
+        The manifest, with `archive_proven_at` set if the archive could be verified.
 
     Raises:
-        errors.EtcdError: the process for it was ended.
-        rclone_errors.RemoteError: the archive does not lead to the same, or cannot be had.
-        OSError: there is no room for it.
+        errors.EtcdError: the child process was killed.
+        RemoteError: the data differs, or the archive cannot be downloaded.
+        OSError: the disk is full.
     """
     ours = [m for m in listing.manifests if m.id in listing.authentic or not config.keys]
-    if _is_led_to(ours, manifest):
-        return _led_to(catalog, manifest)
+    if _revision_already_verified(ours, manifest):
+        return _mark_archive_verified(catalog, manifest)
     recorded = archive.Archive(remote, config.folder, keys=config.seals())
     found = Moments(listing, recorded.read(manifest.cluster_id))
-    way = found.forward(manifest.revision, manifest.cluster_id)
-    if way is None or not manifest.hash:
-        log.info("the archive does not lead to %s from a backup before", manifest.id)
+    plan = found.forward(manifest.revision, manifest.cluster_id)
+    if plan is None or not manifest.hash:
+        log.info("archive not verified: it does not connect an earlier backup to %s", manifest.id)
         return manifest
-    began, place = time.monotonic(), config.own_workdir / "proof-fetched"
+    began, folder = time.monotonic(), config.own_workdir / "proof-fetched"
     try:
-        digest = archive.digest(way.segments)
-        worker.prove_archive(config, way.base, digest, manifest, place, way.cost, started)
+        digest = archive.digest(plan.segments)
+        worker.prove_archive(config, plan.base, digest, manifest, folder, plan.cost, started)
     except ProofError as error:
-        if set(way.segments) <= set(recorded.read(manifest.cluster_id)):
+        if set(plan.segments) <= set(recorded.read(manifest.cluster_id)):
             raise
-        gone = "changes were removed by archive-retention while the archive was proven"
+        gone = "segments expired under archive-retention while the archive was being verified"
         raise HinderedError(gone) from error
     finally:
         clear(config)
-    log.info("archive proven up to %s in %.1f s", manifest.id, time.monotonic() - began)
-    return _led_to(catalog, manifest)
+    log.info("verified the archive up to %s in %.1f s", manifest.id, time.monotonic() - began)
+    return _mark_archive_verified(catalog, manifest)
 
 
-def _is_led_to(ours: Sequence[Manifest], manifest: Manifest) -> bool:
-    """Whether the archive led to another backup of the same revision: nothing was written since.
+def _revision_already_verified(ours: Sequence[Manifest], manifest: Manifest) -> bool:
+    """Return whether the archive was verified up to another backup of the same revision.
 
-    What led there may be older by now than the archive reaches back.
+    That result still holds, because nothing has been written since. It may not be repeatable: the
+    segments that it used may have been pruned.
     """
     here = (manifest.cluster_id, manifest.revision)
     same = (m for m in ours if (m.cluster_id, m.revision) == here and m.id != manifest.id)
     return any(m.archive_proven_at is not None for m in same)
 
 
-def _led_to(catalog: Catalog, manifest: Manifest) -> Manifest:
+def _mark_archive_verified(catalog: Catalog, manifest: Manifest) -> Manifest:
     proven = dataclasses.replace(manifest, archive_proven_at=float(int(time.time())))
     catalog.describe_proven(proven)
     return proven
 
 
 def blames(error: Exception) -> bool:
-    """Says something of what the remote holds, and not of the way to it or of this machine."""
+    """Return whether an error means bad stored data, rather than a network or local problem."""
     if isinstance(error, RemoteError):
         return error.kind is error_map.Kind.CORRUPT
     return not isinstance(error, (HinderedError, OSError))

@@ -1,4 +1,4 @@
-"""The archive of changes: a real etcd, a real S3 server, and what may happen between them."""
+"""The change archive, with a real etcd and a real S3 server."""
 
 from __future__ import annotations
 
@@ -170,7 +170,7 @@ def scene(three: list[Member], s3: Remote, tmp_path: pathlib.Path) -> Iterator[S
     made.close()
 
 
-def test_given_an_archive_when_a_moment_is_asked_for_then_exactly_that_comes_back_by_both_ways(
+def test_both_rebuild_methods_give_exact_data(
     scene,
 ):
     (keeper, _), online = scene.units, scene.online
@@ -203,7 +203,7 @@ def test_given_an_archive_when_a_moment_is_asked_for_then_exactly_that_comes_bac
     assert changes[2].key.startswith(b"/moment/") and len(changes) <= 6
 
 
-def test_given_a_lease_that_ended_since_when_a_backup_is_cut_back_then_it_lives_as_long_as_then(
+def test_truncation_keeps_ttl_of_expired_lease(
     scene,
 ):
     """The backup has no record of it, and the archive has met it in an earlier segment."""
@@ -219,9 +219,7 @@ def test_given_a_lease_that_ended_since_when_a_backup_is_cut_back_then_it_lives_
     assert scene.restored(way, lambda restored: restored.granted(lease)) == 7200
 
 
-def test_given_a_holder_that_is_killed_and_a_remote_away_when_written_then_nothing_lacks(
-    three, s3_server, bucket, proxy, tmp_path
-):
+def test_killed_archiver_and_outage_lose_nothing(three, s3_server, bucket, proxy, tmp_path):
     settings = parts.s3_settings(bucket, proxy.port, s3_server.ca)
     scene = Scene(three, Remote(settings), tmp_path)
     first, second = scene.units
@@ -249,7 +247,7 @@ def test_given_a_holder_that_is_killed_and_a_remote_away_when_written_then_nothi
         scene.close()
 
 
-def test_given_no_write_since_the_backup_when_the_archiver_begins_then_it_hears_from_etcd(scene):
+def test_archiver_starts_on_idle_cluster(scene):
     unit, base = scene.units[0], scene.back_up()
     unit.begin(base)
     first = unit.until(lambda s: s.received)
@@ -257,9 +255,7 @@ def test_given_no_write_since_the_backup_when_the_archiver_begins_then_it_hears_
     assert (later.error, later.received) == ("", base.revision)
 
 
-def test_given_a_compaction_that_overtakes_when_going_on_then_a_gap_is_told_and_a_backup_wanted(
-    scene, monkeypatch
-):
+def test_compaction_gap_is_reported(scene, monkeypatch):
     unit, online = scene.units[0], scene.online
     base = scene.back_up()
     unit.begin(base)
@@ -271,7 +267,7 @@ def test_given_a_compaction_that_overtakes_when_going_on_then_a_gap_is_told_and_
     unit.begin(base)
     told = unit.until(lambda s: s.gap)
     assert f"revisions {last + 1} to {lost} were not archived" in told.gap
-    monkeypatch.setattr(archiver_supervisor, "_REST", 0.0)
+    monkeypatch.setattr(archiver_supervisor, "_MIN_BACKUP_GAP", 0.0)
     assert unit.archiving.wants(base.taken_at) and not unit.archiving.wants(time.time())
     after = scene.write(5)
     unit.until(lambda s: s.stored >= after)
@@ -284,9 +280,7 @@ def test_given_a_compaction_that_overtakes_when_going_on_then_a_gap_is_told_and_
     assert scene.restored(found.way(last))[b"/4"][2] == last
 
 
-def test_given_a_user_that_was_added_when_moments_are_restored_then_it_is_there_only_after_it(
-    scene, tmp_path
-):
+def test_user_exists_only_after_creation(scene, tmp_path):
     unit, online = scene.units[0], scene.online
     unit.begin(scene.back_up())
     without = scene.write(5)
@@ -309,9 +303,7 @@ def test_given_a_user_that_was_added_when_moments_are_restored_then_it_is_there_
             assert [key for key, _ in file.items(file.bucket(b"authUsers"))] == users
 
 
-def test_given_keys_deleted_by_mistake_when_looked_into_then_told_and_only_they_come_back(
-    scene, tmp_path
-):
+def test_undelete_restores_only_deleted_keys(scene, tmp_path):
     unit, online = scene.units[0], scene.online
     unit.begin(scene.back_up())
     last = [online.put(f"/app/{number:03}", f"then {number}") for number in range(250)][-1]
@@ -344,9 +336,7 @@ def test_given_keys_deleted_by_mistake_when_looked_into_then_told_and_only_they_
         commands_operations.backup_diff(scene.own, before, "", "/app/", 3, str(file))
 
 
-def test_given_a_lease_that_ends_while_a_moment_is_read_when_compared_then_its_key_was_there(
-    scene, leased
-):
+def test_diff_includes_key_of_expiring_lease(scene, leased):
     scene.online.put(leased, "x", scene.online.grant(2))
     then = scene.back_up()
     while scene.online.get(leased):
@@ -355,7 +345,7 @@ def test_given_a_lease_that_ends_while_a_moment_is_read_when_compared_then_its_k
     assert differs.results["deleted"] == "1"
 
 
-def test_given_no_archive_when_a_time_is_named_then_the_backup_before_it_is_and_brings_keys_back(
+def test_time_without_archive_uses_backup(
     scene,
 ):
     online = scene.online
@@ -364,14 +354,12 @@ def test_given_no_archive_when_a_time_is_named_then_the_backup_before_it_is_and_
     online.delete("/app/key")
     with pytest.raises(operations.BackupError) as refused:
         commands_operations.undelete(scene.own, 0, "0s", "/app/", confirm=True)
-    (named,) = re.findall(r"take revision ([0-9]+)", str(refused.value))
+    (named,) = re.findall(r"pass revision ([0-9]+)", str(refused.value))
     commands_operations.undelete(scene.own, int(named), "", "/app/", confirm=True)
     assert state(online)[b"/app/key"][0] == b"then"
 
 
-def test_given_a_segment_that_somebody_changed_with_care_when_restored_then_the_hash_refuses_it(
-    scene, tmp_path
-):
+def test_hash_check_rejects_tampered_segment(scene, tmp_path):
     unit, value = scene.units[0], b"an honest value"
     base = scene.back_up()
     scene.online.put("/told", value.decode())
@@ -393,14 +381,14 @@ def test_given_a_segment_that_somebody_changed_with_care_when_restored_then_the_
         recorded.delete([held])
         changed = dataclasses.replace(held, digest=hashlib.sha256(forged).hexdigest()[:32])
         recorded.remote.put(path, changed.name)
-    with pytest.raises(RemoteError, match="not what the cluster held at revision"):
+    with pytest.raises(RemoteError, match="does not match the cluster's hash"):
         scene.restored(scene.own.moments().forward(last, base.cluster_id))
-    with pytest.raises(ProofError, match="not what the cluster held") as refused:
+    with pytest.raises(ProofError, match="does not match the cluster's hash") as refused:
         unit.prove(proven)
     assert verifier.blames(refused.value)
 
 
-def test_given_a_retention_when_thinned_then_old_changes_go_and_the_rest_can_be_restored(scene):
+def test_pruning_keeps_recent_points(scene):
     unit, online = scene.units[0], scene.online
     unit.begin(scene.back_up())
     first = scene.write(5)

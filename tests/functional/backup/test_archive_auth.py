@@ -138,5 +138,5 @@ def test_time_after_end_of_archive_names_last_archived_revision(site):
     site.archiving.close()
     time.sleep(1.0)
 
-    with pytest.raises(operations.BackupError, match=f"take revision {last} "):
+    with pytest.raises(operations.BackupError, match=f"pass revision {last} "):
         site.backups.moment(0, "0s")

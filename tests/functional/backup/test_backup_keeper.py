@@ -1,4 +1,4 @@
-"""The keeper's loop on real clusters, one look at a time."""
+"""The backup scheduler on real clusters, one step at a time."""
 
 from __future__ import annotations
 
@@ -91,9 +91,7 @@ def write(etcd: Member, text: str = "x") -> int:
         return client.put("/key", text * 100)
 
 
-def test_given_a_schedule_when_time_passes_then_backups_are_taken_and_proven(
-    unit, etcd, remote, monkeypatch
-):
+def test_backups_are_taken_and_verified(unit, etcd, remote, monkeypatch):
     status = unit.until(lambda s: s.newest)
     assert status.role == "holder" and status.error == "" and status.count == 1
     monkeypatch.setattr(schedule, "_RETRY", (0.1, 0.1))
@@ -107,9 +105,7 @@ def test_given_a_schedule_when_time_passes_then_backups_are_taken_and_proven(
     assert not list((unit.folder / "work").rglob("keeper/*"))
 
 
-def test_given_a_ghost_in_the_keepers_key_when_looking_then_backups_go_on_and_it_is_told(
-    unit, etcd
-):
+def test_foreign_election_key_is_taken_over(unit, etcd):
     with etcd.client() as client:
         client.put(election.KEY, "ghost")
     status = unit.until(lambda s: s.newest)
@@ -117,7 +113,7 @@ def test_given_a_ghost_in_the_keepers_key_when_looking_then_backups_go_on_and_it
     assert "a client wrote 'ghost' to the keeper's key" in status.words(time.time())
 
 
-def test_given_nothing_written_when_due_then_skipped_and_said(unit, etcd):
+def test_unchanged_cluster_skips_backup(unit, etcd):
     first = unit.until(lambda s: s.newest)
     skipped = unit.until(lambda s: s.unchanged_at)
     assert skipped.newest == first.newest
@@ -126,13 +122,11 @@ def test_given_nothing_written_when_due_then_skipped_and_said(unit, etcd):
     assert unit.until(lambda s: s.newest != first.newest).count == 2
 
 
-def test_given_nothing_written_when_another_unit_holds_the_key_then_this_one_knows_it(
-    unit, etcd, tmp_path
-):
+def test_other_units_know_of_skipped_backup(unit, etcd, tmp_path):
     first = unit.until(lambda s: s.newest)
     other = Unit(etcd, tmp_path, 1)
     try:
-        with unit.keeper._holder.holding():
+        with unit.keeper._election.holding():
             skipped = other.until(lambda s: s.unchanged_at)
         assert skipped.role == "candidate" and skipped.newest == first.newest
         assert skipped.trouble(time.time()) == ""
@@ -144,9 +138,7 @@ def test_given_nothing_written_when_another_unit_holds_the_key_then_this_one_kno
         other.keeper.close()
 
 
-def test_given_the_newest_backup_deleted_when_looking_then_the_one_before_is_as_old_as_it_is(
-    unit, etcd, remote
-):
+def test_deleted_backup_resets_age(unit, etcd, remote):
     first = unit.until(lambda s: s.newest)
     write(etcd, "new")
     second = unit.until(lambda s: s.newest != first.newest)
@@ -158,9 +150,7 @@ def test_given_the_newest_backup_deleted_when_looking_then_the_one_before_is_as_
     assert left.covered_at(time.time()) == first.newest_at
 
 
-def test_given_new_connections_when_nothing_is_written_then_no_revision_is_spent(
-    unit, etcd, monkeypatch
-):
+def test_reconnect_creates_no_revision(unit, etcd, monkeypatch):
     monkeypatch.setattr(election, "_RECONNECT", 0.0)
     before = unit.until(lambda s: s.newest)
     assert before.role == "holder"
@@ -171,7 +161,7 @@ def test_given_new_connections_when_nothing_is_written_then_no_revision_is_spent
     assert after.role == "holder" and after.revision == before.revision
 
 
-def test_given_retention_when_backups_are_taken_then_old_ones_go(unit, etcd, remote):
+def test_retention_deletes_old_backups(unit, etcd, remote):
     unit.write(dataclasses.replace(unit.config, retention="last=2", interval=0.2, prove_every=0))
     seen: set[str] = set()
     for number in range(4):
@@ -182,9 +172,7 @@ def test_given_retention_when_backups_are_taken_then_old_ones_go(unit, etcd, rem
     assert listing.newest.id == max(seen)
 
 
-def test_given_a_broken_remote_when_due_then_tried_again_and_the_charm_woken(
-    unit, etcd, tmp_path, monkeypatch
-):
+def test_broken_remote_retries_and_wakes_charm(unit, etcd, tmp_path, monkeypatch):
     monkeypatch.setattr(schedule, "_RETRY", (0.2, 0.2))
     first = unit.until(lambda s: s.newest)
     assert first.trouble(time.time()) == "" and unit.woken == 0
@@ -200,7 +188,7 @@ def test_given_a_broken_remote_when_due_then_tried_again_and_the_charm_woken(
     assert well.error == "" and well.proof_error == "" and unit.woken == 2
 
 
-def test_given_a_proof_that_fails_when_due_then_said_and_not_proven(unit, monkeypatch):
+def test_failed_verification_is_reported(unit, monkeypatch):
     def fail(*_: object, **__: object) -> None:
         raise ProofError("it holds something else")
 
@@ -211,17 +199,15 @@ def test_given_a_proof_that_fails_when_due_then_said_and_not_proven(unit, monkey
     assert "not proven" in status.trouble(time.time()) and status.proven == ""
 
 
-def test_given_a_proof_that_stands_still_when_backups_are_due_then_taken_until_the_keeper_ends_it(
-    unit, etcd, monkeypatch
-):
-    hold, children = Proving._hold, list[subprocess.Popen[bytes]]()
+def test_stuck_verification_delays_no_backup(unit, etcd, monkeypatch):
+    hold, children = Proving._track_child, list[subprocess.Popen[bytes]]()
 
     def stop(self: Proving, child: subprocess.Popen[bytes]) -> None:
         child.send_signal(signal.SIGSTOP)
         children.append(child)
         hold(self, child)
 
-    monkeypatch.setattr(Proving, "_hold", stop)
+    monkeypatch.setattr(Proving, "_track_child", stop)
     first = unit.until(lambda s: s.newest and children).newest
     for count in (2, 3):
         write(etcd, str(count))
@@ -232,7 +218,7 @@ def test_given_a_proof_that_stands_still_when_backups_are_due_then_taken_until_t
     assert not list((unit.folder / "work").rglob("keeper/*"))
 
 
-def test_given_no_room_for_a_proof_when_due_then_the_backup_is_not_blamed(unit, monkeypatch):
+def test_full_disk_does_not_blame_backup(unit, monkeypatch):
     def fail(*_: object, **__: object) -> None:
         raise HinderedError("the disk is full")
 
@@ -244,11 +230,9 @@ def test_given_no_room_for_a_proof_when_due_then_the_backup_is_not_blamed(unit, 
     assert "the last proof could not be made: the disk is full" in status.words(time.time())
 
 
-def test_given_a_backup_from_the_future_when_looking_then_backups_go_on_and_it_is_named(
-    unit, etcd, remote
-):
+def test_future_backup_is_reported(unit, etcd, remote):
     first = unit.until(lambda s: s.newest)
-    assert not unit.keeper._proving.reads, "a proof would write the manifest anew"
+    assert not unit.keeper._verifier.reads, "a proof would write the manifest anew"
     backups = Catalog(remote, "here")
     (manifest,) = backups.read().manifests
     late = time.time() + 30 * 86400
@@ -263,9 +247,7 @@ def test_given_a_backup_from_the_future_when_looking_then_backups_go_on_and_it_i
     assert skipped.newest == status.newest
 
 
-def test_given_nothing_written_since_one_from_the_future_when_due_then_its_true_age_counts(
-    unit, remote
-):
+def test_future_backup_uses_true_age(unit, remote):
     unit.until(lambda s: s.newest)
     backups = Catalog(remote, "here")
     (manifest,) = backups.read().manifests
@@ -276,9 +258,7 @@ def test_given_nothing_written_since_one_from_the_future_when_due_then_its_true_
     assert status.count == 1 and abs(status.newest_at - begun) < 60
 
 
-def test_given_a_clock_that_is_set_back_when_looking_then_nothing_waits_for_the_old_time(
-    unit, etcd, monkeypatch
-):
+def test_clock_set_back_resets_timers(unit, etcd, monkeypatch):
     real, ahead = time.time, 5 * 86400.0
     monkeypatch.setattr(time, "time", lambda: real() + ahead)
     first = unit.until(lambda s: s.newest)
@@ -289,9 +269,7 @@ def test_given_a_clock_that_is_set_back_when_looking_then_nothing_waits_for_the_
     assert abs(second.newest_at - real()) < 60
 
 
-def test_given_a_folder_of_another_application_when_looking_then_it_is_only_read(
-    unit, etcd, remote
-):
+def test_foreign_folder_is_only_read(unit, etcd, remote):
     theirs = owner.Owner("etcd", "stage", "7654", "abc", "theirs")
     backups = Catalog(remote, "here")
     backups.claim(theirs)
@@ -314,9 +292,7 @@ def test_given_a_folder_of_another_application_when_looking_then_it_is_only_read
     assert backups.read().owner == told.claimant.owner(cluster_id)
 
 
-def test_given_keys_when_a_backup_is_taken_and_proven_then_its_manifest_is_authentic(
-    unit, remote, monkeypatch
-):
+def test_verified_manifest_stays_signed(unit, remote, monkeypatch):
     monkeypatch.setattr(schedule, "_RETRY", (0.1, 0.1))
     keys = Keys().renewed(time.time())
     (unit.folder / "keys.json").write_text(keys.to_json())
@@ -327,7 +303,7 @@ def test_given_keys_when_a_backup_is_taken_and_proven_then_its_manifest_is_authe
     assert status.unsealed == 0
     before = Catalog(remote, "here").read().manifests[0]
     Catalog(remote, "here").describe(before)  # as an earlier charm wrote it
-    unit.keeper._listed, unit.keeper._proving = 0.0, Proving()
+    unit.keeper._listed, unit.keeper._verifier = 0.0, Proving()
     assert unit.until(lambda s: s.unsealed).proven == ""
     unit.write(dataclasses.replace(unit.keeper._config, interval=1.0))
     unit.until(lambda s: s.newest != before.id)
@@ -344,9 +320,7 @@ def test_given_keys_when_a_backup_is_taken_and_proven_then_its_manifest_is_authe
     ("kind", "told"),
     [(error_map.Kind.LOCKED, ""), (error_map.Kind.READ_ONLY, "Old backups stay: no")],
 )
-def test_given_a_store_that_lets_nothing_be_deleted_when_thinned_then_told_and_backups_go_on(
-    unit, etcd, monkeypatch, kind, told
-):
+def test_refused_deletes_are_reported(unit, etcd, monkeypatch, kind, told):
     def refuse(*_: object) -> None:
         raise RemoteError(kind, "no")
 
@@ -363,7 +337,7 @@ def test_given_a_store_that_lets_nothing_be_deleted_when_thinned_then_told_and_b
     assert "backups stay that backup-retention does not keep" in status.words(time.time())
 
 
-def test_given_no_remote_or_no_interval_when_looking_then_off(unit):
+def test_off_without_remote_or_interval(unit):
     unit.until(lambda s: s.newest)
     unit.write(dataclasses.replace(unit.config, interval=0.0))
     assert unit.step().role == "off"
@@ -373,23 +347,23 @@ def test_given_no_remote_or_no_interval_when_looking_then_off(unit):
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", "{}", '{"endpoints": 5}'])
-def test_given_a_garbled_configuration_when_looking_then_one_sentence(unit, text):
+def test_malformed_config_is_reported(unit, text):
     (unit.folder / "keeper.json").write_text(text)
     status = unit.step()
     assert status.role == "blind" and status.error
 
 
-def test_given_a_closed_etcd_when_looking_then_blind_without_trouble_until_it_is_open(unit):
+def test_blocked_clients_pause_backups(unit):
     unit.closed = True
     told = unit.step()
     assert (told.role, told.failures, unit.woken) == ("blind", 0, 0)
-    assert "closed until it is confirmed" in told.error and not told.trouble(time.time())
+    assert "until the restore is confirmed" in told.error and not told.trouble(time.time())
     unit.closed = False
     told = unit.step()
     assert (told.role, told.error) == ("holder", "")
 
 
-def test_given_no_etcd_when_looking_then_blind_and_no_exception(unit):
+def test_unreachable_etcd_is_reported(unit):
     config = dataclasses.replace(
         unit.config, local="https://127.0.0.1:9", endpoints=("https://127.0.0.1:9",)
     )
@@ -398,9 +372,7 @@ def test_given_no_etcd_when_looking_then_blind_and_no_exception(unit):
     assert status.role == "blind" and status.error
 
 
-def test_given_three_members_when_looking_then_one_follower_holds_and_a_dead_holder_is_replaced(
-    three, remote, tmp_path, monkeypatch
-):
+def test_follower_is_elected_and_replaced(three, remote, tmp_path, monkeypatch):
     monkeypatch.setattr(scheduler, "_LIST", (0.0, 1.0))
     units = [Unit(each, tmp_path, number, prove_every=0) for number, each in enumerate(three)]
     try:

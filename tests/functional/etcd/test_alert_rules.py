@@ -1,4 +1,4 @@
-"""The alert rules, judged by Prometheus itself over what keepers publish while things happen."""
+"""Evaluates the alert rules with promtool against the metrics that keepers export."""
 
 from __future__ import annotations
 
@@ -152,7 +152,7 @@ def firing(
     return "" if done.returncode == 0 else done.stdout + done.stderr
 
 
-def test_given_the_rules_when_prometheus_reads_them_then_each_can_be_used(tmp_path):
+def test_rules_pass_promtool_check(tmp_path):
     path = tmp_path / "rules.yaml"
     path.write_text(yaml.safe_dump(cos.alert_rules(dict(TOPOLOGY), "etcd")))
     done = subprocess.run(
@@ -185,13 +185,11 @@ def test_given_the_rules_when_prometheus_reads_them_then_each_can_be_used(tmp_pa
     ],
     ids=lambda each: str(each) if isinstance(each, Happens) else "-".join(sorted(each)),
 )  # fmt: skip
-def test_given_what_happens_when_it_stays_so_then_just_its_alerts_fire(
-    tmp_path, happens, expected
-):
+def test_scenario_fires_only_its_alerts(tmp_path, happens, expected):
     assert firing(tmp_path, happens, expected, MINUTES - 1) == ""
 
 
-def test_given_several_that_do_not_answer_when_judged_then_each_has_an_alert_of_its_own(tmp_path):
+def test_each_unreachable_member_has_an_alert(tmp_path):
     """`firing` counts one each, so that it has to complain here."""
     expected = {
         "EtcdMemberSilent", "EtcdMembersMissing", "EtcdQuorumLost", "EtcdNoLeader",
@@ -215,9 +213,7 @@ def test_given_several_that_do_not_answer_when_judged_then_each_has_an_alert_of_
         ((3640, 10), True),
     ],
 )
-def test_given_a_certificate_of_any_length_when_it_was_not_renewed_then_only_then_its_alert_fires(
-    tmp_path, certificate, fires
-):
+def test_overdue_certificate_renewal_alerts(tmp_path, certificate, fires):
     expected = {"EtcdCertificateEnds"} if fires else set[str]()
     happens = Happens(1, certificate=certificate)
     assert firing(tmp_path, happens, expected, MINUTES - 1) == ""
@@ -233,14 +229,12 @@ def test_given_a_certificate_of_any_length_when_it_was_not_renewed_then_only_the
         ((80, 10), {"EtcdAuthorityEnds", "EtcdAuthorityEndsSoon"}),
     ],
 )
-def test_given_an_authority_when_it_comes_to_its_end_then_its_alerts_fire_one_by_one(
-    tmp_path, certificate, expected
-):
+def test_expiring_ca_alerts_in_stages(tmp_path, certificate, expected):
     happens = Happens(1, certificate=certificate, called="server-authority")
     assert firing(tmp_path, happens, expected, MINUTES - 1) == ""
 
 
-def test_given_a_machine_dies_when_three_minutes_have_passed_then_its_alert_fires(tmp_path):
+def test_dead_machine_alerts_after_three_minutes(tmp_path):
     for minute, expected in ((BEFORE + 2, set()), (BEFORE + 4, {"EtcdMemberSilent"})):
         told = firing(tmp_path, Happens(5, dead=(1,)), expected, minute)
         assert told == "", told
@@ -277,9 +271,7 @@ class Grows:
     ],
     ids=["in turn", "none"],
 )
-def test_given_units_that_join_one_by_one_when_it_takes_long_then_only_one_that_stays_alerts(
-    tmp_path, monkeypatch, grows, expected
-):
+def test_only_stuck_learner_alerts(tmp_path, monkeypatch, grows, expected):
     monkeypatch.setattr(sys.modules[__name__], "MINUTES", 85)
     assert firing(tmp_path, grows, expected, 84) == ""
 
@@ -339,8 +331,6 @@ class Archives:
     ],
     ids=str,
 )
-def test_given_an_archive_when_its_proofs_fail_for_hours_then_only_then_its_alert_fires(
-    tmp_path, monkeypatch, archives, expected
-):
+def test_unverified_archive_alerts(tmp_path, monkeypatch, archives, expected):
     monkeypatch.setattr(sys.modules[__name__], "MINUTES", 11 * 60)
     assert firing(tmp_path, archives, expected, 11 * 60 - 1) == ""

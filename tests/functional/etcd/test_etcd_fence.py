@@ -1,4 +1,4 @@
-"""A generation in a peer certificate: etcd takes no notice, whoever dials it does."""
+"""Fencing with real members, whose peer certificates name their generation."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def members(cluster, tmp_path) -> Members:
     return Members(cluster, tmp_path, Authority.create("peer CA"))
 
 
-def test_given_three_members_that_name_a_generation_when_asked_then_each_says_it(members, cluster):
+def test_members_present_their_generation(members, cluster):
     nodes = members.found(3, 1, TOKENS[0])
     online = cluster.client()
     assert len(online.members().members) == 3
@@ -159,9 +159,7 @@ def test_old_majority_stops_for_later_generation(members, cluster, tmp_path, rot
     assert cluster.client(old[0]).revision() >= 1
 
 
-def test_given_a_stranger_when_it_serves_a_later_generation_then_nobody_believes_it(
-    members, cluster, tmp_path
-):
+def test_untrusted_peer_cannot_fence(members, cluster, tmp_path):
     members.found(1, 1, TOKENS[0])
     other = Members(cluster, tmp_path / "other", Authority.create("another peer CA"))
     (stranger,) = other.found(1, 9, TOKENS[1])

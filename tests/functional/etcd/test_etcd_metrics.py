@@ -1,4 +1,4 @@
-"""The metrics page beside a real etcd: what is in it, and who can reach it."""
+"""The exporter with a real etcd: what it serves, and to whom."""
 
 from __future__ import annotations
 
@@ -96,9 +96,7 @@ def scrape(exporter: metrics.Exporter, path: str = "/metrics", ca: str | None = 
     return answer.status, text
 
 
-def test_given_the_rules_and_the_dashboard_when_etcd_is_scraped_then_all_they_name_is_there(
-    cluster, three
-):
+def test_rules_and_dashboard_use_exported_metrics(cluster, three):
     cluster.client().put("a", "1")
     status, text = scrape(three, ca=str(cluster.tls.ca))
     assert status == 200
@@ -110,7 +108,7 @@ def test_given_the_rules_and_the_dashboard_when_etcd_is_scraped_then_all_they_na
     assert named - there <= LATER
 
 
-def test_given_tls_1_3_as_the_lowest_when_scraped_in_1_2_then_refused(cluster, three):
+def test_minimum_tls_version_is_enforced(cluster, three):
     older = ssl.create_default_context(cafile=str(cluster.tls.ca))
     older.maximum_version = ssl.TLSVersion.TLSv1_2
 
@@ -131,7 +129,7 @@ def test_given_tls_1_3_as_the_lowest_when_scraped_in_1_2_then_refused(cluster, t
     three._config.write_text(told.to_json())
 
 
-def test_given_three_members_when_scraped_then_they_are_counted(three):
+def test_members_are_counted(three):
     _, text = scrape(three)
     lines = text.splitlines()
     assert "etcd_charm_members 3" in lines
@@ -142,7 +140,7 @@ def test_given_three_members_when_scraped_then_they_are_counted(three):
     assert "etcd_charm_quorum_margin 1" in lines
 
 
-def test_given_a_machine_that_died_when_another_is_scraped_then_it_says_so(cluster, three):
+def test_dead_member_is_reported_by_others(cluster, three):
     cluster.nodes[2].stop()
     lines = scrape(three)[1].splitlines()
     assert f'etcd_charm_member_answers{{member="{cluster.nodes[2].name}"}} 0' in lines
@@ -151,7 +149,7 @@ def test_given_a_machine_that_died_when_another_is_scraped_then_it_says_so(clust
     assert "etcd_charm_quorum_margin 0" in lines
 
 
-def test_given_a_dead_member_when_scraped_then_the_page_says_so_and_the_rest(cluster, three):
+def test_page_is_served_while_etcd_is_down(cluster, three):
     cluster.nodes[0].stop()
     _, text = scrape(three)
     assert "etcd_charm_member_up 0" in text.splitlines()
@@ -159,7 +157,7 @@ def test_given_a_dead_member_when_scraped_then_the_page_says_so_and_the_rest(clu
     assert "etcd_server_has_leader" not in text
 
 
-def test_given_no_quorum_when_scraped_then_the_page_comes_in_time_without_alarms(cluster, three):
+def test_page_is_served_without_quorum(cluster, three):
     for node in cluster.nodes[1:]:
         node.stop()
     _, text = scrape(three)
@@ -167,7 +165,7 @@ def test_given_no_quorum_when_scraped_then_the_page_comes_in_time_without_alarms
     assert "etcd_charm_members 3" in text.splitlines()
 
 
-def test_given_plaintext_when_asked_then_refused_and_the_next_scrape_works(exporter):
+def test_plaintext_is_rejected(exporter):
     connection = http.client.HTTPConnection("127.0.0.1", port_of(exporter), timeout=10)
     connection.request("GET", "/metrics")
     with pytest.raises((OSError, http.client.HTTPException)):
@@ -175,21 +173,21 @@ def test_given_plaintext_when_asked_then_refused_and_the_next_scrape_works(expor
     assert scrape(exporter)[0] == 200
 
 
-def test_given_a_client_that_says_nothing_when_another_scrapes_then_it_is_served(exporter):
+def test_idle_client_blocks_no_scrape(exporter):
     with socket.create_connection(("127.0.0.1", port_of(exporter))):
         assert scrape(exporter)[0] == 200
 
 
-def test_given_another_address_of_the_machine_when_asked_then_nobody_listens(exporter):
+def test_listens_on_one_address_only(exporter):
     with pytest.raises(OSError):
         socket.create_connection(("127.0.0.2", port_of(exporter)), timeout=5)
 
 
-def test_given_another_path_when_asked_then_it_is_not_found(exporter):
+def test_unknown_path_is_not_found(exporter):
     assert scrape(exporter, "/v3/kv/range")[0] == 404
 
 
-def test_given_another_port_when_the_charm_names_it_then_the_page_moves_there(cluster, exporter):
+def test_port_change_is_applied(cluster, exporter):
     before = port_of(exporter)
     (port,) = etcd_cluster.free_ports(1)
     text = exporter._config.read_text().replace(str(before), str(port))
@@ -200,14 +198,12 @@ def test_given_another_port_when_the_charm_names_it_then_the_page_moves_there(cl
         socket.create_connection(("127.0.0.1", before), timeout=5)
 
 
-def test_given_a_port_that_is_taken_when_it_is_free_again_then_the_page_is_served(
-    cluster, exporter, caplog
-):
+def test_busy_port_is_retried(cluster, exporter, caplog):
     (port,) = etcd_cluster.free_ports(1)
     text = exporter._config.read_text().replace(str(port_of(exporter)), str(port))
     with socket.create_server(("127.0.0.1", port)), caplog.at_level("INFO"):
         exporter._config.write_text(text)
         exporter.follow()
-    assert "not served" in caplog.text
+    assert "cannot serve metrics" in caplog.text
     exporter.follow()
     assert scrape(exporter)[0] == 200

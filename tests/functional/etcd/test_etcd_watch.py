@@ -1,4 +1,4 @@
-"""The watch on a real member: which of its words wake the charm."""
+"""The cluster monitor with real members: which changes trigger a hook."""
 
 from __future__ import annotations
 
@@ -40,9 +40,7 @@ def look_until(watched: Watch, woken: list[str]) -> None:
     assert len(woken) == known + 1
 
 
-def test_given_an_alarm_when_looked_at_twice_then_woken_once_and_once_when_it_is_over(
-    cluster, tmp_path
-):
+def test_alarm_and_its_end_each_wake_once(cluster, tmp_path):
     cluster.found(1)
     online = cluster.client()
     watched, woken = watch(cluster.nodes[0], tmp_path)
@@ -61,16 +59,14 @@ def test_given_an_alarm_when_looked_at_twice_then_woken_once_and_once_when_it_is
     assert woken == ["etcd/0"] * 2
 
 
-def test_given_a_quorum_that_is_lost_when_looked_at_then_woken(cluster, tmp_path):
+def test_lost_quorum_wakes_charm(cluster, tmp_path):
     cluster.found(2)
     watched, woken = watch(cluster.nodes[0], tmp_path)
     cluster.nodes[1].stop()
     look_until(watched, woken)
 
 
-def test_given_a_machine_that_dies_when_looked_at_then_woken_and_when_it_is_back(
-    cluster, tmp_path
-):
+def test_dead_machine_and_return_wake_charm(cluster, tmp_path):
     """A dead machine answers nothing: what stands still is the same to those who ask it."""
     cluster.found(3)
     watched, woken = watch(cluster.nodes[0], tmp_path)
@@ -92,9 +88,7 @@ def test_given_a_machine_that_dies_when_looked_at_then_woken_and_when_it_is_back
     look_until(watched, woken)
 
 
-def test_given_a_member_that_never_started_when_looked_at_then_it_is_awaited_by_nobody(
-    cluster, tmp_path
-):
+def test_unstarted_member_is_not_unreachable(cluster, tmp_path):
     cluster.found(1)
     cluster.client().add_learner([cluster.node().peer_url])
     watched, woken = watch(cluster.nodes[0], tmp_path, leads=True)
@@ -106,7 +100,7 @@ def test_given_a_member_that_never_started_when_looked_at_then_it_is_awaited_by_
     assert (seen.voters, seen.margin, seen.silent) == (1, 0, ())
 
 
-def test_given_a_silent_member_when_this_unit_is_the_leader_then_it_looks_again(cluster, tmp_path):
+def test_leader_rechecks_unreachable_member(cluster, tmp_path):
     cluster.found(3)
     watched, woken = watch(cluster.nodes[0], tmp_path, leads=True)
     cluster.nodes[1].stop()
@@ -118,7 +112,7 @@ def config_of(watched: Watch) -> keeper_files.Config:
     return keeper_files.Config.read(watched._config)
 
 
-def test_given_no_member_when_looked_at_then_nobody_is_woken(cluster, tmp_path):
+def test_missing_local_member_wakes_nothing(cluster, tmp_path):
     cluster.found(1)
     watched, woken = watch(cluster.nodes[0], tmp_path)
     cluster.nodes[0].stop()

@@ -1,4 +1,4 @@
-"""A keeper that nothing runs, and the remote that it is told of."""
+"""Fixtures: an idle backup scheduler and its in-memory remote."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the keeper tells the charm, as sentences."""
+"""The keeper's status and configuration files, and its systemd unit."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def changed(**changes) -> keeper_files.Status:
     return dataclasses.replace(WELL, **changes)
 
 
-def test_given_all_well_when_asked_then_no_trouble_and_the_numbers_in_words():
+def test_healthy_status_is_summarised():
     assert WELL.trouble(NOW) == ""
     assert WELL.words(NOW) == (
         "Newest backup 10 min old, 10 revisions behind; newest proven 2 h old; "
@@ -27,7 +27,7 @@ def test_given_all_well_when_asked_then_no_trouble_and_the_numbers_in_words():
     )
 
 
-def test_given_nothing_written_since_when_asked_then_said():
+def test_unchanged_cluster_is_mentioned():
     assert ", nothing was written since;" in changed(newest_revision=100).words(NOW)
 
 
@@ -46,18 +46,18 @@ def test_given_nothing_written_since_when_asked_then_said():
         ({"interval": 0.0, "newest_at": NOW - 1e6}, ""),
     ],
 )
-def test_given_a_state_when_asked_then_the_sentence(changes, sentence):
+def test_problem_message_for_each_state(changes, sentence):
     assert changed(**changes).trouble(NOW) == sentence
 
 
-def test_given_a_status_when_written_and_read_then_the_same(tmp_path):
+def test_status_round_trips(tmp_path):
     status = changed(problems=("x is not a backup's",))
     (tmp_path / "status.json").write_text(status.to_json())
     assert keeper_files.Status.read(tmp_path / "status.json") == status
 
 
 @pytest.mark.parametrize("text", [None, "", "{", "[]", '{"problems": 5}'])
-def test_given_no_readable_status_when_read_then_an_empty_one(tmp_path, text):
+def test_unreadable_status_is_empty(tmp_path, text):
     if text is not None:
         (tmp_path / "status.json").write_text(text)
     assert keeper_files.Status.read(tmp_path / "status.json") == keeper_files.Status()
@@ -73,9 +73,7 @@ def test_given_no_readable_status_when_read_then_an_empty_one(tmp_path, text):
         ("candidate", 60.0, 600, False),
     ],
 )
-def test_given_a_keeper_that_tells_of_no_backups_when_some_are_wanted_then_they_are_not_off(
-    tmp_path, monkeypatch, role, interval, later, said
-):
+def test_silent_keeper_is_not_reported_as_off(tmp_path, monkeypatch, role, interval, later, said):
     monkeypatch.setattr(keeper_files, "CONFIG", tmp_path / "keeper.json")
     monkeypatch.setattr(keeper_files, "STATUS", tmp_path / "status.json")
     told = keeper_config.told(interval=interval, remote="/etc/etcd/remote.json")
@@ -86,7 +84,7 @@ def test_given_a_keeper_that_tells_of_no_backups_when_some_are_wanted_then_they_
     assert sentence.startswith("Backups are not taken") is said
 
 
-def test_given_no_backup_when_asked_then_said():
+def test_missing_backup_is_mentioned():
     assert keeper_files.Status().words(NOW) == "Backups are off"
     assert changed(newest="", error="full").words(NOW) == "No backup yet: full"
     assert changed(newest="", role="candidate", holder="etcd-1").words(NOW) == (
@@ -94,7 +92,7 @@ def test_given_no_backup_when_asked_then_said():
     )
 
 
-def test_given_a_configuration_when_written_and_read_then_the_same_and_no_secret_in_it(tmp_path):
+def test_config_round_trips_without_secrets(tmp_path):
     config = keeper_config.told(interval=30.0, retention="last=3")
     (tmp_path / "keeper.json").write_text(config.to_json())
     assert keeper_files.Config.read(tmp_path / "keeper.json") == config
@@ -102,7 +100,7 @@ def test_given_a_configuration_when_written_and_read_then_the_same_and_no_secret
         keeper_files.Config.read(tmp_path / "none")
 
 
-def test_given_a_unit_file_when_rendered_then_it_runs_the_keeper_of_the_charm(tmp_path):
+def test_unit_runs_keeper_from_charm(tmp_path):
     text = systemd_unit.unit_text(tmp_path, 1 << 30, "/var/lib/etcd/backup")
     python = f"{tmp_path}/venv/bin/python"
     assert f" {python} -I {tmp_path}/src/launch.py keeper.service\n" in text
@@ -110,7 +108,7 @@ def test_given_a_unit_file_when_rendered_then_it_runs_the_keeper_of_the_charm(tm
     assert f"RestartPreventExitStatus={systemd_unit.ORPHANED} 203" in text
 
 
-def test_given_etcd_that_finds_no_quorum_at_boot_when_rendered_then_the_keeper_starts(tmp_path):
+def test_unit_does_not_wait_for_etcd(tmp_path):
     """Systemd starts what comes after etcd once etcd is ready, which takes a quorum."""
     text = systemd_unit.unit_text(tmp_path, 1 << 30, "/var/lib/etcd/backup")
     waits = ("After=", "Requires=", "Requisite=", "BindsTo=")
@@ -139,9 +137,7 @@ def test_given_etcd_that_finds_no_quorum_at_boot_when_rendered_then_the_keeper_s
         ),
     ],
 )
-def test_given_a_remote_when_the_unit_is_rendered_then_it_may_do_what_that_needs(
-    tmp_path, remote, config, lines
-):
+def test_sandbox_allows_what_remote_needs(tmp_path, remote, config, lines):
     settings = remote_settings.from_config(remote, config) if remote else None
     text = systemd_unit.unit_text(tmp_path, 1 << 30, "/var/lib/etcd/backup", settings)
     found = text.splitlines()
@@ -150,7 +146,7 @@ def test_given_a_remote_when_the_unit_is_rendered_then_it_may_do_what_that_needs
     assert "NoNewPrivileges=yes" in found and "ProtectSystem=strict" in found
 
 
-def test_given_remotes_on_this_machine_when_asked_then_their_folders():
+def test_local_remotes_list_their_folders():
     union = "[u]\ntype = union\nupstreams = /a d:/b:ro s3:c d:e\n"
     config = union + "[d]\ntype = local\n[s3]\ntype = s3\n"
     assert remote_settings.from_config("u:", config).folders == ("/a", "/b", "/e")
@@ -162,7 +158,7 @@ def test_given_remotes_on_this_machine_when_asked_then_their_folders():
     assert remote_settings.from_config("c:one", combined).folders == ("/a",)
 
 
-def test_given_an_authority_that_began_before_the_epoch_when_told_then_the_keeper_can_be_told():
+def test_config_accepts_ca_from_before_1970():
     begins = {"server-authority": -62135596800.0}  # what Go writes where nobody gave a date
     told = keeper_config.told(certificates_from=begins)
     assert keeper_files.Config.from_json(told.to_json()) == told

@@ -1,4 +1,4 @@
-"""The metrics page: what it says of the cluster and of its backups."""
+"""The contents of the metrics page."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def page(config=CONFIG, status=STATUS, seen=SEEN) -> dict[str, float]:
     return {name: float(value) for name, _, value in (line.rpartition(" ") for line in lines)}
 
 
-def test_given_a_cluster_with_backups_when_rendered_then_the_numbers_are_those_of_health():
+def test_values_match_status():
     found = page()
     assert found["etcd_backup_age_seconds"] == 600
     assert found["etcd_backup_exposed_seconds"] == 60
@@ -57,7 +57,7 @@ def test_given_a_cluster_with_backups_when_rendered_then_the_numbers_are_those_o
     assert found["etcd_server_has_leader"] == 1
 
 
-def test_given_a_machine_that_died_when_the_others_are_scraped_then_they_say_it_of_that_one():
+def test_unreachable_member_is_exported():
     answers = {"etcd-0": True, "etcd-1": False, "etcd-2": True}
     sight = Sight(answers, ("etcd-1",), 3, 2)
     lines = metrics.render(CONFIG, STATUS, SEEN, NOW, sight=sight).splitlines()
@@ -67,37 +67,37 @@ def test_given_a_machine_that_died_when_the_others_are_scraped_then_they_say_it_
     assert "etcd_charm_quorum_margin 0" in lines
 
 
-def test_given_nothing_was_seen_when_rendered_then_nothing_is_said_of_other_members():
+def test_no_member_metrics_before_first_poll():
     assert not [name for name in page() if "answer" in name or "margin" in name]
 
 
-def test_given_a_full_disk_when_rendered_then_it_is_told_though_etcd_does_not_answer():
+def test_free_space_is_exported_without_etcd():
     lines = metrics.render(CONFIG, STATUS, None, NOW, free=5).splitlines()
     assert "etcd_charm_disk_free_bytes 5" in lines
     assert CONFIG.free_bytes
 
 
-def test_given_backups_that_never_were_when_rendered_then_their_ages_are_infinite():
+def test_ages_are_infinite_without_backups():
     found = page(status=keeper_files.Status(role="holder", interval=3600.0))
     for name in ("age_seconds", "exposed_seconds", "revision_lag", "proven_age_seconds"):
         assert found[f"etcd_backup_{name}"] == math.inf
 
 
 @pytest.mark.parametrize("changes", [{"interval": 0.0}, {"remote": ""}])
-def test_given_backups_off_when_rendered_then_nothing_but_that_is_said_of_them(changes):
+def test_backups_off_exports_only_interval(changes):
     found = page(dataclasses.replace(CONFIG, **changes))
     assert [name for name in found if "backup" in name] == ["etcd_backup_interval_seconds"]
     assert found["etcd_backup_interval_seconds"] == 0
 
 
-def test_given_an_etcd_that_does_not_answer_when_rendered_then_the_rest_is_there():
+def test_backup_metrics_are_exported_without_etcd():
     found = page(seen=None)
     assert found["etcd_charm_member_up"] == 0
     assert "etcd_charm_members" not in found
     assert found["etcd_backup_age_seconds"] == 600
 
 
-def test_given_errors_when_rendered_then_they_are_labels_that_a_scraper_can_read():
+def test_error_labels_are_escaped():
     status = dataclasses.replace(STATUS, error='no "space"\nat \\ all', failures=2)
     text = metrics.render(CONFIG, status, None, NOW)
     wanted = r'etcd_backup_last_error{of="backup",error="no \"space\"\nat \\ all"} 1'
@@ -105,7 +105,7 @@ def test_given_errors_when_rendered_then_they_are_labels_that_a_scraper_can_read
     assert 'of="proof"' not in text
 
 
-def test_given_a_keeper_that_was_told_nothing_when_rendered_then_it_says_that_etcd_is_down():
+def test_unconfigured_keeper_reports_etcd_down():
     found = page(None, keeper_files.Status(), None)
     assert {name: value for name, value in found.items() if "fault" not in name} == {
         "etcd_charm_member_up": 0,
@@ -114,7 +114,7 @@ def test_given_a_keeper_that_was_told_nothing_when_rendered_then_it_says_that_et
     }
 
 
-def test_given_an_etcd_that_is_closed_when_rendered_then_it_says_so_and_no_alert_is_for_it():
+def test_blocked_clients_suppress_down_alert():
     text = metrics.render(CONFIG, STATUS, None, NOW, closed=True)
     assert "\netcd_charm_member_up 0\n" in text and "\netcd_charm_member_closed 1\n" in text
     alerts = pathlib.Path(metrics.__file__).parents[1] / "cos" / "alerts.yaml"
@@ -127,28 +127,26 @@ def test_given_an_etcd_that_is_closed_when_rendered_then_it_says_so_and_no_alert
     assert re.search(r"== 0\s+unless etcd_charm_member_closed.* == 1$", down)
 
 
-def test_given_the_page_when_read_then_every_family_has_its_help_and_type():
+def test_every_family_has_help_and_type():
     text = metrics.render(CONFIG, STATUS, None, NOW)
     families = set(re.findall(r"^(\w+)[ {]", text, re.MULTILINE))
     for family in families:
         assert text.count(f"# HELP {family} ") == text.count(f"# TYPE {family} gauge") == 1
 
 
-def test_given_a_reason_when_rendered_then_it_is_a_label_and_without_one_nothing_is_told():
+def test_reason_is_exported_as_label():
     text = metrics.render(None, keeper_files.Status(), None, NOW, reason="quorum-lost")
     assert 'etcd_charm_status{reason="quorum-lost"} 1' in text
     assert "etcd_charm_status" not in metrics.render(None, keeper_files.Status(), None, NOW)
 
 
-def test_given_an_archive_when_no_backup_can_prove_it_yet_then_its_age_counts_from_there(
-    keeper, store
-):
+def test_archive_age_starts_at_second_revision(keeper, store):
     """The first backup of a cluster has none before it, and those of an idle one are all alike."""
     config = keeper_config.told(remote="remote", interval=3600.0, archive_interval=10.0)
     keeper._config, keeper._cluster = config, 7
     for hours, revision, age in ((0, 100, 0), (24, 100, 0), (25, 200, 3600), (26, 300, 7200)):
         memory_store.add(store, -hours / 24, revision)
-        keeper._adopt(memory_store.folder(store).read(), NOW + 3600 * hours)
+        keeper._use_listing(memory_store.folder(store).read(), NOW + 3600 * hours)
         found = metrics.render(config, keeper.status, None, NOW + 3600 * hours)
         assert f"etcd_archive_proven_age_seconds {age}\n" in found
 
@@ -168,7 +166,7 @@ class Silent:
         return ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
 
 
-def test_given_a_user_who_holds_all_connections_when_more_come_then_backups_keep_their_threads():
+def test_connection_flood_leaves_threads_free():
     """A service may have so many; without one more, no rclone starts, and no etcd for a proof."""
     with contextlib.ExitStack() as stack:
         server = stack.enter_context(metrics._Server(0, Silent()))

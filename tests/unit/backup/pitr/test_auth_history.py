@@ -119,5 +119,5 @@ def test_time_after_archive_suggests_last_restorable_revision():
     reachable = archive.Segment(7, 51, 60, 51.0, 60.0, "0" * 32)
     after_gap = archive.Segment(7, 71, 80, 71.0, 80.0, "0" * 32)
     found = Moments(Listing((backup(50, 1),)), (reachable, after_gap))
-    with pytest.raises(MomentError, match="revision 60 instead"):
+    with pytest.raises(MomentError, match="pass revision 60 "):
         found.recorded_at(90.0)

@@ -1,4 +1,4 @@
-"""A moment made of a backup and the archive, on a disk that etcd writes to as well."""
+"""Rebuilding a revision from a backup and the archive."""
 
 from __future__ import annotations
 
@@ -31,9 +31,7 @@ class Recorded(archive.Archive):
 
 
 @pytest.mark.parametrize("known", [True, False])
-def test_given_changes_laid_beside_ours_when_rebuilt_then_from_those_that_were_chosen(
-    tmp_path: pathlib.Path, known: bool
-):
+def test_rebuild_uses_only_planned_segments(tmp_path: pathlib.Path, known: bool):
     """Also where who chose had no keys yet."""
     keys, size = Keys().renewed(1.0), shutil.disk_usage(tmp_path).free
     ours = archive.Segment(7, 11, 16, 1.0, 2.0, "0" * 32, size=size).sealed(keys, 2.0)
@@ -41,16 +39,16 @@ def test_given_changes_laid_beside_ours_when_rebuilt_then_from_those_that_were_c
     base, digest = memory_store.add(memory_store.Store(), 3, 10), archive.digest([ours])
     if not known:
         digest = archive.digest([forged])
-    with pytest.raises(RemoteError, match="make room"):
+    with pytest.raises(RemoteError, match="Free some space"):
         rebuild.rebuild(tmp_path / "db", base, 16, digest, Recorded(ours, forged), keys)
 
 
-def test_given_more_changes_than_the_disk_takes_when_rebuilt_then_refused_before_any_comes(
+def test_full_disk_fails_before_download(
     tmp_path: pathlib.Path,
 ):
     free = shutil.disk_usage(tmp_path).free
     way = [archive.Segment(7, n, n, 1.0, 2.0, "0" * 32, size=free // 4) for n in range(11, 17)]
     base = memory_store.add(memory_store.Store(), 3, 10)
-    with pytest.raises(RemoteError, match="make room") as refused:
+    with pytest.raises(RemoteError, match="Free some space") as refused:
         rebuild.rebuild(tmp_path / "db", base, 16, archive.digest(way), Recorded(*way))
     assert refused.value.kind is error_map.Kind.FULL

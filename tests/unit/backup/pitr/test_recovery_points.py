@@ -1,4 +1,4 @@
-"""Which moments can be restored: pure, from names and manifests."""
+"""Which revisions and times can be restored, computed from segment names and manifests."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def recorded_with(*segments: archive.Segment, keys: Keys) -> tuple[archive.Segme
     return archive.Archive(store, "here", keys=keys).read()  # type: ignore[arg-type]
 
 
-def test_given_changes_laid_beside_ours_when_a_moment_is_asked_for_then_it_is_made_of_ours():
+def test_forged_segments_are_ignored():
     """Whoever may only add objects could undo all that was archived."""
     keys = Keys().renewed(1.0)
     ours = [segment(n, n + 9).sealed(keys, 2.0) for n in (51, 61, 71)]
@@ -69,7 +69,7 @@ def test_given_changes_laid_beside_ours_when_a_moment_is_asked_for_then_it_is_ma
     assert set(found.needed(0.0)[1]).isdisjoint(ours)
 
 
-def test_given_backups_laid_beside_ours_when_a_moment_is_asked_for_then_it_is_made_of_ours():
+def test_forged_backups_are_not_used_as_base():
     """And retention lets none go from which the archive leads on."""
     ours, changes = base(50), (segment(51, 70), segment(71, 90))
     nearer = (base(80, 75, size=1), base(70, size=1), base(99, 1, cluster_id=8))
@@ -81,7 +81,7 @@ def test_given_backups_laid_beside_ours_when_a_moment_is_asked_for_then_it_is_ma
     assert alone.way(75, CLUSTER).base == nearer[0], "better than none: who restores is told"
 
 
-def test_given_an_archive_from_before_ours_when_read_then_it_can_still_be_restored():
+def test_predecessor_archive_stays_restorable():
     """Of an application without keys, or of one with others, in whose place ours came."""
     keys = Keys().renewed(1.0)
     old, new = segment(51, 60), segment(901, 920, 1100, 1120, cluster_id=8).sealed(keys, 2.0)
@@ -89,7 +89,7 @@ def test_given_an_archive_from_before_ours_when_read_then_it_can_still_be_restor
     assert recorded_with(old, keys=keys) == recorded_with(old, keys=Keys()) == (old,)
 
 
-def test_given_a_segment_when_named_then_the_name_tells_it_again_and_who_wrote_it():
+def test_segment_name_round_trips():
     keys = Keys().renewed(1.0)
     named = segment(5, 9, 1797622743.034, 1797622744.151).sealed(keys, 2.0)
     read = archive.Segment.read(named.name, 10)
@@ -100,14 +100,14 @@ def test_given_a_segment_when_named_then_the_name_tells_it_again_and_who_wrote_i
     assert archive.Segment.read("7/owner.json") is None
 
 
-def test_given_backups_and_segments_when_joined_then_one_window_without_a_gap():
+def test_backups_and_segments_form_one_window():
     found = held(base(100, 60), base(50), segment(51, 70), segment(71, 99), segment(100, 130))
     (window,) = found.windows
     assert (window.first, window.last, window.ended) == (50, 130, 130.0) and found.gaps == ()
     assert "(revision 50)" in found.words and "(revision 130), no gap" in found.words
 
 
-def test_given_a_hole_in_the_archive_when_a_later_backup_has_the_history_then_no_gap():
+def test_later_backup_fills_gap():
     holed = (base(50), segment(51, 60), segment(81, 130))
     assert len(held(base(100, 100), *holed).windows) == 2
     assert len(held(base(100, 61), *holed).windows) == 1
@@ -115,17 +115,17 @@ def test_given_a_hole_in_the_archive_when_a_later_backup_has_the_history_then_no
         held(base(100, 100), *holed).way(70)
 
 
-def test_given_two_ways_when_chosen_then_the_cheaper_one():
+def test_cheapest_plan_is_chosen():
     before, after, changes = base(50), base(100, 50), segment(51, 99)
     cut = held(after, before, changes).way(70)
-    assert cut.base == after and cut.segments == () and "cut back from 100" in cut.words
+    assert cut.base == after and cut.segments == () and "truncated from revision 100" in cut.words
     large = base(100, 50, size=100_000)
     rolled = held(large, before, changes).way(70)
     assert rolled.base == before and rolled.segments == (changes,)
     assert held(after, before).way(50).base == before  # as it is
 
 
-def test_given_segments_that_overlap_when_chained_then_those_that_lead_furthest():
+def test_chain_prefers_longest_overlap():
     parts = (segment(51, 60), segment(51, 80), segment(61, 70), segment(75, 90), segment(99, 110))
     found = recovery_points.chain(parts, 50, 200)
     assert [(s.first, s.last) for s in found] == [(51, 80), (75, 90)]
@@ -133,16 +133,16 @@ def test_given_segments_that_overlap_when_chained_then_those_that_lead_furthest(
     assert recovery_points.chain(parts, 40, 60) == ()
 
 
-def test_given_two_that_archived_when_a_time_is_asked_for_then_the_one_that_still_did():
+def test_time_uses_segment_that_covers_it():
     """The unit that was replaced began its last segment later, and ended it before."""
     longer, late = segment(51, 80, 1000, 1060), segment(61, 70, 1010, 1020)
     found = held(base(50, at=990), longer, late)
     assert found.recorded_at(1015) == late and found.recorded_at(1050) == longer
-    with pytest.raises(MomentError, match="nothing was archived"):
+    with pytest.raises(MomentError, match="does not cover"):
         found.recorded_at(1070)
 
 
-def test_given_a_clock_that_was_ahead_for_a_while_when_a_time_is_asked_for_then_not_what_it_said():
+def test_time_ignores_clock_that_was_ahead():
     """It was an hour ahead from 1010 to 1030."""
     ahead = (segment(61, 70, 1010, 4620), segment(71, 80, 4620, 4630))
     right = (segment(51, 60, 1000, 1010), segment(81, 90, 1030, 1040), segment(91, 99, 1040, 4625))
@@ -151,36 +151,36 @@ def test_given_a_clock_that_was_ahead_for_a_while_when_a_time_is_asked_for_then_
     assert found.recorded_at(1035) == right[1] and found.recorded_at(4625) == later
 
 
-def test_given_two_timelines_when_a_time_is_asked_for_then_the_one_that_was_current():
+def test_time_uses_timeline_current_then():
     old, new = segment(51, 60, 1000, 1060), segment(901, 920, 1100, 1120, cluster_id=8)
     found = held(base(900, at=1099, cluster_id=8), base(50, at=990), old, new)
     assert found.recorded_at(1030) == old and found.recorded_at(1101) == new
-    with pytest.raises(MomentError, match="nothing was archived"):
+    with pytest.raises(MomentError, match="does not cover"):
         found.recorded_at(1080)
-    assert "another cluster took the place of 7" in found.gaps[0]
+    assert "cluster 7 was replaced" in found.gaps[0]
     assert found.way(55).base.cluster_id == 7 and found.way(910).base.cluster_id == 8
 
 
-def test_given_backups_alone_when_a_time_is_asked_for_then_the_newest_before_it_is_named():
+def test_time_without_archive_names_backup():
     found = held(base(90), base(70), base(50))
-    with pytest.raises(MomentError, match="take revision 70 instead"):
+    with pytest.raises(MomentError, match="pass revision 70 "):
         found.recorded_at(80)
-    with pytest.raises(MomentError, match=r"^(?!.*take revision)"):
+    with pytest.raises(MomentError, match=r"^(?!.*pass revision)"):
         found.recorded_at(40)
 
 
-def test_given_a_quiet_time_when_asked_for_then_the_last_change_before_it_but_not_beside_a_gap():
+def test_idle_time_resolves_unless_in_gap():
     """What was written in the gap is not known: another moment would come back."""
     quiet = segment(51, 60, 1000, 1010)
     after, behind = segment(61, 70, 1030, 1040), segment(63, 70, 1030, 1040)
     assert held(base(50, at=990), quiet, after).recorded_at(1020) == quiet
     idle, changed = base(60, at=1025), base(62, at=1025)
     assert held(idle, base(50, at=990), quiet, behind).recorded_at(1020) == quiet
-    with pytest.raises(MomentError, match="nothing was archived"):
+    with pytest.raises(MomentError, match="does not cover"):
         held(changed, base(50, at=990), quiet, behind).recorded_at(1020)
 
 
-def test_given_two_clusters_that_had_a_revision_when_one_is_meant_then_no_other_ones_comes_back():
+def test_revision_stays_in_requested_timeline():
     """A time tells which one is meant."""
     newer, older = base(100, 50, cluster_id=8), base(90, 50)
     assert held(newer, older).way(70, CLUSTER).base == older
@@ -189,7 +189,7 @@ def test_given_two_clusters_that_had_a_revision_when_one_is_meant_then_no_other_
         held(newer, older).way(95, CLUSTER)
 
 
-def test_given_an_application_that_was_deployed_anew_when_a_time_is_asked_for_then_it_is_its_own():
+def test_redeployment_resolves_own_timeline():
     """It writes to the same folder, and its revisions begin at 1 again."""
     old, new = segment(51, 900, 1000, 1060), segment(5, 90, 1100, 1120, cluster_id=8)
     found = held(base(4, at=1099, cluster_id=8), base(50, at=990), old, new)
@@ -198,9 +198,7 @@ def test_given_an_application_that_was_deployed_anew_when_a_time_is_asked_for_th
     assert found.around(70, 3, CLUSTER) == (old,)
 
 
-def test_given_an_application_that_was_deployed_anew_when_its_history_is_told_then_both_clusters(
-    monkeypatch, tmp_path
-):
+def test_history_spans_redeployment(monkeypatch, tmp_path):
     old, new = segment(51, 52, 1000, 1060), segment(5, 6, 1100, 1120, cluster_id=8)
 
     def read(path: pathlib.Path):
@@ -220,9 +218,7 @@ def test_given_an_application_that_was_deployed_anew_when_its_history_is_told_th
     assert [change.revision for change in found] == [51, 5]
 
 
-def test_given_a_time_before_it_was_deployed_anew_when_restored_then_the_old_cluster_comes_back(
-    monkeypatch, tmp_path
-):
+def test_time_before_redeployment_uses_old_data(monkeypatch, tmp_path):
     def client():
         raise errors.UnreachableError("nobody answers")
 
@@ -237,7 +233,7 @@ def test_given_a_time_before_it_was_deployed_anew_when_restored_then_the_old_clu
     assert restore_target.choose(own, 0, "10m").way.base == base(90, 50)
 
 
-def test_given_changes_that_somebody_else_wrote_when_restored_then_they_are_not_taken_for_ours():
+def test_unsigned_changes_are_not_authentic():
     keys = Keys().renewed(1.0)
     ours, forged = segment(51, 60).sealed(keys, 2.0), segment(61, 70)
     found = Moments(Listing((base(50),), authentic=frozenset({base(50).id})))
@@ -248,19 +244,19 @@ def test_given_changes_that_somebody_else_wrote_when_restored_then_they_are_not_
 
 
 @pytest.mark.parametrize(("revision", "named"), [(70, "10m"), (0, "")])
-def test_given_a_time_and_a_revision_or_neither_when_restored_then_refused(revision, named):
+def test_exactly_one_target_is_required(revision, named):
     own = types.SimpleNamespace(workdir=pathlib.Path("/nowhere"))
     with pytest.raises(operations.BackupError, match="give a time or a revision, and not both"):
         restore_target.choose(own, revision, named)  # type: ignore[arg-type]
 
 
-def test_given_an_archive_that_is_kept_for_ever_when_thinned_then_no_change_goes():
+def test_unlimited_retention_keeps_all():
     found = held(base(90), base(50), *(segment(n, n + 9) for n in range(51, 91, 10)))
     assert found.needed(found.kept_since(0))[1] == ()
     assert found.needed(found.kept_since(86400))[1] == found.segments
 
 
-def test_given_retention_when_thinned_then_the_base_of_the_oldest_moment_stays_with_its_way():
+def test_pruning_keeps_oldest_base():
     parts = [segment(n, n + 9) for n in range(51, 151, 10)]
     needed, old = held(base(140), base(85), base(50), *parts).needed(since=105)
     assert needed == {base(85).id}
@@ -278,7 +274,7 @@ def test_given_retention_when_thinned_then_the_base_of_the_oldest_moment_stays_w
         ("0001-01-01T00:00:00+12:00", 0.0),
     ],
 )
-def test_given_a_time_with_a_zone_or_an_age_when_read_then_that_moment(text, at):
+def test_time_with_zone_or_age_is_parsed(text, at):
     assert history.time_of(text, 1797622000.0) == at
 
 
@@ -292,19 +288,19 @@ def test_given_a_time_with_a_zone_or_an_age_when_read_then_that_moment(text, at)
         "9999-12-31T23:59:59-01:00",  # in the year 10000, by UTC
     ],
 )
-def test_given_a_time_that_tells_no_moment_when_read_then_refused_with_an_example(text):
+def test_unusable_time_is_rejected(text):
     with pytest.raises(MomentError, match=r"Use a time such as|Add UTC|in the future"):
         history.time_of(text, 1797622000.0)
 
 
-def test_given_a_gap_when_thinned_then_the_backup_behind_it_stays_as_well():
+def test_pruning_keeps_backup_after_gap():
     parts = (segment(51, 80), segment(101, 120), segment(121, 150))
     bases = (base(140), base(130), base(110), base(50))
     assert held(*bases, *parts).needed(since=0)[0] == {base(50).id, base(110).id}
     assert held(*bases, *parts).needed(since=110)[0] == {base(110).id}
 
 
-def test_given_changes_between_two_gaps_when_thinned_then_the_backup_with_their_history_stays():
+def test_pruning_keeps_base_between_gaps():
     """Nothing leads to them, and none was taken among them: they are cut from a later one."""
     parts = (segment(46, 54), segment(64, 70))
     bases = (base(105, 101), base(62, 42), base(42))
@@ -312,7 +308,7 @@ def test_given_changes_between_two_gaps_when_thinned_then_the_backup_with_their_
     assert held(*bases, *parts).needed(since=44)[0] == {base(62, 42).id}
 
 
-def test_given_a_backup_when_it_would_be_deleted_then_the_revisions_that_only_it_has_are_told():
+def test_revisions_lost_with_backup_are_listed():
     parts = (segment(51, 80), segment(101, 120))
     found = held(base(110, 90), base(50, 30), *parts)
     assert found.lost_without(base(50, 30)) == "30 to 80"
@@ -322,18 +318,18 @@ def test_given_a_backup_when_it_would_be_deleted_then_the_revisions_that_only_it
     assert closed.lost_without(base(90, 40)) == ""
 
 
-def test_given_more_segments_than_can_be_listed_when_thinned_then_the_oldest_go(monkeypatch):
+def test_segment_limit_expires_oldest(monkeypatch):
     monkeypatch.setattr(recovery_points, "MOST", 3)
     parts = [segment(n, n + 9) for n in range(51, 111, 10)]
     _, old = held(base(50), base(80), *parts).needed(since=0)
     assert [s.last for s in old] == [60, 70, 80]
 
 
-def test_given_a_retention_of_few_backups_when_thinned_for_long_then_the_archive_does_not_grow(
+def test_archive_is_bounded_with_few_backups(
     monkeypatch,
 ):
     """Each hour a backup and ten segments; every moment of the last 20 hours is to stay."""
-    monkeypatch.setattr(recovery_points, "_FAR", 100)
+    monkeypatch.setattr(recovery_points, "_MAX_CHAIN", 100)
     retention, found = schedule.Retention(last=2), held()
     counts: list[int] = []
     for hour in range(1, 121):
@@ -350,7 +346,7 @@ def test_given_a_retention_of_few_backups_when_thinned_for_long_then_the_archive
     assert max(counts) <= 200 + 110 and len(found.listing.manifests) < 10
 
 
-def test_given_the_ends_of_what_is_recoverable_when_asked_for_as_told_then_both_are_there():
+def test_reported_range_ends_are_restorable():
     """A backup that holds nothing newer says that nothing was written until then."""
     found = held(base(70, at=1065.0), base(50, at=1000.5), segment(51, 70, 1000.5, 1060.2))
     told = re.findall(r"from (\S+) .* to (\S+) ", found.words)[0]
@@ -359,7 +355,7 @@ def test_given_the_ends_of_what_is_recoverable_when_asked_for_as_told_then_both_
         assert found.recorded_at(history.time_of(text, 2000.0)) == found.segments[0]
 
 
-def test_given_the_first_moment_when_looked_around_then_what_was_written_after_it_is_told():
+def test_first_point_lists_following_changes():
     """What was there when the archive began is a backup's revision, and no segment's."""
     found = held(base(50), segment(51, 70), segment(71, 90))
     assert [s.first for s in found.around(50, 3)] == [51]
@@ -368,7 +364,7 @@ def test_given_the_first_moment_when_looked_around_then_what_was_written_after_i
         found.around(49, 3)
 
 
-def test_given_a_damaged_segment_when_a_later_backup_has_the_moment_then_that_is_cut_back(
+def test_damaged_segment_falls_back_to_backup(
     tmp_path,
 ):
     """Only users and roles of then would have come from it."""

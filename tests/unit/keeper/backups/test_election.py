@@ -1,4 +1,4 @@
-"""Which unit takes the backups, as its keeper decides it."""
+"""Electing the unit that takes backups."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def elected(holder: Holder, number: int, leader: int, now: float) -> bool:
     return holder.elected(VOTERS, here, now)[0]  # type: ignore[arg-type]
 
 
-def test_given_followers_whose_keepers_are_down_when_the_leader_takes_the_key_then_it_keeps_it(
+def test_leader_takes_and_keeps_vacant_key(
     keys,
 ):
     holder = keeper_of(1, keys)
@@ -73,7 +73,7 @@ def test_given_followers_whose_keepers_are_down_when_the_leader_takes_the_key_th
     assert all(held[13:]) and keys.revisions == 1
 
 
-def test_given_a_leader_that_stood_in_when_a_follower_is_back_then_it_takes_over(keys):
+def test_leader_yields_to_returning_follower(keys):
     leader, follower = keeper_of(1, keys), keeper_of(2, keys)
     for look in range(20):
         elected(leader, 1, 1, 1000.0 + 5 * look)
@@ -84,16 +84,14 @@ def test_given_a_leader_that_stood_in_when_a_follower_is_back_then_it_takes_over
     assert took[0] == (True, False) and took[-1] == (False, True)
 
 
-def test_given_a_holder_that_becomes_the_leader_when_it_looks_then_it_lets_go(keys):
+def test_new_etcd_leader_resigns(keys):
     holder = keeper_of(1, keys)
     assert elected(holder, 1, 2, 1000.0)
     assert not elected(holder, 1, 1, 1005.0) and keys.found is None
 
 
 @pytest.mark.parametrize("refused", [errors.NoSpaceError, errors.CorruptError])
-def test_given_an_alarm_when_a_keeper_begins_anew_then_it_takes_backups_without_the_key(
-    keys, monkeypatch, refused
-):
+def test_alarm_allows_backups_without_key(keys, monkeypatch, refused):
     """etcd gives no lease then, and a backup matters most."""
 
     def grant(*_: object) -> int:

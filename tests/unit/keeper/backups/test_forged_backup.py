@@ -1,4 +1,4 @@
-"""A backup that somebody else laid on the remote: no proof makes it this application's."""
+"""Verification never makes a forged backup trusted."""
 
 from __future__ import annotations
 
@@ -39,16 +39,16 @@ def keeper(keeper: Keeper, tmp_path: pathlib.Path) -> Keeper:
     keeper._config = keeper_config.told(
         folder=tmp_path, interval=3600.0, keys=str(tmp_path / "keys")
     )
-    keeper._sealed, keeper._cluster, keeper._version = True, 7, "3.5.16"
+    keeper._has_keys, keeper._cluster, keeper._version = True, 7, "3.5.16"
     return keeper
 
 
 def look(keeper: Keeper, store: memory_store.Store) -> Listing:
     """Have what is there proven; what is there then."""
     assert keeper._config
-    keeper._adopt(memory_store.folder(store, KEYS).read(), time.time())
-    keeper._prove_if_due(keeper._config)
-    if thread := keeper._proving._thread:
+    keeper._use_listing(memory_store.folder(store, KEYS).read(), time.time())
+    keeper._verify_if_due(keeper._config)
+    if thread := keeper._verifier._thread:
         thread.join()
     return memory_store.folder(store, KEYS).read()
 
@@ -57,9 +57,7 @@ def forge(store: memory_store.Store) -> Manifest:
     return memory_store.add(store, 0, 200, proven_at=None)
 
 
-def test_given_a_forged_backup_when_the_newest_is_proven_then_recovery_goes_on_with_ours(
-    keeper, store
-):
+def test_recovery_ignores_forged_backup(keeper, store):
     ours = memory_store.add(store, 0.1, 100, KEYS, proven_at=None)
     forged = forge(store)
     found = look(keeper, store)
@@ -67,18 +65,14 @@ def test_given_a_forged_backup_when_the_newest_is_proven_then_recovery_goes_on_w
     assert found.proven.id == ours.id and found.authentic == {ours.id}
 
 
-def test_given_a_forged_backup_when_nothing_was_written_then_ours_is_taken_all_the_same(
-    keeper, store
-):
+def test_forged_backup_does_not_skip_ours(keeper, store):
     forge(store)
     assert look(keeper, store).proven is None
-    keeper._say(time.time(), revision=200)
-    assert not keeper._same(time.time())
+    keeper._update_status(time.time(), revision=200)
+    assert not keeper._is_unchanged(time.time())
 
 
-def test_given_a_forged_backup_when_verified_by_hand_then_proven_by_its_own_word_alone(
-    store, tmp_path
-):
+def test_manual_verification_does_not_sign(store, tmp_path):
     ours, forged = memory_store.add(store, 0.1, 100, KEYS), forge(store)
     asked = operations.Operations(
         store,  # type: ignore[arg-type]
@@ -95,9 +89,7 @@ def test_given_a_forged_backup_when_verified_by_hand_then_proven_by_its_own_word
     assert memory_store.folder(store, KEYS).read().authentic == {ours.id}
 
 
-def test_given_keys_that_cannot_be_read_now_when_a_backup_is_due_then_none_is_written_unsealed(
-    keeper, store, tmp_path
-):
+def test_unreadable_keys_prevent_backup(keeper, store, tmp_path):
     """It would be nobody's: `recover-total-loss` would take an older one."""
     (tmp_path / "keys").unlink()
     with pytest.raises(RemoteError, match="keys cannot be read"):

@@ -1,4 +1,4 @@
-"""Stores that take objects and do not let them go: backups, copies and retention go on."""
+"""Backups, copying and pruning continue on stores with object locks."""
 
 from __future__ import annotations
 
@@ -43,14 +43,12 @@ def config(tmp_path: pathlib.Path) -> keeper_files.Config:
     )  # fmt: skip
 
 
-def test_given_an_archive_that_is_locked_when_thinned_then_backups_that_are_not_go(
-    store, keeper, config
-):
+def test_locked_archive_does_not_block_pruning(store, keeper, config):
     _, new = memory_store.add(store, 9, 10), memory_store.add(store, 0, 100)
     segments = record(store, 50)
     store.locked.append("archive/")
     keeper._config, keeper._listing = config, memory_store.folder(store).read()
-    keeper._thin(config)
+    keeper._prune(config)
     assert memory_store.ids(store) == [new.id]
     assert store.refused == [segments[0].name], "those behind it are locked as well"
 
@@ -65,9 +63,7 @@ def copied(
     return Copying(tmp_path / "copies")._work(order)
 
 
-def test_given_a_second_remote_that_is_locked_when_a_pin_is_taken_away_then_copies_go_on(
-    store, second, config, tmp_path
-):
+def test_locked_pin_does_not_block_copies(store, second, config, tmp_path):
     pinned = memory_store.add(store, 1, 10)
     second.objects.update(store.objects)
     memory_store.folder(second).pin(pinned.id, pins.Pin("before the upgrade", "etcd/0", 1.0))
@@ -77,9 +73,7 @@ def test_given_a_second_remote_that_is_locked_when_a_pin_is_taken_away_then_copi
     assert memory_store.ids(second) == [new.id, pinned.id]
 
 
-def test_given_a_second_remote_that_is_locked_when_changes_are_too_old_then_it_is_no_fault(
-    store, second, config, tmp_path
-):
+def test_locked_secondary_segments_are_no_error(store, second, config, tmp_path):
     memory_store.add(store, 0, 100)
     second.objects.update(store.objects)
     record(second, 50)

@@ -1,4 +1,4 @@
-"""Rounds of the copy on a second remote, where one of the remotes is not as it should be."""
+"""Copying to the secondary remote while one of the remotes has a problem."""
 
 from __future__ import annotations
 
@@ -39,8 +39,8 @@ class Copied:
         listing = memory_store.folder(self.first).read()
         listing = dataclasses.replace(listing, needed=needed)
         retention = schedule.Retention.parse(config.retention)
-        self.copying._round(Order(config, listing, retention, 7, holds=True))
-        return self.copying._told
+        self.copying._run_round(Order(config, listing, retention, 7, holds=True))
+        return self.copying._status_fields
 
     @property
     def revisions(self) -> list[int]:
@@ -63,7 +63,7 @@ def copied(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Copied:
     return Copied(tmp_path, monkeypatch)
 
 
-def test_given_a_damaged_backup_when_copied_then_the_others_and_the_archive_do_not_wait_for_it(
+def test_damaged_backup_blocks_no_other_copy(
     copied,
 ):
     _, damaged, _ = (memory_store.add(copied.first, 3 - n, 10 * n) for n in (1, 2, 3))
@@ -75,9 +75,7 @@ def test_given_a_damaged_backup_when_copied_then_the_others_and_the_archive_do_n
 
 
 @pytest.mark.parametrize("encrypted", [False, True])
-def test_given_a_part_that_a_lost_cluster_left_when_copied_then_the_changes_since_do_not_wait(
-    copied, monkeypatch, encrypted
-):
+def test_truncated_segment_blocks_no_copy(copied, monkeypatch, encrypted):
     """All its machines died while the last segment was on its way."""
     get = memory_store.Store.get
 
@@ -96,9 +94,7 @@ def test_given_a_part_that_a_lost_cluster_left_when_copied_then_the_changes_sinc
 
 
 @pytest.mark.parametrize("interval", [10.0, 0.0])
-def test_given_a_backup_that_the_archive_needs_when_copied_then_the_newest_stays_beside_it(
-    copied, interval
-):
+def test_newest_copy_is_kept_with_base(copied, interval):
     base = memory_store.add(copied.first, 3, 10)
     memory_store.add(copied.first, 0, 20)
     record(copied.first, 11, 2)
@@ -109,7 +105,7 @@ def test_given_a_backup_that_the_archive_needs_when_copied_then_the_newest_stays
         assert copied.revisions == [20, 10]
 
 
-def test_given_an_archive_that_was_turned_off_when_its_time_is_over_then_its_copy_goes(copied):
+def test_disabled_archive_copy_expires(copied):
     memory_store.add(copied.first, 0, 20)
     old = f"here/archive/{record(copied.second, 11, 8).name}"
     (fetched := copied.folder / "fetched").mkdir()  # by a restore, perhaps of just that
@@ -120,9 +116,7 @@ def test_given_an_archive_that_was_turned_off_when_its_time_is_over_then_its_cop
     assert old not in copied.second.objects
 
 
-def test_given_a_copy_whose_manifest_is_never_read_again_when_a_day_is_over_then_old_changes_go(
-    copied, monkeypatch
-):
+def test_unreadable_manifest_blocks_for_a_day(copied, monkeypatch):
     """They wait for it, as on the first remote, but would pile up for ever."""
     memory_store.add(copied.first, 0, 20)
     garbled = memory_store.add(copied.second, 9, 10)

@@ -1,4 +1,4 @@
-"""The keeper's round over hours, with a clock, an etcd and a remote of the test's own."""
+"""The backup scheduler over simulated hours, with a fake clock, etcd and remote."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from backup import archiver_status, create, keeper_files, worker
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from backup.verify import HinderedError, Proof, ProofError
-from keeper.backups import paced
+from keeper.backups import scheduler
 from keeper.backups.scheduler import Keeper
 from machine import processes
 from support import dead_process, keeper_config, memory_store
@@ -104,7 +104,7 @@ class Unit:
         self.children: list[Child] = []
         monkeypatch.setattr(time, "time", lambda: self.now)
         monkeypatch.setattr(keeper_files.Config, "root", lambda _: self.store)
-        monkeypatch.setattr(paced, "back_up", lambda *_: self.take())
+        monkeypatch.setattr(scheduler, "back_up", lambda *_: self.take())
         monkeypatch.setattr(worker, "prove", self.prove)
         config = keeper_config.told(folder=folder, interval=6 * HOUR)
         (folder / "config").write_text(config.to_json())
@@ -115,7 +115,7 @@ class Unit:
         """Have a keeper that knows nothing yet."""
         places = (self.folder / name for name in ("config", "status", "cache", "lock"))
         self.keeper = Keeper(*places, wake=lambda: None, closed=lambda: False)
-        self.keeper._holder = self.etcd  # type: ignore[assignment]
+        self.keeper._election = self.etcd  # type: ignore[assignment]
 
     def take(self) -> Manifest:
         """A backup, by the keeper or by hand."""
@@ -140,7 +140,7 @@ class Unit:
         until = self.now + seconds
         while self.now < until:
             self.keeper.step()
-            thread = self.keeper._proving._thread
+            thread = self.keeper._verifier._thread
             while thread and thread.is_alive() and not self.under_way.wait(0.01):
                 pass
             self.now += every
@@ -157,10 +157,10 @@ def unit(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Un
     made = Unit(tmp_path, monkeypatch)
     assert made.go_on(180).proven and len(made.backups) == 1
     yield made
-    made.keeper._proving.close()
+    made.keeper._verifier.close()
 
 
-def test_given_an_etcd_that_was_silent_for_a_moment_when_it_answers_then_no_backup_before_its_time(
+def test_transient_error_causes_no_early_backup(
     unit,
 ):
     for _ in range(5):
@@ -175,9 +175,7 @@ def test_given_an_etcd_that_was_silent_for_a_moment_when_it_answers_then_no_back
 
 
 @pytest.mark.parametrize("other", ["3.4.45", "3.6.16"])
-def test_given_a_backup_of_another_minor_version_when_it_is_the_newest_then_ours_is_proven(
-    unit, other: str
-):
+def test_other_minor_version_is_not_verified(unit, other: str):
     """In an upgrade the key goes from one version to the other, and 3.5 refuses what 3.6 wrote."""
     unit.etcd.written, unit.etcd.version = 101, other
     theirs = unit.take()
@@ -188,22 +186,20 @@ def test_given_a_backup_of_another_minor_version_when_it_is_the_newest_then_ours
     assert unit.proofs == [100, 101], "taken although nothing was written"
 
 
-def test_given_a_backup_that_fails_when_it_is_due_then_it_is_tried_again_and_slower(
-    unit, monkeypatch
-):
+def test_failed_backup_retries_with_backoff(unit, monkeypatch):
     tries: list[float] = []
 
     def fail(*_: object) -> None:
         tries.append(unit.now)
         raise errors.UnreachableError("no snapshot")
 
-    monkeypatch.setattr(paced, "back_up", fail)
+    monkeypatch.setattr(scheduler, "back_up", fail)
     unit.etcd.written += 1
     assert unit.go_on(7 * HOUR).failures == len(tries)
     assert 5 < len(tries) < 20 and tries[1] - tries[0] < 120 < tries[-1] - tries[-2]
 
 
-def test_given_a_backup_by_hand_when_nothing_is_written_after_it_then_it_is_proven_all_the_same(
+def test_manual_backup_is_verified(
     unit,
 ):
     unit.etcd.written += 1
@@ -212,7 +208,7 @@ def test_given_a_backup_by_hand_when_nothing_is_written_after_it_then_it_is_prov
     assert unit.proofs == [100, 101]
 
 
-def test_given_a_proof_that_failed_when_another_unit_takes_the_backups_then_this_one_is_silent(
+def test_lost_election_clears_verify_error(
     unit,
 ):
     unit.etcd.written += 1
@@ -223,7 +219,7 @@ def test_given_a_proof_that_failed_when_another_unit_takes_the_backups_then_this
     assert unit.go_on(60).trouble(unit.now) == ""
 
 
-def test_given_a_newest_backup_that_is_damaged_when_nothing_is_written_then_another_is_taken(unit):
+def test_damaged_newest_backup_is_replaced(unit):
     unit.etcd.written += 1
     damaged = unit.take()
     unit.refusal = ProofError("it is no true copy")
@@ -233,7 +229,7 @@ def test_given_a_newest_backup_that_is_damaged_when_nothing_is_written_then_anot
     assert status.proven == status.newest != damaged.id and status.trouble(unit.now) == ""
 
 
-def test_given_a_backup_too_large_to_be_proven_when_tried_again_then_it_is_seldom_fetched(unit):
+def test_hindered_verification_backs_off(unit):
     unit.etcd.written += 1
     unit.take()
     unit.refusal = HinderedError("it took more than 1024 MiB of memory")
@@ -251,7 +247,7 @@ def write(unit: Unit, times: int) -> keeper_files.Status:
     return unit.keeper.status
 
 
-def test_given_a_proof_that_takes_a_day_when_backups_are_due_then_they_are_taken_in_time(unit):
+def test_slow_verification_delays_no_backup(unit):
     config = dataclasses.replace(unit.keeper._config, retention="last=1")
     unit.keeper._config_file.write_text(config.to_json())
     unit.endless = True
@@ -260,36 +256,30 @@ def test_given_a_proof_that_takes_a_day_when_backups_are_due_then_they_are_taken
     assert unit.proofs == [100, 101], "one at a time"
 
 
-def test_given_a_proof_under_way_when_another_unit_takes_the_backups_then_it_is_given_up(
-    unit, caplog
-):
+def test_lost_election_cancels_verification(unit, caplog):
     unit.endless = True
     write(unit, 2)
     unit.etcd.held = False
     unit.go_on(60)
     assert [child.killed.is_set() for child in unit.children] == [True]
-    assert "could not be proven" not in caplog.text, "nothing failed"
+    assert "cannot verify" not in caplog.text, "nothing failed"
     unit.endless, unit.etcd.held = False, True
     assert unit.go_on(180).proven == unit.backups[0].id, "no failure that is waited for"
 
 
-def test_given_no_room_for_both_when_a_backup_is_due_then_the_proof_gives_way_and_is_put_off(
-    unit, monkeypatch
-):
+def test_verification_yields_disk_to_backup(unit, monkeypatch):
     """The disk is the one that etcd writes to."""
     monkeypatch.setattr(shutil, "disk_usage", lambda _: types.SimpleNamespace(free=1 << 20))
     unit.endless = True
     write(unit, 1)
     unit.go_on(1200)
     assert not unit.children[0].killed.is_set()
-    assert "no room for a proof beside a backup" in write(unit, 1).hindered
+    assert "not enough disk space" in write(unit, 1).hindered
     assert unit.children[0].killed.is_set() and len(unit.backups) == 3
 
 
 @pytest.mark.parametrize("archived", [0.0, 1.0])
-def test_given_a_full_disk_where_the_status_is_told_when_a_backup_is_due_then_it_is_taken(
-    unit, monkeypatch, archived
-):
+def test_full_status_disk_stops_no_backup(unit, monkeypatch, archived):
     """The archiver ends there again and again, and no manifest can be read to it."""
 
     def refuse(*_: object) -> None:
@@ -312,9 +302,7 @@ def test_given_a_full_disk_where_the_status_is_told_when_a_backup_is_due_then_it
     assert keeper_files.Status.read(unit.keeper._status_file).newest == unit.backups[0].id
 
 
-def test_given_a_full_disk_beside_that_of_the_data_when_a_keeper_starts_then_backups_go_on(
-    unit, monkeypatch
-):
+def test_start_with_full_cache_disk_backs_up(unit, monkeypatch):
     mirror = memory_store.Store.mirror
 
     def refuse(store: memory_store.Store, pattern: str, local: pathlib.Path, most: int) -> None:
@@ -334,7 +322,7 @@ def test_given_a_full_disk_beside_that_of_the_data_when_a_keeper_starts_then_bac
     assert len(unit.backups) == 2
 
 
-def test_given_a_copy_under_way_when_the_charm_tells_something_new_then_it_is_left_alone(unit):
+def test_config_change_leaves_running_copy(unit):
     config = unit.keeper._config
     half = config.own_workdir / "copy" / "backup.db.part"
     half.parent.mkdir(parents=True)
@@ -344,7 +332,7 @@ def test_given_a_copy_under_way_when_the_charm_tells_something_new_then_it_is_le
     assert unit.keeper._config.leads and half.exists()
 
 
-def test_given_an_action_that_was_killed_when_an_hour_is_over_then_its_files_are_gone(unit):
+def test_killed_action_files_are_removed(unit):
     """They are as large as the database, on etcd's disk, and the next action may never come."""
     work = pathlib.Path(unit.keeper._config.workdir)
     with create.scratch(work) as living:
@@ -357,9 +345,7 @@ def test_given_an_action_that_was_killed_when_an_hour_is_over_then_its_files_are
     assert not killed.exists()
 
 
-def test_given_the_backups_of_years_when_retention_is_set_then_the_next_one_does_not_wait(
-    store, keeper, tmp_path, monkeypatch
-):
+def test_large_backlog_delays_no_backup(store, keeper, tmp_path, monkeypatch):
     for days in range(200):
         memory_store.add(store, days, 1000 - days)
     clock, delete = [0.0], memory_store.Store.delete
@@ -375,15 +361,13 @@ def test_given_the_backups_of_years_when_retention_is_set_then_the_next_one_does
     for _ in range(3):
         began, keeper._config = clock[0], config
         keeper._listing = memory_store.folder(store).read()
-        keeper._thin(config)
+        keeper._prune(config)
         assert clock[0] - began < HOUR / 3
         left.append(len(memory_store.ids(store)))
     assert left == [97, 1, 1], "the rest goes after the next backup"
 
 
-def test_given_a_remote_with_the_backups_of_years_when_first_read_then_the_keeper_is_not_silent(
-    tmp_path, monkeypatch
-):
+def test_status_is_written_before_first_listing(tmp_path, monkeypatch):
     """That takes minutes where it is far away, and the charm asks what the keeper says."""
     unit, told = Unit(tmp_path, monkeypatch), list[str]()
     mirror = memory_store.Store.mirror
@@ -399,9 +383,7 @@ def test_given_a_remote_with_the_backups_of_years_when_first_read_then_the_keepe
     assert "off" not in told
 
 
-def test_given_a_remote_that_is_slow_when_it_is_read_or_thinned_out_then_the_key_is_held(
-    unit, monkeypatch
-):
+def test_lease_is_renewed_during_slow_remote(unit, monkeypatch):
     """Else another unit takes over, which begins with the same, and so on."""
     held: list[bool] = []
     read = memory_store.Store.list
@@ -418,9 +400,7 @@ def test_given_a_remote_that_is_slow_when_it_is_read_or_thinned_out_then_the_key
     assert held and all(held)
 
 
-def test_given_backups_to_remove_when_nothing_is_written_then_they_go_all_the_same(
-    unit, monkeypatch
-):
+def test_idle_cluster_is_still_pruned(unit, monkeypatch):
     """Retention may have been set just now, or have left off where there were many."""
     for days in range(1, 6):
         memory_store.add(unit.store, days, 100 - days)
@@ -430,9 +410,7 @@ def test_given_backups_to_remove_when_nothing_is_written_then_they_go_all_the_sa
     assert len(unit.backups) == 1
 
 
-def test_given_an_archive_that_falls_behind_when_looked_at_then_the_charm_wakes_once_for_each_end(
-    tmp_path, monkeypatch
-):
+def test_archive_lag_wakes_at_start_and_end(tmp_path, monkeypatch):
     """Else `juju status` tells of it at the next tick, and of its end as late."""
     unit, woken = Unit(tmp_path, monkeypatch), []
     unit.keeper._wake = lambda: woken.append(unit.now)
@@ -441,11 +419,11 @@ def test_given_an_archive_that_falls_behind_when_looked_at_then_the_charm_wakes_
         since = unit.now - 900 if behind else 0.0
         told = archiver_status.Status(at=unit.now, interval=10.0, waiting_since=since)
         (tmp_path / archiver_status.FILE.name).write_text(told.to_json())
-        unit.keeper._say(unit.now)
+        unit.keeper._update_status(unit.now)
     assert len(woken) == 2
 
 
-def test_given_a_backup_when_it_is_stored_then_the_status_tells_of_it_at_once(unit):
+def test_status_shows_new_backup_at_once(unit):
     unit.etcd.written += 1
     while len(unit.backups) < 2:
         unit.go_on(1, every=600)

@@ -1,4 +1,4 @@
-"""What a proof says where there is little to prove, and what time it has where there is much."""
+"""Verification of idle clusters, large backups and an archive that changes meanwhile."""
 
 from __future__ import annotations
 
@@ -17,9 +17,7 @@ from keeper.backups import verifier
 from support import keeper_config, memory_store
 
 
-def test_given_a_cluster_that_is_idle_for_longer_than_the_archive_reaches_when_proven_then_it_is(
-    store, tmp_path
-):
+def test_idle_cluster_archive_stays_verified(store, tmp_path):
     """Else EtcdArchiveNotProven fires for as long as nobody writes."""
     memory_store.add(store, 12, 10)
     before = memory_store.add(store, 1, 30, archive_proven_at=1.0, hash=5)
@@ -31,7 +29,7 @@ def test_given_a_cluster_that_is_idle_for_longer_than_the_archive_reaches_when_p
     assert folder.read().archive_proven == found
 
 
-def test_given_changes_that_nobody_archived_when_proven_then_the_archive_is_not(store, tmp_path):
+def test_archive_with_gap_is_not_verified(store, tmp_path):
     memory_store.add(store, 12, 10, archive_proven_at=1.0, hash=5)
     newest = memory_store.add(store, 0, 30, hash=6)
     folder = memory_store.folder(store)
@@ -40,9 +38,7 @@ def test_given_changes_that_nobody_archived_when_proven_then_the_archive_is_not(
     assert found.archive_proven_at is None
 
 
-def test_given_a_large_backup_when_proven_by_a_slow_disk_then_it_has_the_time(
-    store, tmp_path, monkeypatch: pytest.MonkeyPatch
-):
+def test_timeout_scales_with_backup_size(store, tmp_path, monkeypatch: pytest.MonkeyPatch):
     """Else none of some size is ever proven, and `recover-total-loss` has nothing to restore."""
     manifest = memory_store.add(store, 0, 30, proven_at=None, size=8 * 10**9)
     given = []
@@ -56,9 +52,7 @@ def test_given_a_large_backup_when_proven_by_a_slow_disk_then_it_has_the_time(
     assert seconds > least + manifest.size / 100_000, "a slow way takes a day, and nobody waits"
 
 
-def test_given_an_archive_behind_a_large_backup_when_proven_then_there_is_time_to_fetch_that(
-    store, tmp_path, monkeypatch: pytest.MonkeyPatch
-):
+def test_archive_timeout_covers_base_download(store, tmp_path, monkeypatch: pytest.MonkeyPatch):
     now, size = time.time(), 8 * 10**9
     memory_store.add(store, 1, 10, hash=5, size=size)
     newest = memory_store.add(store, 0, 30, hash=6, size=size)
@@ -72,9 +66,7 @@ def test_given_an_archive_behind_a_large_backup_when_proven_then_there_is_time_t
     assert given[0] > 2 * size / schedule.pace(size, config.interval).moved
 
 
-def test_given_a_backup_that_is_deleted_when_the_archive_was_proven_up_to_it_then_none_is_left(
-    store, tmp_path, monkeypatch
-):
+def test_deleted_backup_leaves_no_manifest(store, tmp_path, monkeypatch):
     """Its manifest would stay without a file for ever: told as a problem, and never removed."""
     memory_store.add(store, 1, 10, hash=5)
     newest = memory_store.add(store, 0, 30, hash=6)
@@ -90,9 +82,7 @@ def test_given_a_backup_that_is_deleted_when_the_archive_was_proven_up_to_it_the
     assert folder.read().problems == ()
 
 
-def test_given_changes_that_are_too_old_before_their_proof_ends_when_proven_then_none_is_blamed(
-    store, tmp_path, monkeypatch
-):
+def test_segments_expiring_midway_are_no_failure(store, tmp_path, monkeypatch):
     """A large backup is fetched for hours, and `archive-retention` goes on meanwhile."""
     memory_store.add(store, 1, 10, hash=5)
     newest = memory_store.add(store, 0, 30, hash=6)
@@ -106,5 +96,5 @@ def test_given_changes_that_are_too_old_before_their_proof_ends_when_proven_then
     monkeypatch.setattr(worker, "prove_archive", prove)
     config = keeper_config.told(folder=tmp_path, archive_interval=10.0)
     folder = memory_store.folder(store)
-    with pytest.raises(HinderedError, match="removed by archive-retention"):
+    with pytest.raises(HinderedError, match="archive-retention"):
         verifier.prove_archive(config, store, folder, folder.read(), newest)

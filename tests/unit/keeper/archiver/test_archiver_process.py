@@ -1,4 +1,4 @@
-"""How the archiver goes on after a remote that was away, and a clock that was wrong."""
+"""How the archiver resumes after outages, crashes and clock errors."""
 
 from __future__ import annotations
 
@@ -91,82 +91,72 @@ def archiving(store: Any, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatc
     config = keeper_config.told(archive_interval=1.0)
     made = Archiver(config, tmp_path / "spool", (10, 1.0, 3, 8, False), lambda _: None)
     minute = time.time_ns() - 60 * 10**9
-    made._lookout._moments.append(Moment(minute, 12, minute))
+    made._poller._samples.append(Moment(minute, 12, minute))
     return made
 
 
-def test_given_a_remote_that_was_away_when_it_is_back_then_no_revision_is_given_up(archiving):
+def test_outage_skips_no_revision(archiving):
     with pytest.raises(errors.UnreachableError):
-        archiving._follow(archiving._start(), "here")
+        archiving._watch(archiving._choose_start(), "here")
     assert [(s.first, s.last) for s in archiving._spool.waiting()] == [(11, 15)]
     assert archiving.status.gap == ""
 
 
 @pytest.mark.parametrize("written", [True, False])
-def test_given_changes_when_no_more_may_come_then_a_response_is_wanted_for_their_segments_end(
-    archiving, monkeypatch, written
-):
+def test_segment_has_deadline_after_change(archiving, monkeypatch, written):
     stream = Stream([response(), *[response(put(11, b"k"))] * written])
     monkeypatch.setattr(watch_stream, "Stream", lambda *_: stream)
     with pytest.raises(errors.UnreachableError):
-        archiving._follow(archiving._start(), "here")
+        archiving._watch(archiving._choose_start(), "here")
     assert stream.wanted == ({archiving._began + 1.0} if written else set())
 
 
-def test_given_a_stream_that_never_gets_further_when_tried_for_long_then_a_backup_is_wanted(
-    archiving, monkeypatch
-):
+def test_stalled_watch_requests_backup(archiving, monkeypatch):
     monkeypatch.setattr(watch_stream, "Stream", lambda *_: Stream([response()]))
     with pytest.raises(errors.UnreachableError):
-        archiving._follow(archiving._start(), "here")
+        archiving._watch(archiving._choose_start(), "here")
     later = time.time_ns() + 40 * 10**9
     monkeypatch.setattr(time, "time_ns", lambda: later)
-    archiving._minded = 0.0
+    archiving._checked_at = 0.0
     with pytest.raises(errors.GapError, match="revisions behind"):
-        archiving._follow(archiving._start(), "here")
-    assert archiving._start() == 15 and archiving.status.wanted
+        archiving._watch(archiving._choose_start(), "here")
+    assert archiving._choose_start() == 15 and archiving.status.wanted
 
 
-def test_given_a_clock_that_was_ahead_when_set_back_then_one_backup_is_wanted_and_not_many(
-    archiving, monkeypatch
-):
+def test_clock_set_back_requests_one_backup(archiving, monkeypatch):
     now = time.time()
     monkeypatch.setattr(time, "time", lambda: now + 86400)
-    archiving._say(gap="some", wanted=time.time())
+    archiving._update_status(gap="some", wanted=time.time())
     monkeypatch.setattr(time, "time", lambda: now)
-    archiving._say()
+    archiving._update_status()
     assert archiving.status.wanted == now
     monkeypatch.setattr(time, "time", lambda: now + 1)
-    archiving._say()
+    archiving._update_status()
     assert archiving.status.wanted == now
 
 
-def test_given_users_that_changed_since_the_backup_when_it_begins_then_another_one_is_wanted(
+def test_changed_users_request_backup(
     archiving,
 ):
     """Whoever archived before may have been gone, or nobody did."""
     for state, wanted in ((None, False), (auth.AuthState(4, False), True)):
-        archiving._lookout.auth, archiving._minded = state, 0.0
-        archiving._lookout._moments.clear()
-        archiving._mind(10)
+        archiving._poller.auth, archiving._checked_at = state, 0.0
+        archiving._poller._samples.clear()
+        archiving._check_progress(10)
         assert bool(archiving.status.wanted) is wanted
 
 
-def test_given_a_part_of_the_last_segment_when_going_on_then_its_changes_are_archived_again(
-    archiving, store
-):
+def test_truncated_segment_is_archived_again(archiving, store):
     """Where a remote has files, a unit that dies while it stores one leaves a part of it."""
     for first, stored in ((1, b"changes"), (6, b"chan")):
         digest = hashlib.sha256(b"changes").hexdigest()[:32]
         segment = archive.Segment(7, first, first + 4, 1.0, 2.0, digest)
         store.child("here/archive").put_bytes(segment.name, stored)
-    assert archiving._start() == 5
+    assert archiving._choose_start() == 5
     assert [segment.last for segment in archive.Archive(store, "here").read()] == [5]
 
 
-def test_given_a_strangers_segment_when_going_on_then_the_changes_that_it_claims_are_archived(
-    archiving, store
-):
+def test_unsigned_segment_is_not_resumed_from(archiving, store):
     """Whoever may write to the remote would leave a hole, which no restore gets across."""
     archiving._keys = Keys().renewed(time.time())
     digest = hashlib.sha256(b"changes").hexdigest()[:32]
@@ -174,10 +164,10 @@ def test_given_a_strangers_segment_when_going_on_then_the_changes_that_it_claims
     theirs = archive.Segment(7, 6, 14, 2.0, 3.0, digest)
     for stored in (ours, theirs):
         store.child("here/archive").put_bytes(stored.name, b"changes")
-    assert archiving._start() == 5
+    assert archiving._choose_start() == 5
 
 
-def test_given_a_segment_larger_than_any_of_ours_when_listed_then_nobody_downloads_it(store):
+def test_oversized_segment_is_ignored(store):
     """It would fill the disk that etcd writes to."""
     name = archive.Segment(7, 1, 5, 1.0, 2.0, "0" * 32).name
     large = lsjson.Entry(name, 1 << 40, 1.0)
@@ -187,9 +177,7 @@ def test_given_a_segment_larger_than_any_of_ours_when_listed_then_nobody_downloa
 
 
 @pytest.mark.parametrize("well", [True, False])
-def test_given_a_part_on_an_encrypted_remote_when_going_on_then_it_goes_where_all_else_is_read(
-    archiving, store, monkeypatch, well
-):
+def test_truncated_encrypted_segment_is_deleted(archiving, store, monkeypatch, well):
     """Rclone says of it that the connection broke off, each time."""
 
     def refuse(*_: object, **__: object) -> str:
@@ -200,30 +188,26 @@ def test_given_a_part_on_an_encrypted_remote_when_going_on_then_it_goes_where_al
         store.child("here/archive").put_bytes(segment.name, b"chan")
     monkeypatch.setattr(type(store), "get", refuse)
     if well:
-        assert archiving._start() == 5
+        assert archiving._choose_start() == 5
     else:
         monkeypatch.setattr(type(store), "check", refuse)
         with pytest.raises(RemoteError):
-            archiving._start()
+            archiving._choose_start()
     left = [segment.last for segment in archive.Archive(store, "here").read()]
     assert left == ([5] if well else [5, 10])
 
 
-def test_given_downloads_that_are_all_damaged_when_it_begins_then_one_segment_goes_at_most(
-    archiving, store, monkeypatch
-):
+def test_bad_downloads_delete_one_segment_at_most(archiving, store, monkeypatch):
     """It may be the network, or this unit's disk."""
     for first in (1, 4, 7):
         segment = archive.Segment(7, first, first + 2, 1.0, 2.0, "0" * 32)
         store.child("here/archive").put_bytes(segment.name, b"changes")
     monkeypatch.setattr(archive.Archive, "is_whole", lambda *_: False)
-    archiving._archived()
+    archiving._archive_end()
     assert [segment.last for segment in archive.Archive(store, "here").read()] == [3, 6]
 
 
-def test_given_an_archiver_that_was_killed_as_it_looked_when_it_begins_then_no_segment_goes(
-    archiving, store, monkeypatch
-):
+def test_stale_download_deletes_no_segment(archiving, store, monkeypatch):
     """It left a part of what was the last one then, with which the download goes on."""
 
     def get(self: Any, name: str, local: pathlib.Path, **_: object) -> None:
@@ -238,13 +222,11 @@ def test_given_an_archiver_that_was_killed_as_it_looked_when_it_begins_then_no_s
     store.child("here/archive").put_bytes(segment.name, b"changes")
     (left := archiving._spool.folder / "last").mkdir()
     (left / "segment.part").write_bytes(b"other")
-    archiving._archived()
+    archiving._archive_end()
     assert archive.Archive(store, "here").read() == (segment,)
 
 
-def test_given_a_segment_that_is_being_sent_when_it_begins_then_it_is_not_taken_for_a_dead_units(
-    archiving, store, monkeypatch
-):
+def test_uploading_segment_is_not_deleted(archiving, store, monkeypatch):
     """It waited here since a restart: once it was stored, nobody had it any more."""
     digest = hashlib.sha256(b"changes").hexdigest()[:32]
     segment = archive.Segment(7, 6, 9, 1.0, 2.0, digest)
@@ -259,31 +241,29 @@ def test_given_a_segment_that_is_being_sent_when_it_begins_then_it_is_not_taken_
         return found
 
     monkeypatch.setattr(archive.Archive, "is_whole", looked)
-    archiving._archived()
+    archiving._archive_end()
     archiving._spool.send()
     assert [each.last for each in archive.Archive(store, "here").read()] == [9]
 
 
-def test_given_changes_until_a_time_to_come_when_more_come_then_theirs_is_the_clocks(archiving):
+def test_future_end_time_is_corrected(archiving):
     """It was ahead, and was set back: the times until then would be told by no segment."""
     archiving._base = 10, time.time() + 3600
     with pytest.raises(errors.UnreachableError):
-        archiving._follow(archiving._start(), "here")
+        archiving._watch(archiving._choose_start(), "here")
     (segment,) = archiving._spool.waiting()
     assert segment.began <= segment.ended <= time.time() + 1
 
 
 @pytest.mark.parametrize(("last", "gap"), [(7, ""), (5, "revisions 6 to 7 were not archived")])
-def test_given_an_archive_that_stood_still_when_it_goes_on_from_a_backup_then_what_lacks_is_told(
-    archiving, store, monkeypatch, last, gap
-):
+def test_resuming_from_backup_reports_gap(archiving, store, monkeypatch, last, gap):
     """The backup has the history from revision 8 on, and etcd only what came after it."""
     digest = hashlib.sha256(b"changes").hexdigest()[:32]
     store.child("here/archive").put_bytes(
         archive.Segment(7, 1, last, 1.0, 2.0, digest).name, b"changes"
     )
     monkeypatch.setattr(Etcd, "holds", lambda _, revision: revision >= 10)
-    assert archiving._start() == 10 and archiving.status.gap == gap
+    assert archiving._choose_start() == 10 and archiving.status.gap == gap
 
 
 def test_archiver_skips_oversized_revision_and_asks_for_backup(archiving, monkeypatch):
@@ -296,23 +276,23 @@ def test_archiver_skips_oversized_revision_and_asks_for_backup(archiving, monkey
     monkeypatch.setattr(archiver_process.threading.Thread, "start", lambda _: None)
     archiving.drain()  # makes `run` return after one attempt
     archiving.run()
-    assert archiving._start() == Etcd.newest
+    assert archiving._choose_start() == Etcd.newest
     assert archiving.status.gap and archiving.status.wanted
 
 
 def test_archiver_finishes_full_segments_while_catching_up(archiving, monkeypatch):
-    monkeypatch.setattr(archiver_process, "_LARGEST", 1)
+    monkeypatch.setattr(archiver_process, "_SEGMENT_SIZE", 1)
     with pytest.raises(errors.UnreachableError):
-        archiving._follow(archiving._start(), "here")
+        archiving._watch(archiving._choose_start(), "here")
     assert [s.last for s in archiving._spool.waiting()] == [11, 12, 13, 14, 15]
 
 
 def test_archiver_drops_catch_up_segment_after_compaction(archiving, monkeypatch):
-    monkeypatch.setattr(archiver_process, "_LARGEST", 1)
-    after = archiving._start()
+    monkeypatch.setattr(archiver_process, "_SEGMENT_SIZE", 1)
+    after = archiving._choose_start()
     monkeypatch.setattr(Etcd, "holds", lambda *_: False)
     with pytest.raises(errors.GapError):
-        archiving._follow(after, "here")
+        archiving._watch(after, "here")
     assert archiving._spool.waiting() == ()
 
 
@@ -321,10 +301,10 @@ def test_archiver_records_enabled_flag_without_any_write(archiving, monkeypatch)
     monkeypatch.setattr(Etcd, "auth_enabled", lambda _: True)
     monkeypatch.setattr(watch_stream, "Stream", lambda *_: Stream([response()]))
     archiving._config = keeper_config.told(archive_interval=1e-9)
-    archiving._lookout._moments.clear()
-    archiving._lookout.read_auth(Etcd(), 10)
+    archiving._poller._samples.clear()
+    archiving._poller.read_auth(Etcd(), 10)
     with pytest.raises(errors.UnreachableError):
-        archiving._follow(archiving._start(), "here")
+        archiving._watch(archiving._choose_start(), "here")
     (written,) = archiving._spool.waiting()
     with (archiving._spool.folder / written.name).open("rb") as file:
         assert segment.read_header(file).auth[-1].enabled

@@ -1,4 +1,4 @@
-"""The archive thinned out beside an operator who deletes backups."""
+"""Pruning the archive while an operator deletes backups."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def record(store: memory_store.Store, first: int, last: int, days: float) -> Non
     store.child("here/archive").put_bytes(made.name, b"changes")
 
 
-def test_given_a_backup_that_was_deleted_since_when_thinned_then_the_way_around_it_stays(
+def test_deleted_base_keeps_older_segments(
     store: memory_store.Store, keeper: Keeper, tmp_path: pathlib.Path
 ):
     """It could be deleted because the archive leads on from the one before."""
@@ -38,14 +38,14 @@ def test_given_a_backup_that_was_deleted_since_when_thinned_then_the_way_around_
     config = keeper_config.told(workdir=str(tmp_path / "backup"), archive_retention=DAY)
     keeper._config, keeper._listing = config, memory_store.folder(store).read()
     memory_store.folder(store).delete(deleted)
-    keeper._thin(config)
+    keeper._prune(config)
     recorded = archive.Archive(store, "here").read()  # type: ignore[arg-type]
     found = Moments(memory_store.folder(store).read(), recorded)
     assert len(found.way(30).segments) == 2
 
 
 @pytest.mark.parametrize(("second", "days"), [(21, 4), (26, 2)], ids=["whole", "gap"])
-def test_given_an_archive_when_looked_through_then_its_window_is_told(
+def test_pruning_reports_restorable_window(
     store: memory_store.Store, keeper: Keeper, tmp_path: pathlib.Path, second, days
 ):
     for each in ((4, 10), (2, 25)):
@@ -56,7 +56,7 @@ def test_given_an_archive_when_looked_through_then_its_window_is_told(
         workdir=str(tmp_path / "backup"), remote="remote", interval=60.0, archive_interval=1.0
     )
     keeper._config, keeper._listing = config, memory_store.folder(store).read()
-    keeper._thin(config)
+    keeper._prune(config)
     now = time.time()
     assert round((now - keeper.status.window_since) / DAY) == days
     archived = archiver_status.Status(at=now)

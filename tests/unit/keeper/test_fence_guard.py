@@ -1,4 +1,4 @@
-"""Which generation a peer serves, and when the keeper stops its own etcd for a later one."""
+"""Reading a peer's generation, and stopping the local etcd when a newer one is served."""
 
 from __future__ import annotations
 
@@ -108,11 +108,11 @@ def serving(peers: list[Peer], tmp_path: pathlib.Path, number: int, token: str, 
         (["urn:other", "urn:etcd-charm:generation:7:01234567"], Served(7, "01234567")),
     ],
 )
-def test_given_the_uris_of_a_certificate_when_read_then_the_generation_or_none(uris, found):
+def test_generation_is_parsed_from_uris(uris, found):
     assert Served.read(uris) == found
 
 
-def test_given_two_generations_when_compared_then_only_later_other_data_replaces():
+def test_only_newer_other_data_replaces():
     first, later = Served.of(7, TOKEN), Served.of(8, LATER)
     assert Served.read([first.uri]) == first
     assert later.replaces(first)
@@ -122,7 +122,7 @@ def test_given_two_generations_when_compared_then_only_later_other_data_replaces
     assert not Served().replaces(first)
 
 
-def test_given_peers_when_asked_then_only_those_of_this_authority_answer(peers, tmp_path):
+def test_only_trusted_peers_are_counted(peers, tmp_path):
     own = certificate(tmp_path / "own")
     later, silent = serving(peers, tmp_path, 8, LATER), serving(peers, tmp_path, 0, "")
     foreign = serving(peers, tmp_path, 9, LATER, signer=Authority.create("another cluster's"))
@@ -222,9 +222,7 @@ def unit(tmp_path: pathlib.Path) -> Unit:
     return Unit(tmp_path)
 
 
-def test_given_a_later_generation_when_a_member_is_missing_then_etcd_stops_and_the_charm_wakes(
-    unit, peers, tmp_path
-):
+def test_newer_generation_stops_etcd(unit, peers, tmp_path):
     later = serving(peers, tmp_path, 8, LATER)
     unit.tell("https://127.0.0.1:1", former=(later.url,))
     assert unit.guard.look() == keeper_fencing.ALERT
@@ -242,18 +240,14 @@ def test_given_a_later_generation_when_a_member_is_missing_then_etcd_stops_and_t
 @pytest.mark.parametrize(
     ("number", "token"), [(7, TOKEN), (9, TOKEN), (6, LATER), (0, "")], ids=str
 )
-def test_given_no_later_generation_when_a_member_is_missing_then_etcd_goes_on(
-    unit, peers, tmp_path, number, token
-):
+def test_etcd_runs_without_newer_generation(unit, peers, tmp_path, number, token):
     unit.tell(serving(peers, tmp_path, number, token).url)
     assert unit.guard.look() == keeper_fencing.ALERT
     assert unit.runs
     assert unit.root.fenced() is None
 
 
-def test_given_data_that_was_returned_to_when_the_undone_generation_is_met_then_etcd_goes_on(
-    unit, peers, tmp_path
-):
+def test_rolled_back_data_is_not_fenced(unit, peers, tmp_path):
     rolled_back = Served.of(9, TOKEN)
     certificate(tmp_path / "own", rolled_back.uri)
     unit.tell(serving(peers, tmp_path, 8, LATER).url)
@@ -264,9 +258,7 @@ def test_given_data_that_was_returned_to_when_the_undone_generation_is_met_then_
     assert not unit.runs
 
 
-def test_given_all_members_take_part_when_looked_then_nobody_is_asked(
-    unit, peers, tmp_path, monkeypatch
-):
+def test_connected_cluster_probes_no_peer(unit, peers, tmp_path, monkeypatch):
     later = serving(peers, tmp_path, 8, LATER)
     unit.tell(later.url)
     line = 'etcd_network_active_peers{Local="a",Remote="b"}'
@@ -282,9 +274,7 @@ def test_given_all_members_take_part_when_looked_then_nobody_is_asked(
     assert not unit.runs
 
 
-def test_given_other_data_was_put_in_place_meanwhile_when_a_later_one_was_met_then_it_runs_on(
-    unit, peers, tmp_path, monkeypatch
-):
+def test_newly_installed_data_is_not_fenced(unit, peers, tmp_path, monkeypatch):
     unit.tell(serving(peers, tmp_path, 8, LATER).url)
     ask = generation_uri.ask_all
 
@@ -299,9 +289,7 @@ def test_given_other_data_was_put_in_place_meanwhile_when_a_later_one_was_met_th
     assert unit.root.fenced() is None
 
 
-def test_given_data_that_the_charm_is_replacing_when_a_later_one_was_met_then_what_it_starts_runs(
-    unit, peers, tmp_path, monkeypatch
-):
+def test_data_being_replaced_is_not_fenced(unit, peers, tmp_path, monkeypatch):
     """The old data is set aside, and the new one is not in its place yet."""
     unit.tell(serving(peers, tmp_path, 8, LATER).url)
     fenced, stopped = Root.fence, []
@@ -316,9 +304,7 @@ def test_given_data_that_the_charm_is_replacing_when_a_later_one_was_met_then_wh
     assert not stopped
 
 
-def test_given_the_unit_is_gone_when_seen_twice_then_etcd_stops_and_the_keeper_ends(
-    unit, monkeypatch
-):
+def test_removed_unit_stops_etcd_and_keeper(unit, monkeypatch):
     now = 100.0
     monkeypatch.setattr(time, "monotonic", lambda: now)
     unit.home.rmdir()
@@ -332,7 +318,7 @@ def test_given_the_unit_is_gone_when_seen_twice_then_etcd_stops_and_the_keeper_e
     assert found.number == 0
 
 
-def test_given_the_directory_is_back_when_looked_again_then_etcd_goes_on(unit, monkeypatch):
+def test_returning_directory_keeps_etcd_running(unit, monkeypatch):
     now = 100.0
     monkeypatch.setattr(time, "monotonic", lambda: now)
     unit.home.rmdir()
@@ -346,9 +332,7 @@ def test_given_the_directory_is_back_when_looked_again_then_etcd_goes_on(unit, m
     assert unit.root.fenced() is None
 
 
-def test_given_a_directory_that_cannot_be_seen_now_when_looked_then_the_unit_is_not_gone(
-    unit, monkeypatch
-):
+def test_unreadable_directory_is_not_removal(unit, monkeypatch):
     seen = os.stat
 
     def stumbles(path, **how):
@@ -365,7 +349,7 @@ def test_given_a_directory_that_cannot_be_seen_now_when_looked_then_the_unit_is_
     assert unit.runs
 
 
-def test_given_a_unit_that_is_gone_when_watched_then_the_keeper_is_told_to_stop(unit, monkeypatch):
+def test_removed_unit_sets_stop_event(unit, monkeypatch):
     monkeypatch.setattr(keeper_fencing, "GONE", 0.05)
     monkeypatch.setattr(keeper_fencing, "ALERT", 0.01)
     unit.home.rmdir()
@@ -377,9 +361,7 @@ def test_given_a_unit_that_is_gone_when_watched_then_the_keeper_is_told_to_stop(
     assert not unit.runs
 
 
-def test_given_a_disk_that_refuses_the_mark_when_a_later_one_is_met_then_etcd_stops_all_the_same(
-    unit, peers, tmp_path, monkeypatch
-):
+def test_etcd_stops_if_fence_file_fails(unit, peers, tmp_path, monkeypatch):
     def refuse(*_):
         raise OSError(28, "No space left on device")
 
@@ -392,7 +374,7 @@ def test_given_a_disk_that_refuses_the_mark_when_a_later_one_is_met_then_etcd_st
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", '{"home": 1}'])
-def test_given_nothing_told_when_looked_then_etcd_goes_on(unit, text):
+def test_unconfigured_guard_does_nothing(unit, text):
     unit.known.write_text(text)
     assert unit.guard.look() == keeper_fencing.CALM
     unit.known.unlink()
@@ -410,7 +392,7 @@ def began(root: Root) -> None:
     (wal / "0.wal").write_bytes(b"x")
 
 
-def test_given_fenced_data_when_seen_then_by_what_and_a_start_lifts_it(unit):
+def test_fence_is_reported_until_next_start(unit):
     began(unit.root)
     assert unit.root.disk().fenced == Fenced(0, "")
     assert unit.root.fence(TOKEN, Fence(8, "https://x:2380", "now"))
@@ -419,13 +401,13 @@ def test_given_fenced_data_when_seen_then_by_what_and_a_start_lifts_it(unit):
     assert unit.root.disk().fenced == Fenced(0, "")
 
 
-def test_given_a_mark_that_a_full_disk_left_empty_when_seen_then_any_later_one_may_be_meant(unit):
+def test_empty_fence_file_still_fences(unit):
     began(unit.root)
     (unit.root.current / stamp.FENCED).touch()
     assert unit.root.disk().fenced == Fenced(8, "")
 
 
-def test_given_fenced_data_when_set_aside_then_what_comes_in_its_place_may_run(unit):
+def test_replacement_data_is_not_fenced(unit):
     unit.root.fence(TOKEN, Fence(8, "", ""))
     assert unit.root.set_aside("replaced")
     unit.root.new_current(Stamp(LATER, 8, None, "etcd-0"))
@@ -461,9 +443,7 @@ class Node:
         self.state.members = found
 
 
-def test_given_a_smaller_cluster_when_told_then_former_members_are_remembered(
-    tmp_path, monkeypatch
-):
+def test_former_members_are_remembered(tmp_path, monkeypatch):
     monkeypatch.setattr(keeper_fencing, "FILE", tmp_path / "fence.json")
     node = Node(tmp_path)
     node.sees(("etcd-0", "https://a:2380"), ("etcd-1", "https://b:2380"), ("", "https://d:2380"))
@@ -475,7 +455,7 @@ def test_given_a_smaller_cluster_when_told_then_former_members_are_remembered(
     assert known.former == {"https://c:2380": "etcd/2"}
     node.sees(("etcd-0", "https://a:2380"))
     fencing.tell(node)
-    node.state.members = None  # no quorum answers: what it said last stays
+    node.state.members = None  # without quorum, the last member list stays
     assert not fencing.tell(node)
     known = Known.read()
     assert known is not None
@@ -483,9 +463,7 @@ def test_given_a_smaller_cluster_when_told_then_former_members_are_remembered(
     assert set(known.peers) == {"https://b:2380", "https://c:2380", "https://d:2380"}
 
 
-def test_given_what_was_told_when_it_cannot_be_read_now_then_former_members_are_not_forgotten(
-    tmp_path, monkeypatch
-):
+def test_read_error_keeps_former_members(tmp_path, monkeypatch):
     """They may run on, and clients are let in to a restored cluster when none of them does."""
     monkeypatch.setattr(keeper_fencing, "FILE", tmp_path / "fence.json")
     before = Known("/home", "/root", {}, {"https://z:2380": "etcd/9"})
@@ -505,9 +483,7 @@ def test_given_what_was_told_when_it_cannot_be_read_now_then_former_members_are_
     assert Known.read() == before
 
 
-def test_given_many_that_came_and_went_when_told_then_the_newest_are_remembered(
-    tmp_path, monkeypatch
-):
+def test_newest_former_members_are_kept(tmp_path, monkeypatch):
     monkeypatch.setattr(keeper_fencing, "FILE", tmp_path / "fence.json")
     node = Node(tmp_path)
     node.sees(("etcd-0", "https://a:2380"))
@@ -520,9 +496,7 @@ def test_given_many_that_came_and_went_when_told_then_the_newest_are_remembered(
     assert len(known.former) <= 24
 
 
-def test_given_an_old_member_that_serves_when_looked_for_then_named_until_it_stops(
-    tmp_path, peers, monkeypatch
-):
+def test_old_member_is_named_until_it_stops(tmp_path, peers, monkeypatch):
     monkeypatch.setattr(keeper_fencing, "FILE", tmp_path / "fence.json")
     old, new = serving(peers, tmp_path, 7, TOKEN), serving(peers, tmp_path, 8, LATER)
     unknown = serving(peers, tmp_path, 0, "")
@@ -540,7 +514,7 @@ def test_given_an_old_member_that_serves_when_looked_for_then_named_until_it_sto
     assert node.state.unreachable == {old.url}, "a dead machine is asked once in a hook"
 
 
-def test_given_no_certificate_when_looked_for_then_nobody_is_found(tmp_path, monkeypatch):
+def test_no_certificate_finds_no_member(tmp_path, monkeypatch):
     monkeypatch.setattr(keeper_fencing, "FILE", tmp_path / "fence.json")
     told = Known("/home", "/root", {"https://127.0.0.1:1": "o/1"}, {})
     keeper_fencing.FILE.write_text(told.to_json())
@@ -553,10 +527,8 @@ def test_given_no_certificate_when_looked_for_then_nobody_is_found(tmp_path, mon
 
 
 @pytest.mark.parametrize("there", [True, False, None])
-def test_given_the_keeper_ends_when_its_unit_is_gone_then_systemd_stops_etcd(
-    tmp_path, monkeypatch, there
-):
-    monkeypatch.setattr(systemd_unit, "_GONE", 0)
+def test_systemd_stops_etcd_of_removed_unit(tmp_path, monkeypatch, there):
+    monkeypatch.setattr(systemd_unit, "_REMOVAL_GRACE", 0)
     charm = tmp_path / "unit-etcd-0" / "charm"
     if there:
         charm.parent.mkdir()
@@ -580,7 +552,7 @@ def test_given_the_keeper_ends_when_its_unit_is_gone_then_systemd_stops_etcd(
 
 
 @pytest.mark.parametrize("error", [errors.ToolError("systemctl"), KeyError("unexpected")])
-def test_given_any_error_when_watching_then_it_does_not_end_that(unit, monkeypatch, error):
+def test_guard_survives_any_error(unit, monkeypatch, error):
     looks = []
 
     def look() -> float:
@@ -596,7 +568,7 @@ def test_given_any_error_when_watching_then_it_does_not_end_that(unit, monkeypat
     assert len(looks) == 2
 
 
-def test_given_a_member_of_an_odd_name_when_told_of_it_then_the_guard_knows_its_peers(tmp_path):
+def test_odd_member_name_is_accepted(tmp_path):
     peers = {"https://198.18.0.2:2380": "two\nlines", "https://198.18.0.3:2380": "etcd/1"}
     for known in (
         Known("/home", "/root", peers, {}),

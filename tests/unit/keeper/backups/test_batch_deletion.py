@@ -1,4 +1,4 @@
-"""Backups that retention removes together: none that is pinned or locked, and none by half."""
+"""Batch deletion never removes a pinned or locked backup, or half of a backup."""
 
 from __future__ import annotations
 
@@ -41,13 +41,13 @@ def whole(store: memory_store.Store) -> list[str]:
 
 
 @pytest.mark.parametrize("count", [0, 1, 2, 3, 4, 52, 53, 54, 120])
-def test_given_so_many_when_removed_then_those_are_gone_and_no_other(store, count):
+def test_batch_deletes_only_expired_backups(store, count):
     there = stored(store, count + 2)
     assert remove(store, there[1:-1]) == set(there[1:-1])
     assert whole(store) == [there[0], there[-1]]
 
 
-def test_given_one_that_is_pinned_when_the_others_go_then_it_is_not_touched(store):
+def test_pinned_backup_is_untouched(store):
     there = stored(store, 10)
     memory_store.folder(store).pin(there[5], PIN)
     store.locked.append(there[5])  # a try shows
@@ -58,9 +58,7 @@ def test_given_one_that_is_pinned_when_the_others_go_then_it_is_not_touched(stor
 
 @pytest.mark.parametrize("keys", [KEYS, None], ids=["ours", "anybody's"])
 @pytest.mark.parametrize("breaks", [False, True], ids=["to its end", "broken off"])
-def test_given_a_pin_while_manifests_go_when_files_follow_then_that_backup_is_as_it_was(
-    store, monkeypatch, keys, breaks
-):
+def test_pin_during_batch_keeps_backup(store, monkeypatch, keys, breaks):
     there = stored(store, 10, keys)
     delete_all = memory_store.Store.delete_all
 
@@ -80,16 +78,14 @@ def test_given_a_pin_while_manifests_go_when_files_follow_then_that_backup_is_as
     assert bool(memory_store.folder(store, KEYS).read().authentic) is (keys is KEYS)
 
 
-def test_given_a_manifest_that_is_locked_when_the_others_go_then_it_keeps_its_file(store):
+def test_locked_manifest_keeps_its_snapshot(store):
     there = stored(store, 10)
     store.locked.append(f"{there[5]}.json")
     assert remove(store, there) == set(there) - {there[5]}
     assert whole(store) == [there[5]]
 
 
-def test_given_a_lock_that_frees_one_in_a_round_when_thinned_then_few_others_are_tried(
-    store, monkeypatch
-):
+def test_locks_limit_delete_attempts(store, monkeypatch):
     there = stored(store, 60)
     store.locked.extend(there[1:])
     monkeypatch.delattr(memory_store.Store, "delete_all")

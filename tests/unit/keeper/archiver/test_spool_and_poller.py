@@ -1,4 +1,4 @@
-"""What the archiver keeps while others are slow or away: its spool, leases, moments, its word."""
+"""The archiver's spool, poller and status."""
 
 from __future__ import annotations
 
@@ -102,9 +102,7 @@ def store() -> Store:
     return Store()
 
 
-def test_given_a_store_that_is_away_when_segments_come_then_they_wait_and_go_up_in_order(
-    tmp_path, store
-):
+def test_spool_uploads_in_order_after_outage(tmp_path, store):
     spooled = spool.Spool(tmp_path, store)
     store.away = True
     add(spooled, segment(11, 20), segment(1, 10))
@@ -118,9 +116,7 @@ def test_given_a_store_that_is_away_when_segments_come_then_they_wait_and_go_up_
     assert again.waiting() == ()
 
 
-def test_given_a_segment_that_a_power_failure_cut_short_when_started_anew_then_it_ends_there(
-    tmp_path, store
-):
+def test_spool_stops_at_damaged_segment(tmp_path, store):
     """A hole in the archive is no moment that anybody could restore; etcd has the changes yet."""
     spooled = spool.Spool(tmp_path, store)
     add(spooled, segment(1, 10), segment(11, 20), segment(21, 30))
@@ -130,30 +126,28 @@ def test_given_a_segment_that_a_power_failure_cut_short_when_started_anew_then_i
     assert len(list(tmp_path.glob("7/*"))) == 1
 
 
-def test_given_segments_that_wait_when_they_are_too_many_or_the_disk_is_full_then_no_more_come(
-    tmp_path, store, monkeypatch
-):
+def test_spool_is_bounded(tmp_path, store, monkeypatch):
     spooled = spool.Spool(tmp_path, store)
-    monkeypatch.setattr(spool, "_FREE", 0)
-    monkeypatch.setattr(spool, "_MOST", 150)
+    monkeypatch.setattr(spool, "_MIN_FREE", 0)
+    monkeypatch.setattr(spool, "_MAX_SIZE", 150)
     add(spooled, segment(1, 10))
     assert not spooled.full()
     add(spooled, segment(11, 20))
     assert spooled.full()
     spooled.send()
     assert not spooled.full()
-    monkeypatch.setattr(spool, "_FREE", 1 << 60)
+    monkeypatch.setattr(spool, "_MIN_FREE", 1 << 60)
     assert spooled.full()
 
 
-def test_given_a_segment_that_goes_up_while_they_are_counted_then_it_is_left_out(tmp_path, store):
+def test_spool_size_ignores_vanished_file(tmp_path, store):
     spooled = spool.Spool(tmp_path, store)
     add(spooled, segment(1, 10))
     (tmp_path / "7" / "gone").symlink_to("nowhere")  # as one that was listed, and is not there
     assert spooled.full() is False
 
 
-def test_given_leases_of_keys_when_a_segment_ends_then_it_tells_those_that_live():
+def test_header_has_ttls_of_live_leases():
     looks = Lookout(etcd := Etcd())  # type: ignore[arg-type]
     for lease in (0, 7, 8, 7):
         looks.ask(lease)
@@ -165,7 +159,7 @@ def test_given_leases_of_keys_when_a_segment_ends_then_it_tells_those_that_live(
     assert looks.told(0).leases == {}
 
 
-def test_given_more_leases_than_a_header_takes_when_segments_end_then_the_next_one_tells_the_rest(
+def test_excess_leases_go_to_next_header(
     tmp_path,
 ):
     looks, found = Lookout(Etcd()), dict[str, int]()  # type: ignore[arg-type]
@@ -180,7 +174,7 @@ def test_given_more_leases_than_a_header_takes_when_segments_end_then_the_next_o
     assert len(found) == 120_000
 
 
-def test_given_an_etcd_that_tells_of_users_in_metrics_alone_when_looked_then_read_now_and_then(
+def test_auth_metrics_are_polled_rarely(
     monkeypatch,
 ):
     etcd, pages = Etcd(), iter([4, 5])
@@ -188,13 +182,13 @@ def test_given_an_etcd_that_tells_of_users_in_metrics_alone_when_looked_then_rea
     monkeypatch.setattr(etcd, "auth_revision_of_metrics", lambda: next(pages), raising=False)
     looks, seen = Lookout(etcd), []  # type: ignore[arg-type]
     for pause in (3600.0, 3600.0, 0.0):
-        monkeypatch.setattr(poller, "_METRICS", pause)
+        monkeypatch.setattr(poller, "_SCRAPE_INTERVAL", pause)
         looks.look()
         seen.append(looks.auth.revision)
     assert seen == [4, 4, 5]
 
 
-def test_given_a_remote_that_is_away_for_hours_when_a_segment_ends_then_its_header_is_small():
+def test_header_stays_small_after_outage():
     looks = Lookout(Etcd())  # type: ignore[arg-type]
     for _ in range(10_000):
         looks.look()
@@ -208,7 +202,7 @@ def test_given_a_remote_that_is_away_for_hours_when_a_segment_ends_then_its_head
 @pytest.mark.parametrize(
     ("kind", "asked"), [(errors.UnreachableError, 1), (errors.RefusedError, 3)]
 )
-def test_given_a_member_that_hashes_too_slowly_when_looked_again_then_left_alone(kind, asked):
+def test_slow_hash_is_not_retried(kind, asked):
     """Its writes wait as long as it works on that, whether or not anybody still wants to know."""
     etcd, times = Etcd(), []
 
@@ -233,20 +227,18 @@ def test_given_a_member_that_hashes_too_slowly_when_looked_again_then_left_alone
         ({"gap": "revisions 3 to 5 were not archived", "gap_at": 40.0}, "not archived, 60 s ago"),
     ],
 )
-def test_given_what_the_archiver_told_when_health_is_asked_then_one_sentence(status, words):
+def test_status_is_summarised_for_health(status, words):
     told = archiver_status.Status(at=100.0, interval=1.0, **status)
     assert re.search(words, told.words(100.0))
     assert told.words(time.time()) == "" and told.trouble(100.0) == ""
 
 
-def test_given_changes_that_do_not_go_up_when_late_then_juju_status_says_why():
+def test_late_archive_shows_in_juju_status():
     told = archiver_status.Status(at=1000.0, waiting_since=100.0, error="the store is away")
     assert told.trouble(1000.0) == "The archive of changes is 15 min behind: the store is away"
 
 
-def test_given_an_archiver_that_dies_again_and_again_when_followed_then_the_status_says_so(
-    tmp_path, monkeypatch
-):
+def test_crashing_archiver_is_reported(tmp_path, monkeypatch):
     """It tells nothing any more, as where another unit archives."""
     monkeypatch.setattr(processes, "start", dead_process.Dead)
     now, status = time.time(), tmp_path / "archive.json"
@@ -256,7 +248,7 @@ def test_given_an_archiver_that_dies_again_and_again_when_followed_then_the_stat
         monkeypatch.setattr(time, "time", lambda later=later: now + later)
         followed.follow(keeper_config.told(archive_interval=1.0), base)
     told = archiver_status.Status.read(status)
-    assert "behind: the archiver ended" in told.trouble(time.time())
+    assert "behind: the archiver exited" in told.trouble(time.time())
 
 
 def test_keeper_uploads_spool_of_stopped_archiver(tmp_path, monkeypatch):

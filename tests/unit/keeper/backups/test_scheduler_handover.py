@@ -1,4 +1,4 @@
-"""What a keeper tells of backups, once another unit takes them."""
+"""A keeper's status after another unit is elected to take backups."""
 
 from __future__ import annotations
 
@@ -58,8 +58,8 @@ class Follower:
 def keeper(keeper: Keeper, tmp_path: pathlib.Path) -> Keeper:
     """Of a unit that took the backups until now."""
     keeper._config = keeper_config.told(folder=tmp_path, interval=3600.0, retention="last=1")
-    keeper._cluster, keeper._holder = 7, Follower()  # type: ignore[assignment]
-    keeper._say(time.time(), role="holder", interval=3600.0)
+    keeper._cluster, keeper._election = 7, Follower()  # type: ignore[assignment]
+    keeper._update_status(time.time(), role="holder", interval=3600.0)
     return keeper
 
 
@@ -67,33 +67,29 @@ def look(keeper: Keeper) -> keeper_files.Status:
     """Look at etcd and at the remote, and tell."""
     assert keeper._config
     keeper._listed = 0.0
-    keeper._attend(keeper._config, time.time())
+    keeper._poll(keeper._config, time.time())
     return keeper.status
 
 
-def test_given_a_proof_that_failed_when_somebody_proves_a_newer_backup_then_it_is_over(
-    keeper, store
-):
+def test_newer_verified_backup_clears_error(keeper, store):
     memory_store.add(store, 0.02, 10)
     memory_store.add(store, 0.01, 20, proven_at=None)
-    keeper._adopt(memory_store.folder(store).read(), time.time())
-    keeper._say(time.time(), proof_error=FAILED)
-    keeper._adopt(memory_store.folder(store).read(), time.time())
+    keeper._use_listing(memory_store.folder(store).read(), time.time())
+    keeper._update_status(time.time(), proof_error=FAILED)
+    keeper._use_listing(memory_store.folder(store).read(), time.time())
     assert FAILED in keeper.status.trouble(time.time()), "nobody has proven another one"
     memory_store.add(store, 0.0, 30)
-    keeper._adopt(memory_store.folder(store).read(), time.time())
+    keeper._use_listing(memory_store.folder(store).read(), time.time())
     assert keeper.status.trouble(time.time()) == ""
 
 
-def test_given_backups_that_stayed_when_another_unit_removes_them_then_it_is_over(keeper, store):
+def test_pruning_elsewhere_clears_error(keeper, store):
     memory_store.add(store, 0.0, 30)
-    keeper._say(time.time(), stays="no permission")
+    keeper._update_status(time.time(), stays="no permission")
     assert look(keeper).trouble(time.time()) == ""
 
 
-def test_given_backups_that_the_archive_needs_when_another_unit_archives_then_none_is_overdue(
-    keeper, store, monkeypatch
-):
+def test_base_backups_are_not_overdue(keeper, store, monkeypatch):
     monkeypatch.setattr(keeper_files, "_OVERDUE", -1.0)
     memory_store.add(store, 8, 10)  # from which the oldest moment is reached
     memory_store.add(store, 0.0, 30)
@@ -101,9 +97,7 @@ def test_given_backups_that_the_archive_needs_when_another_unit_archives_then_no
     assert "backups stay" not in look(keeper).words(time.time())
 
 
-def test_given_an_archiver_that_was_just_started_when_asked_then_what_it_needs_is_looked_for(
-    tmp_path, monkeypatch
-):
+def test_new_archiver_is_due_for_pruning(tmp_path, monkeypatch):
     started = types.SimpleNamespace(stdin=io.BytesIO(), poll=lambda: None)
     monkeypatch.setattr(processes, "start", lambda *_, **__: started)
     found = Archiving(tmp_path / "archive.json")
@@ -112,9 +106,7 @@ def test_given_an_archiver_that_was_just_started_when_asked_then_what_it_needs_i
     assert found.thins
 
 
-def test_given_a_newer_backup_when_the_charm_is_woken_then_it_reads_that_all_is_well(
-    keeper, store, tmp_path
-):
+def test_status_is_written_before_wake(keeper, store, tmp_path):
     memory_store.add(store, 1, 10)
     read: list[str] = []
     keeper._wake = lambda: read.append(
@@ -126,29 +118,25 @@ def test_given_a_newer_backup_when_the_charm_is_woken_then_it_reads_that_all_is_
     assert read == ["The newest backup is 24 h old", ""]
 
 
-def test_given_sealed_backups_when_retention_removes_one_then_the_status_can_be_read(
-    keeper, store, tmp_path
-):
+def test_status_is_readable_after_pruning(keeper, store, tmp_path):
     keys = Keys().renewed(time.time())
     old, newest = (memory_store.add(store, days, 10, keys) for days in (1, 0))
-    keeper._adopt(memory_store.folder(store, keys).read().without({old.id}), time.time())
-    keeper._say(time.time() + 60)
+    keeper._use_listing(memory_store.folder(store, keys).read().without({old.id}), time.time())
+    keeper._update_status(time.time() + 60)
     told = keeper_files.Status.read(tmp_path / "status")
     assert (told.role, told.newest, told.unsealed) == ("holder", newest.id, 0)
 
 
-def test_given_a_long_backlog_when_some_of_it_goes_each_time_then_the_store_is_not_blamed(
-    keeper, store
-):
+def test_shrinking_backlog_is_no_error(keeper, store):
     now, told = time.time(), "backups stay that backup-retention does not keep"
     backups = [memory_store.add(store, days, 99 - days) for days in range(9)]
     for hour in range(5):
-        keeper._adopt(memory_store.folder(store).read(), now + 3600 * hour)
+        keeper._use_listing(memory_store.folder(store).read(), now + 3600 * hour)
         assert told not in keeper.status.words(now + 3600 * hour + 3500)
         memory_store.folder(store).delete(backups.pop())
     for hour in (5, 6, 7):  # one a round is let go, as where a lock ends after days
-        keeper._adopt(memory_store.folder(store).read(), now + 3600 * hour)
+        keeper._use_listing(memory_store.folder(store).read(), now + 3600 * hour)
         memory_store.add(store, 0, 100 + hour)
-        keeper._adopt(memory_store.folder(store).read(), now + 3600 * hour)
+        keeper._use_listing(memory_store.folder(store).read(), now + 3600 * hour)
         memory_store.folder(store).delete(backups.pop())
     assert told in keeper.status.words(now + 3600 * 7)

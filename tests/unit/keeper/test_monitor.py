@@ -1,4 +1,4 @@
-"""The watch: what wakes the charm between hooks, how soon and how often."""
+"""The cluster monitor: which changes trigger a hook, how soon and how often."""
 
 from __future__ import annotations
 
@@ -55,12 +55,12 @@ def world(tmp_path, monkeypatch) -> World:
     return World(tmp_path, monkeypatch)
 
 
-def test_given_all_is_well_when_looked_at_for_a_day_then_nobody_is_woken(world):
+def test_healthy_cluster_wakes_nothing(world):
     world.run(86400)
     assert world.woken == []
 
 
-def test_given_a_machine_dies_when_looked_at_then_the_charm_is_woken_within_ten_seconds(world):
+def test_dead_machine_wakes_within_ten_seconds(world):
     world.run(60)
     died = world.now
     world.silent = ("etcd-1",)
@@ -69,7 +69,7 @@ def test_given_a_machine_dies_when_looked_at_then_the_charm_is_woken_within_ten_
     assert world.woken[0] - died <= 10
 
 
-def test_given_it_comes_back_when_looked_at_then_the_charm_is_woken_once_more(world):
+def test_returning_machine_wakes_again(world):
     world.silent = ("etcd-1",)
     world.run(60)
     world.silent = ()
@@ -79,7 +79,7 @@ def test_given_it_comes_back_when_looked_at_then_the_charm_is_woken_once_more(wo
     assert world.woken[1] - back <= 10
 
 
-def test_given_a_member_that_restarts_when_looked_at_then_nobody_is_woken(world):
+def test_restart_wakes_nothing(world):
     world.run(60)
     world.silent = ("etcd-1",)
     world.watch.look()
@@ -88,7 +88,7 @@ def test_given_a_member_that_restarts_when_looked_at_then_nobody_is_woken(world)
     assert world.woken == []
 
 
-def test_given_a_member_comes_and_goes_when_looked_at_then_wakes_are_ever_rarer(world):
+def test_flapping_member_backs_off(world):
     for _ in range(180):
         world.silent = () if world.silent else ("etcd-1",)
         world.run(20)
@@ -97,7 +97,7 @@ def test_given_a_member_comes_and_goes_when_looked_at_then_wakes_are_ever_rarer(
     assert len(world.woken) < 40  # of 180 changes within an hour
 
 
-def test_given_a_wake_that_is_refused_when_looked_at_again_then_it_is_tried_again(world):
+def test_failed_wake_is_retried(world):
     world.silent, world.refused = ("etcd-1",), True
     world.run(30)
     world.refused = False
@@ -105,9 +105,7 @@ def test_given_a_wake_that_is_refused_when_looked_at_again_then_it_is_tried_agai
     assert len(world.woken) == 1
 
 
-def test_given_a_silent_member_when_this_unit_is_the_leader_then_it_looks_again_within_a_minute(
-    tmp_path, monkeypatch
-):
+def test_leader_rechecks_within_a_minute(tmp_path, monkeypatch):
     world = World(tmp_path, monkeypatch, leads=True)
     world.silent = ("etcd-1",)
     world.run(600)
@@ -116,9 +114,7 @@ def test_given_a_silent_member_when_this_unit_is_the_leader_then_it_looks_again_
     assert all(30 < gap < 50 for gap in gaps)
 
 
-def test_given_a_silent_member_when_it_stays_so_then_the_leader_looks_for_an_hour_and_no_longer(
-    tmp_path, monkeypatch
-):
+def test_leader_rechecks_for_one_hour(tmp_path, monkeypatch):
     world = World(tmp_path, monkeypatch, leads=True)
     world.silent = ("etcd-1",)
     world.run(86400)
@@ -130,7 +126,7 @@ def test_given_a_silent_member_when_it_stays_so_then_the_leader_looks_for_an_hou
     assert len(world.woken) > known + 10
 
 
-def test_given_the_lead_moves_here_when_a_member_is_silent_then_this_unit_goes_on_looking(world):
+def test_new_leader_continues_rechecks(world):
     world.silent = ("etcd-1",)
     world.run(60)
     assert len(world.woken) == 1
@@ -139,9 +135,7 @@ def test_given_the_lead_moves_here_when_a_member_is_silent_then_this_unit_goes_o
     assert len(world.woken) >= 2
 
 
-def test_given_the_leader_looks_again_when_the_member_is_back_then_it_is_told_at_once(
-    tmp_path, monkeypatch
-):
+def test_return_is_reported_during_rechecks(tmp_path, monkeypatch):
     world = World(tmp_path, monkeypatch, leads=True)
     world.silent = ("etcd-1",)
     world.run(600)
@@ -152,7 +146,7 @@ def test_given_the_leader_looks_again_when_the_member_is_back_then_it_is_told_at
     assert world.woken[-1] - back <= 10
 
 
-def test_given_an_etcd_that_does_not_answer_when_asked_then_what_was_seen_is_soon_no_news(world):
+def test_old_result_expires(world):
     world.run(10)
     assert world.watch.sight is not None
     world.answers = False
@@ -165,13 +159,11 @@ def test_given_an_etcd_that_does_not_answer_when_asked_then_what_was_seen_is_soo
     ("voters", "answering", "margin"),
     [(1, 1, 0), (2, 2, 0), (2, 1, -1), (3, 3, 1), (3, 2, 0), (3, 1, -1), (5, 5, 2), (5, 3, 0)],
 )
-def test_given_voters_when_some_answer_then_the_margin_is_what_may_be_lost_more(
-    voters, answering, margin
-):
+def test_quorum_margin_counts_spare_voters(voters, answering, margin):
     assert Sight({}, (), voters, answering).margin == margin
 
 
-def test_given_a_learner_that_receives_the_data_when_looked_at_then_it_is_not_missed(monkeypatch):
+def test_syncing_learner_is_not_missing(monkeypatch):
     """An alert would send its operator to a machine that is well."""
     members = tuple(
         Member(number, f"etcd-{number}", (), (f"https://{number}:2379",), learner=number > 3)
@@ -188,7 +180,7 @@ def test_given_a_learner_that_receives_the_data_when_looked_at_then_it_is_not_mi
     assert seen.answers == {"etcd-1": True, "etcd-2": True, "etcd-3": False}
 
 
-def test_given_no_room_for_a_thread_when_looked_at_then_the_watch_goes_on(world, monkeypatch):
+def test_monitor_survives_thread_limit(world, monkeypatch):
     seen: list[object] = []
 
     def see(config: keeper_files.Config) -> Sight:

@@ -1,4 +1,4 @@
-"""What is too old for the archive, by two clocks, and which backup it wants."""
+"""Pruning the archive by local and remote clocks, and the archiver's requests for backups."""
 
 from __future__ import annotations
 
@@ -25,9 +25,7 @@ def thin(store: memory_store.Store, folder: pathlib.Path) -> list[int]:
     return [segment.first for segment in archive.Archive(store, "here").read()]  # type: ignore[arg-type]
 
 
-def test_given_a_clock_that_is_ahead_when_the_archive_is_thinned_then_the_stores_clock_decides(
-    tmp_path, monkeypatch
-):
+def test_pruning_uses_store_clock_if_earlier(tmp_path, monkeypatch):
     store, now = memory_store.Store(), time.time()
     memory_store.add(store, 3, 10)
     began = [now - 3 * DAY, now - 2 * DAY, now - DAY]
@@ -41,9 +39,7 @@ def test_given_a_clock_that_is_ahead_when_the_archive_is_thinned_then_the_stores
     assert thin(store, tmp_path) == []
 
 
-def test_given_a_manifest_that_cannot_be_read_now_when_thinned_then_its_changes_stay(
-    tmp_path, monkeypatch
-):
+def test_unreadable_manifest_blocks_pruning(tmp_path, monkeypatch):
     """They lead from that backup to the first moment that is to be kept."""
     store, now = memory_store.Store(), time.time()
     base = memory_store.add(store, 9, 10)
@@ -60,7 +56,7 @@ def test_given_a_manifest_that_cannot_be_read_now_when_thinned_then_its_changes_
     assert thin(store, tmp_path) == [11, 12, 13, 14]
 
 
-def test_given_a_backup_that_is_wanted_when_the_archiver_begins_anew_then_it_still_is(tmp_path):
+def test_backup_request_survives_restart(tmp_path):
     """Any change of the configuration ends it, and the gap is closed by that backup alone."""
     now, file = time.time(), tmp_path / "archive.json"
     keeper = Archiving(file)
@@ -70,9 +66,7 @@ def test_given_a_backup_that_is_wanted_when_the_archiver_begins_anew_then_it_sti
         assert keeper.wants(now - 100) and not keeper.wants(now)
 
 
-def test_given_uploads_that_broke_off_when_the_archive_is_thinned_then_those_of_days_ago_go(
-    tmp_path, monkeypatch
-):
+def test_old_partial_uploads_are_deleted(tmp_path, monkeypatch):
     """Where rclone stores under another name first, no listing of segments shows them."""
     store, now = memory_store.Store(), time.time()
     memory_store.add(store, 1, 10)
@@ -87,7 +81,7 @@ def test_given_uploads_that_broke_off_when_the_archive_is_thinned_then_those_of_
     assert [entry.name for entry in place.list()] == names[1:]
 
 
-def test_given_a_leftover_that_names_our_segments_when_the_archive_is_thinned_then_they_stay(
+def test_crafted_leftover_deletes_no_segment(
     tmp_path,
 ):
     """Somebody who may store, and not delete, would have the keeper do that."""

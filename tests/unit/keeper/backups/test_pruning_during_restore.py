@@ -1,4 +1,4 @@
-"""Retention beside a restore: what its units still fetch must not go."""
+"""Pruning waits while units may still be downloading a backup to restore."""
 
 from __future__ import annotations
 
@@ -25,14 +25,12 @@ def thin(root: Root, store: memory_store.Store, keeper: Keeper) -> list[int]:
     """Keep the newest backup as the keeper of a unit does; the revisions that are left."""
     config = keeper_config.told(workdir=str(root.path / "backup"), retention="last=1")
     keeper._config, keeper._listing = config, memory_store.folder(store).read()
-    keeper._thin(config)
+    keeper._prune(config)
     return [manifest.revision for manifest in memory_store.folder(store).read().manifests]
 
 
 @pytest.mark.parametrize("ready", [False, True])
-def test_given_units_that_fetch_a_backup_when_thinned_then_it_stays_until_they_have_it(
-    root, store, keeper, ready
-):
+def test_pruning_waits_for_restore(root, store, keeper, ready):
     memory_store.add(store, 1, 10)
     memory_store.add(store, 0, 20)
     if ready:  # here, and other units are slower
