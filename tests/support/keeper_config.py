@@ -20,14 +20,14 @@ def told(
     folder: pathlib.Path | None = None,
     **changes: Any,
 ) -> keeper_files.Config:
-    """A configuration of one unit that takes no backups.
+    """Return the configuration of one unit that takes no backups.
 
     Args:
-        unit: its name.
-        local: client URL of its etcd, the only endpoint.
-        tls: what it reaches etcd with; files that are not there without it.
-        folder: where it works and is told of its remote.
-        changes: any fields.
+        unit: the unit's name.
+        local: the client URL of its etcd, which is the only endpoint.
+        tls: the client certificate. Defaults to files that do not exist.
+        folder: where the working directory and the remote's settings are.
+        changes: other fields to set.
     """
     given: dict[str, Any] = {"endpoints": (local,)}
     if tls is not None:
@@ -45,7 +45,7 @@ def told(
 
 
 def well(now: float, **changes: Any) -> keeper_files.Status:
-    """What a keeper tells whose backups are well: the newest ten minutes old, one proven."""
+    """Return a healthy status: the newest backup is ten minutes old, and one is verified."""
     plain: dict[str, Any] = {
         "at": now, "unit": "etcd/0", "role": "holder", "interval": 3600.0, "count": 3,
         "newest": "b", "newest_at": now - 600, "newest_revision": 90, "newest_seconds": 20.0,

@@ -50,7 +50,7 @@ State = dict[bytes, tuple[bytes, int, int, int, int]]
 
 
 class Unit:
-    """What a unit's keeper has of the archive."""
+    """The parts of one unit's keeper that deal with the archive."""
 
     def __init__(self, members: list[Member], folder: pathlib.Path, number: int) -> None:
         self.status = folder / f"unit-{number}" / "archive.json"
@@ -98,7 +98,7 @@ class Unit:
 
 
 class Scene:
-    """A cluster with its archive, its backups, and one unit or two that keep them."""
+    """A cluster with its archive, its backups, and one or two keepers."""
 
     def __init__(self, members: list[Member], remote: Remote, folder: pathlib.Path) -> None:
         (folder / "remote.json").write_text(remote.settings.to_json())
@@ -126,11 +126,11 @@ class Scene:
         )
 
     def write(self, count: int) -> int:
-        """As many writes; the newest revision."""
+        """Make this many writes, and return the newest revision."""
         return [self.online.put(f"/{number}", "x" * 100) for number in range(count)][-1]
 
     def restored(self, way: Way, ask: Callable[[Client], Any] | None = None) -> Any:
-        """What a snapshot of a moment holds, or answers; it is made as a founder makes it."""
+        """Rebuild a snapshot as a restoring unit does, and return its data or a query's result."""
         base = way.base
         source = fetch.Moment(
             FOLDER, base.id, base.sha256, base.size, way.revision, archive.digest(way.segments)
@@ -206,7 +206,7 @@ def test_both_rebuild_methods_give_exact_data(
 def test_truncation_keeps_ttl_of_expired_lease(
     scene,
 ):
-    """The backup has no record of it, and the archive has met it in an earlier segment."""
+    """The backup no longer has the lease, but an earlier segment recorded its TTL."""
     (keeper, _), online = scene.units, scene.online
     keeper.begin(scene.back_up())
     lease = online.grant(7200)

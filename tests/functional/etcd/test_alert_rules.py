@@ -29,19 +29,19 @@ pytestmark = pytest.mark.skipif(not PROMTOOL.exists(), reason="the distribution 
 
 @dataclasses.dataclass(frozen=True)
 class Happens:
-    """What happens to a cluster after ten minutes.
+    """A scenario that starts after ten healthy minutes.
 
     Attributes:
-        units: how many there are.
-        dead: their machines die: nothing is scraped there any more.
-        stopped: only etcd ends there.
-        cut_off: their machines see nobody, and nobody sees them.
-        certificate: days that a certificate has lived, and days that it has left.
-        called: which one.
-        joining: a further unit receives the data, and its member does not answer yet.
-        version: of etcd.
-        free: bytes on the disk of its data.
-        fault: what the watchdog of each unit reports.
+        units: the number of units.
+        dead: units whose machines die, so they are no longer scraped.
+        stopped: units on which only etcd stops.
+        cut_off: units that are partitioned from all others.
+        certificate: a certificate's age and remaining lifetime, in days.
+        called: the name of that certificate.
+        joining: an extra unit is receiving the data, and its member does not respond yet.
+        version: the etcd version.
+        free: the free bytes on the data disk.
+        fault: the fault that each unit's watchdog reports.
     """
 
     units: int = 3
@@ -56,7 +56,7 @@ class Happens:
     fault: Fault = Fault.NONE
 
     def pages(self, minute: int) -> dict[int, str]:
-        """What is scraped at each unit, in this minute."""
+        """Return each unit's metrics page in this minute."""
         if minute < BEFORE:
             return {unit: Happens(self.units).page(unit) for unit in range(self.units)}
         there = range(self.units + self.joining)
@@ -100,7 +100,7 @@ class Happens:
 
 
 def series(happens: Happens | Grows | Archives) -> list[dict[str, str]]:
-    """All that Prometheus has of it, as promtool takes it; a page that does not come is a gap."""
+    """Return a scenario as promtool input series. A missing page leaves a gap."""
     found: dict[str, list[str]] = {}
     for minute in range(MINUTES):
         for unit, page in happens.pages(minute).items():
@@ -122,7 +122,7 @@ def series(happens: Happens | Grows | Archives) -> list[dict[str, str]]:
 def firing(
     folder: pathlib.Path, happens: Happens | Grows | Archives, expected: set[str], minute: int
 ) -> str:
-    """What promtool has to say against these alerts firing at a time, and no others."""
+    """Return promtool's errors unless exactly the expected alerts fire, otherwise ""."""
     (folder / "rules.yaml").write_text(yaml.safe_dump(cos.alert_rules(dict(TOPOLOGY), "etcd")))
     test = {
         "rule_files": ["rules.yaml"],
@@ -190,7 +190,7 @@ def test_scenario_fires_only_its_alerts(tmp_path, happens, expected):
 
 
 def test_each_unreachable_member_has_an_alert(tmp_path):
-    """`firing` counts one each, so that it has to complain here."""
+    """`firing` expects one instance of each alert, so it must report a mismatch here."""
     expected = {
         "EtcdMemberSilent", "EtcdMembersMissing", "EtcdQuorumLost", "EtcdNoLeader",
     }  # fmt: skip
@@ -242,18 +242,18 @@ def test_dead_machine_alerts_after_three_minutes(tmp_path):
 
 @dataclasses.dataclass(frozen=True)
 class Grows:
-    """Four units are added to three after ten minutes, and join one after another.
+    """After ten minutes, four units are added to three and join one at a time.
 
     Attributes:
-        every: minutes that one takes.
-        joins: how many of them do; the one after them stays a learner.
+        every: the minutes that each join takes.
+        joins: how many joins succeed. The next unit stays a learner.
     """
 
     every: int = 20
     joins: int = 4
 
     def pages(self, minute: int) -> dict[int, str]:
-        """What is scraped at each of the three, in this minute."""
+        """Return the metrics pages of the first three units in this minute."""
         added = minute >= BEFORE
         joined = min((minute - BEFORE) // self.every, self.joins) if added else 0
         learners = int(added and joined < 4)
@@ -278,14 +278,14 @@ def test_only_stuck_learner_alerts(tmp_path, monkeypatch, grows, expected):
 
 @dataclasses.dataclass(frozen=True)
 class Archives:
-    """One unit that archives changes from the first minute on.
+    """One unit that archives changes from the start.
 
     Attributes:
-        hours: between two backups, each of which is proven.
-        idle: nothing is written after the first one.
-        leads: the archive is found to lead from one backup to the next.
-        every: seconds between two uploads, which are copied to a second remote ten minutes later.
-        takes: seconds until a backup is stored: the next one begins no earlier.
+        hours: the backup interval. Every backup is verified.
+        idle: nothing is written after the first backup.
+        leads: verification of the archive succeeds.
+        every: seconds between uploads. Each reaches the secondary remote ten minutes later.
+        takes: seconds that a backup takes. Backups do not overlap.
     """
 
     hours: int = 1
@@ -295,7 +295,7 @@ class Archives:
     takes: float = 0.0
 
     def pages(self, minute: int) -> dict[int, str]:
-        """What is scraped, in this minute."""
+        """Return the metrics page in this minute."""
         now, between = NOW + 60 * minute, self.hours * 3600.0
         begun = now - (now - NOW) % max(between, self.takes)
         newest = NOW if self.idle else max(begun - self.takes, NOW)

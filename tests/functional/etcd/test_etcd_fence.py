@@ -96,10 +96,10 @@ def test_members_present_their_generation(members, cluster):
 
 
 def _refused_handshakes(node) -> list[str]:
-    """What etcd said of connections that it refused for what they showed.
+    """Return etcd's log lines about connections that it rejected for their certificate.
 
-    A connection that comes while a member closes its port is refused, too, with "use of
-    closed network connection", and says nothing of certificates.
+    etcd also logs "use of closed network connection" while it closes its port. Those lines are not
+    about certificates.
     """
     lines = node.log.read_text(errors="replace").splitlines()
     refused = [json.loads(line) for line in lines if '"rejected connection' in line]

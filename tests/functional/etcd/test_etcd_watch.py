@@ -16,7 +16,7 @@ from support import waiting
 
 
 def watch(node, folder: pathlib.Path, leads: bool = False) -> tuple[Watch, list[str]]:
-    """A watch of this member, whose looks are a minute apart, and the units that it woke."""
+    """Return a monitor whose polls are a minute apart, and the list of hooks that it triggered."""
     values = {"unit": "etcd/0", "member": node.name, "endpoints": [], "local": node.client_url}
     values |= {"generation": 1, "token": "t", "folder": "", "interval": 0, "retention": ""}
     values |= {name: str(getattr(node.tls, name)) for name in ("ca", "cert", "key")}
@@ -31,7 +31,7 @@ def watch(node, folder: pathlib.Path, leads: bool = False) -> tuple[Watch, list[
 
 
 def look_until(watched: Watch, woken: list[str]) -> None:
-    """Look until somebody is woken."""
+    """Poll until a hook is triggered."""
     until, known = time.monotonic() + waiting.NEVER, len(woken)
     while len(woken) == known:
         assert time.monotonic() < until
@@ -67,7 +67,7 @@ def test_lost_quorum_wakes_charm(cluster, tmp_path):
 
 
 def test_dead_machine_and_return_wake_charm(cluster, tmp_path):
-    """A dead machine answers nothing: what stands still is the same to those who ask it."""
+    """A paused process looks like a dead machine to its clients."""
     cluster.found(3)
     watched, woken = watch(cluster.nodes[0], tmp_path)
     watched.look()

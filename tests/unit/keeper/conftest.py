@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def store(monkeypatch: pytest.MonkeyPatch) -> memory_store.Store:
-    """Where backups go."""
+    """Return the in-memory remote."""
     made = memory_store.Store()
     monkeypatch.setattr(keeper_files.Config, "root", lambda _: made)
     return made
@@ -24,5 +24,5 @@ def store(monkeypatch: pytest.MonkeyPatch) -> memory_store.Store:
 
 @pytest.fixture
 def keeper(store: memory_store.Store, tmp_path: pathlib.Path) -> Keeper:
-    """One that was told nothing yet."""
+    """Return a scheduler that has no configuration yet."""
     return Keeper(status=tmp_path / "status", cache=tmp_path / "cache", wake=lambda: None)

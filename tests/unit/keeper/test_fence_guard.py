@@ -42,7 +42,7 @@ TOKEN, LATER = "0123456789abcdef", "fedcba9876543210"
 
 
 def certificate(folder: pathlib.Path, *uris: str, signer: Authority = OURS):
-    """A peer's certificate as the charm publishes it; answers its directory."""
+    """Write a peer certificate as the charm does, and return its directory."""
     pair = signer.sign("etcd-0", ["127.0.0.1"], uris=uris)
     disk = store.Store(folder, owner=None)
     disk.publish("peer", signer.with_links(pair.cert), pair.key, signer.ca)
@@ -89,7 +89,7 @@ def peers(tmp_path: pathlib.Path) -> Iterator[list[Peer]]:
 
 
 def serving(peers: list[Peer], tmp_path: pathlib.Path, number: int, token: str, **signer) -> Peer:
-    """One more peer, which serves this generation; 0 for a certificate that names none."""
+    """Start peers that serve a given generation. With 0, the certificate names none."""
     uris = [Served.of(number, token).uri] if number else []
     peers.append(Peer(certificate(tmp_path / f"peer-{len(peers)}", *uris, **signer)))
     return peers[-1]
@@ -290,7 +290,7 @@ def test_newly_installed_data_is_not_fenced(unit, peers, tmp_path, monkeypatch):
 
 
 def test_data_being_replaced_is_not_fenced(unit, peers, tmp_path, monkeypatch):
-    """The old data is set aside, and the new one is not in its place yet."""
+    """The old data has been moved aside, and the new data is not in place yet."""
     unit.tell(serving(peers, tmp_path, 8, LATER).url)
     fenced, stopped = Root.fence, []
 
@@ -386,7 +386,7 @@ def test_unconfigured_guard_does_nothing(unit, text):
 
 
 def began(root: Root) -> None:
-    """Let etcd have written."""
+    """Make the data look as if etcd has run on it."""
     wal = root.etcd_dir / "member" / "wal"
     wal.mkdir(parents=True)
     (wal / "0.wal").write_bytes(b"x")
@@ -418,7 +418,7 @@ def test_replacement_data_is_not_fenced(unit):
 
 
 class Node:
-    """What `fencing.tell` reads of a unit."""
+    """The attributes of a hook's context that the fencing code reads."""
 
     member, unit, peer_url = "etcd-0", "etcd/0", "https://a:2380"
 
@@ -464,7 +464,7 @@ def test_former_members_are_remembered(tmp_path, monkeypatch):
 
 
 def test_read_error_keeps_former_members(tmp_path, monkeypatch):
-    """They may run on, and clients are let in to a restored cluster when none of them does."""
+    """Former members may still run, and a restored cluster admits clients only if none does."""
     monkeypatch.setattr(keeper_fencing, "FILE", tmp_path / "fence.json")
     before = Known("/home", "/root", {}, {"https://z:2380": "etcd/9"})
     keeper_fencing.FILE.write_text(before.to_json())

@@ -109,7 +109,7 @@ def test_unit_runs_keeper_from_charm(tmp_path):
 
 
 def test_unit_does_not_wait_for_etcd(tmp_path):
-    """Systemd starts what comes after etcd once etcd is ready, which takes a quorum."""
+    """systemd starts units ordered after etcd only when etcd is ready, which needs quorum."""
     text = systemd_unit.unit_text(tmp_path, 1 << 30, "/var/lib/etcd/backup")
     waits = ("After=", "Requires=", "Requisite=", "BindsTo=")
     assert not [x for x in text.splitlines() if x.startswith(waits) and "etcd.service" in x]

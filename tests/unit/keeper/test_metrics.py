@@ -141,7 +141,7 @@ def test_reason_is_exported_as_label():
 
 
 def test_archive_age_starts_at_second_revision(keeper, store):
-    """The first backup of a cluster has none before it, and those of an idle one are all alike."""
+    """Verifying the archive needs two backups with different revisions."""
     config = keeper_config.told(remote="remote", interval=3600.0, archive_interval=10.0)
     keeper._config, keeper._cluster = config, 7
     for hours, revision, age in ((0, 100, 0), (24, 100, 0), (25, 200, 3600), (26, 300, 7200)):
@@ -160,14 +160,14 @@ def test_every_fault_is_exported_as_0_or_1(present):
 
 
 class Silent:
-    """What a server needs of an exporter before anybody has spoken."""
+    """The part of an exporter that the server uses before a request arrives."""
 
     def context(self) -> ssl.SSLContext:
         return ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
 
 
 def test_connection_flood_leaves_threads_free():
-    """A service may have so many; without one more, no rclone starts, and no etcd for a proof."""
+    """At the systemd task limit, neither rclone nor a temporary etcd could start."""
     with contextlib.ExitStack() as stack:
         server = stack.enter_context(metrics._Server(0, Silent()))
         server.socket.listen(100)

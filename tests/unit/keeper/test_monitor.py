@@ -16,7 +16,7 @@ from support import keeper_config
 
 
 class World:
-    """A cluster, a clock and a watch that looks as often as it says."""
+    """A cluster, a clock, and a monitor that polls at the intervals it asks for."""
 
     def __init__(self, folder, monkeypatch, *, leads: bool = False) -> None:
         self.path = folder / "keeper.json"

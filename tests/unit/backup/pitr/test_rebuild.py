@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class Recorded(archive.Archive):
-    """Has changes that nobody may download."""
+    """An archive that fails the test if a segment is downloaded."""
 
     def __init__(self, *segments: archive.Segment) -> None:
         self.segments = segments
@@ -32,7 +32,7 @@ class Recorded(archive.Archive):
 
 @pytest.mark.parametrize("known", [True, False])
 def test_rebuild_uses_only_planned_segments(tmp_path: pathlib.Path, known: bool):
-    """Also where who chose had no keys yet."""
+    """This also holds if the plan was made before the application had signing keys."""
     keys, size = Keys().renewed(1.0), shutil.disk_usage(tmp_path).free
     ours = archive.Segment(7, 11, 16, 1.0, 2.0, "0" * 32, size=size).sealed(keys, 2.0)
     forged = archive.Segment(7, 11, 99, 1.0, 2.0, "0" * 32, size=size)

@@ -38,20 +38,20 @@ def base(
 
 
 def segment(first: int, last: int, began: float = 0.0, ended: float = 0.0, cluster_id=CLUSTER):
-    """Its times are its revisions, where they are not given."""
+    """Return a segment whose times default to its revisions."""
     began, ended = began or float(first), ended or float(last)
     return archive.Segment(cluster_id, first, last, began, ended, "0" * 32, size=10)
 
 
 def held(*parts: Manifest | archive.Segment) -> Moments:
-    """Backups newest first, as a listing has them, and segments in any order."""
+    """Return recovery points for backups, newest first, and segments in any order."""
     bases = [part for part in parts if isinstance(part, Manifest)]
     found = tuple(part for part in parts if isinstance(part, archive.Segment))
     return Moments(Listing(tuple(bases)), found)
 
 
 def recorded_with(*segments: archive.Segment, keys: Keys) -> tuple[archive.Segment, ...]:
-    """What an application reads where these lie."""
+    """Return the segments that an application trusts among these."""
     store = memory_store.Store()
     for each in segments:
         store.put_bytes(f"here/archive/{each.name}", bytes(10))
@@ -59,7 +59,7 @@ def recorded_with(*segments: archive.Segment, keys: Keys) -> tuple[archive.Segme
 
 
 def test_forged_segments_are_ignored():
-    """Whoever may only add objects could undo all that was archived."""
+    """Otherwise anyone who can add objects could override the archived history."""
     keys = Keys().renewed(1.0)
     ours = [segment(n, n + 9).sealed(keys, 2.0) for n in (51, 61, 71)]
     further, foreign = segment(51, 10**6), segment(1, 9, 75.0, 99.0, cluster_id=8)
@@ -70,7 +70,7 @@ def test_forged_segments_are_ignored():
 
 
 def test_forged_backups_are_not_used_as_base():
-    """And retention lets none go from which the archive leads on."""
+    """Retention must also keep the real base backup."""
     ours, changes = base(50), (segment(51, 70), segment(71, 90))
     nearer = (base(80, 75, size=1), base(70, size=1), base(99, 1, cluster_id=8))
     listing = Listing((*reversed(nearer), ours), authentic=frozenset({ours.id}))
@@ -82,7 +82,7 @@ def test_forged_backups_are_not_used_as_base():
 
 
 def test_predecessor_archive_stays_restorable():
-    """Of an application without keys, or of one with others, in whose place ours came."""
+    """The predecessor had no signing keys, or different keys."""
     keys = Keys().renewed(1.0)
     old, new = segment(51, 60), segment(901, 920, 1100, 1120, cluster_id=8).sealed(keys, 2.0)
     assert recorded_with(old, new, keys=keys) == (old, new)
@@ -134,7 +134,7 @@ def test_chain_prefers_longest_overlap():
 
 
 def test_time_uses_segment_that_covers_it():
-    """The unit that was replaced began its last segment later, and ended it before."""
+    """The replaced unit's last segment started later and ended earlier."""
     longer, late = segment(51, 80, 1000, 1060), segment(61, 70, 1010, 1020)
     found = held(base(50, at=990), longer, late)
     assert found.recorded_at(1015) == late and found.recorded_at(1050) == longer
@@ -143,7 +143,7 @@ def test_time_uses_segment_that_covers_it():
 
 
 def test_time_ignores_clock_that_was_ahead():
-    """It was an hour ahead from 1010 to 1030."""
+    """The clock was an hour ahead from 1010 to 1030."""
     ahead = (segment(61, 70, 1010, 4620), segment(71, 80, 4620, 4630))
     right = (segment(51, 60, 1000, 1010), segment(81, 90, 1030, 1040), segment(91, 99, 1040, 4625))
     later = segment(100, 110, 4615, 4635)
@@ -170,7 +170,7 @@ def test_time_without_archive_names_backup():
 
 
 def test_idle_time_resolves_unless_in_gap():
-    """What was written in the gap is not known: another moment would come back."""
+    """The writes in a gap are unknown, so the wrong data could be restored."""
     quiet = segment(51, 60, 1000, 1010)
     after, behind = segment(61, 70, 1030, 1040), segment(63, 70, 1030, 1040)
     assert held(base(50, at=990), quiet, after).recorded_at(1020) == quiet
@@ -181,7 +181,7 @@ def test_idle_time_resolves_unless_in_gap():
 
 
 def test_revision_stays_in_requested_timeline():
-    """A time tells which one is meant."""
+    """The requested time selects the timeline."""
     newer, older = base(100, 50, cluster_id=8), base(90, 50)
     assert held(newer, older).way(70, CLUSTER).base == older
     assert held(newer, older).way(70).base == newer
@@ -190,7 +190,7 @@ def test_revision_stays_in_requested_timeline():
 
 
 def test_redeployment_resolves_own_timeline():
-    """It writes to the same folder, and its revisions begin at 1 again."""
+    """The new deployment uses the same folder, and its revisions start at 1 again."""
     old, new = segment(51, 900, 1000, 1060), segment(5, 90, 1100, 1120, cluster_id=8)
     found = held(base(4, at=1099, cluster_id=8), base(50, at=990), old, new)
     assert found.recorded_at(1110) == new and found.recorded_at(1030) == old
@@ -301,7 +301,7 @@ def test_pruning_keeps_backup_after_gap():
 
 
 def test_pruning_keeps_base_between_gaps():
-    """Nothing leads to them, and none was taken among them: they are cut from a later one."""
+    """These changes can only be restored by truncating a later backup."""
     parts = (segment(46, 54), segment(64, 70))
     bases = (base(105, 101), base(62, 42), base(42))
     assert held(*bases, *parts).way(50).base == base(62, 42)
@@ -328,7 +328,7 @@ def test_segment_limit_expires_oldest(monkeypatch):
 def test_archive_is_bounded_with_few_backups(
     monkeypatch,
 ):
-    """Each hour a backup and ten segments; every moment of the last 20 hours is to stay."""
+    """Each hour adds a backup and ten segments. The last 20 hours must stay restorable."""
     monkeypatch.setattr(recovery_points, "_MAX_CHAIN", 100)
     retention, found = schedule.Retention(last=2), held()
     counts: list[int] = []
@@ -347,7 +347,7 @@ def test_archive_is_bounded_with_few_backups(
 
 
 def test_reported_range_ends_are_restorable():
-    """A backup that holds nothing newer says that nothing was written until then."""
+    """A backup with no newer revision shows that nothing was written until it was taken."""
     found = held(base(70, at=1065.0), base(50, at=1000.5), segment(51, 70, 1000.5, 1060.2))
     told = re.findall(r"from (\S+) .* to (\S+) ", found.words)[0]
     assert told == ("1970-01-01T00:16:41Z", "1970-01-01T00:17:45Z")
@@ -356,7 +356,7 @@ def test_reported_range_ends_are_restorable():
 
 
 def test_first_point_lists_following_changes():
-    """What was there when the archive began is a backup's revision, and no segment's."""
+    """The archive's starting revision is in a backup but in no segment."""
     found = held(base(50), segment(51, 70), segment(71, 90))
     assert [s.first for s in found.around(50, 3)] == [51]
     assert [s.first for s in found.around(70, 3)] == [51, 71]
@@ -367,7 +367,7 @@ def test_first_point_lists_following_changes():
 def test_damaged_segment_falls_back_to_backup(
     tmp_path,
 ):
-    """Only users and roles of then would have come from it."""
+    """The segment would only have provided the auth state."""
     store, changes = memory_store.Store(), segment(51, 99)
     store.put_bytes(f"here/archive/{changes.name}", b"bits that rotted")
 

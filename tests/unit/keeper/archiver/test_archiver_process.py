@@ -64,7 +64,7 @@ def watch(_endpoint: str, _tls: object, start: int) -> Stream:
 
 
 class Stream:
-    """Ends behind its last message, as one of a member that dies."""
+    """A watch stream that ends after its last message, as when a member dies."""
 
     waited = 0.0
 
@@ -85,7 +85,7 @@ class Stream:
 
 @pytest.fixture
 def archiving(store: Any, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Any:
-    """An archiver behind revision 10, whose cluster went on a minute ago."""
+    """Return an archiver at revision 10, whose cluster wrote more a minute ago."""
     monkeypatch.setattr(worker, "reach", lambda _: Etcd())
     monkeypatch.setattr(watch_stream, "Stream", watch)
     config = keeper_config.told(archive_interval=1.0)
@@ -138,7 +138,7 @@ def test_clock_set_back_requests_one_backup(archiving, monkeypatch):
 def test_changed_users_request_backup(
     archiving,
 ):
-    """Whoever archived before may have been gone, or nobody did."""
+    """The change may have happened while no archiver was running."""
     for state, wanted in ((None, False), (auth.AuthState(4, False), True)):
         archiving._poller.auth, archiving._checked_at = state, 0.0
         archiving._poller._samples.clear()
@@ -147,7 +147,7 @@ def test_changed_users_request_backup(
 
 
 def test_truncated_segment_is_archived_again(archiving, store):
-    """Where a remote has files, a unit that dies while it stores one leaves a part of it."""
+    """On a file-based remote, a unit that dies during an upload leaves a truncated file."""
     for first, stored in ((1, b"changes"), (6, b"chan")):
         digest = hashlib.sha256(b"changes").hexdigest()[:32]
         segment = archive.Segment(7, first, first + 4, 1.0, 2.0, digest)
@@ -157,7 +157,7 @@ def test_truncated_segment_is_archived_again(archiving, store):
 
 
 def test_unsigned_segment_is_not_resumed_from(archiving, store):
-    """Whoever may write to the remote would leave a hole, which no restore gets across."""
+    """Otherwise anyone with write access could cause a gap that no restore can cross."""
     archiving._keys = Keys().renewed(time.time())
     digest = hashlib.sha256(b"changes").hexdigest()[:32]
     ours = archive.Segment(7, 1, 5, 1.0, 2.0, digest).sealed(archiving._keys, time.time())
@@ -178,7 +178,7 @@ def test_oversized_segment_is_ignored(store):
 
 @pytest.mark.parametrize("well", [True, False])
 def test_truncated_encrypted_segment_is_deleted(archiving, store, monkeypatch, well):
-    """Rclone says of it that the connection broke off, each time."""
+    """rclone reports such a file as a dropped connection on every attempt."""
 
     def refuse(*_: object, **__: object) -> str:
         raise RemoteError(error_map.Kind.LOST, "unexpected EOF")
@@ -208,7 +208,7 @@ def test_bad_downloads_delete_one_segment_at_most(archiving, store, monkeypatch)
 
 
 def test_stale_download_deletes_no_segment(archiving, store, monkeypatch):
-    """It left a part of what was the last one then, with which the download goes on."""
+    """A killed archiver left part of an older segment, which the download would resume."""
 
     def get(self: Any, name: str, local: pathlib.Path, **_: object) -> None:
         part = local.with_name(f"{local.name}.part")
@@ -227,7 +227,7 @@ def test_stale_download_deletes_no_segment(archiving, store, monkeypatch):
 
 
 def test_uploading_segment_is_not_deleted(archiving, store, monkeypatch):
-    """It waited here since a restart: once it was stored, nobody had it any more."""
+    """The segment was spooled before a restart. After its upload, no other copy exists."""
     digest = hashlib.sha256(b"changes").hexdigest()[:32]
     segment = archive.Segment(7, 6, 9, 1.0, 2.0, digest)
     (file := archiving._spool.folder / "next").write_bytes(b"changes")
@@ -247,7 +247,7 @@ def test_uploading_segment_is_not_deleted(archiving, store, monkeypatch):
 
 
 def test_future_end_time_is_corrected(archiving):
-    """It was ahead, and was set back: the times until then would be told by no segment."""
+    """The clock was ahead and was set back. No segment would cover the time in between."""
     archiving._base = 10, time.time() + 3600
     with pytest.raises(errors.UnreachableError):
         archiving._watch(archiving._choose_start(), "here")
@@ -257,7 +257,7 @@ def test_future_end_time_is_corrected(archiving):
 
 @pytest.mark.parametrize(("last", "gap"), [(7, ""), (5, "revisions 6 to 7 were not archived")])
 def test_resuming_from_backup_reports_gap(archiving, store, monkeypatch, last, gap):
-    """The backup has the history from revision 8 on, and etcd only what came after it."""
+    """The backup's history starts at revision 8, and etcd has only later revisions."""
     digest = hashlib.sha256(b"changes").hexdigest()[:32]
     store.child("here/archive").put_bytes(
         archive.Segment(7, 1, last, 1.0, 2.0, digest).name, b"changes"

@@ -18,7 +18,7 @@ DAY = memory_store.DAY
 
 
 def thin(store: memory_store.Store, folder: pathlib.Path) -> list[int]:
-    """Keep a week of changes; the revisions that are left."""
+    """Prune to one week of changes, and return the remaining revisions."""
     config = keeper_config.told(folder=folder, archive_retention=7 * DAY)
     listing = memory_store.folder(store).read()
     Archiving(folder / "archive.json").thin(config, listing, store)  # type: ignore[arg-type]
@@ -40,7 +40,7 @@ def test_pruning_uses_store_clock_if_earlier(tmp_path, monkeypatch):
 
 
 def test_unreadable_manifest_blocks_pruning(tmp_path, monkeypatch):
-    """They lead from that backup to the first moment that is to be kept."""
+    """The segments connect that backup to the oldest point that must be kept."""
     store, now = memory_store.Store(), time.time()
     base = memory_store.add(store, 9, 10)
     memory_store.add(store, 1, 40)
@@ -57,7 +57,7 @@ def test_unreadable_manifest_blocks_pruning(tmp_path, monkeypatch):
 
 
 def test_backup_request_survives_restart(tmp_path):
-    """Any change of the configuration ends it, and the gap is closed by that backup alone."""
+    """Every configuration change restarts the archiver, and only that backup fills the gap."""
     now, file = time.time(), tmp_path / "archive.json"
     keeper = Archiving(file)
     keeper._process = object()  # type: ignore[assignment]
@@ -67,7 +67,7 @@ def test_backup_request_survives_restart(tmp_path):
 
 
 def test_old_partial_uploads_are_deleted(tmp_path, monkeypatch):
-    """Where rclone stores under another name first, no listing of segments shows them."""
+    """rclone uploads under a temporary name, which segment listings do not show."""
     store, now = memory_store.Store(), time.time()
     memory_store.add(store, 1, 10)
     place, names = store.child("here/archive"), list[str]()
@@ -84,7 +84,7 @@ def test_old_partial_uploads_are_deleted(tmp_path, monkeypatch):
 def test_crafted_leftover_deletes_no_segment(
     tmp_path,
 ):
-    """Somebody who may store, and not delete, would have the keeper do that."""
+    """Otherwise someone who may upload but not delete could make the keeper delete segments."""
     store, now = memory_store.Store(), time.time()
     memory_store.add(store, 1, 10)
     segment, place = archive.Segment(7, 11, 11, now, now, "0" * 32), store.child("here/archive")

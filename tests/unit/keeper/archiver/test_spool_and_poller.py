@@ -32,7 +32,7 @@ CONTENT = b"x" * 100
 
 
 class Store:
-    """Holds what it is given, unless it is away."""
+    """A remote that stores uploads unless it is down."""
 
     def __init__(self) -> None:
         self.held: list[archive.Segment] = []
@@ -47,14 +47,14 @@ class Store:
 
 
 class Etcd:
-    """Leases, and a revision that moves with each look."""
+    """A fake etcd with leases and a revision that grows with each poll."""
 
     def __init__(self) -> None:
         self.leases = {7: 60}
         self.reads = 0
 
     def revision(self) -> int:
-        """A look reads it twice: before and after the auth state."""
+        """Each poll reads this twice: before and after the auth state."""
         self.reads += 1
         return (self.reads + 1) // 2
 
@@ -65,7 +65,7 @@ class Etcd:
         return False
 
     def statuses(self) -> list[responses.Probe]:
-        """Of the leader, of a learner, and of a follower."""
+        """Return the statuses of the leader, a learner and a follower."""
         told = [("leader", 1, False), ("learner", 2, True), ("follower", 3, False)]
         return [
             responses.Probe(
@@ -117,7 +117,7 @@ def test_spool_uploads_in_order_after_outage(tmp_path, store):
 
 
 def test_spool_stops_at_damaged_segment(tmp_path, store):
-    """A hole in the archive is no moment that anybody could restore; etcd has the changes yet."""
+    """Segments after a gap could not be restored, and etcd still has the changes."""
     spooled = spool.Spool(tmp_path, store)
     add(spooled, segment(1, 10), segment(11, 20), segment(21, 30))
     (tmp_path / segment(11, 20).name).write_bytes(CONTENT[:50])
@@ -203,7 +203,7 @@ def test_header_stays_small_after_outage():
     ("kind", "asked"), [(errors.UnreachableError, 1), (errors.RefusedError, 3)]
 )
 def test_slow_hash_is_not_retried(kind, asked):
-    """Its writes wait as long as it works on that, whether or not anybody still wants to know."""
+    """The member's writes are blocked while it hashes, even after the request has timed out."""
     etcd, times = Etcd(), []
 
     def hash_kv(*_: object) -> responses.HashKV:
@@ -239,7 +239,7 @@ def test_late_archive_shows_in_juju_status():
 
 
 def test_crashing_archiver_is_reported(tmp_path, monkeypatch):
-    """It tells nothing any more, as where another unit archives."""
+    """It writes no status, which looks the same as running on another unit."""
     monkeypatch.setattr(processes, "start", dead_process.Dead)
     now, status = time.time(), tmp_path / "archive.json"
     base = memory_store.add(memory_store.Store(), 0, 10)

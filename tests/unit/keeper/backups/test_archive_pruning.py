@@ -31,7 +31,7 @@ def record(store: memory_store.Store, first: int, last: int, days: float) -> Non
 def test_deleted_base_keeps_older_segments(
     store: memory_store.Store, keeper: Keeper, tmp_path: pathlib.Path
 ):
-    """It could be deleted because the archive leads on from the one before."""
+    """The operator could delete it because the archive continues from the previous backup."""
     _, deleted, _ = (memory_store.add(store, *each) for each in ((5, 10), (3, 20), (0, 40)))
     record(store, 11, 20, 4)
     record(store, 21, 40, 0.5)

@@ -22,7 +22,7 @@ PIN = pins.Pin("before the upgrade", "etcd/0", 1.0)
 
 
 def stored(store: memory_store.Store, count: int, keys: Keys | None = KEYS) -> list[str]:
-    """The ids of so many backups, the oldest first."""
+    """Store this many backups, and return their IDs, oldest first."""
     return [memory_store.add(store, count - n, 10 + n, keys).id for n in range(count)]
 
 
@@ -34,7 +34,7 @@ def remove(store: memory_store.Store, doomed: list[str]) -> set[str]:
 
 
 def whole(store: memory_store.Store) -> list[str]:
-    """The ids of the backups there, the oldest first, where nothing else is."""
+    """Return the IDs of the stored backups, oldest first. Nothing else may be stored."""
     listing = memory_store.folder(store).read()
     assert listing.problems == ()
     return [manifest.id for manifest in listing.manifests[::-1]]

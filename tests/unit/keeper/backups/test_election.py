@@ -14,7 +14,7 @@ from keeper.backups.election import Holder
 
 
 class Keys:
-    """As much of etcd as an election uses: one key, and its lease."""
+    """The part of etcd that an election uses: one key and its lease."""
 
     def __init__(self) -> None:
         self.found: types.SimpleNamespace | None = None
@@ -52,7 +52,7 @@ def keys() -> Keys:
 
 
 def keeper_of(number: int, keys: Keys) -> Holder:
-    """What `Holder.connect` makes."""
+    """Return an election in the state that `connect` leaves it in."""
     name = f"etcd-{number}"
     made = Holder()
     made._election, made._member = election.Election(keys, backups_election.KEY, name), name  # type: ignore[arg-type]

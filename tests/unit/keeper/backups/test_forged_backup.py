@@ -34,7 +34,7 @@ def store(store: memory_store.Store, monkeypatch: pytest.MonkeyPatch) -> memory_
 
 @pytest.fixture
 def keeper(keeper: Keeper, tmp_path: pathlib.Path) -> Keeper:
-    """Of a unit that has just taken a backup."""
+    """Return the scheduler of a unit that has just taken a backup."""
     (tmp_path / "keys").write_text(KEYS.to_json())
     keeper._config = keeper_config.told(
         folder=tmp_path, interval=3600.0, keys=str(tmp_path / "keys")
@@ -44,7 +44,7 @@ def keeper(keeper: Keeper, tmp_path: pathlib.Path) -> Keeper:
 
 
 def look(keeper: Keeper, store: memory_store.Store) -> Listing:
-    """Have what is there proven; what is there then."""
+    """Run any due verification, and return the new listing."""
     assert keeper._config
     keeper._use_listing(memory_store.folder(store, KEYS).read(), time.time())
     keeper._verify_if_due(keeper._config)
@@ -90,7 +90,7 @@ def test_manual_verification_does_not_sign(store, tmp_path):
 
 
 def test_unreadable_keys_prevent_backup(keeper, store, tmp_path):
-    """It would be nobody's: `recover-total-loss` would take an older one."""
+    """The backup would be unsigned, so `recover-total-loss` would use an older backup."""
     (tmp_path / "keys").unlink()
     with pytest.raises(RemoteError, match="keys cannot be read"):
         keeper._catalog(keeper._config)

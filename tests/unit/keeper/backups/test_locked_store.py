@@ -56,7 +56,7 @@ def test_locked_archive_does_not_block_pruning(store, keeper, config):
 def copied(
     store: memory_store.Store, config: keeper_files.Config, tmp_path: pathlib.Path
 ) -> dict[str, object]:
-    """What a round of the copy tells."""
+    """Run one round of copying, and return its status fields."""
     listing = memory_store.folder(store).read()
     retention = schedule.Retention.parse(config.retention)
     order = Order(config, listing, retention, 7, holds=True)

@@ -22,7 +22,7 @@ def root(tmp_path: pathlib.Path) -> Root:
 
 
 def thin(root: Root, store: memory_store.Store, keeper: Keeper) -> list[int]:
-    """Keep the newest backup as the keeper of a unit does; the revisions that are left."""
+    """Prune to the newest backup as a keeper does, and return the remaining revisions."""
     config = keeper_config.told(workdir=str(root.path / "backup"), retention="last=1")
     keeper._config, keeper._listing = config, memory_store.folder(store).read()
     keeper._prune(config)

@@ -23,7 +23,7 @@ DAY = memory_store.DAY
 
 
 class Copied:
-    """Two remotes, and what copies from one to the other."""
+    """Two remotes and the replicator between them."""
 
     def __init__(self, folder: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.first, self.second = memory_store.Store(), memory_store.Store()
@@ -33,7 +33,7 @@ class Copied:
         self.copying = Copying(folder / "copies")
 
     def round(self, needed: frozenset[str] = frozenset(), **changes: Any) -> dict[str, Any]:
-        """One round; what is told then."""
+        """Run one round, and return its status fields."""
         given = {"interval": 3600.0, "copy": "far", "archive_retention": 7 * DAY, **changes}
         config = keeper_config.told(folder=self.folder, **given)
         listing = memory_store.folder(self.first).read()
@@ -44,7 +44,7 @@ class Copied:
 
     @property
     def revisions(self) -> list[int]:
-        """Of the copies, newest first."""
+        """The revisions of the copied backups, newest first."""
         return [m.revision for m in memory_store.folder(self.second).read().manifests]
 
 
@@ -76,7 +76,7 @@ def test_damaged_backup_blocks_no_other_copy(
 
 @pytest.mark.parametrize("encrypted", [False, True])
 def test_truncated_segment_blocks_no_copy(copied, monkeypatch, encrypted):
-    """All its machines died while the last segment was on its way."""
+    """All of the cluster's machines died during the last upload."""
     get = memory_store.Store.get
 
     def read(store: memory_store.Store, name: str, local: pathlib.Path, **_: object) -> None:
@@ -117,7 +117,7 @@ def test_disabled_archive_copy_expires(copied):
 
 
 def test_unreadable_manifest_blocks_for_a_day(copied, monkeypatch):
-    """They wait for it, as on the first remote, but would pile up for ever."""
+    """Segments wait for the manifest, as on the primary remote, but must not pile up forever."""
     memory_store.add(copied.first, 0, 20)
     garbled = memory_store.add(copied.second, 9, 10)
     copied.second.child("here/snapshots").put_bytes(f"{garbled.id}.json", b"{")

@@ -34,7 +34,7 @@ HOUR = 3600.0
 
 
 class Etcd:
-    """A cluster, and the key among its keepers."""
+    """A fake cluster and its election."""
 
     place = 0
 
@@ -82,7 +82,7 @@ class Etcd:
 
 
 class Child:
-    """The process of a proof that does not end by itself."""
+    """A verification process that runs until it is killed."""
 
     def __init__(self) -> None:
         self.killed = threading.Event()
@@ -92,7 +92,7 @@ class Child:
 
 
 class Unit:
-    """A keeper, and the time that passes for it."""
+    """A scheduler with a simulated clock."""
 
     def __init__(self, folder: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.now = time.time()
@@ -112,13 +112,13 @@ class Unit:
         self.start()
 
     def start(self) -> None:
-        """Have a keeper that knows nothing yet."""
+        """Replace the scheduler with a new one."""
         places = (self.folder / name for name in ("config", "status", "cache", "lock"))
         self.keeper = Keeper(*places, wake=lambda: None, closed=lambda: False)
         self.keeper._election = self.etcd  # type: ignore[assignment]
 
     def take(self) -> Manifest:
-        """A backup, by the keeper or by hand."""
+        """Store a scheduled or manual backup."""
         told = {"proven_at": None, "etcd_version": self.etcd.version}
         return memory_store.add(self.store, 0, self.etcd.written, **told)
 
@@ -136,7 +136,7 @@ class Unit:
         return Proof(manifest.revision, 1, 9, 1, matched=True, seconds=1.0, memory=0)
 
     def go_on(self, seconds: float, every: float = 60.0) -> keeper_files.Status:
-        """Let the keeper look once a minute, or more seldom."""
+        """Run the scheduler's steps, at least a simulated minute apart."""
         until = self.now + seconds
         while self.now < until:
             self.keeper.step()
@@ -153,7 +153,7 @@ class Unit:
 
 @pytest.fixture
 def unit(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Unit]:
-    """One that has taken its first backup, and proven it."""
+    """Return a unit that has taken and verified its first backup."""
     made = Unit(tmp_path, monkeypatch)
     assert made.go_on(180).proven and len(made.backups) == 1
     yield made
@@ -176,7 +176,7 @@ def test_transient_error_causes_no_early_backup(
 
 @pytest.mark.parametrize("other", ["3.4.45", "3.6.16"])
 def test_other_minor_version_is_not_verified(unit, other: str):
-    """In an upgrade the key goes from one version to the other, and 3.5 refuses what 3.6 wrote."""
+    """During an upgrade the elected unit changes version, and 3.5 rejects snapshots of 3.6."""
     unit.etcd.written, unit.etcd.version = 101, other
     theirs = unit.take()
     unit.etcd.version = "3.5.35"
@@ -240,7 +240,7 @@ def test_hindered_verification_backs_off(unit):
 
 
 def write(unit: Unit, times: int) -> keeper_files.Status:
-    """Write, and let a backup become due, so many times; what is told at the end."""
+    """Write and wait for the next backup this many times. Return the final status."""
     for _ in range(times):
         unit.etcd.written += 1
         unit.go_on(6.5 * HOUR, every=600)
@@ -280,7 +280,7 @@ def test_verification_yields_disk_to_backup(unit, monkeypatch):
 
 @pytest.mark.parametrize("archived", [0.0, 1.0])
 def test_full_status_disk_stops_no_backup(unit, monkeypatch, archived):
-    """The archiver ends there again and again, and no manifest can be read to it."""
+    """On that disk the archiver keeps exiting, and no manifest can be cached."""
 
     def refuse(*_: object) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
@@ -333,7 +333,7 @@ def test_config_change_leaves_running_copy(unit):
 
 
 def test_killed_action_files_are_removed(unit):
-    """They are as large as the database, on etcd's disk, and the next action may never come."""
+    """The files are as large as the database and on etcd's disk. No later action may clean up."""
     work = pathlib.Path(unit.keeper._config.workdir)
     with create.scratch(work) as living:
         (living / "snapshot.db").touch()
@@ -368,7 +368,7 @@ def test_large_backlog_delays_no_backup(store, keeper, tmp_path, monkeypatch):
 
 
 def test_status_is_written_before_first_listing(tmp_path, monkeypatch):
-    """That takes minutes where it is far away, and the charm asks what the keeper says."""
+    """Listing a distant remote takes minutes, and the charm reads the status meanwhile."""
     unit, told = Unit(tmp_path, monkeypatch), list[str]()
     mirror = memory_store.Store.mirror
 
@@ -384,7 +384,7 @@ def test_status_is_written_before_first_listing(tmp_path, monkeypatch):
 
 
 def test_lease_is_renewed_during_slow_remote(unit, monkeypatch):
-    """Else another unit takes over, which begins with the same, and so on."""
+    """Otherwise another unit would take over, start the same work, and lose the lease too."""
     held: list[bool] = []
     read = memory_store.Store.list
 
@@ -401,7 +401,7 @@ def test_lease_is_renewed_during_slow_remote(unit, monkeypatch):
 
 
 def test_idle_cluster_is_still_pruned(unit, monkeypatch):
-    """Retention may have been set just now, or have left off where there were many."""
+    """The policy may just have changed, or an earlier pruning may have run out of time."""
     for days in range(1, 6):
         memory_store.add(unit.store, days, 100 - days)
     config = dataclasses.replace(unit.keeper._config, retention="last=1")
@@ -411,7 +411,7 @@ def test_idle_cluster_is_still_pruned(unit, monkeypatch):
 
 
 def test_archive_lag_wakes_at_start_and_end(tmp_path, monkeypatch):
-    """Else `juju status` tells of it at the next tick, and of its end as late."""
+    """Otherwise `juju status` would change only at the next `update-status`."""
     unit, woken = Unit(tmp_path, monkeypatch), []
     unit.keeper._wake = lambda: woken.append(unit.now)
     assert unit.keeper._read_config()

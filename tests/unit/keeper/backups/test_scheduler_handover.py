@@ -23,7 +23,7 @@ FAILED = "it holds something else"
 
 
 class Follower:
-    """The holder's key as a unit sees it that does not hold it, and the etcd behind it."""
+    """The election and etcd, as seen by a unit that is not elected."""
 
     place = 0
     cluster_id = 7
@@ -56,7 +56,7 @@ class Follower:
 
 @pytest.fixture
 def keeper(keeper: Keeper, tmp_path: pathlib.Path) -> Keeper:
-    """Of a unit that took the backups until now."""
+    """Return the scheduler of a unit that was elected until now."""
     keeper._config = keeper_config.told(folder=tmp_path, interval=3600.0, retention="last=1")
     keeper._cluster, keeper._election = 7, Follower()  # type: ignore[assignment]
     keeper._update_status(time.time(), role="holder", interval=3600.0)
@@ -64,7 +64,7 @@ def keeper(keeper: Keeper, tmp_path: pathlib.Path) -> Keeper:
 
 
 def look(keeper: Keeper) -> keeper_files.Status:
-    """Look at etcd and at the remote, and tell."""
+    """Poll etcd and the remote, and update the status."""
     assert keeper._config
     keeper._listed = 0.0
     keeper._poll(keeper._config, time.time())

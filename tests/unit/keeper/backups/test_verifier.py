@@ -18,7 +18,7 @@ from support import keeper_config, memory_store
 
 
 def test_idle_cluster_archive_stays_verified(store, tmp_path):
-    """Else EtcdArchiveNotProven fires for as long as nobody writes."""
+    """Otherwise EtcdArchiveNotProven would fire for as long as the cluster is idle."""
     memory_store.add(store, 12, 10)
     before = memory_store.add(store, 1, 30, archive_proven_at=1.0, hash=5)
     newest = memory_store.add(store, 0, 30, hash=5)
@@ -39,7 +39,7 @@ def test_archive_with_gap_is_not_verified(store, tmp_path):
 
 
 def test_timeout_scales_with_backup_size(store, tmp_path, monkeypatch: pytest.MonkeyPatch):
-    """Else none of some size is ever proven, and `recover-total-loss` has nothing to restore."""
+    """Otherwise no large backup is verified, and `recover-total-loss` has nothing to restore."""
     manifest = memory_store.add(store, 0, 30, proven_at=None, size=8 * 10**9)
     given = []
     found = dataclasses.asdict(Proof(30, 1, 5, 1, matched=True, seconds=1.0, memory=0))
@@ -67,7 +67,7 @@ def test_archive_timeout_covers_base_download(store, tmp_path, monkeypatch: pyte
 
 
 def test_deleted_backup_leaves_no_manifest(store, tmp_path, monkeypatch):
-    """Its manifest would stay without a file for ever: told as a problem, and never removed."""
+    """A manifest without a snapshot would be reported as a problem forever."""
     memory_store.add(store, 1, 10, hash=5)
     newest = memory_store.add(store, 0, 30, hash=6)
     folder = memory_store.folder(store)
@@ -83,7 +83,7 @@ def test_deleted_backup_leaves_no_manifest(store, tmp_path, monkeypatch):
 
 
 def test_segments_expiring_midway_are_no_failure(store, tmp_path, monkeypatch):
-    """A large backup is fetched for hours, and `archive-retention` goes on meanwhile."""
+    """Downloading a large backup takes hours, and pruning continues meanwhile."""
     memory_store.add(store, 1, 10, hash=5)
     newest = memory_store.add(store, 0, 30, hash=6)
     segment = archive.Segment(7, 11, 30, 1.0, 2.0, "0" * 32)
