@@ -14,6 +14,7 @@ from typing import Any
 import errors
 from machine import files
 from tls import pem_files
+from values.etcd_options import OPTIONS, EtcdOptions
 
 CONFIG = pathlib.Path("/etc/etcd/etcd.conf.yaml")
 CLOSED_CONFIG = pathlib.Path("/etc/etcd/etcd-closed.conf.yaml")
@@ -65,7 +66,7 @@ def served_tls(root: pathlib.Path | None = None) -> pem_files.TLSFiles:
 
 
 @dataclasses.dataclass(frozen=True)
-class Config:
+class Config(EtcdOptions):
     """The values in etcd's configuration file.
 
     Attributes:
@@ -82,17 +83,6 @@ class Config:
         token: `initial-cluster-token`.
         initial_cluster: `etcd-0=https://...,etcd-1=https://...`; "" once data exists.
         initial: whether a member without data bootstraps or joins.
-        heartbeat_ms: milliseconds between heartbeats.
-        election_ms: milliseconds without a heartbeat until an election, at least 5 heartbeats.
-        quota_bytes: the database size that raises the NOSPACE alarm.
-        auto_compaction_mode: `periodic` or `revision`.
-        auto_compaction_retention: hours or a duration, or a number of revisions; "0" is off.
-        snapshot_count: raft entries between two raft snapshots.
-        max_request_bytes: largest request.
-        max_txn_ops: most operations of a transaction.
-        watch_progress: seconds between progress notifications to an idle watch.
-        log_level: debug, info, warn, error.
-        tls_min_version: `TLS1.2` or `TLS1.3`, see `unknown`.
         gateway: serve the JSON gateway.
         compare: run the initial corruption check against the peers before serving.
         metrics_urls: additional HTTPS URLs that serve only metrics and health.
@@ -112,17 +102,6 @@ class Config:
     token: str = ""
     initial_cluster: str = ""
     initial: Initial = Initial.EXISTING
-    heartbeat_ms: int = 100
-    election_ms: int = 1000
-    quota_bytes: int = 8 * GiB
-    auto_compaction_mode: str = "periodic"
-    auto_compaction_retention: str = "0"
-    snapshot_count: int = 10000
-    max_request_bytes: int = 1536 * 1024
-    max_txn_ops: int = 128
-    watch_progress: int = 5
-    log_level: str = "info"
-    tls_min_version: str = TLS_1_2
     gateway: bool = True
     metrics_urls: tuple[str, ...] = ()
     compare: bool = True
@@ -155,6 +134,7 @@ def render(config: Config, force_new_cluster: bool = False) -> str:
     """
     values = {field.name: getattr(config, field.name) for field in dataclasses.fields(config)}
     values |= {
+        "options": {option.name: getattr(config, field) for field, option in OPTIONS.items()},
         "data_dir": str(config.data_dir),
         "initial": config.initial.value,
         "gates": [

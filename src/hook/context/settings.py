@@ -7,16 +7,16 @@ import dataclasses
 import hashlib
 import itertools
 import json
-import re
 import shlex
-from typing import TYPE_CHECKING, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
 import errors
 from backup import schedule
 from backup.catalog import repository
 from backup.remote import settings as remote_settings
 from cluster.model.view import Policy
-from values import choices, durations, sans
+from values import choices, durations, etcd_options, sans
+from values.etcd_options import OPTIONS, EtcdOptions
 from values.invalid import InvalidValueError, quote
 
 if TYPE_CHECKING:
@@ -31,13 +31,8 @@ RANGES: Mapping[str, tuple[int, int]] = {
     "port": (1, 65535),
     "peer-port": (1, 65535),
     "metrics-port": (1, 65535),
-    "heartbeat-interval": (10, 10_000),
-    "election-timeout": (50, 50_000),
-    "quota-backend-bytes": (64 * 1024**2, 64 * 1024**3),
-    "max-request-bytes": (64 * 1024, 10 * 1024**2),
-    "max-txn-ops": (1, 65536),
-    "snapshot-count": (1, 1_000_000),
     "backup-bandwidth": (1, 10_000_000),
+    **{option.name: option.limits for option in OPTIONS.values() if option.limits},
 }
 """The lowest and highest value of each integer option. `config.yaml` states the same limits."""
 OFF = ("metrics-port", "backup-bandwidth")
@@ -45,35 +40,16 @@ OFF = ("metrics-port", "backup-bandwidth")
 ETCD: Mapping[str, str] = {
     "port": "port",
     "peer-port": "peer_port",
-    "heartbeat-interval": "heartbeat_ms",
-    "election-timeout": "election_ms",
-    "quota-backend-bytes": "quota_bytes",
-    "auto-compaction-mode": "compaction_mode",
-    "auto-compaction-retention": "compaction_retention",
-    "max-request-bytes": "max_request_bytes",
-    "max-txn-ops": "max_txn_ops",
-    "snapshot-count": "snapshot_count",
-    "watch-progress-notify-interval": "watch_progress",
-    "log-level": "log_level",
-    "tls-min-version": "tls_min_version",
+    **{option.name: field for field, option in OPTIONS.items()},
 }
-"""The options that etcd reads at start-up, each with its attribute of `Settings`."""
+"""The options that need a restart of etcd, each with its attribute of `Settings`."""
 CHOICES: Mapping[str, Mapping[str, Sequence[str]]] = {
-    "auto-compaction-mode": {"periodic": (), "revision": ()},
-    # No higher level: etcd reports a removed member and diverged data only as warnings.
-    "log-level": {"debug": (), "info": (), "warn": ("warning",)},
-    "tls-min-version": {
-        "TLS1.2": ("TLSv1.2", "1.2", "TLS12", "VersionTLS12"),
-        "TLS1.3": ("TLSv1.3", "1.3", "TLS13", "VersionTLS13"),
-    },
+    **{option.name: option.choices for option in OPTIONS.values() if option.choices},
     "upgrade-policy": {"patch": (), "minor": (), "none": ("off",)},
     "s3-encryption": {"AES256": ("AES-256",), "aws:kms": (), "": ()},
     "certificate-key-type": {"rsa": (), "ec": ("ecdsa",)},
 }
 """The options that take one of a few words: each canonical word, with its aliases."""
-MOST_REVISIONS = 2**63 - 1
-LONGEST_HISTORY = (2**63 - 1) // 10**9  # seconds; etcd counts nanoseconds in 64 bits
-PROGRESS = (1, 3600)  # limits of watch-progress-notify-interval, in seconds
 _FALLBACKS: Raw = {
     "archive-interval": "10s",
     "archive-retention": "7d",
@@ -83,7 +59,6 @@ _FALLBACKS: Raw = {
 """The defaults of options that may be empty, or missing from an earlier revision's record."""
 _NEED_UNIT = ("archive-retention", "authority-overlap")
 """Options that delete data or lock clients out if a number of days is read as seconds."""
-_ETCD_DURATION = re.compile(r"[0-9]+|(?:[0-9]+[hms])+")
 
 
 class SettingsError(errors.Error):
@@ -91,24 +66,13 @@ class SettingsError(errors.Error):
 
 
 @dataclasses.dataclass(frozen=True)
-class Settings:
+class Settings(EtcdOptions):
     """The parsed options. Durations are in seconds unless the name says otherwise.
 
     Attributes:
         port: the client port.
         peer_port: the peer port.
         metrics_port: the metrics port on loopback, or 0 for none.
-        heartbeat_ms: the raft heartbeat interval.
-        election_ms: the raft election timeout.
-        quota_bytes: the database size at which etcd rejects writes.
-        compaction_mode: `periodic` or `revision`.
-        compaction_retention: in etcd's own syntax. `0` turns auto-compaction off.
-        max_request_bytes: the size limit of a request.
-        max_txn_ops: the most operations in a transaction.
-        snapshot_count: raft entries between two raft snapshots.
-        watch_progress: time between progress notifications to an idle watch.
-        log_level: `debug`, `info` or `warn`.
-        tls_min_version: `TLS1.2` or `TLS1.3`.
         backup_remote: an rclone path, or "" for none.
         backup_interval: time between two backups, or 0 if off. See `schedule.Schedule`.
         backup_cron: a cron expression for backups, or "" for a fixed interval.
@@ -126,9 +90,9 @@ class Settings:
         authority_overlap: how long the old CA stays trusted after a new CA starts signing.
         trust_client_authority: whether the related CA's client certificates are trusted.
         certificate_key_type: `rsa` or `ec`, for signing requests to the related CA.
-        upgrades: see `cluster.view.Policy`.
-        recover_quorum_loss: see `cluster.view.Policy`.
-        recover_total_loss: see `cluster.view.Policy`.
+        upgrades: see `Policy`.
+        recover_quorum_loss: see `Policy`.
+        recover_total_loss: see `Policy`.
         raw: the options that these settings were parsed from, in canonical spelling.
         problem: why the options set in Juju are not in use, or "". It blocks the unit.
         notice: advice on options that are in use, or "". It does not block the unit.
@@ -139,17 +103,6 @@ class Settings:
     port: int = 2379
     peer_port: int = 2380
     metrics_port: int = 2381
-    heartbeat_ms: int = 100
-    election_ms: int = 1000
-    quota_bytes: int = 8 * 1024**3
-    compaction_mode: str = "periodic"
-    compaction_retention: str = "0"
-    max_request_bytes: int = 1536 * 1024
-    max_txn_ops: int = 128
-    snapshot_count: int = 10_000
-    watch_progress: int = 5
-    log_level: str = "info"
-    tls_min_version: str = "TLS1.2"
     backup_remote: str = ""
     backup_interval: float = 3600.0
     backup_cron: str = ""
@@ -189,17 +142,7 @@ class Settings:
             port=_integer(raw, "port"),
             peer_port=_integer(raw, "peer-port"),
             metrics_port=_integer(raw, "metrics-port"),
-            heartbeat_ms=_integer(raw, "heartbeat-interval"),
-            election_ms=_integer(raw, "election-timeout"),
-            quota_bytes=_integer(raw, "quota-backend-bytes"),
-            compaction_mode=str(raw["auto-compaction-mode"]),
-            compaction_retention=str(raw["auto-compaction-retention"]),
-            max_request_bytes=_integer(raw, "max-request-bytes"),
-            max_txn_ops=_integer(raw, "max-txn-ops"),
-            snapshot_count=_integer(raw, "snapshot-count"),
-            watch_progress=int(_parse(raw, "watch-progress-notify-interval", durations.parse)),
-            log_level=str(raw["log-level"]),
-            tls_min_version=str(raw["tls-min-version"]),
+            **_etcd_values(raw),
             backup_remote=str(raw.get("backup-remote", "")),
             backup_interval=backups.interval,
             backup_cron=backups.cron,
@@ -226,6 +169,16 @@ class Settings:
         )
         _check_conflicts(settings)
         return settings
+
+    @property
+    def compaction_mode(self) -> str:
+        """Another name for `auto_compaction_mode`."""
+        return self.auto_compaction_mode
+
+    @property
+    def compaction_retention(self) -> str:
+        """Another name for `auto_compaction_retention`."""
+        return self.auto_compaction_retention
 
     @property
     def fingerprint(self) -> str:
@@ -336,10 +289,10 @@ def _keep_agreed_spelling(settings: Settings, agreed: Raw) -> Settings:
     The text goes into etcd's configuration, so changing `1` to `1h` would restart all members.
     """
     key = "auto-compaction-retention"
-    previous, current = str(agreed.get(key, "")), settings.compaction_retention
-    if settings.compaction_mode == "periodic" and previous != current:
+    previous, current = str(agreed.get(key, "")), settings.auto_compaction_retention
+    if settings.auto_compaction_mode == "periodic" and previous != current:
         with contextlib.suppress(InvalidValueError):
-            if _history_seconds(previous) == _history_seconds(current):
+            if etcd_options.history_seconds(previous) == etcd_options.history_seconds(current):
                 return Settings.parse({**settings.raw, key: previous})
     return settings
 
@@ -369,13 +322,20 @@ def _canonical(raw: Raw) -> Raw:
     result = dict(raw)
     for key, words in CHOICES.items():
         result[key] = _parse(raw, key, lambda text, words=words: choices.parse(text, words))
-    periodic = result["auto-compaction-mode"] == "periodic"
-    for key, convert in {
-        "auto-compaction-retention": _periodic_retention if periodic else _revision_retention,
-        "watch-progress-notify-interval": _watch_progress,
-    }.items():
-        result[key] = _parse(raw, key, convert)
+    for option in OPTIONS.values():
+        if normalize := option.normalize:
+            result[option.name] = _parse(
+                raw, option.name, lambda text, f=normalize: f(text, result)
+            )
     return result
+
+
+def _etcd_values(raw: Raw) -> dict[str, Any]:
+    """Return the fields of `EtcdOptions` for options in canonical spelling."""
+    return {
+        field: _integer(raw, each.name) if each.limits else _parse(raw, each.name, each.convert)
+        for field, each in OPTIONS.items()
+    }
 
 
 def _text(raw: Raw, key: str) -> str:
@@ -417,44 +377,6 @@ def _up_to_a_year(text: str, least: int = 1) -> float:
 
 def _archive_interval(text: str) -> float:
     return 0.0 if durations.is_off(text) else _up_to_a_year(text)
-
-
-def _history_seconds(text: str) -> float:
-    return durations.parse(text, bare_unit=durations.HOUR)
-
-
-def _periodic_retention(text: str) -> str:
-    if durations.is_off(text):
-        return "0"
-    seconds = _history_seconds(text)
-    if seconds > LONGEST_HISTORY:
-        raise InvalidValueError(
-            f"Use at most {LONGEST_HISTORY // 3600}h, or 0 to keep all history"
-        )
-    return _etcd_duration(text, seconds)
-
-
-def _revision_retention(text: str) -> str:
-    revisions = 0 if durations.is_off(text) else durations.whole_number(text)
-    if revisions is None or revisions > MOST_REVISIONS:
-        raise InvalidValueError("With auto-compaction-mode=revision, use a number of revisions")
-    return text if _ETCD_DURATION.fullmatch(text) else str(revisions)
-
-
-def _watch_progress(text: str) -> str:
-    seconds, (low, high) = durations.parse(text), PROGRESS
-    if not low <= seconds <= high:
-        raise InvalidValueError(f"Use a duration from {low}s to {durations.format_seconds(high)}")
-    return _etcd_duration(text, seconds)
-
-
-def _etcd_duration(text: str, seconds: float) -> str:
-    """Return a duration in etcd's syntax, which has no days and no spaces."""
-    if not seconds.is_integer():
-        raise InvalidValueError("Use a whole number of seconds")
-    if _ETCD_DURATION.fullmatch(text):
-        return text
-    return durations.format_seconds(seconds, days=False)
 
 
 def _retention_notice(raw: Raw, backups: schedule.Schedule) -> str:

@@ -27,6 +27,7 @@ from backup.pitr import history
 from backup.pitr.recovery_points import MomentError
 from cluster.model import view
 from etcd.admin import membership
+from etcd.server import config as etcd_config
 from hook.context import settings as charm_settings
 from values import durations
 
@@ -40,6 +41,7 @@ MODULES = {
         "config": "hook.config",
         "membership": "etcd.membership",
         "recorded": "backup.recorded",
+        "renderer": "etcd.config",
     },
 }
 
@@ -126,6 +128,7 @@ INTEGERS = {
 def meaning(parsed, retention_class) -> dict:
     """Return the settings in a form that does not depend on spelling."""
     found = {f.name: getattr(parsed, f.name) for f in dataclasses.fields(parsed) if f.compare}
+    found = {name.removeprefix("auto_"): value for name, value in found.items()}
     retention = dataclasses.asdict(retention_class.parse(parsed.backup_retention))
     found["backup_retention"] = {
         rule: min(value, durations.LONGEST) for rule, value in retention.items() if value
@@ -248,3 +251,25 @@ def test_member_keeps_meaning(releases, commit, ids, data):
     form = data.draw(one_of("{:x}", "0x{:x}", "etcd-{}"))
     text = form.format(data.draw(st.sampled_from(ids)))
     assert membership.find(members, text) is releases[commit].membership.find(members, text)
+
+
+@pytest.mark.parametrize("version", [(3, 4, 30), (3, 5, 16), (3, 6, 5)], ids=str)
+@pytest.mark.parametrize("changed", [False, True])
+def test_rendered_file_is_unchanged(releases, version, changed):
+    """Any difference would restart every member at a refresh."""
+    urls = [(f"https://10.0.0.1:{port}",) for port in range(2379, 2383)]
+    values = {
+        "heartbeat_ms": 200, "election_ms": 3000, "quota_bytes": 1 << 30,
+        "auto_compaction_mode": "revision", "auto_compaction_retention": "50",
+        "max_request_bytes": 1 << 20, "max_txn_ops": 7, "snapshot_count": 9, "watch_progress": 60,
+        "log_level": "warn", "tls_min_version": "TLS1.3",
+    }  # fmt: skip
+    before, after = (
+        module.render(
+            module.Config(
+                "etcd-0", pathlib.Path("/d"), version, *urls, **values if changed else {}
+            )
+        )
+        for module in (releases["efea249"].renderer, etcd_config)
+    )
+    assert after == before

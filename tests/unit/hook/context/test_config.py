@@ -15,6 +15,7 @@ from backup import keeper_files, schedule
 from hook.context import settings as charm_settings
 from hook.context.settings import Settings, SettingsError
 from support import keeper_config
+from values import etcd_options
 
 OPTIONS = yaml.safe_load((pathlib.Path(__file__).parents[4] / "config.yaml").read_text())[
     "options"
@@ -185,7 +186,7 @@ def test_given_any_timings_when_parsed_then_etcd_could_start_with_what_is_taken(
 @pytest.mark.parametrize("retention", ["0", "1", "1h", "30m", "10s", "1h30m"])
 def test_given_a_duration_when_parsed_then_it_is_taken_as_etcd_takes_it(retention):
     parsed = Settings.parse({**DEFAULTS, "auto-compaction-retention": retention})
-    assert parsed.compaction_retention == retention
+    assert parsed.auto_compaction_retention == retention
 
 
 @pytest.mark.parametrize(
@@ -224,7 +225,7 @@ def test_given_extra_names_that_are_none_when_parsed_then_one_sentence_says_so(t
 
 LIMITS = {
     **charm_settings.RANGES,
-    "watch-progress-notify-interval": charm_settings.PROGRESS,
+    "watch-progress-notify-interval": etcd_options.WATCH_PROGRESS_LIMITS,
     "backup-interval": (schedule.LEAST,),
 }
 
