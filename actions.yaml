@@ -1,34 +1,35 @@
 health:
   description: |
-    Say how the cluster is, in words and as keys: members, leader, health and latency of every endpoint,
-    alarms, raft term and index, database size and quota, days left on the certificates, the age of the backups,
-    the version of every member, the cluster's (the one that all members can do), and from etcd 3.6 on the
-    store's. The key reason is that of docs/reference/statuses.md.
+    Report the cluster's health: members, raft leader, latency of each endpoint, alarms, raft term
+    and index, database size and quota, days until certificates expire, age of the backups, and
+    etcd versions. The result summary is written for people, and the other results for scripts. The
+    result reason is one of the keys in docs/reference/statuses.md.
   additionalProperties: false
 
 snapshot:
   description: |
-    Save a snapshot on this unit, check its hash, and answer with snapshot.path, snapshot.size (bytes),
-    snapshot.sha256, snapshot.revision, and copy.cmd, the command that fetches it.
+    Save a snapshot on this unit and verify its hash. Returns snapshot.path, snapshot.size (in
+    bytes), snapshot.sha256, snapshot.revision, and copy.cmd, a command that downloads the file.
   params:
     target:
       type: string
       default: /home/ubuntu/etcd-snapshots
-      description: Directory on the unit to save it in, an absolute path; made when it is missing.
+      description: |
+        Absolute path of the directory to save the snapshot in. It is created if it is missing.
     keys-version:
       type: [string, integer]
       default: v3
-      description: Accepted for scripts written for the classic etcd charm. Only v3 is possible.
+      description: Accepted for scripts written for the classic etcd charm. Only v3 is supported.
   additionalProperties: false
 
 restore:
   description: |
-    Restore a snapshot on every member, in place, as a new generation of the cluster. The snapshot is
-    verified before anything stops, and a restore that fails puts the old cluster back. Run it on the
-    leader. The action answers when the restore is under way; juju status tells its end. It returns
-    generation, revision, units, authentication (on or off after the restore), for a backup or a point in
-    time backup-id and backup-time, and a warning if the restore turns authentication off. A database that
-    does not fit quota-backend-bytes is rejected.
+    Replace the data of every member with a backup, a point in time or a snapshot file. Run it on
+    the leader. The source is verified, and checked against quota-backend-bytes, before etcd is
+    stopped. If the restore fails, the previous data is put back. The action returns once the
+    restore has started: follow it with juju status. Returns generation, revision, units,
+    authentication (on or off after the restore), backup-id and backup-time (unless the source is a
+    file), and a warning if the restore turns authentication off.
   params:
     path:
       type: string
@@ -39,33 +40,36 @@ restore:
         restored. An empty path or backup-id counts as missing.
     backup-id:
       type: string
-      description: A backup on the remote, as list-backups names it, latest or proven.
+      description: |
+        A backup's ID as shown by list-backups, latest for the newest backup, or proven for the
+        newest verified backup.
     time:
       type: [string, number]
       minimum: 1
       description: |
-        The moment to go back to, with its zone, such as 2026-12-18T19:00:00Z, or how long ago, such as
-        10m. It needs archive=true; list-backups shows how far back that goes.
+        The point in time, with a time zone (2026-12-18T19:00:00Z), as Unix time, or as an age such
+        as 10m or "2 hours ago". Requires archive=true. list-backups shows which times can be
+        restored.
     revision:
       type: integer
       minimum: 1
-      description: The last revision that stays; preview shows the changes around a moment.
+      description: The last etcd revision to keep. Use preview to find it.
     cluster-name:
       type: string
       default: ""
       description: |
-        Folder of another cluster on the same remote, for backup-id, time and revision. Empty is this
-        one's.
+        The folder of another cluster on the same remote, for backup-id, time and revision. If
+        empty, this cluster's folder is used.
     target:
       type: string
       default: ""
       description: |
-        Directory on every unit that keeps the replaced data, an absolute path. Empty: kept/ beside the
-        data.
+        Absolute path of a directory on each unit in which the replaced data is kept. If empty, it
+        is kept in the folder kept/ next to the data directory.
     skip-backup:
       type: boolean
       default: false
-      description: Drop the replaced data once the restored cluster is healthy.
+      description: Delete the replaced data once the restored cluster is healthy.
     allow-missing-hash:
       type: boolean
       default: false
@@ -80,17 +84,18 @@ restore:
 
 generate-client-certificates:
   description: |
-    Create a private key and a client certificate signed by the cluster's client CA, and pack them with
-    the servers' CA and a README into /home/ubuntu/etcd_client_credentials.tar.gz. Returns common-name,
-    serial, expires, and copy.cmd, the command that fetches the file.
+    Create a private key and a client certificate signed by the cluster's client CA, and pack them
+    with the server CA certificate and a README into /home/ubuntu/etcd_client_credentials.tar.gz.
+    Returns common-name, serial, expires, and copy.cmd, a command that downloads the file.
   params:
     common-name:
       type: [string, number, boolean]
       description: |
         Common name of the certificate, which is the etcd user when authentication is on: 1 to 64
-        characters, no slash. CN=alice and /CN=alice both mean alice. Quote a name that YAML reads as a
-        number: 'common-name="123"'. The default is operator, or client (the name of applications on db)
-        on a cluster first deployed with a revision that had that default.
+        characters, without a slash. CN=alice and /CN=alice both mean alice. Quote a name that YAML
+        would read as a number: 'common-name="123"'. The default is operator. On a cluster first
+        deployed with an early charm revision, the default remains client, the name that
+        applications on the db relation also use.
     validity-days:
       type: integer
       minimum: 1
@@ -101,7 +106,8 @@ generate-client-certificates:
       type: string
       enum: [ec, rsa]
       default: ec
-      description: The private key, ec (P-256), or rsa (3072 bits) for clients that know nothing else.
+      description: |
+        Type of the private key: ec (P-256), or rsa (3072 bits) for clients that support only RSA.
   additionalProperties: false
 
 package-client-credentials:
@@ -121,318 +127,354 @@ package-client-credentials:
 
 certificates:
   description: |
-    List this unit's certificates and every authority that it knows: subject, issuer, names and addresses
-    that it covers, usages, when it ends and in how many days, when the charm renews it, and what needs it.
+    List this unit's certificates and the CAs that it knows, with subject, issuer, SANs, key
+    usages, expiry date, renewal date and purpose.
   params:
     format:
       type: string
       enum: [table, json]
       default: table
-      description: A table for people, or JSON for programs.
+      description: Output format, table or json.
   additionalProperties: false
 
 list-client-certificates:
   description: |
-    List the client certificates that generate-client-certificates handed out and that have not ended:
-    serial number, common name, when it was made and ends, by which unit, and whether it is believed,
-    revoked, or replaced together with its authority.
+    List the unexpired client certificates issued by generate-client-certificates and
+    package-client-credentials, with serial number, common name, issue and expiry dates, issuing
+    unit and state. The state is believed (etcd accepts it), revoked, or replaced (its CA was
+    rotated).
   params:
     format:
       type: string
       enum: [table, json]
       default: table
-      description: A table for people, or JSON for programs.
+      description: Output format, table or json.
   additionalProperties: false
 
 revoke-client-certificate:
   description: |
-    Have every member refuse a client certificate that generate-client-certificates handed out, from
-    its next connection on. Run it on the leader. It cannot be taken back: hand out another one.
+    Revoke a certificate that list-client-certificates shows. All members reject it from its next
+    connection on. This cannot be undone: issue a new certificate instead. Run it on the leader.
   params:
     serial:
       type: string
       default: ""
-      description: Serial number, hexadecimal, as list-client-certificates shows it.
+      description: The serial number in hexadecimal, as shown by list-client-certificates.
     common-name:
       type: string
       default: ""
-      description: All certificates with this common name, instead of one by its serial number.
+      description: |
+        Revoke all certificates with this common name. Give either serial or common-name.
   additionalProperties: false
 
 rotate-ca:
   description: |
-    Replace one of the cluster's own authorities, with no member lost and no request failed. Without
-    confirm=true, say what that takes: certificates, restarts, and clients that want new ones. Run it on
-    the leader. An authority that has less than a fifth of its life left is replaced without being asked.
+    Replace one of the cluster's own CAs while the cluster keeps serving. Without confirm=true,
+    only show which certificates are replaced, how many restarts are needed, and which clients need
+    new certificates. Run it on the leader. A CA is also rotated automatically when less than a
+    fifth of its lifetime remains.
   params:
     domain:
       type: string
       enum: [peer, client]
-      description: The authority that members know each other by, or the one that knows clients.
+      description: |
+        Which CA to replace: peer (for connections between members) or client (for client
+        certificates).
     confirm:
       type: boolean
       default: false
-      description: Whether to begin.
+      description: Start the rotation.
   required: [domain]
   additionalProperties: false
 
 finish-rotation:
   description: |
-    Say that every client has learnt the new authority: members show what it signed, and what
-    authority-overlap keeps believed is dropped now, by restarts of one member at a time. Run it on the leader.
+    End the waiting period of a CA change (see authority-overlap) now. Use it once every client
+    trusts the new CA and has a new certificate. Members switch to the new CA and stop trusting the
+    old CA, restarting one at a time. Run it on the leader.
   additionalProperties: false
 
 member-list:
-  description: List the members that etcd knows, with ID, name, addresses, and whether each is a learner.
+  description: List etcd's members, with ID, name, URLs, and whether each is a learner.
   params:
     format:
       type: string
       enum: [table, json]
       default: table
-      description: A table for people, or JSON for programs.
+      description: Output format, table or json.
   additionalProperties: false
 
 endpoint-status:
   description: |
-    Show every endpoint's ID, version, storage version (from etcd 3.6 on), database size and part in use
-    (bytes), leader, learner, raft term, index and applied index, and errors; and the cluster version.
+    Show the status of each endpoint: member ID, version, storage version (etcd 3.6 and later),
+    database size and bytes in use, raft role, term, index and applied index, and errors. Also
+    returns cluster-version.
   params:
     format:
       type: string
       enum: [table, json]
       default: table
-      description: A table for people, or JSON for programs.
+      description: Output format, table or json.
   additionalProperties: false
 
 member-remove:
-  description: Remove a member that belongs to no unit. Refused where it would cost the quorum.
+  description: |
+    Remove an etcd member that belongs to no unit. Fails if the remaining members would lose
+    quorum. To remove a unit's member, use juju remove-unit.
   params:
     member:
       type: [string, integer]
-      description: The member's ID in hexadecimal, or its name.
+      description: The member to remove, as its name or its ID. See member-list.
   required: [member]
   additionalProperties: false
 
 move-leader:
-  description: Hand raft leadership to another voting member.
+  description: Transfer raft leadership to another voting member.
   params:
     to:
       type: [string, integer]
       default: ""
-      description: The new leader's ID in hexadecimal, or its name. Empty, the most advanced voter.
+      description: |
+        The new raft leader, as a unit name (etcd/1), a member name (etcd-1) or a member ID. If
+        empty, the most up-to-date voting member is chosen.
   additionalProperties: false
 
 recover:
   description: |
-    After the majority of the members is lost for good, found the cluster anew from the surviving disk that
-    holds most. Take the units of the lost machines out of Juju first, by juju remove-unit --force: the
-    recovery waits for them. Without confirm it only says what would be lost, which other members it reaches, and what
-    to make sure of where it does not: a majority that runs on out of reach takes writes until it meets the new
-    cluster. Run it on the leader.
+    Rebuild the cluster from one surviving unit's data after a majority of the members is
+    permanently lost. Run it on the leader. First remove the lost units with juju remove-unit
+    --force, because the recovery waits for them. Without confirm=true, only show what would be
+    lost and which other members can be reached. Make sure that unreachable members are off: a
+    majority that is still running keeps accepting writes until it reaches the new cluster, and
+    those writes are lost.
   params:
     unit:
       type: string
       default: ""
-      description: The unit whose disk is used, such as etcd/0. Empty, the one that holds most.
+      description: |
+        The unit whose data is used, such as etcd/0. If empty, the unit with the newest data is
+        used.
     confirm:
       type: boolean
       default: false
-      description: Do it.
+      description: Start the recovery.
   additionalProperties: false
 
 alarm-list:
-  description: List the armed alarms (NOSPACE, CORRUPT) and their members.
+  description: List the active alarms (NOSPACE, CORRUPT) and the members that raised them.
   additionalProperties: false
 
 alarm-disarm:
   description: |
-    Disarm all alarms. Writes are refused while a NOSPACE alarm is armed; compact and defrag make room.
-    Refused while a database is still full.
+    Disarm all alarms. etcd rejects writes while a NOSPACE alarm is active. Free space with compact
+    and defrag first, because this action fails while a database is still full.
   additionalProperties: false
 
 compact:
   description: |
-    Forget the history of keys before a revision, in the whole cluster. Watchers that are further behind
-    get a compaction error. The space becomes free inside the database; defrag gives it back to the disk.
+    Discard the history of all keys before a revision, in the whole cluster. This cannot be undone,
+    and watchers that are further behind get a compaction error. The space becomes reusable inside
+    the database. Run defrag to return it to the file system.
   params:
     revision:
       type: integer
       minimum: 0
       default: 0
-      description: The first revision that stays. 0, the newest, leaves only the last version of each key.
+      description: |
+        The oldest revision to keep. 0 means the current revision, which keeps only the latest
+        version of each key.
     physical:
       type: boolean
       default: true
-      description: Answer when what is forgotten is off the database's pages.
+      description: Wait until the discarded revisions are removed from the database file.
   additionalProperties: false
 
 defrag:
   description: |
-    Defragment the database of the members, one at a time and the raft leader last, and answer with the
-    sizes before and after (bytes). A member answers nobody meanwhile. Refused while a member is not
-    healthy, is a learner, or gives a snapshot, and where this unit's disk has no room for a second copy
-    of what is in use.
+    Defragment the members' databases one at a time, the raft leader last, and return the sizes
+    before and after in bytes. A member serves no requests while it is defragmented. Fails if a
+    member is unhealthy, is a learner or is sending a snapshot, or if this unit's disk has no room
+    for a second copy of the data in use.
   params:
     member:
       type: [string, integer]
       default: ""
-      description: The only member to defragment, its ID in hexadecimal or its name. Empty, all.
+      description: |
+        Defragment only this member, given as a unit name (etcd/1), a member name (etcd-1) or a
+        member ID. If empty, all members are defragmented.
     format:
       type: string
       enum: [table, json]
       default: table
-      description: A table for people, or JSON for programs.
+      description: Output format, table or json.
   additionalProperties: false
 
 upgrade:
   description: |
-    Have all units run the release of etcd that they have staged: that of the etcd resource, or the
-    distribution's. Without confirm, say what has to hold for it and whether it does. Each unit first
-    takes a snapshot and tries the release on a copy of its data; then one after another restarts, the
-    raft leader last. A release that fails is taken back by itself. Run it on the leader.
+    Upgrade all units to the staged etcd release, which comes from the etcd resource or from the
+    distribution. Run it on the leader. Without confirm=true, only run the pre-upgrade checks. Each
+    unit first takes a snapshot and tests the release on a copy of its data. The members then
+    restart one at a time, the raft leader last. If the release fails, it is rolled back
+    automatically.
   params:
     confirm:
       type: boolean
       default: false
-      description: Begin.
+      description: Start the upgrade.
   additionalProperties: false
 
 downgrade:
   description: |
-    Have all units run the earlier minor version of etcd that they have staged: from 3.7 to 3.6, or from
-    3.6 to 3.5. Etcd first writes its data so that the earlier version reads it; else as upgrade. Run it on
-    the leader.
+    Downgrade all units to the staged release of the previous minor version: from 3.7 to 3.6, or
+    from 3.6 to 3.5. Run it on the leader. etcd first converts its data to the earlier storage
+    version. The remaining steps are those of the upgrade action.
   params:
     confirm:
       type: boolean
       default: false
-      description: Begin.
+      description: Start the downgrade.
   additionalProperties: false
 
 pre-upgrade-check:
-  description: Say what has to hold for an upgrade or a downgrade, and whether it does. Run it on the leader.
+  description: |
+    Run the checks that an upgrade or a downgrade must pass, and show their results. Nothing is
+    changed. Run it on the leader.
   additionalProperties: false
 
 pause-upgrade:
-  description: Let no further unit switch to another release of etcd until resume-upgrade. Run it on the leader.
+  description: |
+    Pause an upgrade or a downgrade. No further unit switches to the new etcd release until you run
+    resume-upgrade. Run it on the leader.
   additionalProperties: false
 
 resume-upgrade:
-  description: Go on with a paused upgrade. Run it on the leader.
+  description: Resume a paused upgrade or downgrade. Run it on the leader.
   additionalProperties: false
 
 create-backup:
-  description: Take a backup now and store it on the remote. Answers with its id.
+  description: Take a backup now and upload it to the backup remote. Returns its ID as backup.id.
   params:
     take-over:
       type: boolean
       default: false
       description: |
-        Make the folder on the remote this application's, though another one owns it: its backups
-        count as this one's for backup-retention from then on. Only when that one is gone for good.
+        Take ownership of a backup folder that belongs to another application. backup-retention
+        then applies to that application's backups too, and may delete them. Use it only if the
+        other application is permanently gone.
   additionalProperties: false
 
 list-backups:
   description: |
-    List the backups on the remote, with id, time, revision, size of the database and of the backup
-    (bytes), etcd version, cluster, whether each was proven by restoring it, whether this application
-    sealed its manifest, whether it has a copy on backup-copy-remote, and who pinned it and why.
+    List the backups on the remote, with ID, time, revision, database size and backup size (in
+    bytes), etcd version and cluster ID. Also shows whether each backup is verified, signed by this
+    application, copied to backup-copy-remote, or pinned. With archive=true, also shows which times
+    can be restored.
   params:
     cluster-name:
       type: string
       default: ""
-      description: Folder of another cluster on the same remote. Empty is this one's.
+      description: |
+        The folder of another cluster on the same remote. If empty, this cluster's folder is used.
     format:
       type: string
       enum: [table, json]
       default: table
-      description: A table for people, or JSON for programs.
+      description: Output format, table or json.
   additionalProperties: false
 
 preview:
   description: |
-    Show the changes around a moment, from the archive, with revision, time, and key, to find the last
-    revision before a mistake, which restore takes as revision. Nothing is changed.
+    Show the archived changes around a point in time, with revision, time and key. Use it to find
+    the last revision before a mistake, then pass that revision to restore or undelete. Nothing is
+    changed.
   params:
     time:
       type: [string, number]
       minimum: 1
-      description: The moment, with its zone, such as 2026-12-18T19:00:00Z, or how long ago, such as 10m.
+      description: |
+        The point in time, with a time zone (2026-12-18T19:00:00Z), as Unix time, or as an age such
+        as 10m or "2 hours ago".
     revision:
       type: integer
       minimum: 1
-      description: A revision, instead of a time.
+      description: The point in time as an etcd revision. Give either time or revision.
     count:
       type: integer
       minimum: 1
       maximum: 1000
       default: 10
-      description: How many changes to show before the moment, and how many after it.
+      description: Number of changes to show on each side of the point in time.
     cluster-name:
       type: string
       default: ""
-      description: Folder of another cluster on the same remote. Empty is this one's.
+      description: |
+        The folder of another cluster on the same remote. If empty, this cluster's folder is used.
     format:
       type: string
       enum: [table, json]
       default: table
-      description: A table for people, or JSON for programs.
+      description: Output format, table or json.
   additionalProperties: false
 
 history:
   description: |
-    Show the last changes of keys, from the archive, with revision, time and key. The result truncated
-    says whether count left out earlier changes. Nothing is changed.
+    Show the most recent archived changes, with revision, time and key. The result truncated says
+    whether earlier changes were left out because of count. Nothing is changed.
   params:
     prefix:
       type: string
       default: ""
-      description: How the keys begin. Empty, all keys.
+      description: Include only keys with this prefix. If empty, all keys are included.
     since:
       type: [string, number]
       minimum: 1
       default: 1d
-      description: The time from which on, as for preview.
+      description: |
+        Show changes from this time on. Give a time with a time zone, Unix time, or an age such as
+        10m.
     count:
       type: integer
       minimum: 1
       maximum: 1000
       default: 100
-      description: How many changes to show at most.
+      description: Maximum number of changes to show.
     cluster-name:
       type: string
       default: ""
-      description: Folder of another cluster on the same remote. Empty is this one's.
+      description: |
+        The folder of another cluster on the same remote. If empty, this cluster's folder is used.
     format:
       type: string
       enum: [table, json]
       default: table
-      description: A table for people, or JSON for programs.
+      description: Output format, table or json.
   additionalProperties: false
 
 diff-backup:
   description: |
-    Show which keys were added, changed and deleted since a point in time, or since a snapshot file was
-    taken. The old data is restored into a scratch etcd on this unit. Nothing is changed.
+    Show which keys were added, changed and deleted since a point in time, or since a snapshot file
+    was taken. The old data is restored into a temporary etcd on this unit. Nothing is changed.
   params:
     time:
       type: [string, number]
       minimum: 1
-      description: The moment, with its zone, such as 2026-12-18T19:00:00Z, or how long ago, such as 10m.
+      description: |
+        The point in time, with a time zone (2026-12-18T19:00:00Z), as Unix time, or as an age such
+        as 10m or "2 hours ago".
     revision:
       type: integer
       minimum: 1
-      description: A revision, instead of a time.
+      description: The point in time as an etcd revision. Give either time or revision.
     prefix:
       type: string
       default: ""
-      description: How the keys begin. Empty, all keys.
+      description: Include only keys with this prefix. If empty, all keys are included.
     count:
       type: integer
       minimum: 0
       maximum: 1000
       default: 100
-      description: How many keys to show.
+      description: Maximum number of keys to show.
     path:
       type: string
       default: ""
@@ -443,75 +485,85 @@ diff-backup:
       type: string
       default: ""
       description: |
-        Absolute path of a new file on the unit for all differences. Each is a line of JSON, with the key
-        and the values in base64.
+        Absolute path of a new file on the unit that receives all differences. Each line is a JSON
+        object, with the key and the values in base64.
     format:
       type: string
       enum: [table, json]
       default: table
-      description: A table for people, or JSON for programs.
+      description: Output format, table or json.
   additionalProperties: false
 
 undelete:
   description: |
-    Bring back keys that were there at a moment and were deleted since. What was written since stays as
-    it is, and what ended with a lease does not come back. Without confirm, it says what it would do.
+    Restore the keys that existed at a point in time and have been deleted since. Keys that exist
+    now are not changed, and keys that expired with a lease are not restored. Without confirm=true,
+    only show which keys would be restored.
   params:
     time:
       type: [string, number]
       minimum: 1
-      description: The moment, with its zone, such as 2026-12-18T19:00:00Z, or how long ago, such as 10m.
+      description: |
+        The point in time, with a time zone (2026-12-18T19:00:00Z), as Unix time, or as an age such
+        as 10m or "2 hours ago".
     revision:
       type: integer
       minimum: 1
-      description: A revision, instead of a time.
+      description: The point in time as an etcd revision. Give either time or revision.
     prefix:
       type: string
-      description: How the keys begin.
+      description: Restore only keys with this prefix. It must not be empty.
     confirm:
       type: boolean
       default: false
-      description: Do it.
+      description: Restore the keys.
   required: [prefix]
   additionalProperties: false
 
 verify-backup:
-  description: Prove a backup by restoring it into a scratch etcd on this unit.
+  description: |
+    Verify a backup by restoring it into a temporary etcd on this unit. The cluster is not changed.
   params:
     backup-id:
       type: string
       default: latest
-      description: The backup, as list-backups names it, latest or proven. Empty means latest.
+      description: |
+        A backup's ID as shown by list-backups, latest for the newest backup, or proven for the
+        newest verified backup. An empty value means latest.
   additionalProperties: false
 
 delete-backup:
   description: |
-    Delete a backup from the remote, and its copy. Refused for the newest proven one, for one that is pinned,
-    and for one that the archive needs.
+    Delete a backup from the remote, and its copy from backup-copy-remote. Fails for the newest
+    verified backup, a pinned backup, and a backup that the archive needs.
   params:
     backup-id:
       type: string
-      description: The backup, as list-backups names it. Empty means the latest backup.
+      description: |
+        The backup's ID, as shown by list-backups. An empty value means the newest backup.
   required: [backup-id]
   additionalProperties: false
 
 pin-backup:
-  description: Keep a backup until unpin-backup lets it go. backup-retention neither counts nor removes it.
+  description: |
+    Keep a backup until you run unpin-backup. backup-retention neither counts nor deletes a pinned
+    backup.
   params:
     backup-id:
       type: string
-      description: The backup, as list-backups names it.
+      description: The backup's ID, as shown by list-backups.
     label:
       type: string
-      description: Why it stays, in up to 200 characters. list-backups shows it.
+      description: |
+        The reason for keeping the backup, in up to 200 characters. list-backups shows it.
   required: [backup-id, label]
   additionalProperties: false
 
 unpin-backup:
-  description: Let a pinned backup go. backup-retention decides on it again.
+  description: Remove a backup's pin, so that backup-retention applies to it again.
   params:
     backup-id:
       type: string
-      description: The backup, as list-backups names it.
+      description: The backup's ID, as shown by list-backups.
   required: [backup-id]
   additionalProperties: false

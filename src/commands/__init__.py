@@ -1,1 +1,1 @@
-"""Operator commands, run as Juju actions or through `etcd-admin`."""
+"""Operator commands: the Juju actions and the `etcd-admin` program."""

@@ -1,4 +1,4 @@
-"""What all actions share: they parse, call and answer, or say why not in one sentence."""
+"""The base class of the action handlers, and the formatting of their results and errors."""
 
 from __future__ import annotations
 
@@ -19,130 +19,128 @@ from machine import untrusted
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    Shell = TypeVar("Shell", bound="Actions")
-    Handler: TypeAlias = Callable[[Shell, ops.ActionEvent], dict[str, Any]]
+    Group = TypeVar("Group", bound="Actions")
+    Handler: TypeAlias = Callable[[Group, ops.ActionEvent], dict[str, Any]]
 
-_WORDS = "true|false|yes|no|on|off|null"
-_TEXT = re.compile(rf"(?!(?i:{_WORDS})\Z)([0-9]{{8}}T|[A-Za-z/])[A-Za-z0-9_./-]+")
-"""What YAML reads as this very text: paths, names, and ids of backups."""
+_YAML_KEYWORDS = "true|false|yes|no|on|off|null"
+_PLAIN_STRING = re.compile(rf"(?!(?i:{_YAML_KEYWORDS})\Z)([0-9]{{8}}T|[A-Za-z/])[A-Za-z0-9_./-]+")
+"""Paths, names and backup IDs that YAML reads as strings without quotes."""
 
 
 class RefusedError(errors.Error):
-    """The action does nothing; the text says why and what to do."""
+    """The request was rejected. The message says why, and what to do."""
 
 
 REFUSALS = (errors.Error, OSError)
-"""Their text is one sentence for the operator."""
-_LONGEST = 130_000
-"""Bytes of one result: `action-set` takes each as an argument, and Linux none of 128 KiB."""
-_COMMANDS = ("run", "cmd")
-"""Keys of results that are commands to type."""
-_UNBROKEN = 70
-"""Characters of a result that Juju prints on one line: it breaks what reaches beyond column 80."""
+"""Errors that are shown to the operator as a message, without a traceback."""
+_MAX_RESULT_BYTES = 130_000
+"""`action-set` takes each result as an argument, and Linux limits an argument to 128 KiB."""
+_COMMAND_KEYS = ("run", "cmd")
+"""Keys of results that hold a command to type."""
+_WRAP_LENGTH = 70
+"""Juju wraps results at column 80. A value up to this length is not wrapped."""
 
 
 class Port(Charm, Protocol):
-    """What the actions use of a unit's charm."""
+    """The parts of the charm that the action handlers use."""
 
     def node(self) -> Node:
-        """This unit's parts, as they are now."""
+        """Build the context of this unit for the current hook."""
         ...
 
     def reconcile(self, node: Node, recover: str | None = None) -> None:
-        """Bring everything in line that may have moved."""
+        """Reconcile the unit. `recover` names the unit to recover the cluster from."""
         ...
 
 
 class Actions(ops.Object):
-    """Actions of one kind."""
+    """A group of related action handlers."""
 
-    def __init__(self, etcd: ops.CharmBase, port: Port, key: str):
+    def __init__(self, etcd: ops.CharmBase, charm: Port, key: str):
         super().__init__(etcd, key)
         self._etcd = etcd
-        self._charm = port
+        self._charm = charm
 
     def observe(self, handlers: Mapping[str, Callable[[ops.ActionEvent], None]]) -> None:
-        """Have each action answered by its handler."""
+        """Register a handler for each action name."""
         for name, handler in handlers.items():
             self.framework.observe(self._etcd.on[name].action, handler)
 
     def refuse_without_lead(
         self, action: str, params: Mapping[str, Any] = types.MappingProxyType({})
     ) -> None:
-        """Let only Juju's leader go on.
+        """Raise RefusedError unless this unit is the Juju leader.
 
-        Args:
-            action: its name.
-            params: what it was given; without that the leader would do something else.
-
-        Raises:
-            RefusedError: another unit leads.
+        The message gives the same command for the leader. It includes `params`, because without
+        them the leader could do something else, such as restore a different source.
         """
         if not self._charm.peers.leads():
             known = self._etcd.meta.actions[action].parameters
             given = {k: v for k, v in params.items() if v != known.get(k, {}).get("default")}
-            words = " ".join((f"{self._charm.app.name}/leader", action, *typed(given)))
-            raise RefusedError(f"the leader does this: juju run {words}")
+            command = " ".join((f"{self._charm.app.name}/leader", action, *typed(given)))
+            raise RefusedError(f"This must be run on the leader: juju run {command}")
 
 
-def answers(handler: Handler[Shell]) -> Callable[[Shell, ops.ActionEvent], None]:
-    """A handler whose results, or whose refusal, Juju shows."""
+def answers(handler: Handler[Group]) -> Callable[[Group, ops.ActionEvent], None]:
+    """Wrap a handler so that it sets the action's results, or fails it on an expected error."""
 
     @functools.wraps(handler)
-    def answer(self: Shell, event: ops.ActionEvent) -> None:
+    def wrapper(self: Group, event: ops.ActionEvent) -> None:
         try:
-            results = _unbroken(printable(handler(self, event)))
-            _refuse_long(results)
+            results = _prevent_wrapping(printable(handler(self, event)))
+            _check_size(results)
             event.set_results(results)
         except REFUSALS as error:
             event.fail(untrusted.printable(str(error)))
 
-    return answer
+    return wrapper
 
 
-def _unbroken(results: Mapping[str, Any]) -> dict[str, Any]:
-    """Results with a line end after what is long and has a command: Juju breaks none of those.
+def _prevent_wrapping(results: Mapping[str, Any]) -> dict[str, Any]:
+    """Append a newline to each long result that contains a command.
 
-    Half a command does something else when it is pasted.
+    Juju prints such a value as a YAML block, without wrapping it. A wrapped command would be
+    pasted as two different commands.
     """
 
-    def shown(key: str, value: Any) -> Any:
+    def protect(key: str, value: Any) -> Any:
         if isinstance(value, dict):
-            return _unbroken(cast("dict[str, Any]", value))
-        typed = key in _COMMANDS or "`" in value
-        return f"{value}\n" if typed and len(value) > _UNBROKEN and "\n" not in value else value
+            return _prevent_wrapping(cast("dict[str, Any]", value))
+        has_command = key in _COMMAND_KEYS or "`" in value
+        wraps = len(value) > _WRAP_LENGTH and "\n" not in value
+        return f"{value}\n" if has_command and wraps else value
 
-    return {key: shown(key, value) for key, value in results.items()}
+    return {key: protect(key, value) for key, value in results.items()}
 
 
-def _refuse_long(results: Mapping[str, Any]) -> None:
+def _check_size(results: Mapping[str, Any]) -> None:
     for key, value in results.items():
         if isinstance(value, dict):
-            _refuse_long(cast("dict[str, Any]", value))
-        elif (size := len(str(value).encode())) > _LONGEST:
+            _check_size(cast("dict[str, Any]", value))
+        elif (size := len(str(value).encode())) > _MAX_RESULT_BYTES:
             raise RefusedError(
-                f"{key} has {size >> 10} KiB, more than Juju takes from an action: ask for less, "
-                "or run `sudo etcd-admin` on the unit, which shows all of it"
+                f"The result {key} is {size >> 10} KiB, more than Juju accepts from an action. "
+                "Request fewer entries, or run `sudo etcd-admin` on the unit, which has no limit"
             )
 
 
 def typed(params: Mapping[str, Any]) -> list[str]:
-    """Parameters as they are typed behind `juju run`, which reads each value as YAML."""
+    """Return action parameters as shell words for `juju run`, which parses each value as YAML."""
 
     def text(value: Any) -> str:
-        plain = isinstance(value, str) and _TEXT.fullmatch(value)
+        plain = isinstance(value, str) and _PLAIN_STRING.fullmatch(value)
         return value if plain else json.dumps(value, ensure_ascii=False)
 
     return [shlex.quote(f"{name}={text(value)}") for name, value in params.items()]
 
 
 def moment(params: Mapping[str, Any]) -> tuple[int, str]:
-    """The revision that an operator names, or the time."""
+    """Return the `revision` and `time` parameters, as 0 and "" if they are not given."""
     return params.get("revision", 0), str(params.get("time", ""))
 
 
 def printable(value: Any) -> Any:
-    """Results without what steers a terminal, in keys as in values."""
+    """Replace terminal control characters in the keys and values of action results."""
     if isinstance(value, dict):
         results = cast("dict[str, Any]", value)
         return {printable(key): printable(inner) for key, inner in results.items()}

@@ -1,4 +1,4 @@
-"""The actions: those about the cluster here, those about backups and certificates beside it."""
+"""Handlers of the cluster actions: health, membership, maintenance, restore and upgrade."""
 
 from __future__ import annotations
 
@@ -31,12 +31,12 @@ if TYPE_CHECKING:
 
 
 class Actions(action_base.Actions):
-    """Answers what is asked of the cluster; the other kinds hang on it."""
+    """Handles the cluster actions, and creates the backup and certificate handlers."""
 
-    def __init__(self, etcd: ops.CharmBase, port: Port):
-        super().__init__(etcd, port, "actions")
-        self.backups = backup_actions.BackupActions(etcd, port)
-        self.certificates = certificate_actions.CertificateActions(etcd, port)
+    def __init__(self, etcd: ops.CharmBase, charm: Port):
+        super().__init__(etcd, charm, "actions")
+        self.backups = backup_actions.BackupActions(etcd, charm)
+        self.certificates = certificate_actions.CertificateActions(etcd, charm)
         self.observe(
             {
                 "health": self._on_health,
@@ -64,9 +64,9 @@ class Actions(action_base.Actions):
     @action_base.answers
     def _on_health(self, _: ops.ActionEvent) -> dict[str, Any]:
         node = self._charm.node()
-        ends = {name: end for name, (_, end) in node.certificate_dates().items()}
-        with node.client() as online:
-            return operations.health(online, node.settings.quota_bytes, ends).as_results()
+        expiries = {name: end for name, (_, end) in node.certificate_dates().items()}
+        with node.client() as client:
+            return operations.health(client, node.settings.quota_bytes, expiries).as_results()
 
     @action_base.answers
     def _on_snapshot(self, event: ops.ActionEvent) -> dict[str, Any]:
@@ -88,14 +88,14 @@ class Actions(action_base.Actions):
         params = json.loads(os.environ[admin_command.RESTORE])
         command = self._recover if params.pop("action", "") == "recover" else self._restore
         try:
-            answer = {"results": command(params)}
+            reply = {"results": command(params)}
         except action_base.REFUSALS as error:
-            answer = {"refused": str(error)}
+            reply = {"refused": str(error)}
         else:
             with contextlib.suppress(OSError):  # the next hook writes it, or reports the error
                 node = self._charm.node()
                 admin_command.ensure(node.charm_dir, Place.of(node))  # for `restore --wait`
-        sys.stdout.write(json.dumps(answer) + "\n")
+        sys.stdout.write(json.dumps(reply) + "\n")
 
     def _restore(self, params: dict[str, Any]) -> dict[str, Any]:
         internal = (admin_command.ASKING, admin_command.CONFIRMED)
@@ -104,48 +104,48 @@ class Actions(action_base.Actions):
 
     @action_base.answers
     def _on_member_list(self, event: ops.ActionEvent) -> dict[str, Any]:
-        with self._charm.node().client() as online:
-            return operations.member_list(online).as_results(event.params["format"])
+        with self._charm.node().client() as client:
+            return operations.member_list(client).as_results(event.params["format"])
 
     @action_base.answers
     def _on_endpoint_status(self, event: ops.ActionEvent) -> dict[str, Any]:
-        with self._charm.node().client() as online:
-            return operations.endpoint_status(online).as_results(event.params["format"])
+        with self._charm.node().client() as client:
+            return operations.endpoint_status(client).as_results(event.params["format"])
 
     @action_base.answers
     def _on_member_remove(self, event: ops.ActionEvent) -> dict[str, Any]:
         node = self._charm.node()
-        with node.client() as online:
+        with node.client() as client:
             units = node.peers.units()
             member = str(event.params["member"])
-            return operations.member_remove(online, member, units).as_results()
+            return operations.member_remove(client, member, units).as_results()
 
     @action_base.answers
     def _on_move_leader(self, event: ops.ActionEvent) -> dict[str, Any]:
-        with self._charm.node().client() as online:
-            return operations.move_leader(online, str(event.params["to"])).as_results()
+        with self._charm.node().client() as client:
+            return operations.move_leader(client, str(event.params["to"])).as_results()
 
     @action_base.answers
     def _on_alarm_list(self, _: ops.ActionEvent) -> dict[str, Any]:
-        with self._charm.node().client() as online:
-            return operations.alarm_list(online).as_results()
+        with self._charm.node().client() as client:
+            return operations.alarm_list(client).as_results()
 
     @action_base.answers
     def _on_alarm_disarm(self, _: ops.ActionEvent) -> dict[str, Any]:
-        with self._charm.node().client() as online:
-            return operations.alarm_disarm(online).as_results()
+        with self._charm.node().client() as client:
+            return operations.alarm_disarm(client).as_results()
 
     @action_base.answers
     def _on_compact(self, event: ops.ActionEvent) -> dict[str, Any]:
         revision, physical = (event.params[key] for key in ("revision", "physical"))
-        with self._charm.node().client() as online:
-            return operations.compact(online, revision, physical).as_results()
+        with self._charm.node().client() as client:
+            return operations.compact(client, revision, physical).as_results()
 
     @action_base.answers
     def _on_defrag(self, event: ops.ActionEvent) -> dict[str, Any]:
         node = self._charm.node()
-        with node.client() as online:
-            done = operations.defrag(online, str(event.params["member"]), node.member, event.log)
+        with node.client() as client:
+            done = operations.defrag(client, str(event.params["member"]), node.member, event.log)
         return done.as_results(event.params["format"])
 
     @action_base.answers
@@ -161,7 +161,7 @@ class Actions(action_base.Actions):
         return self._change_release("pre-upgrade-check", event.params)
 
     def _change_release(self, action: str, params: dict[str, Any]) -> dict[str, Any]:
-
+        """Run the pre-upgrade checks or, with `confirm`, start an upgrade or a downgrade."""
         self.refuse_without_lead(action, params)
         node = self._charm.node()
         node.state.ready = True  # Otherwise the observer does not contact etcd.
@@ -171,7 +171,10 @@ class Actions(action_base.Actions):
         node.peers.set_upgrade(operations.other_release(view, action))
         node.wake_in(0)
         fast_path.forget()
-        return {"message": "every unit tries it on a copy of its data first: see juju status"}
+        return {
+            "message": f"The {action} has started. Each unit first tests the release on a copy of "
+            "its data. Follow it with juju status"
+        }
 
     @action_base.answers
     def _on_pause_upgrade(self, _: ops.ActionEvent) -> dict[str, Any]:
@@ -185,7 +188,7 @@ class Actions(action_base.Actions):
         self.refuse_without_lead(action)
         record = self._charm.peers.upgrade()
         if record is None or not record.phase.open:
-            raise RefusedError("no upgrade is under way: nothing was changed")
+            raise RefusedError("No upgrade or downgrade is in progress. Nothing was changed")
         self._charm.peers.set_upgrade(dataclasses.replace(record, paused=paused))
         self._charm.node().wake_in(0)
         fast_path.forget()
@@ -196,56 +199,60 @@ class Actions(action_base.Actions):
         return self._recover(event.params)
 
     def _recover(self, params: dict[str, Any]) -> dict[str, Any]:
+        """Describe a recovery from quorum loss or, with `confirm`, start it."""
         self.refuse_without_lead("recover", params)
         node = self._charm.node()
         try:
-            with node.client() as online:
-                online.health()
+            with node.client() as client:
+                client.health()
         except errors.EtcdError:
             pass
         else:
-            raise RefusedError("the cluster answers: there is nothing to recover")
+            raise RefusedError("The cluster has quorum, so there is nothing to recover")
         if (proposal := node.peers.proposal()) is not None:
             raise RefusedError(
-                "a restore or a recovery is under way already, on "
-                f"{', '.join(each.unit for each in proposal.founders)}: juju status says what it "
-                "waits for"
+                "A restore or a recovery is already in progress on "
+                f"{', '.join(each.unit for each in proposal.founders)}. Nothing was changed. "
+                "See juju status"
             )
         committed, own = node.peers.generation(), node.root.disk(facts=True)
-        # A machine that is off since before the last restore told of data that was replaced.
-        told = [u for u in node.peers.units() if not committed or u.token == committed.token]
-        disks = {u.name: u.facts for u in told if u.alive and u.facts}
+        # A unit that has been off since before the last restore still reports the replaced data.
+        current = [u for u in node.peers.units() if not committed or u.token == committed.token]
+        disks = {u.name: u.facts for u in current if u.alive and u.facts}
         ours = not committed or own.token == committed.token
         if own.facts is not None and ours and not node.peers.dying:
             disks[node.unit] = own.facts
-        silent = [
+        unreported = [
             u.name
             for u in node.peers.units()
             if u.name not in disks and committed and u.token == committed.token
         ]
         if not disks:
-            raise RefusedError(recover_preview.nowhere(silent))
-        broken = {u.name for u in told if u.broken}  # etcd does not start from those
+            raise RefusedError(recover_preview.nowhere(unreported))
+        broken = {u.name for u in current if u.broken}  # etcd cannot start on their data
         best = max(disks, key=lambda name: (name not in broken, disks[name]))
         # Accept the member name too, because the result lists the disks under that name.
         unit = re.sub(r"-([0-9]+)$", r"/\1", params["unit"].strip().lower()) or best
         if unit not in disks:
-            raise RefusedError(f"{unit} holds no data: choose one of {', '.join(sorted(disks))}")
-        held = {
+            raise RefusedError(
+                f"{unit} has no data to recover from. Choose one of {', '.join(sorted(disks))}"
+            )
+        summaries = {
             name.replace("/", "-"): f"revision {f.revision}, term {f.term}, index {f.index}"
             for name, f in disks.items()
         }
-        words = recover_preview.loss(unit, disks, silent)
+        message = recover_preview.loss(unit, disks, unreported)
         if damage := recover_preview.damage_warning(node, unit, disks[unit]):
-            words = f"{damage}. {words}"
+            message = f"{damage}. {message}"
         if not params["confirm"]:
             command = f"juju run {node.unit} recover unit={unit} confirm=true"
-            members, left = recover_preview.left_behind_by(node)
-            words = "; ".join(filter(None, (words, left)))
-            return {"disks": held, "members": members, "message": words, "run": command}
+            members, advice = recover_preview.left_behind_by(node)
+            message = ". ".join(filter(None, (message, advice)))
+            return {"disks": summaries, "members": members, "message": message, "run": command}
         self._charm.reconcile(node, recover=unit)
-        if node.peers.proposal() is None:  # something else came first
+        if node.peers.proposal() is None:  # the planner had a more urgent step
             raise RefusedError(
-                f"the recovery from {unit} did not begin: juju status says why, try again then"
+                f"The recovery from {unit} did not start. See juju status for the cause, then "
+                "try again"
             )
-        return {"disks": held, "message": f"recovering from {unit}; {words}"}
+        return {"disks": summaries, "message": f"Recovering from {unit}. {message}"}

@@ -1,4 +1,4 @@
-"""The actions about certificates and authorities."""
+"""Handlers of the actions on certificates and CAs."""
 
 from __future__ import annotations
 
@@ -25,17 +25,17 @@ if TYPE_CHECKING:
 
 
 _ROOT_WARNING = (
-    "authentication is on, or cannot be asked about: whoever holds this certificate is root, and "
-    "may read, write and change everything; give people users of their own"
+    "Authentication is on, or its state is unknown. This certificate is for the user root, who "
+    "can read and change everything. Give each person a separate etcd user instead"
 )
 _CLASSIC_COMMON_NAME = "client"  # the classic charm packs EasyRSA's global client certificate
 
 
 class CertificateActions(Actions):
-    """Answers what is asked of certificates."""
+    """Handles the certificate actions."""
 
-    def __init__(self, etcd: ops.CharmBase, port: Port):
-        super().__init__(etcd, port, "certificate-actions")
+    def __init__(self, etcd: ops.CharmBase, charm: Port):
+        super().__init__(etcd, charm, "certificate-actions")
         self.observe(
             {
                 "generate-client-certificates": self._on_generate_client_certificates,
@@ -85,18 +85,18 @@ class CertificateActions(Actions):
     def _on_list_client_certificates(self, event: ops.ActionEvent) -> dict[str, Any]:
         records = [
             {
-                "serial": one.serial,
-                "common-name": one.name,
-                "made": inventory.date(one.made),
-                "ends": inventory.date(one.until),
-                "unit": one.unit,
+                "serial": each.serial,
+                "common-name": each.name,
+                "made": inventory.date(each.made),
+                "ends": inventory.date(each.until),
+                "unit": each.unit,
                 "state": state,
             }
-            for one, state in operator_clients.states(self._charm.node())
+            for each, state in operator_clients.states(self._charm.node())
         ]
         if event.params["format"] == "json":
             return {"certificates": formatting.to_json(records)}
-        columns = ("SERIAL", "COMMON NAME", "MADE", "ENDS", "UNIT", "STATE")
+        columns = ("SERIAL", "COMMON NAME", "ISSUED", "EXPIRES", "UNIT", "STATE")
         return {
             "certificates": formatting.table(columns, [list(each.values()) for each in records])
         }
@@ -107,9 +107,9 @@ class CertificateActions(Actions):
         node = self._charm.node()
         serial, name = (event.params[key] for key in ("serial", "common-name"))
         found = operator_clients.take_back(node, str(serial), str(name))
-        node.wake_in(0)  # this unit's own etcd hears of it, too
+        node.wake_in(0)  # so that this unit updates its own CRL too
         return {
-            "revoked": " ".join(one.serial for one in found),
+            "revoked": " ".join(each.serial for each in found),
             "common-name": found[0].name,
         }
 
@@ -118,17 +118,17 @@ class CertificateActions(Actions):
         self.refuse_without_lead("rotate-ca", event.params)
         node, domain = self._charm.node(), event.params["domain"]
         if problem := rotate_ca_preview.why_not(node, domain):
-            raise RefusedError(f"{problem}; nothing was changed")
+            raise RefusedError(f"{problem}. Nothing was changed")
         planned = rotate_ca_preview.plan(node, domain)
         if domain == rotation_record.CLIENT and (remote := self._charm.db.cross_model_numbers):
             planned["warning"] = rotate_ca_preview.cross_model_warning(remote)
         if not event.params["confirm"]:
             command = f"juju run {node.unit} rotate-ca domain={domain} confirm=true"
-            return {**planned, "message": "nothing was changed", "run": command}
+            return {**planned, "message": "Nothing was changed yet", "run": command}
         node.peers.rotate(domain)
         fast_path.forget()
-        node.wake_in(0)  # no event tells this unit of its own record
-        return {**planned, "message": "the rotation begins: juju status names its stages"}
+        node.wake_in(0)  # Juju sends the leader no event for its own write.
+        return {**planned, "message": "The rotation has started. Follow it with juju status"}
 
     @action_base.answers
     def _on_finish_rotation(self, _: ops.ActionEvent) -> dict[str, Any]:
@@ -136,8 +136,10 @@ class CertificateActions(Actions):
         node = self._charm.node()
         node.peers.end_overlap(time.time())
         fast_path.forget()
-        node.wake_in(0)  # no event tells of it
-        return {"message": "authorities that were replaced are dropped now: juju status tells"}
+        node.wake_in(0)  # Juju sends the leader no event for its own write.
+        return {
+            "message": "Members will now stop trusting replaced CAs. Follow it with juju status"
+        }
 
 
 def _credential_results(node: Node, path: pathlib.Path, issued: Handed) -> dict[str, Any]:
@@ -147,15 +149,15 @@ def _credential_results(node: Node, path: pathlib.Path, issued: Handed) -> dict[
         "expires": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(issued.until)),
         "copy": {"cmd": client_archive.copy_command(node.unit, path)},
     }
-    if issued.name == certificate_manager.ADMIN and _authenticates(node):
+    if issued.name == certificate_manager.ADMIN and _may_have_auth_enabled(node):
         results["warning"] = _ROOT_WARNING
     return results
 
 
-def _authenticates(node: Node) -> bool:
-    """Whether etcd asks who a client is; where it does not say, it may."""
+def _may_have_auth_enabled(node: Node) -> bool:
+    """Return whether authentication is enabled. Assume that it is if etcd does not say."""
     try:
-        with node.client() as online:
-            return online.auth_enabled() is not False
+        with node.client() as client:
+            return client.auth_enabled() is not False
     except errors.EtcdError:
         return True

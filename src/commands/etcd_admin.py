@@ -1,4 +1,4 @@
-"""etcd-admin: the actions' twin for people who are logged in on a unit."""
+"""Manage the etcd cluster from one of its units. The commands mirror the Juju actions."""
 
 from __future__ import annotations
 
@@ -34,17 +34,21 @@ from values.invalid import InvalidValueError
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-_START_WAIT = 20.0  # seconds for etcd to be ready again
-_RESTORE = 600.0  # seconds that the charm may take to propose a restore, beside reading a file
-_PASSES = 6  # how often it reads or writes that: it verifies a copy
-_INTERRUPTED = 130  # the exit code of what a person ends, as shells have it
+_START_WAIT = 20.0  # seconds to wait for etcd to be ready after a restart
+_CHARM_TIMEOUT = 600.0  # seconds for the charm to handle a request, apart from reading a file
+_PASSES = 6  # how often the charm reads or writes a snapshot file to copy and verify it
+_INTERRUPTED = 130  # the shell's exit code for Ctrl-C
 _SNAPSHOTS = "/home/ubuntu/etcd-snapshots"  # the default target of the snapshot action
-_GROUP_ALIASES = {
-    "backup": ("b", "backups"),
-    "member": ("members",),
-    "endpoint": ("endpoints",),
-    "alarm": ("alarms",),
+_GROUPS = {
+    "backup": ("create, list, verify, compare and restore backups", ("b", "backups")),
+    "member": ("list and remove members", ("members",)),
+    "endpoint": ("show the status and health of the endpoints", ("endpoints",)),
+    "alarm": ("list and disarm alarms", ("alarms",)),
 }
+"""The help text and the aliases of each group of commands."""
+
+_BACKUP_ID = "an ID as shown by `backup list`"
+_TIME_FORMS = "a time with a time zone, Unix time, or an age such as 10m"
 
 
 class DeclinedError(errors.Error):
@@ -52,22 +56,22 @@ class DeclinedError(errors.Error):
 
 
 def _health(place: Place) -> Answer:
-    """With the certificates as the charm last told."""
-    ends = dict[str, float]()
-    with contextlib.suppress(ValueError):  # the charm has told the keeper nothing yet
-        ends = dict(keeper_files.Config.read().certificates)
-    with place.client() as online:
-        return operations.health(online, place.quota, ends)
+    """Check health, using the certificate expiry dates from the keeper's configuration."""
+    expiries = dict[str, float]()
+    with contextlib.suppress(ValueError):  # the keeper is not configured yet
+        expiries = dict(keeper_files.Config.read().certificates)
+    with place.client() as client:
+        return operations.health(client, place.quota, expiries)
 
 
 def _member_remove(place: Place, wanted: str) -> Answer:
-    with place.client() as online:
-        return operations.member_remove(online, wanted, place.units)
+    with place.client() as client:
+        return operations.member_remove(client, wanted, place.units)
 
 
 def _defrag(place: Place, wanted: str) -> Answer:
-    with place.client() as online:
-        return operations.defrag(online, wanted, place.member, _progress)
+    with place.client() as client:
+        return operations.defrag(client, wanted, place.member, _progress)
 
 
 def _certificates(_: Place) -> Answer:
@@ -75,14 +79,14 @@ def _certificates(_: Place) -> Answer:
 
 
 def _compact(place: Place, revision: int, physical: bool, yes: bool) -> Answer:
-    with place.client() as online:
+    with place.client() as client:
         if _must_ask(yes):
-            revision = revision or online.revision()
+            revision = revision or client.revision()
             _confirm(
                 f"This discards the history of all keys before revision {revision}, in the whole "
                 "cluster. It cannot be undone, and watchers that are behind must list again."
             )
-        return operations.compact(online, revision, physical)
+        return operations.compact(client, revision, physical)
 
 
 def _snapshot(place: Place, target: str, file: str = "") -> Answer:
@@ -109,50 +113,52 @@ def _data_root() -> Root:
 def _backup_diff(
     place: Place,
     revision: int,
-    named: str,
+    time_text: str,
     prefix: str,
     count: int,
     path: str,
     save_to: str,
 ) -> Answer:
-    snapshot, save_to = operations.diff_paths(revision, named, path, save_to)
+    snapshot, save_to = operations.diff_paths(revision, time_text, path, save_to)
     if snapshot:  # this needs no remote
         workdir = _data_root().path / "backup"
         return operations.file_diff(place.client, workdir, snapshot, prefix, count, save_to)
-    return operations.backup_diff(_backups(), revision, named, prefix, count, save_to)
+    return operations.backup_diff(_backups(), revision, time_text, prefix, count, save_to)
 
 
-def _backup_list(own: Operations, cluster_name: str) -> Answer:
-    answer = operations.backup_list(own, cluster_name)
-    if not answer.data and "problems" in answer.results:  # an empty JSON list cannot carry them
-        _progress(answer.results["problems"])
-    return answer
+def _backup_list(backups: Operations, cluster_name: str) -> Answer:
+    result = operations.backup_list(backups, cluster_name)
+    if not result.data and "problems" in result.results:  # an empty JSON list cannot carry them
+        _progress(result.results["problems"])
+    return result
 
 
-def _backup_create(own: Operations, take_over: bool, force: bool) -> Answer:
+def _backup_create(backups: Operations, take_over: bool, force: bool) -> Answer:
     del force  # fly-etcd needs it on a follower; here every unit may take a backup
-    return operations.backup_create(own, _progress, take_over)
+    return operations.backup_create(backups, _progress, take_over)
 
 
-def _backup_pin(own: Operations, wanted: str, label: str) -> Answer:
-    unit, person = _told().unit, os.environ.get("SUDO_USER", "")
+def _backup_pin(backups: Operations, wanted: str, label: str) -> Answer:
+    unit, person = _keeper_config().unit, os.environ.get("SUDO_USER", "")
     by = f"{person} on {unit}" if person.isprintable() and person else unit
-    return operations.backup_pin(own, wanted, label, by)
+    return operations.backup_pin(backups, wanted, label, by)
 
 
-def _undelete(own: Operations, prefix: str, confirm: bool, **moment: Any) -> Answer:
-    """Without `--confirm`, it names the command that does it, for the same moment."""
-    found = operations.undelete(own, prefix=prefix, confirm=confirm, **moment)
+def _undelete(backups: Operations, prefix: str, confirm: bool, **moment: Any) -> Answer:
+    """Run undelete. Without `--confirm`, suggest a command for exactly the same revision."""
+    result = operations.undelete(backups, prefix=prefix, confirm=confirm, **moment)
     if confirm:
-        return found
-    words = ("undelete", prefix, "--revision", found.results["revision"], "--confirm")
-    command = shlex.join(("sudo", "etcd-admin", *words))
-    return Answer(f"{found.words}, by `{command}`", {**found.data, "run": command})
+        return result
+    output = ("undelete", prefix, "--revision", result.results["revision"], "--confirm")
+    command = shlex.join(("sudo", "etcd-admin", *output))
+    return Answer(
+        f"{result.words}. To restore them, run `{command}`", {**result.data, "run": command}
+    )
 
 
 def _backups() -> Operations:
-    """The backups of this cluster, on the remote that the actions use."""
-    config = _told()
+    """Return the backup operations for this cluster, on the same remote as the actions use."""
+    config = _keeper_config()
     if config.refusal:
         raise BackupError(config.refusal)
     if keeper_files.CHOSEN.exists():
@@ -174,7 +180,7 @@ def _backups() -> Operations:
     )
 
 
-def _told() -> keeper_files.Config:
+def _keeper_config() -> keeper_files.Config:
     try:
         return keeper_files.Config.read()
     except ValueError as error:
@@ -182,41 +188,41 @@ def _told() -> keeper_files.Config:
 
 
 def _open(_: Place) -> Answer:
-    """What the charm does once the restored cluster is confirmed, on this unit alone."""
+    """Unblock client access on this unit, as the charm does once a restore is confirmed."""
     root = service.unit_root()
     opened = root is not None and service.open_to_clients(Root(root), _START_WAIT)
-    words = "clients reach the etcd of this unit" + (" again" if opened else " already")
-    return Answer(words, {"opened": opened})
+    output = f"Client access to this member {'is now' if opened else 'was already'} open"
+    return Answer(output, {"opened": opened})
 
 
 def _restore(
     place: Place,
     path: str | None,
-    named: str | None,
+    time_text: str | None,
     *,
     yes: bool,
     wait: bool,
     timeout: float,
     dry_run: bool,
-    **given: Any,
+    **arguments: Any,
 ) -> Answer:
     """Ask the charm to restore, because only the Juju leader can propose a generation."""
-    params = {name.replace("_", "-"): value for name, value in given.items()}
-    params |= {"path": path, "time": named}
+    params = {name.replace("_", "-"): value for name, value in arguments.items()}
+    params |= {"path": path, "time": time_text}
     params = {name: value for name, value in params.items() if value is not None}
-    seconds = _RESTORE + _PASSES * _expected_size(path, place) / queries.READ
+    seconds = _CHARM_TIMEOUT + _PASSES * _expected_size(path, place) / queries.READ
     if dry_run:
         results = _ask_charm({**params, "dry-run": True}, seconds)
         return Answer(results["message"], results)
     if _must_ask(yes):
         params = _confirm_restore(params, seconds)
     results = _ask_charm(params, seconds)
-    words = f"generation {results['generation']} from revision {results['revision']}"
+    output = f"generation {results['generation']} from revision {results['revision']}"
     if not wait:
-        return Answer(f"{words}, {results['message']}", results)
+        return Answer(f"Restoring {output}: {results['message']}", results)
     _progress(results["message"])
     restore_wait.wait(int(results["generation"]), timeout)
-    return Answer(f"restored {words}", {**results, "outcome": "restored"})
+    return Answer(f"Restored {output}", {**results, "outcome": "restored"})
 
 
 def _expected_size(path: str | None, place: Place) -> int:
@@ -249,7 +255,7 @@ def _confirm_restore(params: dict[str, Any], seconds: float) -> dict[str, Any]:
 
 def _recover(_: Place, unit: str, confirm: bool) -> Answer:
     """Ask the charm to recover. Without `confirm`, it only says what would be lost."""
-    results = _ask_charm({"action": "recover", "unit": unit, "confirm": confirm}, _RESTORE)
+    results = _ask_charm({"action": "recover", "unit": unit, "confirm": confirm}, _CHARM_TIMEOUT)
     lines = [f"{name}: {held}" for name, held in results["disks"].items()]
     lines.append(results["message"])
     if "run" in results:
@@ -279,282 +285,312 @@ def _confirm(consequence: str) -> None:
 
 def _ask_charm(request: dict[str, Any], seconds: float) -> dict[str, Any]:
     """Run the charm with a request, and return its results."""
-    config = _told()
+    config = _keeper_config()
     environment = {admin_command.RESTORE: json.dumps(request)}
-    return _results(
+    return _parse_reply(
         juju_exec.ask(config.unit, pathlib.Path(config.charm_dir), environment, seconds)
     )
 
 
-def _results(printed: str) -> dict[str, Any]:
-    """What the charm answers in the last line that it prints.
+def _parse_reply(printed: str) -> dict[str, Any]:
+    """Return the results in the last line that the charm printed.
 
     Raises:
-        backups.BackupError: it refused, or did not answer.
+        BackupError: the charm rejected the request, or did not reply.
     """
     try:
-        told: dict[str, Any] = json.loads(printed.splitlines()[-1])
+        reply: dict[str, Any] = json.loads(printed.splitlines()[-1])
     except (IndexError, ValueError) as error:
         raise BackupError(
-            "the charm did not answer. Check juju status and juju debug-log before you try again"
+            "The charm did not reply. Check juju status and juju debug-log before you try again"
         ) from error
-    if "refused" in told:
-        raise BackupError(str(told["refused"]))
-    return told["results"]
+    if "refused" in reply:
+        raise BackupError(str(reply["refused"]))
+    return reply["results"]
 
 
-def _progress(words: str) -> None:
-    sys.stderr.write(f"{untrusted.printable(words)}\n")
+def _progress(message: str) -> None:
+    sys.stderr.write(f"{untrusted.printable(message)}\n")
 
 
-def _etcd(call: Callable[..., Answer]) -> Callable[..., Answer]:
-    """A verb that asks the cluster, and wants nothing else of this unit."""
+def _with_client(call: Callable[..., Answer]) -> Callable[..., Answer]:
+    """Adapt an operation that needs only an etcd client."""
 
-    def ask(place: Place, **given: Any) -> Answer:
-        with place.client() as online:
-            return call(online, **given)
+    def run(place: Place, **arguments: Any) -> Answer:
+        with place.client() as client:
+            return call(client, **arguments)
 
-    return ask
+    return run
 
 
-def _remote(call: Callable[..., Answer]) -> Callable[..., Answer]:
-    """A verb that asks the remote."""
+def _with_backups(call: Callable[..., Answer]) -> Callable[..., Answer]:
+    """Adapt an operation that needs the backup remote."""
 
-    def ask(_: Place, **given: Any) -> Answer:
-        return call(_backups(), **given)
+    def run(_: Place, **arguments: Any) -> Answer:
+        return call(_backups(), **arguments)
 
-    return ask
+    return run
 
 
 def parser() -> argparse.ArgumentParser:
-    """The command line; what is typed has the names of the parameters of what it calls."""
+    """Return the argument parser.
+
+    The name of each argument is a keyword parameter of the function that its command calls.
+    """
     top = argparse.ArgumentParser(prog="etcd-admin", description=__doc__)
     _add_output(top, "table")
-    levels: dict[str, Any] = {"": top.add_subparsers(required=True, metavar="VERB")}
+    levels: dict[str, Any] = {"": top.add_subparsers(required=True, metavar="COMMAND")}
 
-    def verb(
-        typed: str, words: str, call: Callable[..., Answer], aliases: Sequence[str] = ()
+    def add(
+        path: str, summary: str, call: Callable[..., Answer], aliases: Sequence[str] = ()
     ) -> argparse.ArgumentParser:
-        above, _, name = typed.rpartition(" ")
-        if above not in levels:
-            others = _GROUP_ALIASES.get(above, ())
-            if group := levels[""].choices.get(above):  # a verb that also has verbs below it
-                levels[above] = group.add_subparsers(metavar="VERB")
+        parent, _, name = path.rpartition(" ")
+        if parent not in levels:
+            if group := levels[""].choices.get(parent):  # a command that also has subcommands
+                levels[parent] = group.add_subparsers(metavar="COMMAND")
             else:
-                group = levels[""].add_parser(above, aliases=others, help=f"{above}s")
+                about, others = _GROUPS[parent]
+                group = levels[""].add_parser(parent, aliases=others, help=about)
                 _add_output(group)
-                levels[above] = group.add_subparsers(required=True, metavar="VERB")
-        made = levels[above].add_parser(name, aliases=aliases, help=words, description=words)
-        _add_output(made)
-        made.set_defaults(call=call)
-        return made
+                levels[parent] = group.add_subparsers(required=True, metavar="COMMAND")
+        cmd = levels[parent].add_parser(name, aliases=aliases, help=summary, description=summary)
+        _add_output(cmd)
+        cmd.set_defaults(call=call)
+        return cmd
 
-    _add_cluster(verb)
-    _add_backups(verb)
-    _add_restores(verb)
-    _add_moments(verb)
+    _add_cluster_commands(add)
+    _add_backup_commands(add)
+    _add_restore_commands(add)
+    _add_archive_commands(add)
     return top
 
 
-def _add_output(made: argparse.ArgumentParser, default: str = argparse.SUPPRESS) -> None:
+def _add_output(cmd: argparse.ArgumentParser, default: str = argparse.SUPPRESS) -> None:
     """Accept `-o` at this level. Only the top level has a default, so any level can set it."""
-    made.add_argument("-o", "--output", type=str.lower, choices=("table", "json"), default=default)
+    cmd.add_argument(
+        "-o", "--output", type=str.lower, choices=("table", "json"), default=default,
+        help="output format (default: table)",
+    )  # fmt: skip
 
 
-def _add_yes(made: argparse.ArgumentParser) -> None:
-    made.add_argument("-y", "--yes", action="store_true", help="do not ask on a terminal")
+def _add_flag(cmd: argparse.ArgumentParser, name: str, summary: str) -> None:
+    cmd.add_argument(name, action="store_true", help=summary)
 
 
-def _add_cluster(verb: Callable[..., argparse.ArgumentParser]) -> None:
-    which = "name or hexadecimal ID"
-    healthy = "how the cluster is, in words; exit code 1 while it is not healthy"
-    verb("health", healthy, _health, ("cluster-health",))
-    verb("member list", "the members that etcd knows", _etcd(operations.member_list))
-    made = verb("member remove", "remove a member, unless it costs the quorum", _member_remove)
-    made.add_argument("wanted", metavar="member", help=which)
-    verb(
-        "open",
-        "let clients reach a restored etcd on this unit, where the charm cannot do it",
-        _open,
+def _add_yes(cmd: argparse.ArgumentParser) -> None:
+    cmd.add_argument("-y", "--yes", action="store_true", help="do not ask for confirmation")
+
+
+def _add_count(cmd: argparse.ArgumentParser, least: int, default: int, summary: str) -> None:
+    summary = f"{summary} (default: {default})"
+    cmd.add_argument("--count", type=_integer(least, 1000), default=default, help=summary)
+
+
+def _add_point_in_time(cmd: argparse.ArgumentParser) -> None:
+    cmd.add_argument(
+        "--time", dest="time_text", metavar="TIME", default="",
+        help=f"the point in time: {_TIME_FORMS}",
+    )  # fmt: skip
+    cmd.add_argument(
+        "--revision", type=_integer(1), default=0, help="the point in time as an etcd revision"
     )
-    verb(
+
+
+def _add_cluster_name(cmd: argparse.ArgumentParser) -> None:
+    cmd.add_argument("--cluster-name", default="", help="use another cluster's backup folder")
+
+
+def _add_cluster_commands(add: Callable[..., argparse.ArgumentParser]) -> None:
+    member = "a unit name, a member name or a member ID"
+    health = "report the cluster's health; exit with code 1 if it is unhealthy"
+    add("health", health, _health, ("cluster-health",))
+    add("member list", "list etcd's members", _with_client(operations.member_list))
+    cmd = add("member remove", "remove a member that belongs to no unit", _member_remove)
+    cmd.add_argument("wanted", metavar="member", help="a member name or a member ID")
+    add("open", "unblock client access to this member after a restore, if the charm cannot", _open)
+    add(
         "endpoint status",
-        "version, size, leader and raft of every member",
-        _etcd(operations.endpoint_status),
+        "show each member's version, database size and raft state",
+        _with_client(operations.endpoint_status),
     )
-    verb("endpoint health", healthy, _health)
-    made = verb(
-        "move-leader", "hand raft leadership to another voter", _etcd(operations.move_leader)
+    add("endpoint health", health, _health)
+    cmd = add("move-leader", "transfer raft leadership", _with_client(operations.move_leader))
+    cmd.add_argument(
+        "wanted", metavar="member", nargs="?", default="",
+        help=f"{member} (default: the most up-to-date voting member)",
+    )  # fmt: skip
+    add("certificates", "list this unit's certificates and the CAs that it knows", _certificates)
+    add("alarm list", "list the active alarms", _with_client(operations.alarm_list))
+    add("alarm disarm", "disarm all alarms", _with_client(operations.alarm_disarm))
+    cmd = add("compact", "discard the history of all keys before a revision", _compact)
+    _add_yes(cmd)
+    cmd.add_argument(
+        "revision", nargs="?", type=_integer(0), default=0,
+        help="the oldest revision to keep (default: the current revision)",
+    )  # fmt: skip
+    cmd.add_argument(
+        "--no-physical", dest="physical", action="store_false",
+        help="do not wait until the revisions are removed from the database file",
+    )  # fmt: skip
+    cmd = add("defrag", "defragment the members one at a time, the raft leader last", _defrag)
+    cmd.add_argument(
+        "wanted", metavar="member", nargs="?", default="", help=f"{member} (default: all members)"
     )
-    made.add_argument("wanted", metavar="member", nargs="?", default="", help=which)
-    verb(
-        "certificates", "this unit's certificates and the authorities that it knows", _certificates
-    )
-    verb("alarm list", "armed alarms", _etcd(operations.alarm_list))
-    verb("alarm disarm", "disarm all alarms", _etcd(operations.alarm_disarm))
-    made = verb("compact", "forget the history before a revision", _compact)
-    _add_yes(made)
-    made.add_argument("revision", nargs="?", type=_whole(0), default=0, help="0, the newest")
-    made.add_argument("--no-physical", dest="physical", action="store_false", help="do not wait")
-    made = verb("defrag", "one member after another, the leader last", _defrag)
-    made.add_argument("wanted", metavar="member", nargs="?", default="", help=which)
 
 
-def _add_backups(verb: Callable[..., argparse.ArgumentParser]) -> None:
-    listed = "as list names it"
-    made = verb("backup create", "take a backup now", _remote(_backup_create))
-    made.add_argument(
-        "--take-over", action="store_true", help="make another application's folder this one's"
-    )
-    made.add_argument("--force", action="store_true", help="ignored; accepted as in fly-etcd")
-    made = verb("backup list", "the backups on the remote", _remote(_backup_list))
-    _of_folder(made)
-    made = verb(
+def _add_backup_commands(add: Callable[..., argparse.ArgumentParser]) -> None:
+    cmd = add("backup create", "take a backup now", _with_backups(_backup_create))
+    _add_flag(cmd, "--take-over", "take ownership of another application's backup folder")
+    _add_flag(cmd, "--force", "ignored; accepted for compatibility with fly-etcd")
+    cmd = add("backup list", "list the backups on the remote", _with_backups(_backup_list))
+    _add_cluster_name(cmd)
+    cmd = add(
         "backup verify",
-        "prove a backup in a scratch etcd on this unit",
-        _remote(operations.backup_verify),
+        "verify a backup by restoring it into a temporary etcd on this unit",
+        _with_backups(operations.backup_verify),
     )
-    made.add_argument("wanted", metavar="backup-id", nargs="?", default="latest", help=listed)
-    made = verb("backup delete", "delete a backup", _remote(operations.backup_delete))
-    made.add_argument("wanted", metavar="backup-id", help=listed)
-    made = verb("backup pin", "keep a backup until it is unpinned", _remote(_backup_pin))
-    made.add_argument("wanted", metavar="backup-id", help=listed)
-    made.add_argument("label", help="why it stays")
-    made = verb("backup unpin", "let a pinned backup go", _remote(operations.backup_unpin))
-    made.add_argument("wanted", metavar="backup-id", help=listed)
-
-
-def _add_restores(verb: Callable[..., argparse.ArgumentParser]) -> None:
-    made = verb("snapshot", "save a snapshot on this unit", _snapshot)
-    made.add_argument("--target", type=_absolute, default=_SNAPSHOTS, help="the directory")
-    made = verb("snapshot save", "save a snapshot under a given name", _snapshot)
-    made.add_argument("file", nargs="?", type=_absolute, default="", help="a new file")
-    for typed in ("restore", "backup restore"):
-        made = verb(typed, "restore a backup, a point in time or a file on every member", _restore)
-        made.add_argument(
-            "backup_id", metavar="backup-id", nargs="?", help="as backup list names it"
-        )
-        made.add_argument("--path", type=_absolute, help="a file or folder on this unit instead")
-        _of_moment(made)
-        made.set_defaults(named=None, revision=None)  # so that an empty --time can be rejected
-        _of_folder(made)
-        made.add_argument("--target", default="", help="where the replaced data is kept")
-        made.add_argument("--skip-backup", action="store_true", help="do not keep it")
-        made.add_argument("--allow-missing-hash", action="store_true", help="for a member/snap/db")
-        made.add_argument("--dry-run", action="store_true", help="check it, but do not restore")
-        made.add_argument(
-            "--wait", action="store_true", help="wait for the outcome; exit code 1 if it fails"
-        )
-        made.add_argument(
-            "--timeout", type=_seconds, default="1h", help="how long to wait (default: 1h)"
-        )
-        _add_yes(made)
-    made = verb("recover", "start the cluster again from one disk after quorum is lost", _recover)
-    made.add_argument("--unit", default="", help="whose disk; by default the newest")
-    made.add_argument("--confirm", action="store_true", help="do it; otherwise only describe it")
-
-
-def _add_moments(verb: Callable[..., argparse.ArgumentParser]) -> None:
-    made = verb("preview", "the changes around a moment", _remote(operations.preview))
-    _of_moment(made)
-    made.add_argument(
-        "--count", type=_whole(1, 1000), default=10, help="so many before, and after"
+    cmd.add_argument(
+        "wanted", metavar="backup-id", nargs="?", default="latest",
+        help=f"{_BACKUP_ID} (default: latest)",
+    )  # fmt: skip
+    cmd = add(
+        "backup delete", "delete a backup and its copy", _with_backups(operations.backup_delete)
     )
-    _of_folder(made)
-    made = verb("history", "the last changes of keys", _remote(operations.history))
-    made.add_argument("prefix", nargs="?", type=text, default="", help="of the keys")
-    made.add_argument("--since", default="1d", help="as --time of preview")
-    made.add_argument("--count", type=_whole(1, 1000), default=100, help="so many changes")
-    _of_folder(made)
-    made = verb("backup diff", "what differs from a point in time or a file", _backup_diff)
-    made.add_argument("prefix", nargs="?", type=text, default="", help="of the keys")
-    _of_moment(made)
-    made.add_argument("--count", type=_whole(0, 1000), default=100, help="so many keys are shown")
-    made.add_argument(
+    cmd.add_argument("wanted", metavar="backup-id", help=_BACKUP_ID)
+    cmd = add("backup pin", "keep a backup until it is unpinned", _with_backups(_backup_pin))
+    cmd.add_argument("wanted", metavar="backup-id", help=_BACKUP_ID)
+    cmd.add_argument("label", help="the reason for keeping it")
+    cmd = add("backup unpin", "remove a backup's pin", _with_backups(operations.backup_unpin))
+    cmd.add_argument("wanted", metavar="backup-id", help=_BACKUP_ID)
+
+
+def _add_restore_commands(add: Callable[..., argparse.ArgumentParser]) -> None:
+    cmd = add("snapshot", "save a snapshot on this unit", _snapshot)
+    cmd.add_argument(
+        "--target", type=_absolute, default=_SNAPSHOTS,
+        help=f"the directory to save it in (default: {_SNAPSHOTS})",
+    )  # fmt: skip
+    cmd = add("snapshot save", "save a snapshot under a given name", _snapshot)
+    cmd.add_argument("file", nargs="?", type=_absolute, default="", help="the file to create")
+    for path in ("restore", "backup restore"):
+        cmd = add(path, "replace all data with a backup, a point in time or a file", _restore)
+        cmd.add_argument(
+            "backup_id", metavar="backup-id", nargs="?",
+            help=f"{_BACKUP_ID}, latest, or proven (the newest verified backup)",
+        )  # fmt: skip
+        cmd.add_argument("--path", type=_absolute, help="a snapshot file or folder on this unit")
+        _add_point_in_time(cmd)
+        cmd.set_defaults(time_text=None, revision=None)  # so that an empty --time can be rejected
+        _add_cluster_name(cmd)
+        cmd.add_argument("--target", default="", help="the directory for the replaced data")
+        _add_flag(cmd, "--skip-backup", "delete the replaced data once the cluster is healthy")
+        _add_flag(cmd, "--allow-missing-hash", "accept a copied database file, which has no hash")
+        _add_flag(cmd, "--dry-run", "check the source, but do not restore it")
+        _add_flag(cmd, "--wait", "wait for the outcome; exit with code 1 if the restore fails")
+        cmd.add_argument(
+            "--timeout", type=_seconds, default="1h", help="time limit for --wait (default: 1h)"
+        )
+        _add_yes(cmd)
+    cmd = add("recover", "rebuild the cluster from one unit's data after quorum loss", _recover)
+    cmd.add_argument(
+        "--unit", default="", help="the unit whose data is used (default: the newest)"
+    )
+    _add_flag(cmd, "--confirm", "start the recovery; without it, only show what would be lost")
+
+
+def _add_archive_commands(add: Callable[..., argparse.ArgumentParser]) -> None:
+    prefix = "include only keys with this prefix"
+    cmd = add(
+        "preview", "show the changes around a point in time", _with_backups(operations.preview)
+    )
+    _add_point_in_time(cmd)
+    _add_count(cmd, 1, 10, "number of changes to show on each side")
+    _add_cluster_name(cmd)
+    cmd = add("history", "show the most recent changes to keys", _with_backups(operations.history))
+    cmd.add_argument("prefix", nargs="?", type=text, default="", help=prefix)
+    cmd.add_argument("--since", default="1d", help=f"{_TIME_FORMS} (default: 1d)")
+    _add_count(cmd, 1, 100, "maximum number of changes to show")
+    _add_cluster_name(cmd)
+    cmd = add("backup diff", "compare the cluster with a point in time or a file", _backup_diff)
+    cmd.add_argument("prefix", nargs="?", type=text, default="", help=prefix)
+    _add_point_in_time(cmd)
+    _add_count(cmd, 0, 100, "maximum number of keys to show")
+    cmd.add_argument(
         "--path", type=_absolute, default="",
         help="the snapshot to compare; with --time or --revision, the same as --save-to",
     )  # fmt: skip
-    made.add_argument(
-        "--save-to", type=_absolute, default="", help="a new file for all, with their values"
+    cmd.add_argument(
+        "--save-to", type=_absolute, default="", help="write all keys and values to this new file"
     )
-    made = verb("undelete", "bring deleted keys back", _remote(_undelete))
-    made.add_argument("prefix", type=text, help="of the keys")
-    _of_moment(made)
-    made.add_argument("--confirm", action="store_true", help="do it")
+    cmd = add("undelete", "restore keys deleted since a point in time", _with_backups(_undelete))
+    cmd.add_argument("prefix", type=text, help=prefix)
+    _add_point_in_time(cmd)
+    _add_flag(cmd, "--confirm", "restore the keys; without it, only list them")
 
 
-def _of_moment(made: argparse.ArgumentParser) -> None:
-    made.add_argument(
-        "--time", dest="named", metavar="TIME", default="",
-        help="with its zone, or how long ago, as 10m",
-    )  # fmt: skip
-    made.add_argument("--revision", type=_whole(1), default=0, help="the last one that counts")
+def _absolute(argument: str) -> str:
+    """Return a path as an absolute path. An empty path stays empty."""
+    return str(pathlib.Path(argument).absolute()) if argument else argument
 
 
-def _of_folder(made: argparse.ArgumentParser) -> None:
-    made.add_argument("--cluster-name", default="", help="another cluster's folder")
-
-
-def _absolute(typed: str) -> str:
-    """The path that somebody typed; "" names none."""
-    return str(pathlib.Path(typed).absolute()) if typed else typed
-
-
-def _seconds(typed: str) -> float:
+def _seconds(argument: str) -> float:
     """Parse a duration. A number without a unit means seconds."""
     try:
-        return durations.parse(typed, bare_unit=1)
+        return durations.parse(argument, bare_unit=1)
     except InvalidValueError as error:
         raise argparse.ArgumentTypeError(str(error)) from error
 
 
-def _whole(least: int, most: int = (1 << 63) - 1) -> Callable[[str], int]:
-    """How a number is read, within the bounds that the action has."""
+def _integer(least: int, most: int = (1 << 63) - 1) -> Callable[[str], int]:
+    """Return an argument type for integers, with the same limits as the action's parameter."""
 
     def number(text: str) -> int:
         if not least <= int(text) <= most:
-            raise argparse.ArgumentTypeError(f"{text} is not from {least} to {most}")
+            raise argparse.ArgumentTypeError(f"use a number from {least} to {most}, not {text}")
         return int(text)
 
     return number
 
 
-def text(typed: str) -> str:
-    """What somebody typed, where it is text.
+def text(argument: str) -> str:
+    """Return an argument that must be valid UTF-8.
 
     Raises:
-        UnicodeEncodeError: it is not, which `argparse` says in one sentence.
+        UnicodeEncodeError: it is not. `argparse` reports that as an invalid value.
     """
-    typed.encode()
-    return typed
+    argument.encode()
+    return argument
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run one verb; 1 with one sentence on standard error when it cannot be done.
+    """Run one command, and return the exit code.
 
-    1 as well where the cluster is not healthy and that was the question, as etcdctl has it.
+    The code is 1 if the command fails, with the reason on standard error. As with etcdctl, it is
+    also 1 if a health check finds the cluster unhealthy.
     """
-    asked = parser().parse_args(argv)
+    args = parser().parse_args(argv)
     try:
-        answer = _answer(asked)
+        result = _run_command(args)
     except (errors.Error, OSError) as error:
         sys.stderr.write(f"etcd-admin: {untrusted.printable(str(error))}\n")
         return 1
     except KeyboardInterrupt:
-        sys.stderr.write("etcd-admin: interrupted, and what had begun may still go on\n")
+        sys.stderr.write("etcd-admin: interrupted. An operation that has started may continue\n")
         return _INTERRUPTED
-    words = formatting.to_json(answer.data) if asked.output == "json" else answer.words
+    output = formatting.to_json(result.data) if args.output == "json" else result.words
     try:
-        sys.stdout.write(untrusted.printable(words, len(words), lines=True) + "\n")
+        sys.stdout.write(untrusted.printable(output, len(output), lines=True) + "\n")
         sys.stdout.flush()
-    except BrokenPipeError:  # `head` has read enough; Python would try once more at its end
+    except BrokenPipeError:  # The reader has exited. Stop Python from flushing again at exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-    return 0 if answer.well else 1
+    return 0 if result.well else 1
 
 
-def _answer(asked: argparse.Namespace) -> Answer:
-    given = {name: value for name, value in vars(asked).items() if name not in ("call", "output")}
-    return asked.call(Place.read(), **given)
+def _run_command(args: argparse.Namespace) -> Answer:
+    arguments = {
+        name: value for name, value in vars(args).items() if name not in ("call", "output")
+    }
+    return args.call(Place.read(), **arguments)
 
 
 if __name__ == "__main__":

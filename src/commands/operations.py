@@ -1,7 +1,7 @@
-"""Each verb once: what it does, and what it answers people, programs and actions.
+"""The operations shared by the Juju actions and `etcd-admin`.
 
-`actions` and `etcd_admin` are two shells around these: they differ in how parameters come and how
-an answer is shown, never in what is guarded or told.
+The two front ends differ only in how they take parameters and show results. Their safety checks
+and messages are the same.
 """
 
 from __future__ import annotations
@@ -44,16 +44,14 @@ _LONG_JSON = 100_000  # characters; Juju accepts about 128 KiB in one result
 
 @dataclasses.dataclass(frozen=True)
 class Answer:
-    """What a verb answers.
+    """The result of an operation, in each output form.
 
     Attributes:
-        words: for people: a table or a sentence.
-        data: for programs: what JSON has.
-        results: keys of the action's results.
-        shown: key of the action's results that holds the table, or JSON where that is asked for;
-            "" where the action has keys alone.
-        well: False where the answer is that something is not: a script on the unit sees it by the
-            exit code.
+        words: a table or a sentence, for people.
+        data: the JSON output.
+        results: additional results of the action.
+        shown: the result key that holds the table or the JSON, or "" if the action has none.
+        well: False if the operation found a problem. `etcd-admin` then exits with code 1.
     """
 
     words: str
@@ -63,7 +61,7 @@ class Answer:
     well: bool = True
 
     def as_results(self, form: str = "table") -> dict[str, Any]:
-        """The results of an action, in the `format` that was asked for."""
+        """Return the action's results. `form` is the action's `format` parameter."""
         text = formatting.to_json(self.data) if form == "json" else self.words
         if form == "json" and len(text) > _LONG_JSON:
             text = json.dumps(self.data, separators=(",", ":"), sort_keys=True)
@@ -83,101 +81,105 @@ def _with_summary(
 # The cluster.
 
 
-def health(online: Client, quota: int, ends: Mapping[str, float]) -> Answer:
-    """How the cluster is, and its backups, as the keeper of this unit last told.
+def health(client: Client, quota: int, expiries: Mapping[str, float]) -> Answer:
+    """Check the cluster's health, and add the backup status that the local keeper last wrote.
 
     Args:
-        online: a connection.
-        quota: bytes of the database that arm NOSPACE.
-        ends: when each certificate and authority ends, seconds since the epoch.
+        client: a client of the cluster.
+        quota: the configured database quota in bytes.
+        expiries: the Unix time at which each certificate and CA expires.
     """
     now = time.time()
-    kept = keeper_files.Status.read()
-    archived = archiver_status.Status.read().words(now, kept.window_since, kept.archive_proven_at)
-    words = "; ".join(filter(None, (keeper_files.silence(now) or kept.words(now), archived)))
-    days = {name: int((end - now) // certificate.DAY) for name, end in ends.items()}
+    status = keeper_files.Status.read()
+    archived = archiver_status.Status.read().words(
+        now, status.window_since, status.archive_proven_at
+    )
+    text = "; ".join(filter(None, (keeper_files.silence(now) or status.words(now), archived)))
+    days = {name: int((end - now) // certificate.DAY) for name, end in expiries.items()}
     free = None
-    with contextlib.suppress(ValueError):  # the keeper was told nothing yet
+    with contextlib.suppress(ValueError):  # the keeper is not configured yet
         free = keeper_files.Config.read().free_bytes
-    found = admin_health.look(online, quota, days, {"backups": words}, free)
+    found = admin_health.look(client, quota, days, {"backups": text}, free)
     keys = {**found.keys(), "reason": found.reason(keeper_files.reason())}
     results = {**keys, "summary": found.words()}
     return Answer(found.words(), keys, results, well=found.healthy)
 
 
-def member_list(online: Client) -> Answer:
-    """The members that etcd knows."""
-    found = online.observe().members
+def member_list(client: Client) -> Answer:
+    """List etcd's members."""
+    found = client.observe().members
     return Answer(
         formatting.member_table(found), formatting.member_records(found), shown="members"
     )
 
 
-def endpoint_status(online: Client) -> Answer:
-    """Version, size, leader and raft of every member."""
-    found = formatting.endpoints(online)
+def endpoint_status(client: Client) -> Answer:
+    """Return the version, database size and raft state of every member."""
+    found = formatting.endpoints(client)
     version = {"cluster-version": found.cluster_version}
     return Answer(found.table(), found.records(), version, "endpoints")
 
 
-def member_remove(online: Client, wanted: str, units: Iterable[Unit]) -> Answer:
-    """Remove a member, unless it costs the quorum or a living unit.
+def member_remove(client: Client, wanted: str, units: Iterable[Unit]) -> Answer:
+    """Remove a member, unless it belongs to a unit or is needed for quorum.
 
     Raises:
-        errors.EtcdError: it stays, and why.
+        errors.EtcdError: the member was not removed.
     """
-    member = membership.remove(online, wanted, units)
-    words = f"removed {member.name} ({member.id:x})"
-    return Answer(words, formatting.member_records([member]), {"removed": _named(member)})
+    member = membership.remove(client, wanted, units)
+    text = f"Removed {member.name} ({member.id:x})"
+    return Answer(text, formatting.member_records([member]), {"removed": _member_result(member)})
 
 
-def move_leader(online: Client, wanted: str) -> Answer:
-    """Hand raft leadership to another voter, "" for any.
+def move_leader(client: Client, wanted: str) -> Answer:
+    """Transfer raft leadership to a member, or to the most up-to-date voter if `wanted` is "".
 
     Raises:
-        errors.EtcdError: it was not moved, and why.
+        errors.EtcdError: leadership was not transferred.
     """
-    member = membership.move_leader(online, wanted)
-    words = f"{member.name} ({member.id:x}) leads"
-    return Answer(words, formatting.member_records([member]), {"leader": _named(member)})
+    member = membership.move_leader(client, wanted)
+    text = f"{member.name} ({member.id:x}) is now the raft leader"
+    return Answer(text, formatting.member_records([member]), {"leader": _member_result(member)})
 
 
-def _named(member: Member) -> dict[str, str]:
+def _member_result(member: Member) -> dict[str, str]:
     return {"name": member.name, "id": f"{member.id:x}"}
 
 
-def alarm_list(online: Client) -> Answer:
-    """Armed alarms."""
-    alarms = online.alarms()
+def alarm_list(client: Client) -> Answer:
+    """List the active alarms."""
+    alarms = client.alarms()
     records = [{"member": f"{alarm.member_id:x}", "alarm": alarm.kind} for alarm in alarms]
-    words = formatting.alarm_words(alarms)
-    return Answer(words, records, {"alarms": words})
+    text = formatting.alarm_words(alarms)
+    return Answer(text, records, {"alarms": text})
 
 
-def alarm_disarm(online: Client) -> Answer:
+def alarm_disarm(client: Client) -> Answer:
     """Disarm all alarms, unless a database is still full."""
-    count = compact_defrag.disarm(online)
+    count = compact_defrag.disarm(client)
     return Answer(f"{count} alarms disarmed", {"disarmed": count}, {"disarmed": str(count)})
 
 
-def compact(online: Client, revision: int, physical: bool) -> Answer:
-    """Forget the history before a revision, 0 for the newest."""
-    done = compact_defrag.compact(online, revision, physical)
+def compact(client: Client, revision: int, physical: bool) -> Answer:
+    """Discard the history before a revision. 0 means the current revision."""
+    done = compact_defrag.compact(client, revision, physical)
     return Answer(f"compacted revision {done}", {"compacted": done}, {"compacted": str(done)})
 
 
-def defrag(online: Client, wanted: str, own: str, say: Callable[[str], None]) -> Answer:
-    """Defragment one member after another, the leader last.
+def defrag(
+    client: Client, wanted: str, local_member: str, progress: Callable[[str], None]
+) -> Answer:
+    """Defragment the members one at a time, the raft leader last.
 
     Args:
-        online: a connection.
-        wanted: one member's name or hexadecimal ID, "" for all.
-        own: name of this unit's member: nobody defragments it beside a backup.
-        say: is told of each member.
+        client: a client of the cluster.
+        wanted: the only member to defragment, or "" for all.
+        local_member: this unit's member, which is not defragmented while a backup reads from it.
+        progress: receives a message for each member.
     """
     root = service.unit_root()
-    free = {own: Root(root).free_bytes()} if root else {}
-    done = compact_defrag.defragment(online, wanted, create.alone_on(own), say, free)
+    free = {local_member: Root(root).free_bytes()} if root else {}
+    done = compact_defrag.defragment(client, wanted, create.alone_on(local_member), progress, free)
     reclaimed = {"reclaimed": str(sum(each.reclaimed for each in done))}
     return Answer(
         formatting.defrag_table(done), formatting.defrag_records(done), reclaimed, "members"
@@ -200,68 +202,72 @@ def snapshot_saved(info: SnapshotInfo, unit: str) -> Answer:
         "revision": str(info.revision),
     }
     results = {"snapshot": snapshot, "copy": {"cmd": command}}
-    words = f"saved {info.path}, revision {info.revision}, {formatting.size(info.size)}"
-    return Answer(f"{words}\nTo fetch it, run: {command}", results, results)
+    text = f"Saved {info.path}, revision {info.revision}, {formatting.size(info.size)}"
+    return Answer(f"{text}\nTo fetch it, run: {command}", results, results)
 
 
 def check_release(view: View) -> Answer:
-    """What speaks for and against having all units run the release that they have staged."""
-    found, asked = preflight.of(view), rollout.asked(view)
+    """Run the checks for switching all units to their staged etcd release."""
+    found, record = preflight.of(view), rollout.asked(view)
     rows = [(gate.name, gate.problem or "yes") for gate in found]
     data = [{"gate": gate.name, "problem": gate.problem} for gate in found]
-    results = {"from": upgrade_record.shown(asked.before), "to": upgrade_record.shown(asked.to)}
+    results = {"from": upgrade_record.shown(record.before), "to": upgrade_record.shown(record.to)}
     if not any(gate.problem for gate in found):
         application = view.me.rpartition("/")[0]
-        results["run"] = f"juju run {application}/leader {asked.verb} confirm=true"
-    return Answer(formatting.table(("GATE", "HOLDS"), rows), data, results, "gates")
+        results["run"] = f"juju run {application}/leader {record.verb} confirm=true"
+    return Answer(formatting.table(("CHECK", "PASSED"), rows), data, results, "gates")
 
 
 def other_release(view: View, verb: str) -> Upgrade:
-    """The record by which all units get the release that they have staged.
+    """Return the record that starts an upgrade or a downgrade to the staged release.
 
     Args:
-        view: what the leader sees.
-        verb: the way that the operator expects, `upgrade` or `downgrade`.
+        view: the Juju leader's view of the cluster.
+        verb: the direction that the operator asked for, `upgrade` or `downgrade`.
 
     Raises:
-        membership.OperatorError: it cannot be now, and why.
+        membership.OperatorError: a check failed, or the staged release needs the other direction.
     """
-    if doing := rollout.doing(view):
-        raise membership.OperatorError(f"nothing was changed, it is under way already: {doing}")
+    if state := rollout.doing(view):
+        raise membership.OperatorError(
+            f"Nothing was changed, because a change of release is already in progress: {state}"
+        )
     problems = [gate.problem for gate in preflight.of(view) if gate.problem]
     if problems:
-        raise membership.OperatorError(f"nothing was changed: {'; '.join(problems)}")
-    asked = rollout.asked(view)
-    if asked.verb != verb:
-        way = f"{upgrade_record.shown(asked.before)} to {upgrade_record.shown(asked.to)}"
         raise membership.OperatorError(
-            f"nothing was changed: the way from {way} is the action {asked.verb}"
+            f"Cannot {verb}: {'; '.join(problems)}. Nothing was changed"
         )
-    return asked
+    record = rollout.asked(view)
+    if record.verb != verb:
+        change = f"{upgrade_record.shown(record.before)} to {upgrade_record.shown(record.to)}"
+        raise membership.OperatorError(
+            f"To go from {change}, run the {record.verb} action. Nothing was changed"
+        )
+    return record
 
 
 # Certificates.
 
 
-def certificates(held: store.Store) -> Answer:
-    """This unit's certificates and the authorities that it knows."""
-    found, now = inventory.read(held), time.time()
-    words = formatting.table(inventory.COLUMNS, inventory.rows(found, now))
-    return Answer(words, inventory.records(found, now), shown="certificates")
+def certificates(cert_store: store.Store) -> Answer:
+    """List this unit's certificates and the CAs that it knows."""
+    found, now = inventory.read(cert_store), time.time()
+    text = formatting.table(inventory.COLUMNS, inventory.rows(found, now))
+    return Answer(text, inventory.records(found, now), shown="certificates")
 
 
 # Backups.
 
 
-def backup_create(own: Operations, say: Callable[[str], None], take_over: bool) -> Answer:
+def backup_create(backups: Operations, progress: Callable[[str], None], take_over: bool) -> Answer:
     """Take a backup now."""
-    made = operations.backup_keys(own.create(say, take_over=take_over))
-    return Answer(f"{made['id']}, revision {made['revision']}", made, {"backup": made})
+    backup = operations.backup_keys(backups.create(progress, take_over=take_over))
+    return Answer(f"{backup['id']}, revision {backup['revision']}", backup, {"backup": backup})
 
 
-def backup_list(own: Operations, cluster_name: str) -> Answer:
-    """What can be restored, and the backups on the remote."""
-    found = own.moments(cluster_name)
+def backup_list(backups: Operations, cluster_name: str) -> Answer:
+    """List the backups on the remote, and the points in time that can be restored."""
+    found = backups.moments(cluster_name)
     listing = found.listing
     summary = {
         "recoverable": [_window_record(each) for each in found.windows] if found.segments else [],
@@ -287,28 +293,30 @@ def _window_record(window: Window) -> dict[str, Any]:
     }
 
 
-def preview(own: Operations, revision: int, named: str, count: int, cluster_name: str) -> Answer:
-    """The changes around a moment."""
-    middle, changes = restore_target.preview(own, revision, named, count, cluster_name)
-    words = f"revision {middle} is the newest of that moment"
-    return _changes(changes, words, {"moment": words}, {"moment-revision": middle})
+def preview(
+    backups: Operations, revision: int, time_text: str, count: int, cluster_name: str
+) -> Answer:
+    """List the archived changes around a point in time, given as a revision or as a time."""
+    newest, changes = restore_target.preview(backups, revision, time_text, count, cluster_name)
+    text = f"The newest revision at that point in time is {newest}"
+    return _changes_result(changes, text, {"moment": text}, {"moment-revision": newest})
 
 
-def history(own: Operations, prefix: str, since: str, count: int, cluster_name: str) -> Answer:
-    """The last changes of keys."""
-    changes = restore_target.history(own, prefix, since, count + 1, cluster_name)
+def history(backups: Operations, prefix: str, since: str, count: int, cluster_name: str) -> Answer:
+    """List the most recent archived changes to keys with a prefix."""
+    changes = restore_target.history(backups, prefix, since, count + 1, cluster_name)
     truncated, changes = len(changes) > count, changes[-count:]
-    words = f"the last {len(changes)} changes of {prefix!r} since {since}"
+    text = f"The last {len(changes)} changes to keys with prefix {prefix!r} since {since}"
     if truncated:
-        words += "; earlier changes are left out: raise count, or give a longer prefix"
-    return _changes(
-        changes, words, {"truncated": str(truncated).lower()}, {"truncated": truncated}
+        text += ". Earlier changes are left out. Raise count, or give a longer prefix"
+    return _changes_result(
+        changes, text, {"truncated": str(truncated).lower()}, {"truncated": truncated}
     )
 
 
-def _changes(
+def _changes_result(
     changes: Iterable[Change],
-    words: str,
+    text: str,
     results: Mapping[str, str],
     summary: Mapping[str, Any],
 ) -> Answer:
@@ -317,25 +325,25 @@ def _changes(
             str(each.revision),
             manifest.stamp(each.at),
             "delete" if each.deleted else "put",
-            _text(each.key),
+            _decode_key(each.key),
         )
         for each in changes
     ]
-    columns = ("REVISION", "CAME AT", "WHAT", "KEY")
+    columns = ("REVISION", "TIME", "CHANGE", "KEY")
     names = ("revision", "at", "what", "key")
     records = [dict[str, Any](zip(names, row, strict=True)) for row in rows]
     table = formatting.table(columns, rows)
-    return Answer(f"{table}\n{words}", _with_summary(records, summary), results, "changes")
+    return Answer(f"{table}\n{text}", _with_summary(records, summary), results, "changes")
 
 
 def backup_diff(
-    own: Operations, revision: int, named: str, prefix: str, count: int, path: str
+    backups: Operations, revision: int, time_text: str, prefix: str, count: int, path: str
 ) -> Answer:
     """Compare a point in time with the cluster. `path` is a new file for all differences."""
-    moment = restore_target.choose(own, revision, named)
-    with diff.opened(own, moment, prefix) as then, own.cluster.client() as now:
-        told = diff.told(diff.differences(then, now.each(prefix)), count, path)
-    return _differences(told, moment.words, moment.way.revision, path)
+    moment = restore_target.choose(backups, revision, time_text)
+    with diff.opened(backups, moment, prefix) as then, backups.cluster.client() as now:
+        outcome = diff.told(diff.differences(then, now.each(prefix)), count, path)
+    return _diff_result(outcome, moment.words, moment.way.revision, path)
 
 
 def file_diff(
@@ -351,102 +359,104 @@ def file_diff(
         connect() as now,
         diff.opened_file(pathlib.Path(path), workdir, prefix) as (revision, then),
     ):
-        told = diff.told(diff.differences(then, now.each(prefix)), count, save_to)
-    return _differences(told, f"revision {revision} in {path}", revision, save_to)
+        outcome = diff.told(diff.differences(then, now.each(prefix)), count, save_to)
+    return _diff_result(outcome, f"revision {revision} in {path}", revision, save_to)
 
 
-def diff_paths(revision: int, named: str, path: str, save_to: str) -> tuple[str, str]:
+def diff_paths(revision: int, time_text: str, path: str, save_to: str) -> tuple[str, str]:
     """Return the snapshot to compare and the file to write, each "" if there is none.
 
     With a time or a revision, `path` is another name for `save-to`. Otherwise it is the snapshot.
 
     Raises:
-        backups.BackupError: the parameters contradict each other, or name nothing to compare.
+        BackupError: the parameters contradict each other, or name nothing to compare.
     """
-    if not revision and not named:
+    if not revision and not time_text:
         if not path:
-            raise BackupError("give a time, a revision, or the path of a snapshot")
+            raise BackupError("Nothing to compare. Give a time, a revision, or a snapshot's path")
         return path, save_to
     if path and (save_to or pathlib.Path(path).exists()):
         raise BackupError(
-            f"with a time or a revision, path names a new file for the differences, and {path} "
-            "cannot be that. To compare a snapshot file, leave out the time and the revision"
+            f"Cannot use the path {path}. With a time or a revision, path is the same as save-to, "
+            "and must be a new file. To compare a snapshot, leave out the time and the revision"
         )
     return "", path or save_to
 
 
-def _differences(told: Told, source: str, revision: int, saved_to: str) -> Answer:
-    rows = [(each.what, _text(each.key)) for each in told.first]
-    counts = {what: told.counts[what] for what in ("added", "changed", "deleted")}
-    words = ", ".join(f"{number} {what}" for what, number in counts.items())
-    words = f"since {source}: {words}" + (f"; all of them are in {saved_to}" if saved_to else "")
+def _diff_result(outcome: Told, source: str, revision: int, saved_to: str) -> Answer:
+    rows = [(each.what, _decode_key(each.key)) for each in outcome.first]
+    counts = {what: outcome.counts[what] for what in ("added", "changed", "deleted")}
+    text = ", ".join(f"{number} {what}" for what, number in counts.items())
+    text = f"Since {source}: {text}" + (f". The full list is in {saved_to}" if saved_to else "")
     truncated = len(rows) < sum(counts.values())
     summary = {"counts": counts, "moment-revision": revision, "truncated": truncated}
     records = _with_summary([{"what": what, "key": key} for what, key in rows], summary)
-    results = {**{what: str(number) for what, number in counts.items()}, "moment": words}
-    table = formatting.table(("SINCE THEN", "KEY"), rows)
-    return Answer(f"{table}\n{words}", records, results, "differences")
+    results = {**{what: str(number) for what, number in counts.items()}, "moment": text}
+    table = formatting.table(("CHANGE", "KEY"), rows)
+    return Answer(f"{table}\n{text}", records, results, "differences")
 
 
-def undelete(own: Operations, revision: int, named: str, prefix: str, *, confirm: bool) -> Answer:
-    """Bring back the keys of a moment that were deleted since."""
+def undelete(
+    backups: Operations, revision: int, time_text: str, prefix: str, *, confirm: bool
+) -> Answer:
+    """Restore the keys that were deleted since a point in time. Without `confirm`, list them."""
     if not prefix:
-        raise BackupError("name the keys by their prefix: nothing was changed")
-    moment = restore_target.choose(own, revision, named)
-    with diff.opened(own, moment, prefix) as then, own.cluster.client() as now:
+        raise BackupError("The prefix must not be empty. Nothing was changed")
+    moment = restore_target.choose(backups, revision, time_text)
+    with diff.opened(backups, moment, prefix) as then, backups.cluster.client() as now:
         found = diff.differences(then, now.each(prefix))
-        told = diff.undelete(found, now if confirm else None)
-    keys = [_text(key) for key in told.named]
-    words = (
-        f"{told.deleted} deleted keys {'are back' if confirm else 'would come back'}, "
-        f"{told.newer} were written since or never deleted and stay as they are, "
-        f"{told.leased} ended with a lease and do not come back"
+        outcome = diff.undelete(found, now if confirm else None)
+    keys = [_decode_key(key) for key in outcome.named]
+    text = (
+        f"{outcome.deleted} deleted keys {'were' if confirm else 'would be'} restored. "
+        f"{outcome.newer} keys exist now and are left unchanged. "
+        f"{outcome.leased} keys expired with a lease and are not restored"
     )
-    words += "" if confirm else "; nothing was changed: confirm it to bring them back"
-    results = {"message": words, "revision": str(moment.way.revision)}
+    text += "" if confirm else ". Nothing was changed yet"
+    results = {"message": text, "revision": str(moment.way.revision)}
     table = formatting.table(("KEY",), [(key,) for key in keys])
-    return Answer(f"{table}\n{words}", {**results, "keys": keys}, results, "keys")
+    return Answer(f"{table}\n{text}", {**results, "keys": keys}, results, "keys")
 
 
-def _text(key: bytes) -> str:
+def _decode_key(key: bytes) -> str:
     return key.decode(errors="backslashreplace")
 
 
-def backup_verify(own: Operations, wanted: str) -> Answer:
-    """Verify a backup in a scratch etcd on this unit. An empty ID means the latest."""
-    manifest, found = own.verify(wanted or "latest")
+def backup_verify(backups: Operations, wanted: str) -> Answer:
+    """Verify a backup in a temporary etcd on this unit. An empty ID means the latest."""
+    manifest, found = backups.verify(wanted or "latest")
     keys = {"backup": operations.backup_keys(manifest), "proof": operations.proof_keys(found)}
     proof = keys["proof"]
-    words = f"{manifest.id} is proven in {proof['seconds']} s: its hash is {proof['hash']}"
-    return Answer(words, keys, keys)
+    text = f"Verified {manifest.id} in {proof['seconds']} s. Its hash is {proof['hash']}"
+    return Answer(text, keys, keys)
 
 
-def backup_delete(own: Operations, wanted: str) -> Answer:
+def backup_delete(backups: Operations, wanted: str) -> Answer:
     """Delete a backup. An empty ID means the latest."""
-    manifest, lost, stays = own.delete(wanted or "latest")
+    manifest, lost, stays = backups.delete(wanted or "latest")
     deleted = {"deleted": manifest.id}
-    words = f"deleted {manifest.id}"
+    text = f"Deleted {manifest.id}"
     if not wanted:
         deleted["warning"] = "backup-id was empty, which means the latest backup"
-        words += f"; {deleted['warning']}"
+        text += f". {deleted['warning']}"
     if lost:
         deleted["unreachable"] = lost
-        words += f"; revisions {lost} cannot be restored any more"
+        text += f". Revisions {lost} can no longer be restored"
     if stays:
         deleted["copy-stays"] = stays
-        words += f"; its copy stays: {stays}"
-    return Answer(words, deleted, deleted)
+        text += f". Its copy was not deleted: {stays}"
+    return Answer(text, deleted, deleted)
 
 
-def backup_pin(own: Operations, wanted: str, label: str, by: str) -> Answer:
-    """Keep a backup until it is unpinned."""
-    manifest, pin = own.pin(wanted, label, by)
+def backup_pin(backups: Operations, wanted: str, label: str, by: str) -> Answer:
+    """Pin a backup, so that retention does not delete it. `by` names who pinned it."""
+    manifest, pin = backups.pin(wanted, label, by)
     pinned = {"pinned": manifest.id, "label": pin.label, "by": pin.by}
-    return Answer(f"{manifest.id} stays until it is unpinned: {pin.words}", pinned, pinned)
+    return Answer(f"Pinned {manifest.id}: {pin.words}", pinned, pinned)
 
 
-def backup_unpin(own: Operations, wanted: str) -> Answer:
-    """Let a pinned backup go."""
-    unpinned = {"unpinned": own.unpin(wanted)}
-    words = f"backup-retention decides on {unpinned['unpinned']} again"
-    return Answer(words, unpinned, unpinned)
+def backup_unpin(backups: Operations, wanted: str) -> Answer:
+    """Remove a backup's pin."""
+    unpinned = {"unpinned": backups.unpin(wanted)}
+    text = f"Unpinned {unpinned['unpinned']}. backup-retention applies to it again"
+    return Answer(text, unpinned, unpinned)

@@ -1,4 +1,4 @@
-"""What an operator is told before a recovery: what is kept, and what may still serve."""
+"""What `recover` tells the operator: which writes are lost, and which members may still run."""
 
 from __future__ import annotations
 
@@ -18,80 +18,85 @@ if TYPE_CHECKING:
 
 
 def left_behind_by(node: Node) -> tuple[dict[str, str], str]:
-    """Which other members of the cluster this unit reaches, and what follows, in words."""
+    """Contact the other members. Return the state of each one, and advice for the operator."""
     known = Known.read()
     members: Mapping[str, str] = known.members if known is not None else {}
-    lost: list[str] = []
+    without_address: list[str] = []
     if not members:
-        members, lost = _heard_of(node)
-    answers = fencing.ask(node, members)
-    reached = [keeper_fencing.place(members, url) for url in members if url in answers]
-    silent = [keeper_fencing.place(members, url) for url in members if url not in answers] + lost
+        members, without_address = _members_from_databags(node)
+    responses = fencing.ask(node, members)
+    reached = [keeper_fencing.place(members, url) for url in members if url in responses]
+    unreachable = [keeper_fencing.place(members, url) for url in members if url not in responses]
     keys = formatting.labels(
         [name.replace("/", "-").replace(" ", "-") for name in members.values()]
     )
-    told = {
-        key: f"{url} {'answers' if url in answers else 'cannot be reached'}"
+    states = {
+        key: f"{url} {'answers' if url in responses else 'cannot be reached'}"
         for key, url in zip(keys, members, strict=True)
     }
-    return told, left_behind(node.unit, reached, silent)
+    return states, left_behind(node.unit, reached, unreachable + without_address)
 
 
-def _heard_of(node: Node) -> tuple[dict[str, str], list[str]]:
-    """The other members by the word of all units: no quorum ever answered one that just joined.
+def _members_from_databags(node: Node) -> tuple[dict[str, str], list[str]]:
+    """Return the other members according to the peer databags.
+
+    A unit that has just joined may never have read the member list from etcd.
 
     Returns:
-        Peer URL to unit, and the units whose addresses nobody tells any more.
+        The unit of each peer URL, and the units whose address is no longer published.
     """
     committed, units = node.peers.generation(), node.peers.units()
     if committed is None:
         return {}, []
-    at = {founder.unit: founder.peer_url for founder in committed.founders}
+    urls = {founder.unit: founder.peer_url for founder in committed.founders}
     voters = {name for u in units if u.voters_of == committed.token for name in u.voters}
-    names = sorted((voters or at.keys()) - {node.unit})
-    at |= {unit.name: unit.peer_url for unit in units if unit.peer_url}
-    return {at[name]: name for name in names if name in at}, [n for n in names if n not in at]
+    names = sorted((voters or urls.keys()) - {node.unit})
+    urls |= {unit.name: unit.peer_url for unit in units if unit.peer_url}
+    return {urls[name]: name for name in names if name in urls}, [
+        n for n in names if n not in urls
+    ]
 
 
-def left_behind(unit: str, reached: Sequence[str], silent: Sequence[str]) -> str:
-    """What the other members may still do after a recovery, in words.
+def left_behind(unit: str, reached: Sequence[str], unreachable: Sequence[str]) -> str:
+    """Return what the other members may do after a recovery, and how to prevent it.
 
     Args:
-        unit: who has looked.
-        reached: members whose etcd answers, each with its address.
-        silent: those that do not answer.
+        unit: the unit that tried to contact them.
+        reached: the members that responded, each with its address.
+        unreachable: the members that did not.
     """
-    words: list[str] = []
-    if silent:
-        words.append(
-            f"{unit} cannot reach {', '.join(silent)}: make sure that these machines are off, or "
-            "run `systemctl disable --now etcd-keeper etcd` on each of them; a majority that runs "
-            "on out of reach takes writes, which are lost, until it reaches the new cluster"
+    sentences: list[str] = []
+    if unreachable:
+        sentences.append(
+            f"{unit} cannot reach {', '.join(unreachable)}. Make sure that these machines are "
+            "off, or run `systemctl disable --now etcd-keeper etcd` on each of them. If a "
+            "majority is still running, it accepts writes until it reaches the new cluster, and "
+            "those writes are lost"
         )
     if reached:
-        words.append(
-            f"{', '.join(reached)} can be reached: etcd stops there before clients are let in "
-            "to the new cluster"
+        sentences.append(
+            f"{', '.join(reached)} can be reached. etcd will be stopped there before the new "
+            "cluster accepts clients"
         )
-    return "; ".join(words)
+    return ". ".join(sentences)
 
 
 def nowhere(others: Sequence[str]) -> str:
-    """Why there is no disk to recover from, in words.
+    """Return why there is no data to recover from, and what to do.
 
     Args:
-        others: units with the cluster's data that cannot found: they leave, or did not tell.
+        others: units that have the cluster's data, but are leaving or did not report on it.
     """
     if not others:
         return (
-            "no unit has told of data to recover from: once all of them have looked, juju status "
-            "names what to do"
+            "No unit has reported data to recover from. Wait until all units have checked their "
+            "disks, then follow the advice in juju status"
         )
     return (
-        f"only {', '.join(others)} may have data of the cluster, and may serve it: start the "
-        "machine, or mend the network to it; only where that brings no quorum back, leave the "
-        "machine as it is, copy `member/snap/db` from the data directory there, and restore the "
-        "copy with `path=` and `allow-missing-hash=true`"
+        f"Only {', '.join(others)} may have the cluster's data, and may still serve it. Start "
+        "that machine, or fix the network to it. If that does not restore quorum, leave the "
+        "machine as it is and copy `member/snap/db` from its data directory. Then run the restore "
+        "action on the copy, with `path=` and `allow-missing-hash=true`"
     )
 
 
@@ -119,23 +124,23 @@ def damage_warning(node: Node, unit: str, facts: DiskFacts) -> str:
     )
 
 
-def loss(unit: str, disks: Mapping[str, DiskFacts], silent: Sequence[str]) -> str:
-    """What a recovery from `unit` keeps and loses, in words.
+def loss(unit: str, disks: Mapping[str, DiskFacts], unreported: Sequence[str]) -> str:
+    """Return what a recovery keeps and what it loses.
 
     Args:
-        unit: whose disk is used.
-        disks: what is known of each disk, by unit.
-        silent: units with the cluster's data that leave, or whose disks nobody knows.
+        unit: the unit whose data is used.
+        disks: the reported state of each unit's data.
+        unreported: units that have the cluster's data, but are leaving or did not report on it.
     """
-    kept = disks[unit].revision
-    behind = max(facts.revision for facts in disks.values()) - kept
-    words = f"{unit} holds up to revision {kept}, {behind} behind the newest disk here; "
-    if not silent:
-        return f"{words}what only the missing members acknowledged would be lost"
-    removal = f"`juju remove-unit --force {' '.join(silent)}`"
+    revision = disks[unit].revision
+    behind = max(facts.revision for facts in disks.values()) - revision
+    kept = f"{unit} has data up to revision {revision}, {behind} behind the newest surviving unit"
+    if not unreported:
+        return f"{kept}. Writes that only the missing members acknowledged are lost in a recovery"
+    removal = f"`juju remove-unit --force {' '.join(unreported)}`"
     return (
-        f"{words}{', '.join(silent)} did not report, and may still serve clients: what only they "
-        "or the missing members acknowledged would be lost; bring their machines back instead, if "
-        f"you can; where they are gone for good, run {removal} first: the recovered cluster "
-        "starts when they have stopped, or have left Juju"
+        f"{kept}. {', '.join(unreported)} did not report, and may still serve clients. Writes "
+        "that only they or the missing members acknowledged are lost in a recovery, so bring "
+        f"their machines back if you can. If they are permanently gone, run {removal} first. "
+        "The recovered cluster starts only when they have stopped or have been removed"
     )

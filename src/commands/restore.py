@@ -31,18 +31,18 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 _SOURCES = ("path", "backup-id", "revision", "time")
-_CARRIED = {
+_STATE_NOTES = {
     "authentication": (
         "authentication will be on, with the users, passwords and roles of the restored data"
     ),
-    "alarms": "it was taken with an alarm armed, which is disarmed once the cluster is healthy",
+    "alarms": "the source has an active alarm, which is disarmed once the cluster is healthy",
 }
 _AUTH_OFF = (
     "WARNING: {}, and it is off in the restored data. Every client with a trusted certificate "
     "will have full access. After the restore, check the users and run `etcdctl auth enable`"
 )
 _UNSIGNED = (
-    "the backup's manifest was not sealed by this application, so check that the restored data is "
+    "the backup's manifest was not signed by this application, so check that the restored data is "
     "what you expect"
 )
 _NO_HASH = (
@@ -110,8 +110,8 @@ def run(charm: Port, params: Mapping[str, Any]) -> dict[str, str]:
         f"preparing the restore: 0 of {len(proposal.founders)} units ready"
     )
     if warning:
-        log.warning("restore of generation %d: %s", proposal.number, warning)
-    return _results(source, proposal, warning, "the units are restoring it now, see juju status")
+        log.warning("Restoring generation %d: %s", proposal.number, warning)
+    return _results(source, proposal, warning, "the restore has started, see juju status")
 
 
 def _results(source: Source, proposal: Generation, warning: str, state: str) -> dict[str, str]:
@@ -120,9 +120,9 @@ def _results(source: Source, proposal: Generation, warning: str, state: str) -> 
     sentences = [
         warning,
         *source.notes,
-        *(sentence for word, sentence in _CARRIED.items() if word in carried),
+        *(sentence for word, sentence in _STATE_NOTES.items() if word in carried),
         _UNSIGNED if detail.authentic == "no" else "",
-        f"revisions will continue after {detail.high}, above all that clients have seen",
+        f"new revisions will start above {detail.high}, the highest that clients may have seen",
         state,
     ]
     results = {
@@ -165,8 +165,8 @@ def _is_authentication_on(node: Node) -> bool | None:
     The leader's record and this unit's database may both be out of date, so without an answer from
     etcd they can only show that it was on.
     """
-    with contextlib.suppress(errors.EtcdError), node.client() as online:
-        return online.auth_enabled()
+    with contextlib.suppress(errors.EtcdError), node.client() as client:
+        return client.auth_enabled()
     if node.peers.state().get("authentication") == "on":
         return True
     database = node.root.etcd_dir / "member" / "snap" / "db"
@@ -181,17 +181,17 @@ def _open_source(charm: Port, node: Node, params: Mapping[str, Any]) -> Generato
     """Find what the parameters name. An empty parameter counts as not given."""
     given = [key for key in _SOURCES if params.get(key)]
     if len(given) > 1:
-        raise RefusedError(f"{' and '.join(given)} exclude each other: give one of them")
+        raise RefusedError(f"{' and '.join(given)} cannot be combined. Give only one of them")
     if given and given != ["path"]:
         yield _stored_source(charm, node, params)
         return
     if not given and params.get("time") == "":
-        raise RefusedError("time has no value: nothing was changed")
+        raise RefusedError("The time parameter is empty. Nothing was changed")
     path = params.get("path") or install.resource(charm.model, "snapshot")
     if not path:
         raise RefusedError(
-            "nothing to restore: give path=, backup-id=, time= or revision=, or attach the "
-            "snapshot resource"
+            "There is nothing to restore. Give path=, backup-id=, time= or revision=, or attach "
+            "the snapshot resource"
         )
     allowed = params["allow-missing-hash"]
     with restore.verified_file(node, str(path), allow_missing_hash=allowed) as file:

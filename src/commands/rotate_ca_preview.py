@@ -1,4 +1,4 @@
-"""What an operator is told before an authority is replaced: certificates, restarts, clients."""
+"""What `rotate-ca` tells the operator first: the certificates, restarts and clients affected."""
 
 from __future__ import annotations
 
@@ -15,37 +15,37 @@ if TYPE_CHECKING:
 
 
 def why_not(node: Node, domain: str) -> str:
-    """Why the rotation of an authority cannot begin now, "" where it can."""
+    """Return why the CA of a domain cannot be rotated now, or "" if it can."""
     if any(record.domain == domain for record in node.peers.rotations()):
-        return f"the {domain} authority is being replaced already: juju status names the stage"
+        return f"The {domain} CA is being replaced already. See juju status for the current stage"
     record = node.peers.generation()
     if record is None or node.peers.authorities() is None:
-        return "there is no cluster yet: wait until it is healthy"
+        return "There is no cluster yet. Wait until it is healthy"
     if not record.confirmed or node.peers.proposal() is not None:
-        return "a restore or a recovery is under way: wait for its end"
+        return "A restore or a recovery is in progress. Wait until it has finished"
     upgrade = node.peers.upgrade()
     if upgrade is not None and upgrade.phase.open:
-        return f"{upgrade.verb} is under way: wait for its end"
+        return f"An etcd {upgrade.verb} is in progress. Wait until it has finished"
     return ""
 
 
 def plan(node: Node, domain: str) -> dict[str, Any]:
-    """What the rotation takes, as results of the action."""
+    """Return the effects of a rotation, as action results."""
     names = trust_state.signed(node.certificates, domain)
     count = sum(unit.alive for unit in node.peers.units())
-    found = {
+    effects = {
         "certificates": f"{', '.join(names)} on each of {count} units, without a restart",
         "restarts": f"{2 * count}: each member twice, one at a time, the raft leader last",
     }
     if domain == rotation_record.PEER:
-        return {**found, "clients": "none: only members know this authority"}
+        return {**effects, "clients": "none: only the members use this CA"}
     now = time.time()
-    handed = [
-        f"{one.name}, {int((now - one.made) // certificate.DAY)} days old, serial {one.serial}"
-        for one, state in operator_clients.states(node)
+    issued = [
+        f"{each.name}, {int((now - each.made) // certificate.DAY)} days old, serial {each.serial}"
+        for each, state in operator_clients.states(node)
         if state == "believed"
     ]
-    return {**found, "clients": _clients(handed, node.settings.authority_overlap)}
+    return {**effects, "clients": _describe_clients(issued, node.settings.authority_overlap)}
 
 
 def cross_model_warning(relation_ids: Sequence[int]) -> str:
@@ -59,15 +59,16 @@ def cross_model_warning(relation_ids: Sequence[int]) -> str:
     )
 
 
-def _clients(handed: list[str], overlap: float) -> str:
-    """Who wants a new certificate, and when."""
-    if not handed:
-        return "none: nobody was handed a certificate, and applications on db follow by themselves"
+def _describe_clients(issued: list[str], overlap: float) -> str:
+    """Return which clients need a new certificate, and by when. `overlap` is in seconds."""
+    automatic = "Applications on the db relation get new certificates automatically"
+    if not issued:
+        return f"none: no client certificate issued by an action is in use. {automatic}"
     return "\n".join(
         (
-            "run generate-client-certificates anew for each of these once every member believes "
-            f"the new authority: there are {overlap / 3600:g} hours for that (authority-overlap), "
-            "juju status says until when; applications on db follow by themselves",
-            *handed,
+            "Once every member trusts the new CA, run generate-client-certificates again for each "
+            f"certificate below. You have {overlap / 3600:g} hours for that (authority-overlap), "
+            f"and juju status shows the deadline. {automatic}",
+            *issued,
         )
     )

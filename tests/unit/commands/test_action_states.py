@@ -293,7 +293,7 @@ def test_given_a_state_when_any_action_is_run_then_its_keys_are_valid_or_it_says
 
 def typed(words: str) -> operations.Answer:
     """What etcd-admin answers."""
-    return etcd_admin._answer(etcd_admin.parser().parse_args(words.split()))
+    return etcd_admin._run_command(etcd_admin.parser().parse_args(words.split()))
 
 
 @pytest.mark.parametrize("found", [*SITUATIONS[S.HEALTHY], *SITUATIONS[S.DEGRADED]], ids=str)

@@ -102,7 +102,7 @@ def test_given_a_verb_when_typed_then_what_it_calls_takes_all_that_is_typed(
         raise errors.UnreachableError("nobody answers")
 
     config = types.SimpleNamespace(unit="etcd/0", charm_dir="/charm")
-    monkeypatch.setattr(etcd_admin, "_told", lambda: config)
+    monkeypatch.setattr(etcd_admin, "_keeper_config", lambda: config)
     monkeypatch.setattr(etcd_admin, "_backups", Nobody)
     monkeypatch.setattr(juju_exec, "ask", ask)
     monkeypatch.setattr(store, "Store", Nobody)
@@ -164,7 +164,7 @@ def test_given_no_remote_to_ask_when_asked_of_backups_then_refused_as_the_action
     (tmp_path / "remote.json").write_text(Settings("", str(tmp_path)).to_json())
     told = dataclasses.replace(mine._config(), remote=str(tmp_path / "remote.json"))
     told = keeper_files.Config.from_json(told.to_json())
-    monkeypatch.setattr(etcd_admin, "_told", lambda: told)
+    monkeypatch.setattr(etcd_admin, "_keeper_config", lambda: told)
     with pytest.raises(operations.BackupError) as twin:
         etcd_admin._backups()
     assert str(twin.value) == str(refused.value)
@@ -200,27 +200,27 @@ def test_given_deleted_keys_when_shown_then_the_command_that_follows_means_the_s
     monkeypatch.setattr(etcd_admin, "_backups", Nobody)
     monkeypatch.setattr(Place, "read", lambda: Place(()))
     parser = etcd_admin.parser()
-    answer = etcd_admin._answer(parser.parse_args(["undelete", prefix, "--time", "10m"]))
+    answer = etcd_admin._run_command(parser.parse_args(["undelete", prefix, "--time", "10m"]))
     assert answer.words.endswith(f"`{answer.data['run']}`")
     sudo, command, *words = shlex.split(answer.data["run"])
     asked = parser.parse_args(words)
     assert (sudo, command, asked.prefix) == ("sudo", "etcd-admin", prefix)
-    assert (asked.revision, asked.named, asked.confirm) == (5, "", True)
-    assert etcd_admin._answer(asked) == shown
+    assert (asked.revision, asked.time_text, asked.confirm) == (5, "", True)
+    assert etcd_admin._run_command(asked) == shown
 
 
 @pytest.mark.parametrize("printed", ["", "{", "no JSON\n"])
 def test_given_a_charm_that_does_not_answer_when_it_is_to_restore_then_one_sentence(printed):
-    with pytest.raises(operations.BackupError, match="did not answer"):
-        etcd_admin._results(printed)
+    with pytest.raises(operations.BackupError, match="juju debug-log"):
+        etcd_admin._parse_reply(printed)
 
 
 def test_given_the_charms_answer_when_read_then_its_results_or_its_refusal():
-    assert etcd_admin._results('a warning\n{"results": {"generation": "2"}}\n') == {
+    assert etcd_admin._parse_reply('a warning\n{"results": {"generation": "2"}}\n') == {
         "generation": "2"
     }
     with pytest.raises(operations.BackupError, match="the leader does this"):
-        etcd_admin._results('{"refused": "the leader does this"}\n')
+        etcd_admin._parse_reply('{"refused": "the leader does this"}\n')
 
 
 @pytest.mark.parametrize(
@@ -238,10 +238,10 @@ def test_given_a_restore_when_typed_then_the_charm_is_told_of_no_source_that_was
     told: dict[str, str] = {}
     answer = '{"results": {"generation": "2", "revision": "5", "message": ""}}'
     config = types.SimpleNamespace(unit="etcd/0", charm_dir="/charm")
-    monkeypatch.setattr(etcd_admin, "_told", lambda: config)
+    monkeypatch.setattr(etcd_admin, "_keeper_config", lambda: config)
     monkeypatch.setattr(juju_exec, "ask", lambda *asked: told.update(asked[2]) or answer)
     monkeypatch.setattr(Place, "read", lambda: Place(()))
-    etcd_admin._answer(etcd_admin.parser().parse_args(["restore", *typed]))
+    etcd_admin._run_command(etcd_admin.parser().parse_args(["restore", *typed]))
     usual = {"cluster-name": "", "target": "", "skip-backup": False, "allow-missing-hash": False}
     assert json.loads(told[admin_command.RESTORE]) == {**usual, **given}
 
@@ -253,14 +253,14 @@ def test_given_a_large_file_when_it_is_to_be_restored_then_the_charm_has_the_tim
     given: list[float] = []
     answer = '{"results": {"generation": "2", "revision": "5", "message": ""}}'
     config = types.SimpleNamespace(unit="etcd/0", charm_dir="/charm")
-    monkeypatch.setattr(etcd_admin, "_told", lambda: config)
+    monkeypatch.setattr(etcd_admin, "_keeper_config", lambda: config)
     monkeypatch.setattr(juju_exec, "ask", lambda *asked: given.append(asked[3]) or answer)
     monkeypatch.setattr(Place, "read", lambda: Place(()))
     file = tmp_path / "snapshot.db"
     file.touch()
     for size in (0, 8 * 10**9):
         os.truncate(file, size)
-        etcd_admin._answer(etcd_admin.parser().parse_args(["restore", "--path", str(file)]))
+        etcd_admin._run_command(etcd_admin.parser().parse_args(["restore", "--path", str(file)]))
     assert given == [600, 600 + 6 * 400]
 
 

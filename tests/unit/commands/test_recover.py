@@ -30,7 +30,7 @@ def test_given_a_leader_that_has_just_joined_when_a_recovery_is_weighed_then_mem
     peers = fake_unit.Peers(name="etcd/7", told=Unit("etcd/7"), record=record, others=(old,))
     told, words = recover_preview.left_behind_by(fake_unit.made(tmp_path, peers))
     assert list(told.values()) == ["https://b:2380 answers", "https://c:2380 cannot be reached"]
-    assert "etcd/7 cannot reach etcd/2 at c:2380, etcd/3: make sure that these machines" in words
+    assert "etcd/7 cannot reach etcd/2 at c:2380, etcd/3." in words
     assert "etcd/1 at b:2380 can be reached" in words
     peers.others = (Unit("etcd/1"),)
     assert "etcd/3" not in recover_preview.left_behind_by(fake_unit.made(tmp_path, peers))[1]

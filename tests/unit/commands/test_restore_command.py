@@ -198,7 +198,7 @@ def admin(charm, monkeypatch):
         return etcd_admin.main(command.split())
 
     config = types.SimpleNamespace(unit="etcd/0", charm_dir="/charm")
-    monkeypatch.setattr(etcd_admin, "_told", lambda: config)
+    monkeypatch.setattr(etcd_admin, "_keeper_config", lambda: config)
     monkeypatch.setattr(juju_exec, "ask", ask)
     monkeypatch.setattr(service, "is_closed", lambda: False)
     monkeypatch.setattr(Place, "read", lambda: Place((), progress=charm.progress))
