@@ -1,4 +1,4 @@
-"""What a client that is no friend can talk a real etcd into, by openssl."""
+"""Which TLS versions and cipher suites a real etcd accepts from `openssl s_client`."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def spoken(cluster, url: str, *options: str) -> str:
 
 
 @pytest.mark.parametrize("port", ["client", "peer"])
-def test_given_a_real_etcd_when_weak_ciphers_are_offered_then_they_are_refused(cluster, port):
+def test_weak_ciphers_are_rejected(cluster, port):
     cluster.found(1)
     node = cluster.nodes[0]
     url = node.client_url if port == "client" else node.peer_url
@@ -46,7 +46,7 @@ def test_given_a_real_etcd_when_weak_ciphers_are_offered_then_they_are_refused(c
     assert spoken(cluster, url, "-tls1_3").startswith("TLS_")
 
 
-def test_given_tls_1_3_as_the_lowest_when_asked_in_1_2_then_no_port_answers(cluster):
+def test_tls_1_3_minimum_rejects_1_2(cluster):
     """An etcd that would speak 1.2 on, whatever its file says, is not told to."""
     told = etcd_config.unknown(cluster.found(3, tls_min_version="TLS1.3").nodes[0].config)
     node = cluster.nodes[0]
@@ -68,9 +68,7 @@ def test_given_tls_1_3_as_the_lowest_when_asked_in_1_2_then_no_port_answers(clus
         ((3, 6, 0), ""),
     ],
 )
-def test_given_a_version_of_etcd_when_it_is_to_be_kept_to_tls_1_3_then_its_patch_decides(
-    cluster, version, told
-):
+def test_tls_1_3_needs_a_recent_patch(cluster, version, told):
     config = dataclasses.replace(cluster.node().config, version=version)
     assert etcd_config.unknown(config) == ""
     strict = dataclasses.replace(config, tls_min_version="TLS1.3")

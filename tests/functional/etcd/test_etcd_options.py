@@ -1,4 +1,4 @@
-"""What the options say is what etcd takes: at the bounds of each, and in its own spelling."""
+"""A real etcd accepts every rendered option, including at its limits."""
 
 from __future__ import annotations
 
@@ -48,11 +48,11 @@ BOUNDS = {
 
 
 @pytest.mark.parametrize("bound", BOUNDS)
-def test_given_options_at_their_bounds_when_etcd_starts_then_it_serves(cluster, bound):
+def test_etcd_starts_at_option_limits(cluster, bound):
     cluster.found(1, **BOUNDS[bound])
 
 
-def test_given_an_idle_watch_when_it_asks_for_progress_then_told_within_the_interval(cluster):
+def test_idle_watch_gets_progress(cluster):
     cluster.found(1, watch_progress=1, gateway=True)
     node = cluster.nodes[0]
     at = urllib.parse.urlsplit(node.client_url)
@@ -67,7 +67,7 @@ def test_given_an_idle_watch_when_it_asks_for_progress_then_told_within_the_inte
     assert noted["header"]["revision"] == "1"
 
 
-def test_given_a_rendered_option_when_etcd_is_asked_then_it_knows_each(cluster, etcd):
+def test_etcd_knows_every_rendered_option(cluster, etcd):
     """etcd passes over what it does not know in its file, without a word."""
     lines = etcd_config.render(cluster.node().config).splitlines()
     names = [line.partition(":")[0] for line in lines if line[:1].isalpha() and ":" in line]

@@ -1,4 +1,4 @@
-"""Schedule and retention: pure, so they are tested by what must hold for all inputs."""
+"""Properties of the backup schedule and of the retention policy."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ retentions = st.builds(
         ("2w", 1209600),
     ],
 )
-def test_given_an_interval_when_read_then_seconds(text, seconds):
+def test_interval_examples(text, seconds):
     assert schedule.Schedule.parse(text).interval == seconds
 
 
@@ -64,12 +64,12 @@ def test_given_an_interval_when_read_then_seconds(text, seconds):
         "last=1 count=3",
     ],
 )
-def test_given_a_bad_retention_when_read_then_one_sentence(text):
+def test_malformed_retention_is_rejected(text):
     with pytest.raises(schedule.ScheduleError):
         schedule.Retention.parse(text)
 
 
-def test_given_the_default_retention_when_read_then_as_said():
+def test_retention_parses_all_rules():
     parsed = schedule.Retention.parse("last=24 hourly=24, daily=7 weekly=4 monthly=12 age=90d")
     assert parsed == schedule.Retention(24, 24, 7, 4, 12, 90 * DAY)
     assert schedule.Retention.parse("age=36h") == schedule.Retention(age=1.5 * DAY)
@@ -79,7 +79,7 @@ def test_given_the_default_retention_when_read_then_as_said():
 
 
 @hypothesis.given(points, retentions)
-def test_given_any_backups_when_thinned_then_the_newest_and_the_newest_proven_stay(found, rule):
+def test_prune_keeps_newest_and_verified(found, rule):
     doomed = rule.doomed(found, NOW)
     stay = [p for p in found if p.id not in doomed]
     if found:
@@ -89,14 +89,14 @@ def test_given_any_backups_when_thinned_then_the_newest_and_the_newest_proven_st
 
 
 @hypothesis.given(points, retentions)
-def test_given_any_backups_when_thinned_twice_then_the_second_removes_nothing(found, rule):
+def test_prune_is_idempotent(found, rule):
     doomed = rule.doomed(found, NOW)
     stay = [p for p in found if p.id not in doomed]
     assert rule.doomed(stay, NOW) == frozenset()
 
 
 @hypothesis.given(points, retentions)
-def test_given_any_backups_when_thinned_then_no_more_stay_than_the_rules_allow(found, rule):
+def test_prune_keeps_no_more_than_the_rules(found, rule):
     limit = rule.last + rule.hourly + rule.daily + rule.weekly + rule.monthly
     stay = len(found) - len(rule.doomed(found, NOW))
     if limit:
@@ -104,14 +104,14 @@ def test_given_any_backups_when_thinned_then_no_more_stay_than_the_rules_allow(f
 
 
 @hypothesis.given(points, retentions)
-def test_given_an_age_when_thinned_then_only_the_guarded_are_older(found, rule):
+def test_age_spares_only_protected_backups(found, rule):
     hypothesis.assume(rule.age)
     doomed = rule.doomed(found, NOW)
     old = [p for p in found if p.id not in doomed and NOW - p.at > rule.age]
     assert len(old) <= 2
 
 
-def test_given_a_year_of_hourly_backups_when_thinned_then_each_rule_has_its_own():
+def test_prune_year_of_hourly_backups():
     found = [schedule.Point(f"{n:05}", NOW - n * HOUR) for n in range(24 * 365)]
     rule = schedule.Retention(last=3, hourly=24, daily=7, weekly=4, monthly=12)
     doomed = rule.doomed(found, NOW)
@@ -122,7 +122,7 @@ def test_given_a_year_of_hourly_backups_when_thinned_then_each_rule_has_its_own(
 
 
 @hypothesis.given(st.floats(0, NOW), st.floats(schedule.LEAST, 30 * DAY), st.text(max_size=9))
-def test_given_an_interval_when_due_then_early_by_a_tenth_at_most(last, every, seed):
+def test_jitter_is_early_by_at_most_a_tenth(last, every, seed):
     at = schedule.due(last, every, seed)
     assert at == schedule.due(last, every, seed)
     assert last + 0.9 * every - 1e-3 <= at <= last + every
@@ -132,26 +132,24 @@ def test_given_an_interval_when_due_then_early_by_a_tenth_at_most(last, every, s
     ("mebibytes", "every", "read", "moved"),
     [(64, 3600, 16, 4), (64, 0, 16, 4), (64, 60, 16, 9), (64, 30, 17, 17), (1024, 30, 273, 273)],
 )
-def test_given_a_database_when_backed_up_then_slowly_but_in_a_quarter_of_the_interval(
-    mebibytes, every, read, moved
-):
+def test_rate_limit_fits_the_interval(mebibytes, every, read, moved):
     pace = schedule.pace(mebibytes << 20, every)
     assert (round(pace.read / 2**20), round(pace.moved / 2**20)) == (read, moved)
 
 
-def test_given_no_backup_when_due_then_now_and_given_zero_then_never():
+def test_first_backup_is_due_unless_off():
     assert schedule.due(None, 30, "x") == 0
     assert schedule.due(None, 0, "x") is None
     assert schedule.due(NOW, 0, "x") is None
 
 
 @hypothesis.given(st.integers(1, 10_000), st.floats(schedule.LEAST, 30 * DAY))
-def test_given_failures_when_tried_again_then_soon_and_never_after_the_interval(failures, every):
+def test_retry_delay_is_bounded(failures, every):
     wait = schedule.retry(NOW, failures, every) - NOW
     assert 0 < wait <= min(max(every, schedule.LEAST), 900) + 1e-3
 
 
-def test_given_a_first_backup_when_nothing_is_proven_yet_then_it_is_at_once_and_later_each_nth():
+def test_first_and_every_nth_are_verified():
     """Where all machines are lost, only a proven one is taken unasked."""
     assert schedule.prove_now(24, 1, any_proven=False)
     assert not schedule.prove_now(24, 23, any_proven=True)
@@ -159,7 +157,7 @@ def test_given_a_first_backup_when_nothing_is_proven_yet_then_it_is_at_once_and_
     assert not schedule.prove_now(0, 99, any_proven=False)
 
 
-def test_given_an_unchanged_store_when_asked_then_skipped_for_a_day():
+def test_unchanged_data_is_skipped_for_a_day():
     assert schedule.unchanged((1, 5), (1, 5), NOW - HOUR, NOW)
     assert not schedule.unchanged((1, 5), (1, 6), NOW - HOUR, NOW)
     assert not schedule.unchanged((2, 5), (1, 5), NOW - HOUR, NOW)
@@ -168,7 +166,7 @@ def test_given_an_unchanged_store_when_asked_then_skipped_for_a_day():
     assert not schedule.unchanged((1, 5), (1, 5), NOW + DAY, NOW), "from the future is no last one"
 
 
-def test_given_times_of_the_future_when_the_last_is_asked_for_then_they_do_not_count():
+def test_future_times_are_ignored():
     assert schedule.last((NOW - HOUR, NOW + HOUR, 0.0), NOW) == NOW - HOUR
     assert schedule.last((NOW + 10, NOW), NOW) == NOW + 10, "two clocks are never one"
     assert schedule.last((NOW + HOUR, 0.0), NOW) is None

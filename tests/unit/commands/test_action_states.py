@@ -264,12 +264,12 @@ def params(action: str, folder: pathlib.Path) -> list[dict[str, Any]]:
     return [{**defaults, **each} for each in given]
 
 
-def test_given_the_states_when_counted_then_each_has_a_situation():
+def test_every_state_has_a_situation():
     assert set(SITUATIONS) == set(messages.State)
 
 
 @pytest.mark.parametrize("state", list(messages.State), ids=lambda each: each.value)
-def test_given_a_state_when_any_action_is_run_then_its_keys_are_valid_or_it_says_one_sentence(
+def test_actions_return_valid_keys_or_one_line(
     state: messages.State, enter: Any, tmp_path: pathlib.Path
 ):
     answered, context = 0, charm_context.context()  # costly
@@ -297,9 +297,7 @@ def typed(words: str) -> operations.Answer:
 
 
 @pytest.mark.parametrize("found", [*SITUATIONS[S.HEALTHY], *SITUATIONS[S.DEGRADED]], ids=str)
-def test_given_an_action_and_its_twin_when_asked_of_the_members_then_they_tell_the_same(
-    found: Situation, enter: Any, monkeypatch: pytest.MonkeyPatch
-):
+def test_admin_and_action_agree(found: Situation, enter: Any, monkeypatch: pytest.MonkeyPatch):
     enter(found)
     archived = archiver_status.Status(at=time.time())
     monkeypatch.setattr(archiver_status.Status, "read", lambda *_: archived)
@@ -329,7 +327,7 @@ def test_given_an_action_and_its_twin_when_asked_of_the_members_then_they_tell_t
     assert failed.value.message == str(refused.value)
 
 
-def test_given_a_certificate_that_ended_an_hour_ago_when_health_is_asked_then_it_says_so():
+def test_health_reports_expired_certificate():
     """`ends in 0 days` reads as if there was time until the evening."""
     found = operations.health(Etcd(Situation()), 0, {"server": time.time() - 3600})
     assert "the server certificate has expired" in found.words
@@ -338,7 +336,7 @@ def test_given_a_certificate_that_ended_an_hour_ago_when_health_is_asked_then_it
 
 @pytest.mark.parametrize(("answers", "code"), [(True, 0), (False, 1)])
 @pytest.mark.parametrize("typed", ["health", "endpoint health", "health -o json"])
-def test_given_a_cluster_when_a_script_asks_for_its_health_then_the_exit_code_tells(
+def test_health_exit_code(
     monkeypatch: pytest.MonkeyPatch, capsys, typed: str, answers: bool, code: int
 ):
     """So does etcdctl's."""

@@ -1,4 +1,4 @@
-"""Etcd-admin's verbs are the actions' twins."""
+"""The commands, arguments and exit codes of etcd-admin."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def verbs(parser: argparse.ArgumentParser, prefix: str = "") -> set[str]:
     return found
 
 
-def test_given_the_actions_when_compared_then_each_that_a_unit_can_answer_has_its_verb():
+def test_every_local_action_has_a_command():
     actions = set(yaml.safe_load((ROOT / "actions.yaml").read_text()))
     assert actions >= JUJU_ONLY
     expected = {TWINS.get(name, name) for name in actions - JUJU_ONLY}
@@ -95,7 +95,7 @@ class Nobody:
         "backup create --force", "members list", "recover --unit etcd/1 --confirm",
     ],
 )  # fmt: skip
-def test_given_a_verb_when_typed_then_what_it_calls_takes_all_that_is_typed(
+def test_command_accepts_its_arguments(
     monkeypatch: pytest.MonkeyPatch, typed: str, tmp_path: pathlib.Path, capsys
 ):
     def ask(*_: object) -> str:
@@ -112,16 +112,14 @@ def test_given_a_verb_when_typed_then_what_it_calls_takes_all_that_is_typed(
     assert "nobody answers" in capsys.readouterr().err
 
 
-def test_given_a_place_when_written_then_it_is_read_as_it_was(tmp_path):
+def test_place_round_trips(tmp_path):
     units = (Unit("etcd/0", peer_url="https://a:2380", member_id=(1 << 63) + 1),)
     place = Place(("https://127.0.0.1:2379",), 5, "etcd-0", units)
     (tmp_path / "admin.json").write_text(place.to_json())
     assert Place.read(tmp_path / "admin.json") == place
 
 
-def test_given_a_reader_that_has_enough_when_answered_then_nothing_is_wrong(
-    monkeypatch: pytest.MonkeyPatch, capsys
-):
+def test_closed_pipe_is_not_an_error(monkeypatch: pytest.MonkeyPatch, capsys):
     """`etcd-admin history | head` ended in a traceback."""
     monkeypatch.setattr(Place, "read", lambda: Place(()))
     monkeypatch.setattr(commands_operations, "certificates", lambda _: Answer("x" * 100_000, {}))
@@ -133,9 +131,7 @@ def test_given_a_reader_that_has_enough_when_answered_then_nothing_is_wrong(
     assert capsys.readouterr().err == ""
 
 
-def test_given_a_person_who_gives_up_when_a_verb_runs_then_one_sentence(
-    monkeypatch: pytest.MonkeyPatch, capsys
-):
+def test_interrupt_prints_one_line(monkeypatch: pytest.MonkeyPatch, capsys):
     def interrupted(_: object) -> None:
         raise KeyboardInterrupt
 
@@ -154,7 +150,7 @@ def test_given_a_person_who_gives_up_when_a_verb_runs_then_one_sentence(
     ],
     ids=lambda each: each.state.value,
 )
-def test_given_no_remote_to_ask_when_asked_of_backups_then_refused_as_the_action_does(
+def test_missing_remote_fails_like_the_action(
     monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path, chosen: Choice
 ):
     """The keeper may still use the remote of before, from which nobody means to delete."""
@@ -179,9 +175,7 @@ def test_given_no_remote_to_ask_when_asked_of_backups_then_refused_as_the_action
         ("{}", None),
     ],
 )
-def test_given_a_place_of_before_or_a_broken_one_when_read_then_used_or_one_sentence(
-    tmp_path, text, told
-):
+def test_place_reads_old_and_rejects_broken(tmp_path, text, told):
     (tmp_path / "admin.json").write_text(text)
     if told is not None:
         assert Place.read(tmp_path / "admin.json").member == told
@@ -191,9 +185,7 @@ def test_given_a_place_of_before_or_a_broken_one_when_read_then_used_or_one_sent
 
 
 @pytest.mark.parametrize("prefix", ["/app/", "/it's app #2"])
-def test_given_deleted_keys_when_shown_then_the_command_that_follows_means_the_same_moment(
-    monkeypatch: pytest.MonkeyPatch, prefix: str
-):
+def test_undelete_suggests_exact_revision(monkeypatch: pytest.MonkeyPatch, prefix: str):
     """Ten minutes ago is another moment by then."""
     shown = Answer("1 would come back", {"revision": "5"}, {"revision": "5"})
     monkeypatch.setattr(commands_operations, "undelete", lambda *_, **__: shown)
@@ -210,12 +202,12 @@ def test_given_deleted_keys_when_shown_then_the_command_that_follows_means_the_s
 
 
 @pytest.mark.parametrize("printed", ["", "{", "no JSON\n"])
-def test_given_a_charm_that_does_not_answer_when_it_is_to_restore_then_one_sentence(printed):
+def test_missing_reply_is_an_error(printed):
     with pytest.raises(operations.BackupError, match="juju debug-log"):
         etcd_admin._parse_reply(printed)
 
 
-def test_given_the_charms_answer_when_read_then_its_results_or_its_refusal():
+def test_reply_holds_results_or_rejection():
     assert etcd_admin._parse_reply('a warning\n{"results": {"generation": "2"}}\n') == {
         "generation": "2"
     }
@@ -232,9 +224,7 @@ def test_given_the_charms_answer_when_read_then_its_results_or_its_refusal():
         (["--revision", "5"], {"revision": 5}),
     ],
 )
-def test_given_a_restore_when_typed_then_the_charm_is_told_of_no_source_that_was_not(
-    monkeypatch: pytest.MonkeyPatch, typed, given
-):
+def test_restore_sends_only_given_sources(monkeypatch: pytest.MonkeyPatch, typed, given):
     told: dict[str, str] = {}
     answer = '{"results": {"generation": "2", "revision": "5", "message": ""}}'
     config = types.SimpleNamespace(unit="etcd/0", charm_dir="/charm")
@@ -246,7 +236,7 @@ def test_given_a_restore_when_typed_then_the_charm_is_told_of_no_source_that_was
     assert json.loads(told[admin_command.RESTORE]) == {**usual, **given}
 
 
-def test_given_a_large_file_when_it_is_to_be_restored_then_the_charm_has_the_time_to_read_it(
+def test_restore_timeout_grows_with_file_size(
     monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path
 ):
     """It copies the file and verifies that before it answers, by a disk that may be slow."""
@@ -273,7 +263,7 @@ def test_given_a_large_file_when_it_is_to_be_restored_then_the_charm_has_the_tim
         "backup diff \udcff", f"compact {'9' * 30}",
     ],
 )  # fmt: skip
-def test_given_what_no_action_takes_when_typed_then_refused_before_anything_is_done(typed, capsys):
+def test_invalid_argument_is_rejected(typed, capsys):
     """`history --count -1` ended in a traceback."""
     with pytest.raises(SystemExit):
         etcd_admin.parser().parse_args(typed.split())

@@ -23,14 +23,12 @@ OPTIONS = yaml.safe_load((pathlib.Path(__file__).parents[4] / "config.yaml").rea
 DEFAULTS = {key: o["default"] for key, o in OPTIONS.items() if "default" in o}
 
 
-def test_given_the_defaults_of_config_yaml_when_parsed_then_they_are_those_of_the_class():
+def test_defaults_match_config_yaml():
     assert Settings.parse(DEFAULTS) == Settings()
 
 
 @pytest.mark.parametrize(("election", "waits"), [(1000, 60), (50_000, 150)])
-def test_given_a_long_election_timeout_when_no_quorum_answers_then_it_is_waited_for(
-    election, waits
-):
+def test_wait_grows_with_election_timeout(election, waits):
     """A member that starts stands for election within two of them."""
     settings = Settings.parse({**DEFAULTS, "election-timeout": election})
     assert settings.policy.answer_wait == waits
@@ -172,9 +170,7 @@ def test_unambiguous_duration_needs_no_confirmation(key, text, seconds):
 
 
 @given(st.integers(1, 100_000), st.integers(1, 100_000))
-def test_given_any_timings_when_parsed_then_etcd_could_start_with_what_is_taken(
-    heartbeat, election
-):
+def test_accepted_timings_suit_etcd(heartbeat, election):
     raw = {**DEFAULTS, "heartbeat-interval": heartbeat, "election-timeout": election}
     try:
         taken = Settings.parse(raw)
@@ -184,7 +180,7 @@ def test_given_any_timings_when_parsed_then_etcd_could_start_with_what_is_taken(
 
 
 @pytest.mark.parametrize("retention", ["0", "1", "1h", "30m", "10s", "1h30m"])
-def test_given_a_duration_when_parsed_then_it_is_taken_as_etcd_takes_it(retention):
+def test_etcd_duration_is_kept_as_typed(retention):
     parsed = Settings.parse({**DEFAULTS, "auto-compaction-retention": retention})
     assert parsed.auto_compaction_retention == retention
 
@@ -202,7 +198,7 @@ def test_given_a_duration_when_parsed_then_it_is_taken_as_etcd_takes_it(retentio
         ("*.etcd.lan *.etcd.lan", ("*.etcd.lan",)),
     ],
 )
-def test_given_extra_names_when_parsed_then_they_are_those_of_each_unit(text, names):
+def test_extra_sans_expand_per_unit(text, names):
     parsed = Settings.parse({**DEFAULTS, "certificate-extra-sans": text})
     assert parsed.sans("etcd/1", "m2") == names
     assert parsed.fingerprint == Settings.parse(DEFAULTS).fingerprint, "etcd restarts for none"
@@ -216,7 +212,7 @@ def test_given_extra_names_when_parsed_then_they_are_those_of_each_unit(text, na
         " ".join(f"n{number}" for number in range(33)),
     ],
 )
-def test_given_extra_names_that_are_none_when_parsed_then_one_sentence_says_so(text):
+def test_invalid_extra_sans_name_the_option(text):
     with pytest.raises(SettingsError) as caught:
         Settings.parse({**DEFAULTS, "certificate-extra-sans": text})
     assert "certificate-extra-sans" in str(caught.value)
@@ -231,7 +227,7 @@ LIMITS = {
 
 
 @pytest.mark.parametrize("name", LIMITS)
-def test_given_a_range_when_described_then_the_description_says_the_same(name):
+def test_description_states_the_limits(name):
     words = {"watch-progress-notify-interval": ("1s", "1h")}
     described = re.sub(r"\s+", " ", OPTIONS[name]["description"])
     for bound in words.get(name, map(str, map(int, LIMITS[name]))):
@@ -239,7 +235,7 @@ def test_given_a_range_when_described_then_the_description_says_the_same(name):
 
 
 @pytest.mark.parametrize("name", sorted(OPTIONS))
-def test_given_an_option_that_counts_when_described_then_its_unit_or_its_choices_are_said(name):
+def test_description_states_the_unit(name):
     option = OPTIONS[name]
     chosen = ("log-level", "tls-min-version")
     if option["type"] != "int" and name not in (*LIMITS, *chosen):
@@ -250,7 +246,7 @@ def test_given_an_option_that_counts_when_described_then_its_unit_or_its_choices
 
 
 @pytest.mark.parametrize("name", [n for n in charm_settings.RANGES if n not in charm_settings.OFF])
-def test_given_a_number_when_at_its_bounds_then_taken_and_beyond_them_refused(name):
+def test_integer_limits(name):
     low, high = charm_settings.RANGES[name]
     for value in (low - 1, high + 1):
         with pytest.raises(SettingsError, match=f"{name}={value}"):
@@ -264,7 +260,7 @@ def test_given_a_number_when_at_its_bounds_then_taken_and_beyond_them_refused(na
 @pytest.mark.parametrize(
     "word", re.findall(r"\b([a-z]+)=", OPTIONS["backup-retention"]["description"])
 )
-def test_given_a_word_of_retention_when_told_then_it_is_taken_and_no_other_is(word):
+def test_retention_rules_match_description(word):
     fields = {field.name for field in dataclasses.fields(schedule.Retention)}
     told = re.findall(r"\b([a-z]+)=", OPTIONS["backup-retention"]["description"])
     assert set(told) == fields and word in fields
@@ -272,7 +268,7 @@ def test_given_a_word_of_retention_when_told_then_it_is_taken_and_no_other_is(wo
         schedule.Retention.parse(f"{word}=3{unit}")
 
 
-def test_given_a_retention_of_several_lines_when_parsed_then_the_keeper_can_be_told():
+def test_multiline_retention_reaches_keeper():
     """As a bundle has it that writes `backup-retention: |`."""
     found = Settings.parse({**DEFAULTS, "backup-retention": "last=24\nage=90d\n"})
     told = keeper_config.told(retention=found.backup_retention)

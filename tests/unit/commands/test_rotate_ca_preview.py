@@ -1,4 +1,4 @@
-"""What an operator is told before an authority is replaced."""
+"""What `rotate-ca` reports before it starts."""
 
 from __future__ import annotations
 
@@ -57,14 +57,14 @@ def unit(folder: pathlib.Path, **known: Any) -> fake_unit.Unit:
     return made
 
 
-def test_given_the_peer_authority_when_asked_then_restarts_and_nobody_outside(tmp_path):
+def test_peer_rotation_affects_no_clients(tmp_path):
     effects = rotate_ca_preview.plan(unit(tmp_path), "peer")
     assert effects["certificates"].startswith("peer, founder on each of 3 units")
     assert effects["restarts"].startswith("6:")
     assert effects["clients"].startswith("none:")
 
 
-def test_given_people_with_certificates_when_asked_then_each_by_name_and_age(tmp_path):
+def test_client_rotation_lists_issued(tmp_path):
     now, ours = int(time.time()), Authorities.create("etcd")
     known, other = rotation_record.mark(ours.client.fingerprint), "0123456789abcdef"
     handed = [
@@ -79,7 +79,7 @@ def test_given_people_with_certificates_when_asked_then_each_by_name_and_age(tmp
     assert people == ["operator, 12 days old, serial ab"]
 
 
-def test_given_nobody_with_a_certificate_when_asked_then_that_is_said(tmp_path):
+def test_client_rotation_without_issued(tmp_path):
     assert rotate_ca_preview.plan(unit(tmp_path), "client")["clients"].startswith("none:")
 
 
@@ -95,9 +95,7 @@ def test_given_nobody_with_a_certificate_when_asked_then_that_is_said(tmp_path):
         ({}, ""),
     ],
 )
-def test_given_a_state_when_a_rotation_is_asked_for_then_refused_where_it_cannot_begin(
-    tmp_path, known, why
-):
+def test_rotation_blocking_reasons(tmp_path, known, why):
     found = rotate_ca_preview.why_not(unit(tmp_path, **known), "client")
     assert why in found
     assert bool(why) is bool(found)

@@ -1,4 +1,4 @@
-"""What is said of other members before a recovery."""
+"""What `recover` reports before it starts."""
 
 from __future__ import annotations
 
@@ -14,9 +14,7 @@ from keeper.fencing import Known
 from support import fake_unit
 
 
-def test_given_a_leader_that_has_just_joined_when_a_recovery_is_weighed_then_members_are_named(
-    tmp_path, monkeypatch
-):
+def test_new_leader_lists_members_from_databags(tmp_path, monkeypatch):
     """No quorum ever told it of them, and a majority of them may run where nobody looks."""
     monkeypatch.setattr(Known, "read", lambda: None)
     monkeypatch.setattr(fencing, "ask", lambda _, urls: {"https://b:2380": None, "": urls})
