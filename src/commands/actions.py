@@ -255,4 +255,4 @@ class Actions(action_base.Actions):
                 f"The recovery from {unit} did not start. See juju status for the cause, then "
                 "try again"
             )
-        return {"disks": summaries, "message": f"Recovering from {unit}. {message}"}
+        return {"disks": summaries, "message": f"recovering from {unit}; {message}"}

@@ -124,7 +124,7 @@ class CertificateActions(Actions):
             planned["warning"] = rotate_ca_preview.cross_model_warning(remote)
         if not event.params["confirm"]:
             command = f"juju run {node.unit} rotate-ca domain={domain} confirm=true"
-            return {**planned, "message": "Nothing was changed yet", "run": command}
+            return {**planned, "message": "nothing was changed", "run": command}
         node.peers.rotate(domain)
         fast_path.forget()
         node.wake_in(0)  # Juju sends the leader no event for its own write.
