@@ -116,7 +116,7 @@ def test_given_a_member_down_or_a_rotation_when_an_upgrade_is_asked_for_then_it_
     cluster: Cluster, tmp_path: pathlib.Path
 ):
     stage(cluster, tmp_path, "3.5")
-    assert "is the action upgrade" in cluster.refusal("downgrade", confirm=True)
+    assert "run the upgrade action" in cluster.refusal("downgrade", confirm=True)
     victim = min(set(cluster.units()) - {cluster.leader(), cluster.raft_leader()})
     cluster.kill(victim)
     assert f"not well: {victim.replace('/', '-')}" in cluster.refusal("upgrade", confirm=True)

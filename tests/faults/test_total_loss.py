@@ -75,7 +75,7 @@ def test_given_a_new_application_told_the_name_when_related_then_it_asks_before_
     bucket.use(new.juju, address, new.app)
     says(new, "none verified", "blocked")
     answer = new.run("restore", backup_id="proven").results["message"]
-    assert "was not sealed by this application" in answer
+    assert "was not signed by this application" in answer
     new.wait_healthy(UNITS)
     assert new.get("kept") == "proven"
     ids = {each.members(each.leader())["header"]["cluster_id"] for each in (new, cluster)}

@@ -326,9 +326,9 @@ def test_undelete_restores_only_deleted_keys(scene, tmp_path):
     assert len(lines) == 128 and len(differs.data) == 3 and file.stat().st_mode & 0o077 == 0
     held = state(online)
     asked = commands_operations.undelete(scene.own, before, "", "/app/", confirm=False)
-    assert "125 deleted keys would come back" in asked.words and state(online) == held
+    assert "125 deleted keys would be restored" in asked.words and state(online) == held
     done = commands_operations.undelete(scene.own, before, "", "/app/", confirm=True)
-    assert "125 deleted keys are back" in done.words and "1 ended with a lease" in done.words
+    assert "125 deleted keys were restored" in done.words and "1 keys expired" in done.words
     now = {key: found[0] for key, found in state(online).items() if key.startswith(b"/app/")}
     then = {f"/app/{number:03}".encode(): f"then {number}".encode() for number in range(250)}
     assert now == then | {b"/app/001": b"now", b"/app/new": b"now"}

@@ -153,7 +153,7 @@ def test_given_a_person_on_a_unit_when_backing_up_then_etcd_admin_answers_as_the
     for verb in ("backup verify", "backup delete", "restore"):
         told = admin(cluster, f"{verb} nonsense", ok=False).strip()
         assert "nonsense" in told and len(told.splitlines()) == 1, told
-    assert "the leader does this" in admin(cluster, f"restore {made['id']}", follower, ok=False)
+    assert "juju run etcd/leader" in admin(cluster, f"restore {made['id']}", follower, ok=False)
 
     cluster.put("kept", "after it")
     leader = cluster.leader()

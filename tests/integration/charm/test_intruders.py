@@ -167,7 +167,7 @@ def test_given_a_directory_of_a_stranger_when_root_asks_etcd_admin_there_then_it
     proven = cluster.shell(
         unit, f"cd /tmp/shared && /usr/local/bin/etcd-admin backup verify {name}"
     )
-    assert "is proven" in proven
+    assert "Verified" in proven
     assert cluster.shell(unit, "test ! -e /root/owned && echo none").strip() == "none"
     loose = "find /var/lib/etcd /etc/etcd /run/etcd-charm -perm /022 ! -type l"
     assert cluster.shell(unit, loose).strip() == ""
