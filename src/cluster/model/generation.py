@@ -22,7 +22,7 @@ import enum
 import functools
 import re
 from collections.abc import Mapping
-from typing import Any, TypeVar
+from typing import Any, ClassVar, TypeVar
 
 
 class Source(enum.Enum):
@@ -52,7 +52,7 @@ class Founder:
         return member_name(self.unit)
 
 
-@dataclasses.dataclass(frozen=True)
+@dataclasses.dataclass(frozen=True, kw_only=True)
 class Detail:
     """What is recorded about any generation's data. Each kind of source has a subclass.
 
@@ -68,27 +68,13 @@ class Detail:
         previous_number: number of that data's generation.
     """
 
-    source: str = ""
+    source: ClassVar[str] = ""
     size: int = 0
     revision: int = 0
     high: int = 0
     bump: int = 0
     previous_token: str = ""
     previous_number: int = 0
-    # Moving to the subclasses:
-    unit: str = ""
-    path: str = ""
-    url: str = ""
-    folder: str = ""
-    id: str = ""
-    segments: str = ""
-    sha256: str = ""
-    carries: str = ""
-    cluster: str = ""
-    authentic: str = ""
-    number: int = 0
-    reason: str = ""
-    ordered: str = ""
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -120,7 +106,7 @@ class LocalFile(Snapshot):
 class SharedFile(LocalFile):
     """A snapshot file that its unit serves to the other founders at `url`."""
 
-    source: str = "share"
+    source: ClassVar[str] = "share"
     url: str = ""
 
 
@@ -135,7 +121,7 @@ class RemoteBackup(Snapshot):
         authentic: `yes` if this application signed it, `no` if not, "" if that was not recorded.
     """
 
-    source: str = "remote"
+    source: ClassVar[str] = "remote"
     folder: str = ""
     id: str = ""
     cluster: str = ""
@@ -154,7 +140,7 @@ class PointInTime(RemoteBackup):
         segments: digest of the archive segments to replay, "" if there are none.
     """
 
-    source: str = "moment"
+    source: ClassVar[str] = "moment"
     segments: str = ""
 
 
@@ -209,12 +195,6 @@ class Generation:
     keep: str = ""
     skip_backup: bool = False
     confirmed: bool = False
-
-    def __post_init__(self) -> None:
-        """Give a flat `Detail` the type of its source, while callers still build those."""
-        typed = detail_from_json(self.source, detail_to_json(self.detail))
-        if type(typed) is not Detail:
-            object.__setattr__(self, "detail", typed)
 
     def founder(self, unit: str) -> Founder | None:
         """Return the unit's founder record, or None if it is not a founder."""
@@ -273,7 +253,7 @@ def _detail_type(source: Source, raw: Mapping[str, str]) -> type[Detail]:
 
 def _build(kind: type[_D], values: Mapping[str, Any]) -> _D:
     """Return a detail of this kind from those of the values that it has fields for."""
-    names = {field.name for field in dataclasses.fields(kind)} - {"source"}
+    names = {field.name for field in dataclasses.fields(kind)}
     return kind(**{name: values[name] for name in names & values.keys()})
 
 

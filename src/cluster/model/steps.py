@@ -367,14 +367,3 @@ class ServeRelease(Step):
 @dataclasses.dataclass(frozen=True)
 class StopServingRelease(Step):
     """Stop serving a release to the other units."""
-
-
-# Previous names, until the executor uses the new ones.
-Lower = EnableDowngrade
-CancelLower = CancelDowngrade
-Rehearse = DryRun
-AskFor = RequestRelease
-Borrow = FetchRelease
-Lend = ServeRelease
-EndLoan = StopServingRelease
-EndTurn = ReleaseLock
