@@ -29,14 +29,14 @@ MEMORY = 100  # MiB that a backup's processes may take
 # What the keeper does when a backup is due, and as resident; its proof follows when there is time.
 _OURS = """\
 import dataclasses, pathlib
-from keeper.backups import paced
+from keeper.backups import scheduler
 from backup import keeper_files, worker
 config = dataclasses.replace(keeper_files.Config.read(), workdir="/var/lib/etcd/due")
 with worker.reach(config).client() as online:
     while True:
         every = float(pathlib.Path("/tmp/due").read_text())
         config = dataclasses.replace(config, interval=every)
-        manifest = paced.back_up(config, online, config.root())
+        manifest = scheduler.back_up(config, online, config.root())
         pathlib.Path("/tmp/done").write_text(manifest.id)
 """
 # What the keeper's service sets.

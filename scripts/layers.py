@@ -26,12 +26,6 @@ LAYERS = {
     " > protowire",
     "cluster": "loop > plan > status > rules > upgrade > ca > analysis > model, leadership",
 }
-# The only imports that may go up a layer.
-EXCEPTIONS = {
-    ("etcd.client.api", "etcd.faults.consistency"),
-    ("etcd.client.responses", "etcd.faults.comparison"),
-    ("etcd.client.watch_stream", "etcd.changelog.events"),
-}
 # What each package must never import: policy does no I/O, and the workload does not know Juju.
 FORBIDDEN = {
     "cluster": ("ops", "subprocess", "socket", "pathlib", "os", "machine", "errors"),
@@ -114,7 +108,7 @@ def _upward_imports(graph: Mapping[str, set[str]], package: str, order: str) -> 
             continue
         for other in sorted(graph[name]):
             other_level = level_of.get(other)
-            if other_level is not None and other_level < level and (name, other) not in EXCEPTIONS:
+            if other_level is not None and other_level < level:
                 yield f"{name} imports {other}, which is in a higher layer"
 
 

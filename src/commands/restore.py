@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 import ops
 
 import errors
+from cluster.model.generation import PointInTime, RemoteBackup
 from commands import action_base
 from commands.action_base import Port, RefusedError
 from etcd.offline import snapshot
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Generator, Mapping
 
-    from cluster.model.generation import Detail, Generation
+    from cluster.model.generation import Generation, Snapshot
     from hook.backups.restore import VerifiedFile
     from hook.context.unit import Node
 
@@ -62,7 +63,7 @@ class Source:
         unpacked: a temporary file to serve to the other units instead of `detail.path`.
     """
 
-    detail: Detail
+    detail: Snapshot
     notes: tuple[str, ...]
     unpacked: pathlib.Path | None = None
 
@@ -70,7 +71,7 @@ class Source:
     def fingerprint(self) -> str:
         """Return text that changes if different data would be restored."""
         detail = self.detail
-        content = detail.cluster if detail.source == "moment" else detail.sha256
+        content = detail.cluster if isinstance(detail, PointInTime) else detail.sha256
         return f"{content}:{detail.revision}:{detail.carries}"
 
 
@@ -115,14 +116,15 @@ def run(charm: Port, params: Mapping[str, Any]) -> dict[str, str]:
 
 
 def _results(source: Source, proposal: Generation, warning: str, state: str) -> dict[str, str]:
-    detail = proposal.detail
+    detail, high = source.detail, proposal.detail.high
+    backup = detail if isinstance(detail, RemoteBackup) else None
     carried = detail.carries.split(",")
     sentences = [
         warning,
         *source.notes,
         *(sentence for word, sentence in _STATE_NOTES.items() if word in carried),
-        _UNSIGNED if detail.authentic == "no" else "",
-        f"new revisions will start above {detail.high}, the highest that clients may have seen",
+        _UNSIGNED if backup and backup.authentic == "no" else "",
+        f"new revisions will start above {high}, the highest that clients may have seen",
         state,
     ]
     results = {
@@ -132,8 +134,8 @@ def _results(source: Source, proposal: Generation, warning: str, state: str) -> 
         "authentication": "on" if "authentication" in carried else "off",
         "message": "; ".join(filter(None, sentences)),
     }
-    if detail.id:
-        results |= {"backup-id": detail.id, "backup-time": _backup_time(detail.id)}
+    if backup:
+        results |= {"backup-id": backup.id, "backup-time": _backup_time(backup.id)}
     if warning:
         results["warning"] = warning
     return results
@@ -147,7 +149,7 @@ def _backup_time(backup_id: str) -> str:
     return digits
 
 
-def authentication_warning(node: Node, detail: Detail) -> str:
+def authentication_warning(node: Node, detail: Snapshot) -> str:
     """Return a warning if restoring `detail` turns authentication off, or may do so."""
     if "authentication" in detail.carries.split(",") or node.peers.generation() is None:
         return ""

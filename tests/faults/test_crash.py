@@ -54,7 +54,7 @@ def test_given_hooks_that_die_at_every_step_when_an_authority_is_replaced_then_n
 ):
     with cluster.writing(tmp_path) as load:
         cluster.run("rotate-ca", domain="peer", confirm=True)
-        arm(cluster, cluster.units(), ("Rotate", "Grant", "MoveLeader", "Restart", "EndTurn"))
+        arm(cluster, cluster.units(), ("Rotate", "Grant", "MoveLeader", "Restart", "ReleaseLock"))
         cluster.await_rotation("peer", timeout=900)
         cluster.wait_healthy(3, timeout=900)
     cluster.check(3, load)

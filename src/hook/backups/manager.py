@@ -20,6 +20,7 @@ from backup.remote.error_map import RemoteError
 from backup.restore import fetch, total_loss
 from cluster.analysis import revision_bump
 from cluster.model import versions
+from cluster.model.generation import RemoteBackup
 from etcd.server import service
 from hook.backups import fencing
 from hook.lifecycle import upgrade
@@ -37,7 +38,7 @@ if TYPE_CHECKING:
     from backup.catalog.signing import Keys
     from backup.remote.selection import Choice
     from backup.remote.settings import Settings
-    from cluster.model.generation import Detail
+    from cluster.model.generation import PointInTime
     from hook.context.unit import Node
 
 
@@ -200,7 +201,7 @@ class Backups:
         """Return the secondary remote, or None if there is none."""
         return rclone.Remote(self._copy.settings) if self._copy.settings else None
 
-    def holding(self, detail: Detail) -> tuple[rclone.Remote, rclone.Remote | None]:
+    def holding(self, detail: RemoteBackup) -> tuple[rclone.Remote, rclone.Remote | None]:
         """Return the remote to restore a backup from, and the other remote if there are two.
 
         The secondary remote comes first only if it alone has the backup. Otherwise the primary
@@ -239,7 +240,7 @@ class Backups:
             cluster=worker.Cluster(tuple(node.endpoints()), node.local_url, node.tls_now()),
         )
 
-    def chosen(self, wanted: str, cluster_name: str = "") -> tuple[Manifest, Detail]:
+    def chosen(self, wanted: str, cluster_name: str = "") -> tuple[Manifest, RemoteBackup]:
         """Return a backup's manifest, and its description for the generation record.
 
         Args:
@@ -253,7 +254,7 @@ class Backups:
         high = max(listing.high, self.high()) if cluster_name else listing.high
         return manifest, self._detail(listing, manifest, high, cluster_name)
 
-    def moment(self, revision: int, named: str, cluster_name: str = "") -> tuple[Detail, str]:
+    def moment(self, revision: int, named: str, cluster_name: str = "") -> tuple[PointInTime, str]:
         """Return a point in time, described for the generation record and for the operator.
 
         Args:
@@ -265,9 +266,7 @@ class Backups:
         manifest, listing = found.way.base, found.found.listing
         _check_version(manifest, service.version(), empty=upgrade.is_empty(self._node))
         high = max(listing.high, self.high()) if cluster_name else listing.high
-        detail = dataclasses.replace(
-            self._detail(listing, manifest, high, cluster_name),
-            source="moment",
+        detail = self._detail(listing, manifest, high, cluster_name).to_point_in_time(
             revision=found.way.revision,
             segments=archive.digest(found.way.segments),
             authentic="yes" if found.authentic(self._keys) else "no",
@@ -285,7 +284,7 @@ class Backups:
             log.info("Cannot list the backups to find their highest revision: %s", error)
             return 0
 
-    def origin(self) -> tuple[Detail | None, str]:
+    def origin(self) -> tuple[RemoteBackup | None, str]:
         """Decide how a cluster without any data starts, according to the options.
 
         Returns:
@@ -333,7 +332,7 @@ class Backups:
             f"latest, run `juju run {application}/leader restore backup-id=latest`{other}"
         )
 
-    def _latest_source(self, listing: Listing, proven: Manifest) -> Detail:
+    def _latest_source(self, listing: Listing, proven: Manifest) -> RemoteBackup:
         """Return the newest verified backup, plus the changes that were archived after it."""
         record = self._node.peers.restored() or self._node.peers.generation()
         if again := total_loss.restored(record, listing, proven, self._folder):
@@ -350,7 +349,7 @@ class Backups:
         total_loss.refuse_older(listing, detail.revision)
         return detail
 
-    def _keep_auth(self, listing: Listing, detail: Detail) -> Detail:
+    def _keep_auth(self, listing: Listing, detail: RemoteBackup) -> RemoteBackup:
         """Return the source of an automatic recovery, which must not disable authentication."""
         peers = self._node.peers
         restored = peers.restored()
@@ -367,7 +366,7 @@ class Backups:
         manifest: Manifest,
         high: int,
         cluster_name: str = "",
-    ) -> Detail:
+    ) -> RemoteBackup:
 
         folder = operations.place(self._folder, cluster_name)
         return dataclasses.replace(
@@ -397,7 +396,9 @@ class Backups:
         place = self._node.peers.place
         if committed is None:
             return Claimant(*place)
-        return Claimant(*place, committed.token, committed.detail.cluster)
+        detail = committed.detail
+        restored_from = detail.cluster if isinstance(detail, RemoteBackup) else ""
+        return Claimant(*place, committed.token, restored_from)
 
     @property
     def _workdir(self) -> pathlib.Path:
@@ -449,7 +450,7 @@ class Backups:
             return False
 
 
-def _has_backup(remote: rclone.Remote, detail: Detail) -> bool:
+def _has_backup(remote: rclone.Remote, detail: RemoteBackup) -> bool:
     """Return whether a backup's manifest can be read from a remote now."""
     try:
         Catalog(remote, detail.folder).manifest(detail.id)

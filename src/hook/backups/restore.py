@@ -31,7 +31,15 @@ from backup.remote.error_map import RemoteError
 from backup.restore import fetch, peer_transfer, snapshot_file, unpacker
 from cluster.analysis import queries, revision_bump
 from cluster.model import generation
-from cluster.model.generation import Detail, Founder, Generation
+from cluster.model.generation import (
+    Detail,
+    Founder,
+    Generation,
+    LocalFile,
+    RemoteBackup,
+    SharedFile,
+    Survivor,
+)
 from cluster.rules import restore
 from etcd.datadir import root as data_root
 from etcd.datadir.stamp import Stamp
@@ -285,12 +293,12 @@ def check_quota(node: Node, size: int) -> None:
     )
 
 
-def file_detail(node: Node, path: str, info: SnapshotInfo) -> Detail:
+def file_detail(node: Node, path: str, info: SnapshotInfo) -> LocalFile:
     """Return the generation record's description of a verified file on this unit.
 
     If there are other units, the caller must serve the file to them with `start_share`.
     """
-    detail = Detail(
+    detail = LocalFile(
         unit=node.unit,
         path=path,
         revision=info.revision,
@@ -301,7 +309,7 @@ def file_detail(node: Node, path: str, info: SnapshotInfo) -> Detail:
     if any(unit.alive and unit.name != node.unit for unit in node.peers.units()):
         port = peer_transfer.free_port(node.addresses.peer_bind)
         share = _share(node, pathlib.Path(path), port)
-        return dataclasses.replace(detail, source="share", url=share.url)
+        return detail.shared_at(share.url)
     return detail
 
 
@@ -325,10 +333,10 @@ def serve(node: Node, proposal: Generation, unpacked: pathlib.Path | None = None
     Raises:
         RemoteError: the server cannot start.
     """
-    if _is_shared_by(node, proposal):
-        port = urllib.parse.urlsplit(proposal.detail.url).port or 0
+    if shared := _file_shared_by(node, proposal):
+        port = urllib.parse.urlsplit(shared.url).port or 0
         seconds = restore.patience(proposal, node.settings.policy)
-        _share(node, unpacked or pathlib.Path(proposal.detail.path), port).start(seconds)
+        _share(node, unpacked or pathlib.Path(shared.path), port).start(seconds)
 
 
 def end_share(node: Node) -> None:
@@ -337,12 +345,14 @@ def end_share(node: Node) -> None:
     now = time.time()
     unsettled = committed if committed and _is_pending(node, committed, now) else None
     waiting = [record for record in (node.peers.proposal(), unsettled) if record]
-    if not any(_is_shared_by(node, record) for record in waiting):
+    if not any(_file_shared_by(node, record) for record in waiting):
         peer_transfer.Share.stop()
 
 
-def _is_shared_by(node: Node, record: Generation) -> bool:
-    return record.detail.source == "share" and record.detail.unit == node.unit
+def _file_shared_by(node: Node, record: Generation) -> SharedFile | None:
+    """Return the file that this unit serves for `record`, if there is one."""
+    detail = record.detail
+    return detail if isinstance(detail, SharedFile) and detail.unit == node.unit else None
 
 
 def propose(
@@ -476,7 +486,7 @@ def check_keep(node: Node, keep: str) -> None:
 
 def _source(node: Node, detail: Detail) -> fetch.Source:
     """Return where this unit fetches the snapshot from."""
-    if detail.unit == node.unit:
+    if isinstance(detail, LocalFile) and detail.unit == node.unit:
         return fetch.File(detail.path, detail.sha256, detail.size)
     return fetch.from_detail(detail)
 
@@ -533,7 +543,7 @@ def _open_snapshot(node: Node, proposal: Generation, backups: Backups | None) ->
     if proposal.source is generation.Source.SURVIVOR:
         shutil.rmtree(directory, ignore_errors=True)
         try:
-            ordered = bool(proposal.detail.ordered)
+            ordered = isinstance(detail, Survivor) and bool(detail.ordered)
             info = salvage.salvage(node.root.etcd_dir, directory, allow_damaged_log=ordered)
             high = max(revision_bump.high(proposal), revision_bump.begin(snapshot=info.revision))
             yield Source(info.path, high - info.revision)
@@ -562,12 +572,18 @@ def _fetch(
     node: Node, detail: Detail, directory: pathlib.Path, backups: Backups | None
 ) -> pathlib.Path:
     """Fetch the snapshot that `detail` describes into `directory`, and return its path."""
-    if detail.unit == node.unit and snapshot_file.is_packed(pathlib.Path(detail.path)):
+    if (
+        isinstance(detail, LocalFile)
+        and detail.unit == node.unit
+        and snapshot_file.is_packed(pathlib.Path(detail.path))
+    ):
         path = _copy_database(node, pathlib.Path(detail.path), directory).path
         if files.sha256(path) != detail.sha256:
             raise errors.BadHashError(f"{detail.path} has changed since it was verified")
         return path
-    remotes = backups.holding(detail) if detail.folder and backups else (None, None)
+    remotes = (
+        backups.holding(detail) if isinstance(detail, RemoteBackup) and backups else (None, None)
+    )
     return fetch.fetch(
         _source(node, detail),
         directory,

@@ -171,16 +171,6 @@ class Settings(EtcdOptions):
         return settings
 
     @property
-    def compaction_mode(self) -> str:
-        """Another name for `auto_compaction_mode`."""
-        return self.auto_compaction_mode
-
-    @property
-    def compaction_retention(self) -> str:
-        """Another name for `auto_compaction_retention`."""
-        return self.auto_compaction_retention
-
-    @property
     def fingerprint(self) -> str:
         """A hash of the options that etcd reads. It is the same on all units."""
         return _fingerprint(self.raw)

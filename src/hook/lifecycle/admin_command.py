@@ -77,7 +77,7 @@ class Progress:
         committed, proposal = node.peers.generation(), node.peers.proposal()
         proposed = proposal.number if proposal else 0
         cancelled = node.peers.state().get("withdrawn", "")
-        reason = untrusted.printable(cancelled or (committed.detail.reason if committed else ""))
+        reason = untrusted.printable(cancelled or (committed.rollback_reason if committed else ""))
         if committed is None:
             return cls(proposed=proposed, reason=reason)
         rolled_back = committed.source is generation.Source.PREVIOUS

@@ -191,7 +191,7 @@ class Executor:
         self._keyring.announce()
 
     @do.register
-    def _(self, step: steps.EndTurn) -> None:
+    def _(self, step: steps.ReleaseLock) -> None:
         self._use_restart_lock()
 
     def _use_restart_lock(self) -> int:
@@ -246,35 +246,35 @@ class Executor:
         upgrade.switch(step.release)
 
     @do.register
-    def _(self, step: steps.AskFor) -> None:
+    def _(self, step: steps.RequestRelease) -> None:
         self._node.state.update_me(borrows=step.release)
 
     @do.register
-    def _(self, step: steps.Borrow) -> None:
+    def _(self, step: steps.FetchRelease) -> None:
 
         release_transfer.borrow(self._node, step.loans)
 
     @do.register
-    def _(self, step: steps.Lend) -> None:
+    def _(self, step: steps.ServeRelease) -> None:
 
         release_transfer.lend(self._node, step.release)
 
     @do.register
-    def _(self, step: steps.EndLoan) -> None:
+    def _(self, step: steps.StopServingRelease) -> None:
 
         release_transfer.end()
 
     @do.register
-    def _(self, step: steps.Rehearse) -> None:
+    def _(self, step: steps.DryRun) -> None:
         upgrade.rehearse(self._node, step.record)
 
     @do.register
-    def _(self, step: steps.Lower) -> None:
+    def _(self, step: steps.EnableDowngrade) -> None:
 
         downgrade.lower(self._node.client, step.version, DOWNGRADE_WAIT)
 
     @do.register
-    def _(self, step: steps.CancelLower) -> None:
+    def _(self, step: steps.CancelDowngrade) -> None:
 
         with self._node.client() as client:
             downgrade.cancel(client)

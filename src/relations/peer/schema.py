@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+import json
 import re
 from typing import TYPE_CHECKING
 
 import errors
-from cluster.model.generation import Generation
+from cluster.model.generation import Generation, detail_from_json, detail_to_json
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import Failure, Turn, Unit
 from machine import codec, untrusted
@@ -86,7 +87,8 @@ def _read_unit(name: str, text: str) -> Unit:
 
 def record_text(record: Generation) -> str:
     """A record of the leader as the databag holds it."""
-    return _records().to_json(record)
+    fields = {**_records().to_object(record), "detail": detail_to_json(record.detail)}
+    return json.dumps(fields, sort_keys=True)
 
 
 def read_record(text: str) -> Generation:
@@ -95,7 +97,32 @@ def read_record(text: str) -> Generation:
     Raises:
         OutsideError: it is none.
     """
-    return _records().read_json(text)
+    raw = untrusted.json_object(text)
+    record = _records().read(raw)
+    try:
+        detail = detail_from_json(record.source, _read_detail(raw))
+    except OutsideError:
+        raise
+    except ValueError as error:
+        raise OutsideError(f"it garbles {error}") from error
+    return dataclasses.replace(record, detail=detail)
+
+
+@dataclasses.dataclass(frozen=True)
+class _StoredDetail:
+    """The `detail` of a generation record as it is stored: an object of strings."""
+
+    detail: dict[str, str] = dataclasses.field(default_factory=dict[str, str])
+
+
+def _read_detail(raw: Mapping[str, object]) -> dict[str, str]:
+    fields = dict(codec.Codec(_StoredDetail, otherwise=codec.Form(free=True)).read(raw).detail)
+    if "reason" in fields:
+        fields["reason"] = untrusted.printable(fields["reason"], 4096)
+    for name, value in fields.items():
+        if not value.isprintable() or (name == "unit" and not _UNIT_PATTERN.fullmatch(value)):
+            raise ValueError(name)
+    return fields
 
 
 def turn_text(turn: Turn) -> str:
@@ -141,7 +168,8 @@ _LARGEST = 64 * 1024  # characters of what a unit says of itself
 _ADDRESS = r"https://(\[[0-9A-Fa-f:.]{2,45}\]|[A-Za-z0-9._-]{1,253}):[0-9]{1,5}"
 _URL = codec.Form(re.compile(_ADDRESS))
 _TOKEN = codec.Form(re.compile(r"[A-Za-z0-9_.-]{1,64}"))
-_UNIT_NAME = codec.Form(re.compile(r"[a-z0-9-]{1,100}/[0-9]{1,9}"))
+_UNIT_PATTERN = re.compile(r"[a-z0-9-]{1,100}/[0-9]{1,9}")
+_UNIT_NAME = codec.Form(_UNIT_PATTERN)
 
 
 def _maybe(form: codec.Form) -> codec.Form:
@@ -189,7 +217,5 @@ def _records() -> codec.Codec[Generation]:
         "token": _TOKEN,
         "unit": _UNIT_NAME,
         "peer_url": _URL,
-        "detail": codec.Form(sparse=True, texts=True),
-        "reason": codec.Form(told=True),
     }
-    return codec.Codec(Generation, forms)
+    return codec.Codec(Generation, forms, without=("detail",))

@@ -11,7 +11,6 @@ import store_proxy
 from test_backup_end_to_end import reach as reach_etcd
 from test_backup_keeper import Unit, write
 from test_backup_stores import reach
-from test_backup_end_to_end import reach as reach_etcd
 
 from backup import schedule
 from backup.admin import diff, operations, restore_target
@@ -20,7 +19,7 @@ from backup.remote import rclone, selection
 from backup.remote.selection import Choice
 from backup.restore import fetch
 from hook.backups.manager import Backups
-from keeper.backups import paced, replicator, scheduler
+from keeper.backups import replicator, scheduler
 
 pytestmark = pytest.mark.slow
 
@@ -53,7 +52,7 @@ def take(unit: Unit, etcd, s3, text: str) -> str:
     """Take an unscheduled backup, as `create-backup` does."""
     write(etcd, text)
     with etcd.client() as client:
-        made = paced.back_up(unit.config, client, s3, lock=unit.folder / "lock").id
+        made = scheduler.back_up(unit.config, client, s3, lock=unit.folder / "lock").id
     unit.keeper._listed = 0.0
     return made
 

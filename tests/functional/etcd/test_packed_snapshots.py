@@ -16,7 +16,11 @@ import pytest
 import errors
 from backup.restore import snapshot_file, unpacker
 from cluster.model import generation
-from cluster.model.generation import Detail, Founder, Generation
+from cluster.model.generation import (
+    Founder,
+    Generation,
+    Snapshot,
+)
 from commands import operations, restore
 from etcd.offline import snapshot
 from etcd.server import config as etcd_config
@@ -170,7 +174,7 @@ def test_quota_check_agrees_with_etcd(cluster, node, online, tmp_path):
 
 @pytest.mark.slow
 def test_authentication_warning_follows_the_cluster(cluster, node):
-    without_auth = Detail()
+    without_auth = Snapshot()
     assert not restore.authentication_warning(node, without_auth)
     cluster.etcdctl("user", "add", "root:secret")
     cluster.etcdctl("role", "add", "root")
@@ -178,7 +182,7 @@ def test_authentication_warning_follows_the_cluster(cluster, node):
     cluster.etcdctl("auth", "enable")
     while_running = restore.authentication_warning(node, without_auth)
     assert while_running
-    assert not restore.authentication_warning(node, Detail(carries="authentication"))
+    assert not restore.authentication_warning(node, Snapshot(carries="authentication"))
     cluster.nodes[0].stop()
     node.online = None
     shutil.copytree(cluster.nodes[0].data_dir, node.root.etcd_dir)

@@ -16,7 +16,11 @@ from ops import testing
 import errors
 from backup import archiver_status
 from cluster.model import generation, view
-from cluster.model.generation import Detail, Founder, Generation
+from cluster.model.generation import (
+    Founder,
+    Generation,
+    Rollback,
+)
 from cluster.model.view import Alarm, Disk, DiskFacts, Member, Unit
 from cluster.status import messages
 from commands import action_base, etcd_admin, operations
@@ -52,7 +56,7 @@ WRONG = (
 RECORD = Generation(
     2, "two", generation.Source.BACKUP,
     tuple(Founder(f"etcd/{n}", MEMBERS[n].peer_urls[0]) for n in range(3)),
-    Detail(high=9, reason="no room"), confirmed=True,
+    Rollback(high=9, reason="no room"), confirmed=True,
 )  # fmt: skip
 FACTS = DiskFacts(2, 90, 40)
 ARCHIVED = "the archive has every change"

@@ -15,7 +15,11 @@ import pytest
 import errors
 from backup.restore import fetch
 from cluster.model import generation
-from cluster.model.generation import Detail, Generation
+from cluster.model.generation import (
+    Generation,
+    RemoteBackup,
+    Rollback,
+)
 from cluster.model.view import Unit
 from commands import etcd_admin, operations, restore, restore_wait
 from commands.action_base import RefusedError
@@ -53,7 +57,7 @@ def charm(tmp_path, monkeypatch):
     )
     made = types.SimpleNamespace(node=lambda: node, peers=node.peers, model=None)
     made.unit = types.SimpleNamespace()
-    made.detail = Detail(source="remote", id=BACKUP_ID, revision=7, size=MIB)
+    made.detail = RemoteBackup(id=BACKUP_ID, revision=7, size=MIB)
     made.backups = lambda _: types.SimpleNamespace(
         chosen=lambda *_: (None, made.detail),
         moment=lambda *_: (made.detail, "revision 7"),
@@ -262,7 +266,7 @@ def test_wait_times_out(charm, admin):
 
 
 def test_progress_of_a_rollback_survives_the_file(charm, tmp_path):
-    detail = Detail(reason="etcd/1: it did not\nstart")
+    detail = Rollback(reason="etcd/1: it did not\nstart")
     charm.peers.record = Generation(3, "one", generation.Source.PREVIOUS, (), detail)
     place = Place((), progress=Progress.of(charm.node()))
     (tmp_path / "admin.json").write_text(place.to_json())

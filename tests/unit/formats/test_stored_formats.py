@@ -33,7 +33,7 @@ from hook.reconcile import fast_path
 from keeper import fencing
 from machine.codec import Codec
 from relations import certificates, db
-from relations.peer import goal_state
+from relations.peer import goal_state, schema
 from relations.peer.relation import Peers
 from tls import ca, certificate, csr, issued, revocation, store
 
@@ -221,6 +221,35 @@ def run_hook(state: testing.State, act: Any) -> tuple[Any, testing.State]:
         return act(manager.charm), manager.run()
 
 
+# The sample record of efea249 fills every field of `detail`. A real record has only the fields of
+# its kind: these, and the ones that all kinds share.
+SHARED_FIELDS = "size revision high bump previous_token previous_number"
+DETAIL_KINDS = {
+    "file": ("backup", "", "unit path sha256 carries"),
+    "share": ("backup", "share", "unit path url sha256 carries"),
+    "remote": ("backup", "remote", "folder id cluster authentic sha256 carries"),
+    "moment": ("backup", "moment", "folder id cluster authentic sha256 carries segments"),
+    "survivor": ("survivor", "", "unit"),
+    "rollback": ("previous", "", "number reason"),
+}
+
+
+def as_kind(text: str, kind: str) -> str:
+    """Return a sample generation record, reduced to the fields of one kind of source."""
+    source, snapshot_kind, fields = DETAIL_KINDS[kind]
+    record = json.loads(text)
+    detail = {name: record["detail"][name] for name in f"{SHARED_FIELDS} {fields}".split()}
+    if snapshot_kind:
+        detail["source"] = snapshot_kind
+    return json.dumps({**record, "source": source, "detail": detail}, sort_keys=True)
+
+
+@pytest.mark.parametrize("kind", DETAIL_KINDS)
+def test_generation_record_of_each_kind(kind):
+    stored = as_kind(load(SAMPLES / "efea249/databag-cluster-app.json")["generation"], kind)
+    assert_kept({"record": stored}, {"record": schema.record_text(schema.read_record(stored))})
+
+
 def read_peers(charm: ops.CharmBase) -> dict[str, Any]:
     peers = Peers(charm)
     return {
@@ -283,6 +312,9 @@ def test_peer_relation(commit, monkeypatch):
     monkeypatch.setattr(goal_state, "goal_state", lambda: {"etcd/0": "active"})
     monkeypatch.setattr(time, "time", lambda: 1_790_000_001.0)  # the backup keys are not yet due
     app, unit = (load(SAMPLES / commit / f"databag-cluster-{n}.json") for n in ("app", "unit"))
+    if commit == "efea249":
+        app |= {key: as_kind(app[key], "remote") for key in ("generation", "restored")}
+        app["proposal"] = as_kind(app["proposal"], "survivor")
     secrets = {
         path.stem.removeprefix("secret-"): load(path)
         for path in (SAMPLES / commit).glob("secret-*.json")

@@ -11,7 +11,9 @@ import pytest
 from backup import keeper_files, worker
 from backup.catalog.listing import Listing
 from backup.remote import selection
-from cluster.model.generation import Detail
+from cluster.model.generation import (
+    RemoteBackup,
+)
 from hook.backups.manager import Backups
 from keeper import auth_watch
 from support import fake_unit, keeper_config, memory_store
@@ -88,7 +90,7 @@ def test_record_survives_unreachable_cluster(leader):
 def test_recovery_follows_record_when_no_backup_shows_auth(leader, enabled):
     leader.etcd.enabled = enabled
     leader.backups.record_auth()
-    backup = Detail(source="remote", carries="alarms")
+    backup = RemoteBackup(carries="alarms")
     detail = leader.backups._keep_auth(Listing(()), backup)
     expected = ("moment", "authentication,alarms") if enabled else ("remote", "alarms")
     assert (detail.source, detail.carries) == expected

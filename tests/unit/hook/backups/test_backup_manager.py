@@ -16,7 +16,10 @@ from backup.remote import error_map, rclone, selection
 from backup.remote import settings as remote_settings
 from backup.remote.error_map import RemoteError
 from cluster.model import generation
-from cluster.model.generation import Detail, Generation
+from cluster.model.generation import (
+    Generation,
+    RemoteBackup,
+)
 from cluster.model.view import Failure, Unit
 from hook.backups import fencing, restore
 from hook.backups import manager as backup_manager
@@ -152,7 +155,7 @@ def test_recovery_repeats_last_restore(tmp_path, monkeypatch):
     wanted = Settings(recover_total_loss=True, cluster_name="here")
     good = memory_store.add(store, 2, 10, keys)
     memory_store.add(store, 1, 20, keys)
-    source = Detail("remote", folder="here", id=good.id, revision=10, high=1000)
+    source = RemoteBackup(folder="here", id=good.id, revision=10, high=1000)
     restored = generation.Source.BACKUP
     record = Generation(2, "new", restored, (), source, confirmed=True)
     node = fake_unit.made(tmp_path, fake_unit.Peers(keys=keys, record=record), settings=wanted)
@@ -172,7 +175,7 @@ def test_recovery_remembers_earlier_restore(tmp_path, monkeypatch):
     monkeypatch.setattr(Backups, "remote", lambda _: store)
     good = memory_store.add(store, 2, 10, keys)
     memory_store.add(store, 1, 20, keys)
-    source = Detail("remote", folder="here", id=good.id, revision=10, high=1000)
+    source = RemoteBackup(folder="here", id=good.id, revision=10, high=1000)
     restore = Generation(2, "new", generation.Source.BACKUP, (), source, confirmed=True)
     recovered = Generation(3, "newer", generation.Source.SURVIVOR, (), confirmed=True)
     peers = fake_unit.Peers(keys=keys, record=recovered, last_restore=restore)
@@ -213,7 +216,7 @@ def test_secondary_is_used_if_it_has_backup(tmp_path, monkeypatch, copied):
     monkeypatch.setattr(Backups, "remote", lambda _: first)
     monkeypatch.setattr(Backups, "copy", lambda _: copy)
     mine = Backups(fake_unit.made(tmp_path), selection.OFF, "here")
-    detail = Detail("remote", folder="here", id=made.id)
+    detail = RemoteBackup(folder="here", id=made.id)
     assert mine.holding(detail)[0] is (copy if copied else first)
 
 

@@ -21,7 +21,13 @@ from backup.remote.error_map import RemoteError
 from backup.restore import fetch
 from cluster.analysis import revision_bump
 from cluster.model import generation
-from cluster.model.generation import Detail, Founder, Generation
+from cluster.model.generation import (
+    Detail,
+    Founder,
+    Generation,
+    LocalFile,
+    RemoteBackup,
+)
 from cluster.model.view import Disk, DiskFacts, Failure, Unit
 from etcd.datadir.root import Root
 from etcd.datadir.stamp import Stamp
@@ -173,9 +179,7 @@ def test_repeated_restore_needs_no_more_space(tmp_path, monkeypatch):
     path, disk = given(tmp_path), 2 * len(GOOD) + restore.MARGIN
     node = fake_unit.made(tmp_path)
     founder = Founder("etcd/0", URL)
-    detail = Detail(
-        source="file", unit=node.unit, path=str(path), sha256=sha256(GOOD), size=len(GOOD)
-    )
+    detail = LocalFile(unit=node.unit, path=str(path), sha256=sha256(GOOD), size=len(GOOD))
     proposal = Generation(2, "two", generation.Source.BACKUP, (founder,), detail)
     half = node.root.preparing(Stamp("two", 2, None, "etcd-0"))
     (half / "db").write_bytes(GOOD)
@@ -290,7 +294,7 @@ def test_prepare_without_remote_raises(tmp_path):
     node = fake_unit.made(tmp_path)
     node.root.ensure()
     founder = Founder("etcd/0", URL)
-    detail = Detail("remote", folder="prod/etcd", id="any", revision=5)
+    detail = RemoteBackup(folder="prod/etcd", id="any", revision=5)
     proposal = Generation(4, "four", generation.Source.BACKUP, (founder,), detail)
     with pytest.raises(errors.EtcdError) as caught:
         restore.prepare(node, proposal, founder, Backups(node, selection.OFF, "here"))

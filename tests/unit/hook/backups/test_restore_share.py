@@ -11,14 +11,18 @@ import pytest
 import errors
 from backup.restore import peer_transfer
 from cluster.model import generation
-from cluster.model.generation import Detail, Generation
+from cluster.model.generation import (
+    Detail,
+    Generation,
+    RemoteBackup,
+    SharedFile,
+)
 from commands import actions, restore
 from hook.backups import restore as backups_restore
 from hook.context.local_state import Notes
 from support import fake_unit
 
-DETAIL = Detail(
-    source="share",
+DETAIL = SharedFile(
     unit="etcd/0",
     path="/root/file.db",
     url="https://[fd00::1]:7379/snapshot.db",
@@ -61,7 +65,7 @@ def test_file_is_served_at_proposed_url(served, tmp_path, monkeypatch):
 
 
 def test_remote_backup_is_not_served(served, tmp_path, monkeypatch):
-    backup = dataclasses.replace(RECORD, detail=Detail(source="remote"))
+    backup = dataclasses.replace(RECORD, detail=RemoteBackup())
     backups_restore.serve(node(tmp_path, monkeypatch), backup)
     assert served.share is None
 

@@ -143,5 +143,5 @@ def test_peer_check_follows_only_real_restart(unit, holder, restarts, looks):
     unit.peers.granted = Turn(holder, 7)
     if restarts:
         unit.notes.note(restarted=restarts)
-    fake_unit.executor(unit).do(steps.EndTurn())
+    fake_unit.executor(unit).do(steps.ReleaseLock())
     assert publish._restarted_under_lock(unit) is looks

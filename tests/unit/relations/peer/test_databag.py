@@ -7,7 +7,12 @@ import json
 import pytest
 
 from cluster.model import generation
-from cluster.model.generation import Detail, Founder, Generation
+from cluster.model.generation import (
+    Detail,
+    Founder,
+    Generation,
+    RemoteBackup,
+)
 from cluster.model.view import Turn
 from machine.untrusted import OutsideError
 from relations.peer import schema
@@ -21,9 +26,7 @@ RECORD = Generation(
         Founder("etcd/0", "https://198.18.0.1:2380"),
         Founder("etcd/2", "https://[fd00::2]:2380"),
     ),
-    detail=Detail(
-        source="remote", folder="a/b", sha256="cafe", size=7, revision=9, reason="no room: wait"
-    ),
+    detail=RemoteBackup(folder="a/b", sha256="cafe", size=7, revision=9),
     keep="/srv/old",
     skip_backup=True,
     confirmed=True,
