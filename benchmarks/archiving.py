@@ -141,7 +141,7 @@ def _stored(juju: jubilant.Juju, machine: str) -> dict[archive.Segment, float]:
     stored: dict[archive.Segment, float] = {}
     for line in found.splitlines():
         at, path = line.split()
-        if segment := archive.Segment.read("/".join(path.split("/")[-2:])):
+        if segment := archive.Segment.parse("/".join(path.split("/")[-2:])):
             stored[segment] = float(at) - ahead
     return stored
 

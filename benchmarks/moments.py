@@ -17,7 +17,7 @@ from benchmarks.bench import MIB, Figure, say
 from etcd.changelog import segment
 from etcd.offline import snapshot
 from etcd.server import temporary
-from etcd.server.config import Initial
+from etcd.server.config import InitialClusterState
 from machine import processes
 from support import watch_messages
 
@@ -85,9 +85,9 @@ def measure() -> Iterator[Figure]:
 def _empty(folder: pathlib.Path) -> tuple[pathlib.Path, int, int]:
     """The snapshot of a cluster that nobody wrote to, its revision, and the cluster's ID."""
     folder.mkdir()
-    config = temporary.config("bench", folder, token="bench")
+    config = temporary.make_config("bench", folder, token="bench")
     founders = f"bench={config.advertise_peer_urls[0]}"
-    new = {"initial_cluster": founders, "initial": Initial.NEW}
+    new = {"initial_cluster": founders, "initial": InitialClusterState.NEW}
     member = temporary.start(dataclasses.replace(config, **new))
     try:
         with member.client() as online:

@@ -128,7 +128,11 @@ class _Line:
         return self.socket.fileno()
 
     def put(self, key: bytes, due: float) -> None:
-        request = b"\x0a%c%b\x12%b" % (len(key), key, protowire.encoded(_VALUE))  # a PutRequest
+        request = b"\x0a%c%b\x12%b" % (
+            len(key),
+            key,
+            protowire.encode_varint(_VALUE),
+        )  # a PutRequest
         request += os.urandom(_RANDOM).ljust(_VALUE)
         message = struct.pack(">BI", False, len(request)) + request
         stream = next(self._streams)
@@ -155,7 +159,7 @@ class _Line:
         now = time.monotonic()
         for kind, flags, stream, body in _frames(self._come):
             if kind == _DATA:
-                revision = protowire.number(protowire.chunk(body[5:], 1), 3)  # of its header
+                revision = protowire.get_int(protowire.get_bytes(body[5:], 1), 3)  # of its header
                 yield watching.Write(revision, now, now - self._due.pop(stream))
             elif kind == _WINDOW and not stream:
                 self._window += int.from_bytes(body, "big")

@@ -165,14 +165,14 @@ def _by_hand(hand: byhand.ByHand, program: str, *, lower: bool = False) -> float
         program: the folder of the next release.
         lower: it is an older one, for which etcd writes its stores anew first.
     """
-    if lower and not downgrade.lower(hand.client, f"{OLD}.0", 300):
+    if lower and not downgrade.downgrade_storage(hand.client, f"{OLD}.0", 300):
         raise TimeoutError("the stores are not written as the older release reads them")
     with bench.stopwatch() as seconds:
         leader = hand.leader()
         others = [unit for unit in hand.where if unit != leader]
         for unit in others:
             hand.switch(unit, program)
-            time.sleep(rollout.STAYS)
+            time.sleep(rollout.SETTLE_TIME)
         hand.move_leader(others[0])
         hand.switch(leader, program)
         return seconds()

@@ -39,8 +39,8 @@ def make(tarball: pathlib.Path, sums: pathlib.Path, target: pathlib.Path) -> str
     with tempfile.TemporaryDirectory(dir=target.parent) as name:
         folder = pathlib.Path(name)
         release_tarball.unpack(tarball, folder)
-        version = versions.dotted(release_tarball.check(folder))
-        if wrong := versions.outdated(version):
+        version = versions.dotted(release_tarball.check_binaries(folder))
+        if wrong := versions.outdated_warning(version):
             raise errors.InstallError(
                 f"This release must not be published with the charm: {wrong}"
             )

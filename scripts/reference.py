@@ -95,7 +95,7 @@ def statuses() -> Iterator[str]:
     for key, reason in reasons.REASONS.items():
         yield f"## {key}"
         yield f"Status: `{reason.status}`. Messages:"
-        yield "\n".join(("```text", *reason.says, "```"))
+        yield "\n".join(("```text", *reason.messages, "```"))
         yield paragraph(f"Cause: {reason.cause}")
         yield paragraph(f"What the charm does: {reason.charm}")
         yield paragraph(f"What to do: {reason.operator or 'Nothing.'}")
@@ -132,7 +132,7 @@ def admin_commands() -> Iterator[str]:
     """Yield a section for each command of etcd-admin."""
     from commands import etcd_admin
 
-    for parser in _leaves(etcd_admin.parser()):
+    for parser in _leaves(etcd_admin.build_parser()):
         vars(parser)["color"] = False  # Python 3.14 colours the usage on a terminal.
         usage = " ".join(parser.format_usage().split()).removeprefix("usage: ")
         usage = usage.replace(" [-h]", "").replace(" [-o {table,json}]", "")
@@ -161,12 +161,12 @@ def metrics() -> Iterator[str]:
     """Yield a table of the charm's metrics, rendered from a state in which all are present."""
     from backup import archiver_status, keeper_files
     from keeper import metrics
-    from keeper.monitor import Sight
+    from keeper.monitor import Reachability
 
     settings = {"copy": "x", "archive_interval": 1.0, "certificates": {"peer": 0.0}}
     config = keeper_files.Config("", "", (), "", "", "", "", 0, "", "", 1.0, "", **settings)
-    seen = metrics.Seen('etcd_server_version{server_version="3.6.0"} 1', 1, 0, {})
-    sight = Sight({"": True}, (), 1, 1)
+    seen = metrics.EtcdMetrics('etcd_server_version{server_version="3.6.0"} 1', 1, 0, {})
+    sight = Reachability({"": True}, (), 1, 1)
     status = keeper_files.Status(error="x", window_since=1.0)
     archived = archiver_status.Status(at=1.0)
     text = metrics.render(

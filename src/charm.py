@@ -26,20 +26,20 @@ import errors
 from cluster.model.view import Service
 from commands import actions
 from etcd.datadir import root as data_root
-from etcd.datadir.root import Root
+from etcd.datadir.root import DataRoot
 from etcd.server import service
 from hook import run, unit_status
 from hook.backups.manager import Backups
 from hook.context import config_rollout, deployment
 from hook.context import unit as unit_context
-from hook.context.local_state import Notes
+from hook.context.local_state import LocalState
 from hook.context.settings import SettingsError
 from hook.context.unit import Node
 from hook.lifecycle import admin_command, install, machine_owner
-from hook.lifecycle.machine_owner import ForeignError
+from hook.lifecycle.machine_owner import ForeignEtcdError
 from hook.reconcile import fast_path
-from hook.reconcile.driver import StaysError
-from hook.unit_status import Shown
+from hook.reconcile.driver import RemovalBlockedError
+from hook.unit_status import UnitStatus
 from machine import files, juju_exec, untrusted
 from relations import certificates, cos, db, s3
 from relations.peer import goal_state
@@ -53,13 +53,13 @@ class EtcdCharm(ops.CharmBase):
 
     def __init__(self, framework: ops.Framework):
         super().__init__(framework)
-        untrusted.guard_logs()
+        untrusted.sanitize_logs()
         self.peers = Peers(self)
         self.certificates = certificates.Certificates(self)
         self.db = db.Db(self)
         self.s3 = s3.S3(self)
         self.cos = cos.Cos(self)
-        self._status: Shown | None = None
+        self._status: UnitStatus | None = None
         for event in (
             self.on.install,
             self.on.start,
@@ -86,7 +86,7 @@ class EtcdCharm(ops.CharmBase):
         framework.observe(self.on.secret_remove, self._on_secret_remove)
         framework.observe(self.on.collect_unit_status, self._on_collect_unit_status)
         framework.observe(framework.on.pre_commit, self._on_pre_commit)
-        if "JUJU_ACTION_NAME" in os.environ or admin_command.RESTORE in os.environ:
+        if "JUJU_ACTION_NAME" in os.environ or admin_command.REQUEST_VARIABLE in os.environ:
             self.actions = actions.Actions(self, self)
 
     # Events
@@ -95,40 +95,40 @@ class EtcdCharm(ops.CharmBase):
         if isinstance(event, ops.StorageAttachedEvent) and not self.peers.related:
             return  # This event comes before `install`.
         try:
-            fresh = machine_owner.claim(self._identity(), lambda: self.peers.told)
-        except ForeignError as error:
-            self._status = unit_status.fault(error)
+            fresh = machine_owner.claim(self._identity(), lambda: self.peers.has_published)
+        except ForeignEtcdError as error:
+            self._status = unit_status.from_error(error)
             return
         if isinstance(event, ops.UpdateStatusEvent) and self._check_idle():
             return
-        fast_path.forget()
+        fast_path.invalidate()
         if isinstance(event, ops.RemoveEvent):
-            self._status = Shown("", "maintenance", install.remove(self._identity()))
+            self._status = UnitStatus("", "maintenance", install.uninstall(self._identity()))
             return
         try:
             if isinstance(event, ops.InstallEvent):
                 # Install the packages in any case. The reconcile below reports the error.
                 with contextlib.suppress(PeerError):
                     self.peers.ensure_authorities()  # Other units need the CAs in their next hook.
-            if fresh or install.wanted(event):
+            if fresh or install.should_run(event):
                 install.ensure(self, event, fresh)
             if isinstance(event, ops.StorageDetachingEvent) and not self.peers.dying:
                 self._detach(event.storage.full_id)
             elif self.peers.related:
                 self._reconcile(event)
-        except tuple(unit_status.FAULTS) as error:
-            self._status = unit_status.fault(error)
+        except tuple(unit_status.ERROR_REASONS) as error:
+            self._status = unit_status.from_error(error)
             self._schedule_retry(event, error)
-        if problem := install.problem():
-            fast_path.forget()  # The next update-status must retry the installation.
+        if problem := install.install_error():
+            fast_path.invalidate()  # The next update-status must retry the installation.
             if self._status is None or self._status.status == "active" or not service.installed():
-                self._status = Shown("packages", "blocked", problem)
+                self._status = UnitStatus("packages", "blocked", problem)
 
     def _check_idle(self) -> bool:
         """Run the quick periodic checks; return whether the unit is healthy and unchanged."""
         install.restart_outdated_keeper()
-        if message := fast_path.still():
-            self._status = Shown("healthy", "active", message)
+        if message := fast_path.status_if_unchanged():
+            self._status = UnitStatus("healthy", "active", message)
         return bool(message)
 
     def _detach(self, storage: str) -> None:
@@ -158,23 +158,25 @@ class EtcdCharm(ops.CharmBase):
         Raises:
             RemovalBlockedError: the other members could lose quorum if this unit went now.
         """
-        if isinstance(error, (SettingsError, ForeignError)):
+        if isinstance(error, (SettingsError, ForeignEtcdError)):
             return
         with contextlib.suppress(errors.EtcdError):
-            juju_exec.wake(unit_context.WAKE_LONGEST, self.unit.name, self.charm_dir)
+            juju_exec.schedule_hook(
+                unit_context.MAX_RECONCILE_DELAY, self.unit.name, self.charm_dir
+            )
         if isinstance(event, ops.UpdateStatusEvent):
             return
         try:
             leaves = self.peers.dying and self.peers.planned() > 0
             needed = leaves and service.state() is Service.RUNNING
         except (PeerError, errors.EtcdError):
-            needed = goal_state.is_removed(self.unit.name)
+            needed = goal_state.is_being_removed(self.unit.name)
         if needed:
-            self.unit.status = ops.BlockedStatus(unit_status.fault(error).printable)
-            raise StaysError(str(error)) from error
+            self.unit.status = ops.BlockedStatus(unit_status.from_error(error).printable)
+            raise RemovalBlockedError(str(error)) from error
 
     def _reconcile(self, event: ops.EventBase) -> None:
-        node = self.node()
+        node = self.build_node()
         self.reconcile(node, event=event)
         # Open both the configured port and the port in use: etcd keeps listening on the old one
         # until its rolling restart. Do this on every reconcile, because Juju sends no event for
@@ -204,14 +206,14 @@ class EtcdCharm(ops.CharmBase):
     def _on_collect_unit_status(self, event: ops.CollectStatusEvent) -> None:
         if (current := self._status) is not None:
             event.add_status(ops.StatusBase.from_name(current.status, current.printable))
-            current.tell()
+            current.save_reason()
 
     def _on_pre_commit(self, _: ops.EventBase) -> None:
-        self.peers.check_lead()  # This must be the last step of every hook and action.
+        self.peers.check_leadership()  # This must be the last step of every hook and action.
 
     # Parts
 
-    def node(self) -> Node:
+    def build_node(self) -> Node:
         """Read the machine, the options and the peer relation, and return this hook's context.
 
         Raises:
@@ -220,31 +222,31 @@ class EtcdCharm(ops.CharmBase):
             PeerError: the peer relation cannot be read.
             DataError: the storage or disk that holds this unit's data is not mounted.
         """
-        machine_owner.check(self._identity(), lambda: self.peers.told)
+        machine_owner.check(self._identity(), lambda: self.peers.has_published)
         attached = [storage.location for storage in self.model.storages["data"]]
-        local = Notes(self.unit.name)
-        mounted = local.storage(attached[0]) if attached else None
+        local = LocalState(self.unit.name)
+        mounted = local.await_storage(attached[0]) if attached else None
         if not attached:
             local.await_disk(service.DATA_ROOT)
-        root, storage = data_root.place(service.DATA_ROOT, mounted)
+        root, storage = data_root.locate_data(service.DATA_ROOT, mounted)
         config = deployment.effective_config(
             self.config, self.peers, self.certificates.relation_id
         )
-        settings = config_rollout.read(config, self.peers, self.app.name)
+        settings = config_rollout.read_settings(config, self.peers, self.app.name)
         return Node(
             unit=self.unit.name,
             peers=self.peers,
             options=config,
             certificates=store.Store(),
             charm_dir=self.charm_dir,
-            state=HookState(self.peers.me(), settings, Root(root), storage),
+            state=HookState(self.peers.me(), settings, DataRoot(root), storage),
             external_ca=self.certificates.related,
         )
 
-    def backups(self, node: Node) -> Backups:
+    def build_backups(self, node: Node) -> Backups:
         """Return the application's backups, on the remote that is configured or related."""
         s3 = self.s3.choice(node.settings.s3_encryption, node.settings.s3_kms_key)
-        return Backups.of(self, node, s3)
+        return Backups.from_charm(self, node, s3)
 
     def _identity(self) -> machine_owner.Owner:
         return machine_owner.Owner(self.model.uuid, self.model.name, self.app.name, self.unit.name)
@@ -258,4 +260,4 @@ if __name__ == "__main__":
     files.keep_in_memory(pathlib.Path(".unit-state.db"), name)
     ops.main(EtcdCharm)
     if os.environ.get("JUJU_DISPATCH_PATH") == "hooks/remove":
-        files.forget_in_memory(name)
+        files.remove_from_memory(name)

@@ -87,7 +87,7 @@ class DataError(EtcdError):
     """A data directory cannot be used as asked."""
 
 
-class UnreadError(EtcdError):
+class UnreadableError(EtcdError):
     """A disk or the machine does not let data be read now, which says nothing of the data."""
 
 

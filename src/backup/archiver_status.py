@@ -54,7 +54,7 @@ class Status:
         """Read this unit's archiver status. Return an empty status if there is none."""
         return _STATUS.read_file(path)
 
-    def works(self, now: float) -> bool:
+    def is_active(self, now: float) -> bool:
         """Return whether the archiver is running on this unit."""
         return bool(self.at) and abs(now - self.at) < _STALE_AFTER
 
@@ -62,14 +62,14 @@ class Status:
         """Return the seconds of changes that a total loss would cost now."""
         return max(now - self.waiting_since, 0.0) if self.waiting_since else 0.0
 
-    def trouble(self, now: float) -> str:
+    def problem_message(self, now: float) -> str:
         """Return the message for `juju status`, or "" if the archive is keeping up."""
-        if not self.works(now) or self.lag(now) < _MAX_LAG + 2 * self.interval:
+        if not self.is_active(now) or self.lag(now) < _MAX_LAG + 2 * self.interval:
             return ""
         why = f": {self.error}" if self.error else ""
-        return f"The archive of changes is {listing.duration(self.lag(now))} behind{why}"
+        return f"The archive of changes is {listing.format_duration(self.lag(now))} behind{why}"
 
-    def words(self, now: float, since: float = 0.0, verified: float = 0.0) -> str:
+    def summary(self, now: float, since: float = 0.0, verified: float = 0.0) -> str:
         """Return the summary of the archive for `health`, or "" if this unit does not archive.
 
         Args:
@@ -77,7 +77,7 @@ class Status:
             since: the start of the period in which any point in time can be restored.
             verified: the time up to which the archive is verified.
         """
-        if not self.works(now):
+        if not self.is_active(now):
             return ""
         behind = self.head - self.stored
         text = "the archive has every change"
@@ -88,12 +88,13 @@ class Status:
         if self.pending:
             text += f"; segments waiting for upload: {self.pending}"
         if since:
-            text += f"; it covers the last {listing.duration(max(now - since, 0))} without a gap"
+            span = listing.format_duration(max(now - since, 0))
+            text += f"; it covers the last {span} without a gap"
         if verified:
-            text += f"; it is verified up to {listing.duration(max(now - verified, 0))} ago"
+            text += f"; it is verified up to {listing.format_duration(max(now - verified, 0))} ago"
         if self.gap:
-            text += f"; {self.gap}, {listing.duration(max(now - self.gap_at, 0))} ago"
+            text += f"; {self.gap}, {listing.format_duration(max(now - self.gap_at, 0))} ago"
         return text
 
 
-_STATUS = codec.Codec(Status, dict.fromkeys(("gap", "error"), codec.Form(told=True)))
+_STATUS = codec.Codec(Status, dict.fromkeys(("gap", "error"), codec.Form(sanitize=True)))

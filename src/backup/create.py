@@ -42,7 +42,7 @@ _PREFIX = "etcd-backup-"
 
 
 @dataclasses.dataclass(frozen=True)
-class About:
+class Origin:
     """The unit and the generation that a backup comes from.
 
     Attributes:
@@ -59,7 +59,7 @@ class About:
 
 
 @contextlib.contextmanager
-def member_alone(
+def member_lock(
     path: pathlib.Path = LOCK, wait: float = 0.0, *, shared: bool = False
 ) -> Generator[bool]:
     """Lock this unit's member, and yield whether the lock was acquired.
@@ -81,7 +81,7 @@ def member_alone(
 
 
 @contextlib.contextmanager
-def not_defragmented(wait: float = 0.0) -> Generator[None]:
+def snapshot_lock(wait: float = 0.0) -> Generator[None]:
     """Prevent defragmentation of this unit's member while the caller takes a snapshot.
 
     Args:
@@ -90,7 +90,7 @@ def not_defragmented(wait: float = 0.0) -> Generator[None]:
     Raises:
         errors.UnreachableError: the member is being defragmented.
     """
-    with member_alone(wait=wait, shared=True) as acquired:
+    with member_lock(wait=wait, shared=True) as acquired:
         if not acquired:
             raise errors.UnreachableError(
                 "this member is being defragmented. Take the snapshot when that has finished"
@@ -98,11 +98,11 @@ def not_defragmented(wait: float = 0.0) -> Generator[None]:
         yield
 
 
-def alone_on(name: str) -> Callable[[Member], contextlib.AbstractContextManager[bool]]:
+def local_member_lock(name: str) -> Callable[[Member], contextlib.AbstractContextManager[bool]]:
     """Return a function that takes `member_lock` for the member `name`, and no lock for others."""
 
     def lock(member: Member) -> contextlib.AbstractContextManager[bool]:
-        return member_alone() if member.name == name else contextlib.nullcontext(True)
+        return member_lock() if member.name == name else contextlib.nullcontext(True)
 
     return lock
 
@@ -120,7 +120,7 @@ def create_backup(
     cluster: worker.Cluster,
     catalog: Catalog,
     workdir: pathlib.Path,
-    about: About,
+    about: Origin,
     pace: float = 0.0,
     say: Callable[[str], None] | None = None,
     lock: pathlib.Path = LOCK,
@@ -147,7 +147,7 @@ def create_backup(
         RemoteError: the upload failed. No incomplete backup is listed.
     """
     taken_at = time.time()
-    with scratch(workdir) as folder, contextlib.ExitStack() as stack:
+    with work_directory(workdir) as folder, contextlib.ExitStack() as stack:
         membership = client.observe()
         members = membership.members
         if (trusted := source.restrict(cluster, membership)) is not cluster:
@@ -155,7 +155,7 @@ def create_backup(
         status = client.status(cluster.local if pace else None)
         if problem := files.space_problem(workdir, 2 * status.db_size):
             raise errors.TargetError(f"no backup was taken: {problem}. Free some space")
-        with member_alone(lock, wait=lock_timeout, shared=True) as acquired:
+        with member_lock(lock, wait=lock_timeout, shared=True) as acquired:
             if not acquired:
                 raise errors.UnreachableError(
                     "this member is being defragmented. Take the backup when that has finished"
@@ -172,7 +172,7 @@ def create_backup(
         found = compression.Digest(snapshot.size, snapshot.sha256)
         if method:
             stored = folder / "packed"
-            found = compression.pack(snapshot.path, stored, method)
+            found = compression.compress(snapshot.path, stored, method)
             snapshot.path.unlink()
         name = backup_manifest.new_id(taken_at, about.generation, facts.revision)
         manifest = Manifest(
@@ -202,12 +202,12 @@ def create_backup(
             compacted=facts.compacted,
             auth_revision=facts.auth_revision,
         )
-        uploaded = _Progress(say, f"uploaded to {catalog.remote.words}").of
+        uploaded = _Progress(say, f"uploaded to {catalog.remote.location}").of
         return catalog.publish(manifest, stored, uploaded)
 
 
 @contextlib.contextmanager
-def scratch(workdir: pathlib.Path) -> Generator[pathlib.Path]:
+def work_directory(workdir: pathlib.Path) -> Generator[pathlib.Path]:
     """Yield a temporary directory in `workdir`, after removing those of killed processes.
 
     Each directory is locked while it is in use. `workdir` is created if necessary.
@@ -223,7 +223,7 @@ def scratch(workdir: pathlib.Path) -> Generator[pathlib.Path]:
         yield folder
 
 
-def sweep(workdir: pathlib.Path) -> None:
+def remove_stale_directories(workdir: pathlib.Path) -> None:
     """Remove the directories that processes left behind when killed inside `work_directory`."""
     with contextlib.suppress(OSError), _directory_lock(workdir, wait=True):
         _remove_stale(workdir)
@@ -234,7 +234,9 @@ def _remove_stale(workdir: pathlib.Path) -> None:
         with contextlib.suppress(OSError), _directory_lock(stale) as acquired:
             if acquired:
                 for place in stale.iterdir():
-                    verify.clear(place)  # some files may belong to the unprivileged user
+                    verify.remove_directory(
+                        place
+                    )  # some files may belong to the unprivileged user
                 shutil.rmtree(stale, ignore_errors=True)
 
 
@@ -303,8 +305,8 @@ def _without_free_pages(
     """Return a copy of the snapshot without free pages, or the original if the copy differs."""
     live = snapshot.path.with_name("live.db")
     try:
-        size, sha256 = bbolt_compact.copy(snapshot.path, live)
-        if etcd_snapshot.examine(live) != etcd_snapshot.examine(snapshot.path):
+        size, sha256 = bbolt_compact.copy_live_pages(snapshot.path, live)
+        if etcd_snapshot.check_pages(live) != etcd_snapshot.check_pages(snapshot.path):
             raise errors.BadHashError("the copy without them has a different checksum")
     except (FormatError, errors.EtcdError) as error:
         live.unlink(missing_ok=True)
@@ -320,7 +322,10 @@ def _read_facts(path: pathlib.Path) -> _Facts:
         with bbolt.File(path) as file:
             version = file.get(file.bucket(b"meta"), b"storageVersion") or b""
             storage = version.decode(errors="replace")
-            carries, compacted = etcd_snapshot.carries(file), bbolt.compacted(file)
+            carries, compacted = (
+                etcd_snapshot.read_extra_state(file),
+                bbolt.compacted_revision(file),
+            )
             return _Facts(
                 bbolt.revision(file), storage, carries, compacted, bbolt.auth_revision(file)
             )

@@ -16,7 +16,7 @@ from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
 from backup.remote.settings import Settings
 from machine import codec, files, untrusted
-from machine.untrusted import OutsideError
+from machine.untrusted import InputError
 from tls import pem_files
 
 if TYPE_CHECKING:
@@ -46,7 +46,7 @@ _RELOAD_TIMEOUT = 120.0  # seconds within which a running keeper reads a new con
 _TAKEOVER_REPORTED = 86400.0  # seconds for which a client's write to the election key is reported
 
 
-def reason() -> str:
+def read_reason() -> str:
     """Return the reason key of this unit's status, or "" if it is unknown."""
     with contextlib.suppress(OSError):
         return untrusted.printable(REASON.read_text(), 40)
@@ -150,7 +150,7 @@ class Config:
         """
         try:
             return _CONFIG.read_json(text)
-        except OutsideError as error:
+        except InputError as error:
             raise ValueError(f"the keeper's configuration is invalid: {error}") from error
 
     @classmethod
@@ -191,14 +191,14 @@ class Config:
         """
         return dataclasses.replace(self, remote=self.copy).root() if self.copy else None
 
-    def seals(self) -> Keys:
+    def signing_keys(self) -> Keys:
         """Return the application's signing keys, which are empty until it has some.
 
         Raises:
             RemoteError: the keys exist but cannot be read. Continuing would write unsigned
                 backups.
         """
-        found = keys(pathlib.Path(self.keys)) if self.keys else Keys()
+        found = read_keys(pathlib.Path(self.keys)) if self.keys else Keys()
         if self.keys and not found:
             raise RemoteError(
                 error_map.Kind.CONFIG, f"cannot read the backup signing keys in {self.keys}"
@@ -211,7 +211,7 @@ class Config:
         Raises:
             RemoteError: as for `signing_keys`.
         """
-        return Catalog(remote, self.folder, cache, self.seals())
+        return Catalog(remote, self.folder, cache, self.signing_keys())
 
     @property
     def claimant(self) -> Claimant:
@@ -336,22 +336,23 @@ class Status:
 
     def covered_at(self, now: float) -> float:
         """Return the time before which every write is in a backup, or 0 if it is unknown."""
-        return schedule.last((self.newest_at, self.unchanged_at), now) or 0.0
+        return schedule.latest_past_time((self.newest_at, self.unchanged_at), now) or 0.0
 
     @property
     def worst_case(self) -> float:
         """The most seconds of writes that a total loss can cost: the interval plus one backup."""
         return self.interval + self.newest_seconds
 
-    def trouble(self, now: float) -> str:
+    def problem_message(self, now: float) -> str:
         """Return the message for `juju status`, or "" if backups are healthy."""
         if self.role == "off" or not self.interval:
             return ""
         if self.foreign:
             return f"Backups are not taken: {self.foreign}"
-        if self.newest_at > now + schedule.SKEW:
+        if self.newest_at > now + schedule.MAX_CLOCK_SKEW:
             return (
-                f"The newest backup is dated {listing.duration(self.newest_at - now)} in the "
+                f"The newest backup is dated {listing.format_duration(self.newest_at - now)} in "
+                "the "
                 f"future. Fix the clock of this unit, or of the unit that took {self.newest}"
             )
         covered = self.covered_at(now)
@@ -369,7 +370,7 @@ class Status:
             return f"Expired backups cannot be deleted: {self.stays}"
         return ""
 
-    def words(self, now: float) -> str:
+    def summary(self, now: float) -> str:
         """Return the summary of backups for `health`."""
         if self.role == "off":
             return "Backups are off"
@@ -384,7 +385,7 @@ class Status:
         verified = f"{_age(now, self.proven_at)} old" if self.proven else "none"
         text += (
             f"; newest verified backup: {verified}; "
-            f"at most {listing.duration(self.worst_case)} of writes can be lost"
+            f"at most {listing.format_duration(self.worst_case)} of writes can be lost"
         )
         return "; ".join([text, *self._remarks(now)])
 
@@ -415,7 +416,7 @@ class Status:
             )
 
 
-def silence(now: float) -> str:
+def unresponsive_message(now: float) -> str:
     """Return a message if backups are configured but the keeper has not reported them, else "".
 
     Without this check, a keeper that never started or whose status is unreadable would look like
@@ -438,7 +439,7 @@ def write(path: pathlib.Path, text: str) -> None:
     part.replace(path)
 
 
-def keys(path: pathlib.Path = KEYS) -> Keys:
+def read_keys(path: pathlib.Path = KEYS) -> Keys:
     """Read the signing keys. Return empty keys if the file cannot be read."""
     try:
         return Keys.from_json(path.read_text())
@@ -448,15 +449,15 @@ def keys(path: pathlib.Path = KEYS) -> Keys:
 
 def _age(now: float, at: float) -> str:
     """Format an age, to be followed by "old" or "ago". A future time is called a clock error."""
-    if at > now + schedule.SKEW:
-        return f"{listing.duration(at - now)} in the future (a clock is wrong), not"
-    return listing.duration(max(now - at, 0.0))
+    if at > now + schedule.MAX_CLOCK_SKEW:
+        return f"{listing.format_duration(at - now)} in the future (a clock is wrong), not"
+    return listing.format_duration(max(now - at, 0.0))
 
 
 _MESSAGE = codec.Form(
-    told=True, count=100_000
+    sanitize=True, max_items=100_000
 )  # there may be a problem for each object on a remote
-_DATES = codec.Form(least=-1e12)  # an external CA may be valid from the year 1
+_DATES = codec.Form(minimum=-1e12)  # an external CA may be valid from the year 1
 _CONFIG = codec.Codec(
     Config, {"certificates": _DATES, "certificates_from": _DATES, "refusal": _MESSAGE}
 )

@@ -18,9 +18,9 @@ from values.invalid import InvalidValueError, quote
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable, Iterable
 
-LEAST = 10.0  # shortest interval; a backup could hardly finish in less
-SKEW = 60.0  # clock difference between machines that is tolerated
-FORCED = 86400.0  # age at which a backup is replaced even if no key has changed
+MIN_INTERVAL = 10.0  # shortest interval; a backup could hardly finish in less
+MAX_CLOCK_SKEW = 60.0  # clock difference between machines that is tolerated
+MAX_UNCHANGED_AGE = 86400.0  # age at which a backup is replaced even if no key has changed
 _JITTER = 0.1  # share of the interval by which a backup may start early; it never starts late
 # Bytes per second that have little effect on etcd's writes. Uploads are slower, because they come
 # in bursts and load two machines. While a snapshot is read, etcd cannot reuse its pages.
@@ -65,13 +65,13 @@ class Schedule:
         """
         if durations.is_off(text):
             return cls(0.0)
-        if values_cron.looks_like(text):
+        if values_cron.is_expression(text):
             expression = values_cron.parse(text)
             return cls(values_cron.gap_range(expression)[1], expression)
         # `15M` has always meant minutes in this option.
         seconds = durations.parse(text, bare_unit=1, months_in="")
-        if 0 < seconds < LEAST:
-            raise InvalidValueError(f"Use at least {LEAST:.0f}s, or off")
+        if 0 < seconds < MIN_INTERVAL:
+            raise InvalidValueError(f"Use at least {MIN_INTERVAL:.0f}s, or off")
         return cls(seconds)
 
     @property
@@ -81,7 +81,7 @@ class Schedule:
 
 
 @dataclasses.dataclass(frozen=True)
-class Pace:
+class RateLimits:
     """The rate limits of a scheduled backup, in bytes per second.
 
     Attributes:
@@ -90,10 +90,10 @@ class Pace:
     """
 
     read: float
-    moved: float
+    transfer: float
 
 
-def pace(size: int, every: float) -> Pace:
+def rate_limits(size: int, every: float) -> RateLimits:
     """Return low rate limits that still let a backup finish well before the next one.
 
     Args:
@@ -101,10 +101,10 @@ def pace(size: int, every: float) -> Pace:
         every: the backup interval.
     """
     least = 2 * size / (every * _SHARE) if every else 0.0
-    return Pace(max(_READ, least), max(_MOVED, least))
+    return RateLimits(max(_READ, least), max(_MOVED, least))
 
 
-def due(last: float | None, every: float, seed: str, cron: str = "") -> float | None:
+def next_backup_time(last: float | None, every: float, seed: str, cron: str = "") -> float | None:
     """Return when the next backup is due, or None if backups are off.
 
     The first backup is due at once. With a fixed interval, later backups fall in the last tenth
@@ -128,7 +128,7 @@ def due(last: float | None, every: float, seed: str, cron: str = "") -> float | 
     return last + every * (1 - _JITTER * share)
 
 
-def retry(failed: float, failures: int, every: float) -> float:
+def next_retry_time(failed: float, failures: int, every: float) -> float:
     """Return when to retry a failed backup. The delay doubles, but never exceeds the interval.
 
     Args:
@@ -140,12 +140,12 @@ def retry(failed: float, failures: int, every: float) -> float:
     return failed + min(first * 2.0 ** (min(failures, 16) - 1), most, max(every, _RETRY_LEAST))
 
 
-def last(times: Iterable[float], now: float) -> float | None:
+def latest_past_time(times: Iterable[float], now: float) -> float | None:
     """Return the latest of the times, ignoring 0 (never) and the future. None if none is left."""
-    return max((at for at in times if 0 < at <= now + SKEW), default=None)
+    return max((at for at in times if 0 < at <= now + MAX_CLOCK_SKEW), default=None)
 
 
-def unchanged(
+def can_skip_backup(
     before: tuple[int, int] | None, now: tuple[int, int], taken: float, clock: float
 ) -> bool:
     """Return whether a scheduled backup can be skipped because nothing was written.
@@ -159,10 +159,10 @@ def unchanged(
         taken: when the newest backup was taken.
         clock: the current time.
     """
-    return before == now and -SKEW <= clock - taken < FORCED
+    return before == now and -MAX_CLOCK_SKEW <= clock - taken < MAX_UNCHANGED_AGE
 
 
-def prove_now(every_nth: int, since: int, any_proven: bool) -> bool:
+def is_verification_due(every_nth: int, since: int, any_proven: bool) -> bool:
     """Return whether the newest backup should be verified.
 
     Args:
@@ -185,7 +185,7 @@ class Point:
 
     id: str
     at: float
-    proven: bool = False
+    verified: bool = False
 
 
 @dataclasses.dataclass(frozen=True)
@@ -236,7 +236,7 @@ class Retention:
         age = _parse_age(rules.pop("age", "0"))
         return cls(age=age, **{name: _parse_count(name, value) for name, value in rules.items()})
 
-    def overridden(self, interval: float) -> tuple[str, ...]:
+    def rules_overridden_by_age(self, interval: float) -> tuple[str, ...]:
         """Return the rules, such as `monthly=12`, that ask for backups older than `age` allows.
 
         Args:
@@ -249,7 +249,7 @@ class Retention:
             if 0 < self.age < (count - 1) * _PERIODS.get(name, interval)
         )
 
-    def doomed(self, points: Iterable[Point], now: float) -> frozenset[str]:
+    def select_expired(self, points: Iterable[Point], now: float) -> frozenset[str]:
         """Return the IDs to delete. The newest backup and the newest verified backup always stay.
 
         Args:
@@ -280,7 +280,7 @@ class Retention:
         if self.age:
             keep -= {point.id for point in newest_first if now - point.at > self.age}
         keep |= {point.id for point in newest_first[:1]}
-        keep |= {point.id for point in [p for p in newest_first if p.proven][:1]}
+        keep |= {point.id for point in [p for p in newest_first if p.verified][:1]}
         return frozenset(point.id for point in newest_first if point.id not in keep)
 
 

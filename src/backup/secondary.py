@@ -13,7 +13,7 @@ from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
 from backup.pitr import archive
-from backup.pitr.recovery_points import Moments
+from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote import rclone
 from backup.remote.error_map import RemoteError
 
@@ -21,7 +21,7 @@ _BATCH_SEGMENTS = 200  # segments of one cluster in a batch
 _BATCH_BYTES = 64 << 20  # bytes in a batch, unless a single segment is larger
 
 
-class Changes(NamedTuple):
+class ArchiveDiff(NamedTuple):
     """The work that brings the archive on the secondary remote up to date.
 
     Attributes:
@@ -35,7 +35,7 @@ class Changes(NamedTuple):
     old: tuple[archive.Segment, ...]
 
     @property
-    def next(self) -> tuple[tuple[archive.Segment, ...], ...]:
+    def next_batches(self) -> tuple[tuple[archive.Segment, ...], ...]:
         """The next batch of missing segments for each cluster, so that none waits for another."""
         found: list[tuple[archive.Segment, ...]] = []
         for _, segments in itertools.groupby(self.missing, key=lambda segment: segment.cluster_id):
@@ -68,45 +68,45 @@ def read(first: Catalog, copy: Catalog | None) -> Listing:
         problem = f"only copies are listed: {error}"
         problems = (problem, *copied.problems)
         return dataclasses.replace(
-            joined(Listing(()), copied), problems=problems, unseen=str(error)
+            merge_listings(Listing(()), copied), problems=problems, primary_error=str(error)
         )
     try:
-        return joined(found, copy.read())
+        return merge_listings(found, copy.read())
     except RemoteError as error:
         problem = f"cannot tell which backups have a copy: {error}"
         return dataclasses.replace(found, problems=(*found.problems, problem))
 
 
-def refuse_unseen(found: Listing, first: rclone.Remote, copy: rclone.Remote | None) -> None:
+def check_visible(found: Listing, first: rclone.Remote, copy: rclone.Remote | None) -> None:
     """Check that a remote that lists no backups is really empty. See `Remote.check_visible`.
 
     Raises:
         RemoteError: a remote may hold backups that cannot be seen.
     """
-    if len(found.alone) == len(found.manifests):
-        first.refuse_unseen()
+    if len(found.secondary_only) == len(found.manifests):
+        first.check_visible()
     if copy and not found.manifests:
-        copy.refuse_unseen()
+        copy.check_visible()
 
 
-def joined(first: Listing, copy: Listing) -> Listing:
+def merge_listings(first: Listing, copy: Listing) -> Listing:
     """Merge the backups of both remotes. The owner and the problems are those of the primary."""
     known = {manifest.id for manifest in first.manifests}
     alone = tuple(manifest for manifest in copy.manifests if manifest.id not in known)
-    times = {m.id: each.at(m) for each in (copy, first) for m in each.manifests}
+    times = {m.id: each.time_of(m) for each in (copy, first) for m in each.manifests}
     return dataclasses.replace(
         first,
-        manifests=listing.ordered((*first.manifests, *alone), times, time.time()),
+        manifests=listing.sort_newest_first((*first.manifests, *alone), times, time.time()),
         times=times,
         authentic=first.authentic | copy.authentic,
         pins={**copy.pins, **first.pins},
         copied=frozenset(manifest.id for manifest in copy.manifests),
-        alone=frozenset(manifest.id for manifest in alone),
-        unread=first.unread | copy.unread,
+        secondary_only=frozenset(manifest.id for manifest in alone),
+        unreadable=first.unreadable | copy.unreadable,
     )
 
 
-def missing(
+def backups_to_copy(
     first: Listing,
     copy: Listing,
     retention: schedule.Retention,
@@ -126,18 +126,18 @@ def missing(
     trusted = first.authentic if signed else {manifest.id for manifest in first.manifests}
     verified = {m.id for m in first.manifests if m.proven_at is not None and m.id in trusted}
     have = {manifest.id for manifest in copy.manifests}
-    both = joined(first, copy)
+    both = merge_listings(first, copy)
     after_copying = both.without({m.id for m in both.manifests} - have - verified)
-    wanted = verified - have - after_copying.doomed(retention, now)
+    wanted = verified - have - after_copying.expired_ids(retention, now)
     return tuple(manifest for manifest in first.manifests if manifest.id in wanted)
 
 
-def changes(
+def diff_archives(
     first: tuple[archive.Segment, ...],
     copy: tuple[archive.Segment, ...],
     copied: Listing,
     since: float,
-) -> Changes:
+) -> ArchiveDiff:
     """Return the segments to copy to the secondary remote, and those to delete from it.
 
     A segment that the primary remote has lost stays on the secondary until it expires.
@@ -149,7 +149,7 @@ def changes(
         since: keep every recovery point after this time, in seconds since the epoch.
     """
     both = dict.fromkeys((*first, *copy))
-    needed, old = Moments(copied, tuple(both)).needed(since)
+    needed, old = RecoveryPoints(copied, tuple(both)).plan_pruning(since)
     gone, sizes = set(old), {segment: segment.size for segment in copy}
 
     def lacks(segment: archive.Segment) -> bool:
@@ -158,7 +158,7 @@ def changes(
         return size is None or (size != segment.size and -1 not in (size, segment.size))
 
     missing = (segment for segment in first if segment not in gone and lacks(segment))
-    return Changes(
+    return ArchiveDiff(
         needed,
         tuple(sorted(missing, key=lambda segment: segment.name)),
         tuple(segment for segment in copy if segment in gone),

@@ -18,7 +18,7 @@ from etcd.client import responses
 from etcd.client.api import Client
 from etcd.offline import snapshot
 from etcd.server import temporary
-from etcd.server.temporary import ScratchError
+from etcd.server.temporary import TemporaryEtcdError
 from machine import files, processes
 
 if TYPE_CHECKING:
@@ -53,7 +53,7 @@ class Limits:
 
 
 @dataclasses.dataclass(frozen=True)
-class Proof:
+class Verification:
     """The result of a successful verification.
 
     Attributes:
@@ -76,21 +76,21 @@ class Proof:
     memory: int
 
 
-class ProofError(errors.EtcdError):
+class VerificationError(errors.EtcdError):
     """A backup cannot be restored, or holds the wrong data."""
 
 
-class HinderedError(errors.EtcdError):
+class InconclusiveError(errors.EtcdError):
     """A verification ran out of disk space, memory or time. The backup may still be good."""
 
 
-def prove(
+def verify_snapshot(
     path: pathlib.Path,
     directory: pathlib.Path,
     manifest: Manifest | None = None,
     cluster: Callable[[int], responses.HashKV | None] | None = None,
     limits: Limits | None = None,
-) -> Proof:
+) -> Verification:
     """Restore a snapshot into a temporary etcd on loopback, and check its contents.
 
     Args:
@@ -108,14 +108,14 @@ def prove(
     """
     limits = limits or Limits.of(path.stat().st_size)
     started = time.monotonic()
-    clear(directory)
+    remove_directory(directory)
     directory.mkdir(mode=0o700, parents=True)
     try:
         with _temporary_etcd(path, directory, limits, started) as (client, endpoint, monitor):
             # Read the revision from the file: etcd's own advances as restored leases expire.
             revision = snapshot.revision(path)
             if manifest is not None and revision != manifest.revision:
-                raise ProofError(
+                raise VerificationError(
                     f"{path.name} restores to revision {revision}, not to {manifest.revision} as "
                     "its manifest says"
                 )
@@ -127,12 +127,12 @@ def prove(
             if expected is not None and expected.compact_revision == found.compact_revision:
                 matched = expected.hash == found.hash
             if matched is False:
-                raise ProofError(
+                raise VerificationError(
                     f"{path.name} does not match the cluster: its hash at revision {revision} is "
                     f"{found.hash:08x}, the cluster's is {expected.hash if expected else 0:08x}"
                 )
             memory = monitor.check(force=True)  # a short run may finish before the second poll
-        return Proof(
+        return Verification(
             revision,
             keys,
             found.hash,
@@ -142,11 +142,11 @@ def prove(
             memory,
         )
     finally:
-        clear(directory)
+        remove_directory(directory)
 
 
 @contextlib.contextmanager
-def opened(path: pathlib.Path, directory: pathlib.Path) -> Generator[Client]:
+def serve_snapshot(path: pathlib.Path, directory: pathlib.Path) -> Generator[Client]:
     """Restore a snapshot into a temporary etcd on loopback, and yield a client of it.
 
     The arguments are as for `verify_snapshot`.
@@ -154,22 +154,22 @@ def opened(path: pathlib.Path, directory: pathlib.Path) -> Generator[Client]:
     Raises:
         errors.EtcdError: the snapshot cannot be restored, or etcd does not start.
     """
-    clear(directory)
+    remove_directory(directory)
     directory.mkdir(mode=0o700, parents=True)
     try:
         limits = Limits.of(path.stat().st_size)
         with _temporary_etcd(path, directory, limits, time.monotonic()) as (client, _, _):
             yield client
     finally:
-        clear(directory)
+        remove_directory(directory)
 
 
-def clear(directory: pathlib.Path) -> None:
+def remove_directory(directory: pathlib.Path) -> None:
     """Remove a work directory. The unprivileged user's files can be removed only as that user."""
     etcd_directory = directory / _ETCD_DIRECTORY
     with (
         contextlib.suppress(OSError, subprocess.SubprocessError),
-        files.folder(etcd_directory) as made,
+        files.open_directory(etcd_directory) as made,
     ):
         command = ["rm", "-rf", "--", f"/proc/self/fd/{made}/data"]
         processes.run(command, _REMOVE_TIMEOUT, descriptors=(made,), outside=True)
@@ -199,12 +199,12 @@ class _LimitMonitor:
             self._polled_at = time.monotonic()
             self._peak = max(self._peak, _allocated(self._process.pid))
         if self._peak > self._limits.memory:
-            raise HinderedError(
+            raise InconclusiveError(
                 f"the verification was stopped because it used more than "
                 f"{self._limits.memory >> 20} MiB of memory. The backup may be good"
             )
         if time.monotonic() - self._began > self._limits.seconds:
-            raise HinderedError(
+            raise InconclusiveError(
                 f"the verification was stopped because it took more than "
                 f"{self._limits.seconds:.0f} s. The backup may be good"
             )
@@ -218,30 +218,30 @@ def _temporary_etcd(
     """Run a one-member etcd from a snapshot. Yield a client, its endpoint and its monitor."""
     etcd_directory = directory / _ETCD_DIRECTORY
     etcd_directory.mkdir()
-    config = temporary.config("proof", etcd_directory, token=secrets.token_hex(16))
+    config = temporary.make_config("proof", etcd_directory, token=secrets.token_hex(16))
     peer_url = config.advertise_peer_urls[0]
     for each in dataclasses.astuple(config.server_tls):
         each.chmod(0o644)
-    with files.folder(etcd_directory) as folder:
+    with files.open_directory(etcd_directory) as folder:
         os.fchmod(folder, 0o777)  # for the unprivileged user; the parent directory is private
         try:
-            snapshot.restore_outside(path, folder, "proof", config.token, peer_url)
+            snapshot.restore_untrusted(path, folder, "proof", config.token, peer_url)
         except errors.TargetError as error:
-            raise HinderedError(f"the backup could not be verified: {error}") from error
+            raise InconclusiveError(f"the backup could not be verified: {error}") from error
         except errors.ToolError as error:
-            lacks = not error.output or temporary.lacks(error.output)
-            raise (HinderedError if lacks else ProofError)(str(error)) from error
+            lacks = not error.output or temporary.is_resource_error(error.output)
+            raise (InconclusiveError if lacks else VerificationError)(str(error)) from error
         member = temporary.start(config, memory=limits.memory, folder=folder)
         try:
             monitor = _LimitMonitor(member.process, limits, started)
             with member.client() as client:
                 member.await_healthy(client, monitor.check)
                 yield client, member.endpoint, monitor
-        except ScratchError as error:
-            kind = HinderedError if error.machine else ProofError
+        except TemporaryEtcdError as error:
+            kind = InconclusiveError if error.machine else VerificationError
             raise kind(f"etcd does not start from the restored backup: {error}") from error
         except errors.UnreachableError as error:
-            raise HinderedError(f"the temporary etcd does not respond: {error}") from error
+            raise InconclusiveError(f"the temporary etcd does not respond: {error}") from error
         finally:
             member.stop(signal.SIGKILL)
 

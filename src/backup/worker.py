@@ -26,7 +26,7 @@ from backup.catalog.manifest import Manifest
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch
-from backup.verify import HinderedError, Limits, Proof, ProofError
+from backup.verify import InconclusiveError, Limits, Verification, VerificationError
 from etcd.changelog import kv_hash
 from etcd.client import responses
 from etcd.client.api import Client
@@ -71,7 +71,7 @@ class Cluster:
         return Client(self.endpoints, self.tls)
 
 
-def reach(config: keeper_files.Config) -> Cluster:
+def cluster_from_config(config: keeper_files.Config) -> Cluster:
     """Return the keeper's connection settings, with this unit's member first."""
     endpoints = tuple(dict.fromkeys((config.local, *config.endpoints)))
     return Cluster(endpoints, config.local, config.tls)
@@ -102,13 +102,13 @@ def snapshot(
     return responses.Download(path, result["size"], result["sha256"], result["seconds"])
 
 
-def prove(
+def verify_backup(
     config: keeper_files.Config,
     manifest: Manifest,
     fetched: pathlib.Path,
     directory: pathlib.Path,
     started: Started | None = None,
-) -> Proof:
+) -> Verification:
     """Download and verify a backup in a child process, comparing it with this unit's member.
 
     Args:
@@ -132,12 +132,12 @@ def prove(
         "limits": dataclasses.asdict(limits),
     }
     seconds = limits.seconds + manifest.size / _MIN_DOWNLOAD_RATE
-    result = _child(request, reach(config), seconds, started=started)
+    result = _child(request, cluster_from_config(config), seconds, started=started)
     _raise_on_error(result)
-    return Proof(**result)
+    return Verification(**result)
 
 
-def prove_archive(
+def verify_archive(
     config: keeper_files.Config,
     base: Manifest,
     segments: str,
@@ -170,13 +170,13 @@ def prove_archive(
         "manifest": target.to_json(),
     }
     seconds = Limits.seconds + cost / _MIN_DOWNLOAD_RATE
-    _raise_on_error(_child(request, reach(config), seconds, started=started))
+    _raise_on_error(_child(request, cluster_from_config(config), seconds, started=started))
 
 
 def _raise_on_error(result: dict[str, Any]) -> None:
     """Raise the error of a failed verification."""
     if "error" in result:
-        kind = HinderedError if result.get("hindered") else ProofError
+        kind = InconclusiveError if result.get("hindered") else VerificationError
         raise kind(result["error"])
 
 
@@ -199,7 +199,7 @@ def _child(
         session=True,
     )
     assert process.stdin and process.stdout  # noqa: S101
-    killer = threading.Timer(seconds + _GRACE, processes.end, (process,))
+    killer = threading.Timer(seconds + _GRACE, processes.kill_session, (process,))
     killer.start()
     result: dict[str, Any] = {}
     try:
@@ -213,7 +213,7 @@ def _child(
                 progress(result["done"])
     finally:
         killer.cancel()
-        processes.end(process)
+        processes.kill_session(process)
         process.stdout.close()
     if not result or "done" in result:
         how = f"was killed by signal {-process.returncode}" if process.returncode < 0 else "failed"
@@ -247,7 +247,7 @@ def _work(request: dict[str, Any], send: Callable[[dict[str, Any]], None]) -> di
                 return consistency.majority_hash(client, client.observe(), local, revision)
             return None  # the members have compacted since, or are busy
 
-        found = verify.prove(
+        found = verify.verify_snapshot(
             path,
             pathlib.Path(request["directory"]),
             manifest,
@@ -262,7 +262,9 @@ def _fetch(request: dict[str, Any], directory: pathlib.Path) -> pathlib.Path:
     config = keeper_files.Config.from_json(request["config"])
     manifest = Manifest.from_json(request["manifest"])
     source = fetch.Stored.of(config.folder, manifest)
-    remote = config.root().paced(schedule.pace(manifest.size, config.interval).moved)
+    remote = config.root().with_rate_limit(
+        schedule.rate_limits(manifest.size, config.interval).transfer
+    )
     return fetch.fetch(source, directory, remote).path
 
 
@@ -271,11 +273,13 @@ def _roll_forward(request: dict[str, Any], directory: pathlib.Path) -> dict[str,
     config = keeper_files.Config.from_json(request["config"])
     base, target = (Manifest.from_json(request[key]) for key in ("base", "manifest"))
     place = (config.folder, base.id, base.sha256, base.size)
-    source = fetch.Moment(*place, target.revision, request["segments"])
-    remote = config.root().paced(schedule.pace(base.size, config.interval).moved)
-    path = fetch.fetch(source, directory, remote, keys=config.seals()).path
-    if not kv_hash.agrees(path, target.revision, target.hash_compacted, target.hash):
-        raise ProofError(
+    source = fetch.PointInTime(*place, target.revision, request["segments"])
+    remote = config.root().with_rate_limit(
+        schedule.rate_limits(base.size, config.interval).transfer
+    )
+    path = fetch.fetch(source, directory, remote, keys=config.signing_keys()).path
+    if not kv_hash.matches_hash(path, target.revision, target.hash_compacted, target.hash):
+        raise VerificationError(
             f"replaying the archive from {base.id} does not reproduce {target.id}. Restore one "
             "of these backups, not a point in time between them"
         )
@@ -321,13 +325,13 @@ def main() -> int:
         sys.stdout.flush()
 
     processes.PATH = os.environ["PATH"]  # use the same PATH as the parent process
-    processes.give_way()
+    processes.lower_priority()
     try:
         send(_work(json.load(sys.stdin), send))
     except RemoteError as error:
         send({"error": str(error), "hindered": error.kind is not error_map.Kind.CORRUPT})
     except (errors.EtcdError, OSError) as error:
-        bad_backup = isinstance(error, (ProofError, errors.SnapshotError))
+        bad_backup = isinstance(error, (VerificationError, errors.SnapshotError))
         send({"error": str(error), "hindered": not bad_backup})
     return 0
 

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-HELD = 30.0
+LEASE = 30.0
 """Seconds for which Juju guarantees leadership after `is-leader` returns true."""
 
 
-class Lead:
+class Leadership:
     """The results of the `is-leader` checks in one hook, starting before any record is read.
 
     If two checks are more than `LEASE` seconds apart, another unit may have been the leader in
@@ -19,11 +19,11 @@ class Lead:
         self._is_leader = True
 
     @property
-    def heard_of(self) -> bool:
+    def checked(self) -> bool:
         """Whether any check has been recorded."""
         return self._checked_at is not None
 
-    def known(self, now: float) -> bool | None:
+    def cached(self, now: float) -> bool | None:
         """Return whether the unit is the leader, or None if Juju must be asked again.
 
         Args:
@@ -31,16 +31,16 @@ class Lead:
         """
         if self._checked_at is None:
             return None
-        return None if self._is_leader and now > self._checked_at + HELD / 3 else self._is_leader
+        return None if self._is_leader and now > self._checked_at + LEASE / 3 else self._is_leader
 
-    def heard(self, said: bool, at: float) -> bool:
+    def record_check(self, said: bool, at: float) -> bool:
         """Record a check, and return whether the unit has led without a gap since the first check.
 
         Args:
             said: the result of `is-leader`.
             at: monotonic time of the request, in seconds.
         """
-        unbroken = self._checked_at is None or at <= self._checked_at + HELD
+        unbroken = self._checked_at is None or at <= self._checked_at + LEASE
         self._is_leader = self._is_leader and said and unbroken
         self._checked_at = at
         return self._is_leader

@@ -18,20 +18,20 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
 
-ROUNDS = 12
+MAX_ROUNDS = 12
 """How many times one hook may observe, plan and act."""
-STAY = 300.0
+LEAVE_WAIT = 300.0
 """Seconds that one hook of a departing unit waits. Juju runs actions only between hooks."""
-LEAD = 10.0
+LEADER_LEAVE_WAIT = 10.0
 """The same for the Juju leader. It is shorter, because records are stored only between hooks."""
-RETRY = 5.0
+RETRY_DELAY = 5.0
 """Seconds until a failed step is retried."""
-RECORD = 60.0
+RECORD_MAX_AGE = 60.0
 """Seconds for which a hook may start data from the generation record that it read."""
 
 
 @dataclasses.dataclass(frozen=True)
-class Look:
+class Observe:
     """Request to observe everything. The driver sends back a `View`."""
 
 
@@ -49,26 +49,26 @@ class Planned:
 
 
 @dataclasses.dataclass(frozen=True)
-class Time:
+class ReadClock:
     """Request for the time. The driver sends back monotonic seconds."""
 
 
 @dataclasses.dataclass(frozen=True)
-class Say:
+class ShowStatus:
     """Request to show a status at once, because this hook may run for a long time."""
 
     message: str
 
 
 @dataclasses.dataclass(frozen=True)
-class Do:
+class Execute:
     """Request to execute a step. The driver sends back "" or an error message."""
 
     step: steps.Step
 
 
 @dataclasses.dataclass(frozen=True)
-class Again:
+class ScheduleHook:
     """Request to schedule another hook.
 
     Attributes:
@@ -88,12 +88,12 @@ _FOLLOW_UP_STEPS = (
     steps.Grant,
 )
 """Steps after which the unit schedules another hook soon, because it may have to act next."""
-_OBSERVE, _READ_CLOCK = Look(), Time()
-Request = Look | Planned | Time | Say | Do | Again
+_OBSERVE, _READ_CLOCK = Observe(), ReadClock()
+Request = Observe | Planned | ReadClock | ShowStatus | Execute | ScheduleHook
 
 
 @dataclasses.dataclass(frozen=True)
-class Ended:
+class Outcome:
     """The result of one hook's loop.
 
     Attributes:
@@ -112,7 +112,7 @@ def run(
     leader: bool,
     read_at: float,
     decide: Callable[[View], Plan] | None = None,
-) -> Generator[Request, Any, Ended]:
+) -> Generator[Request, Any, Outcome]:
     """Run the loop for one hook. Drive the generator with `send`.
 
     It returns when nothing is left to do, or when a databag write needs the hook to end.
@@ -124,42 +124,50 @@ def run(
         decide: the planner; `plan` by default.
     """
     plan = yield from _observe_and_plan(decide, leader)
-    until, rounds, shown = (yield _READ_CLOCK) + (LEAD if leader else STAY), 0, ""
+    until, rounds, shown = (
+        (yield _READ_CLOCK) + (LEADER_LEAVE_WAIT if leader else LEAVE_WAIT),
+        0,
+        "",
+    )
     # Consecutive rounds that made progress. These may exceed a departing unit's time limit, so
     # that it can leave even on a slow machine.
     progress = 0
-    while ((yield _READ_CLOCK) < until or 0 < progress < ROUNDS) if leaves else rounds < ROUNDS:
+    while (
+        ((yield _READ_CLOCK) < until or 0 < progress < MAX_ROUNDS)
+        if leaves
+        else rounds < MAX_ROUNDS
+    ):
         rounds += 1
         if leaves and shown != plan.message:
             shown = plan.message
-            yield Say(shown)
+            yield ShowStatus(shown)
         observed_at: float = yield _READ_CLOCK
         if not plan.steps:
             break
-        if observed_at > read_at + RECORD and _starts_data(plan):
-            yield Again(RETRY, exactly=True)
+        if observed_at > read_at + RECORD_MAX_AGE and _starts_data(plan):
+            yield ScheduleHook(RETRY_DELAY, exactly=True)
             break
         done, error = yield from _execute_steps(plan, observed_at, decide, leader)
-        acted = not error and any(not isinstance(step, steps.Wake) for step in done)
+        acted = not error and any(not isinstance(step, steps.ScheduleReconcile) for step in done)
         progress = progress + 1 if acted else 0
         if error:
             plan = dataclasses.replace(plan, message=error)
-            yield Again(RETRY)
+            yield ScheduleHook(RETRY_DELAY)
             if not leaves:
                 break
         if any(step.ends_hook for step in done):
             if _needs_follow_up(plan):
-                yield Again(RETRY, exactly=True)
+                yield ScheduleHook(RETRY_DELAY, exactly=True)
             break
-        if any(isinstance(step, steps.Wake) for step in done) and not leaves:
+        if any(isinstance(step, steps.ScheduleReconcile) for step in done) and not leaves:
             break
         plan = yield from _observe_and_plan(decide, leader)
     else:
-        yield Again(RETRY)
+        yield ScheduleHook(RETRY_DELAY)
     stays = leaves and bool(plan.steps)
     if stays:  # A failed hook writes nothing, so schedule an extra hook that can.
-        yield Again(RETRY, exactly=True)
-    return Ended(plan, stays)
+        yield ScheduleHook(RETRY_DELAY, exactly=True)
+    return Outcome(plan, stays)
 
 
 def _observe_and_plan(
@@ -167,7 +175,7 @@ def _observe_and_plan(
 ) -> Generator[Request, Any, Plan]:
     view: View = yield _OBSERVE
     if leader and not view.leader:  # Leadership lapsed during this hook; the next may hold it.
-        yield Again(RETRY)
+        yield ScheduleHook(RETRY_DELAY)
     plan = (decide or planner.plan)(view)
     yield Planned(plan, view.now)
     return plan
@@ -188,11 +196,13 @@ def _execute_steps(
     """
     done: list[steps.Step] = []
     for step in plan.steps:
-        if (yield _READ_CLOCK) - observed_at > planner.VALID and not isinstance(step, steps.Wake):
+        if (yield _READ_CLOCK) - observed_at > planner.VIEW_MAX_AGE and not isinstance(
+            step, steps.ScheduleReconcile
+        ):
             break
         if step.final and step not in (yield from _observe_and_plan(decide, leader)).steps:
             break
-        error: str = yield Do(step)
+        error: str = yield Execute(step)
         if error:
             return done, error
         done.append(step)
@@ -201,7 +211,7 @@ def _execute_steps(
 
 def _starts_data(plan: Plan) -> bool:
     """Return whether the plan activates data that the generation record names."""
-    return any(step.by_record for step in plan.steps)
+    return any(step.starts_data for step in plan.steps)
 
 
 def _needs_follow_up(plan: Plan) -> bool:
@@ -216,7 +226,7 @@ def _needs_follow_up(plan: Plan) -> bool:
     return any(not g.confirmed or g.source is not generation.Source.NEW for g in committed)
 
 
-def founding(step: steps.Step) -> str:
+def bootstrap_token(step: steps.Step) -> str:
     """Return the token of the generation that the step prepares or activates, or "".
 
     If such a step fails, the unit publishes the failure so that the leader can cancel or roll

@@ -36,7 +36,7 @@ State = messages.State
 QUICK, SLOW = 2.0, 15.0
 """Polling intervals, in seconds, for changes that trigger no Juju event."""
 
-VALID = 20.0
+VIEW_MAX_AGE = 20.0
 """Seconds after an observation within which a step may start. The machine may have paused."""
 
 _SLOW_POLL_STATES = (
@@ -72,7 +72,7 @@ class Plan:
     steps: Steps
     state: State
     message: str
-    clocks: tuple[str, ...] = ()
+    timers: tuple[str, ...] = ()
 
     @property
     def status(self) -> str:
@@ -81,66 +81,66 @@ class Plan:
 
 
 # The Juju leader's changes to the shared records. Each ends the hook.
-RECORD: tuple[Rule, ...] = (
+RECORD_RULES: tuple[Rule, ...] = (
     restore.withdraw,
     restore.commit,
     restore.roll_back,
     restore.confirm,
     bootstrap.bootstrap,
     bootstrap.bootstrap_again,
-    bootstrap.survive,
-    bootstrap.recover_all,
+    bootstrap.recover_from_survivor,
+    bootstrap.recover_from_backup,
     rotation.advance,
     rotation.begin,
     rollout.advance,
     rollout.begin,
-    rollout.lower,
-    rolling_restart.grant,
+    rollout.enable_downgrade,
+    rolling_restart.grant_lock,
 )
 # This unit's own data and service.
-LOCAL: tuple[Rule, ...] = (
-    local_member.halt,
-    local_member.replace,
-    restore.open_,
-    direct_switch.follow,
+LOCAL_RULES: tuple[Rule, ...] = (
+    local_member.stop_without_data,
+    local_member.set_aside_old_data,
+    restore.open_to_clients,
+    direct_switch.switch_empty_unit,
     restore.prepare,
-    restore.give_up,
-    local_member.freeze,
-    rollout.go_back,
-    direct_switch.patch,
-    local_member.mend,
-    local_member.begin,
+    restore.report_unusable_data,
+    local_member.stop_for_recovery,
+    rollout.switch_back,
+    direct_switch.patch_failed_member,
+    local_member.replace_bad_data,
+    local_member.start_generation,
     local_member.start,
-    restore.discard,
+    restore.discard_prepared,
 )
 # The Juju leader's changes to etcd's membership.
-MEMBERSHIP: tuple[Rule, ...] = (
-    leave.remove_gone,
-    join.remove_stuck,
-    alarms.compare,
-    rollout.cancel,
+MEMBERSHIP_RULES: tuple[Rule, ...] = (
+    leave.remove_orphaned_member,
+    join.remove_stuck_learner,
+    alarms.compare_members,
+    rollout.cancel_downgrade,
 )
 # This unit's own member.
-OWN: tuple[Rule, ...] = (
+OWN_MEMBER_RULES: tuple[Rule, ...] = (
     stalls.restart_hung,
-    alarms.disarm,
+    alarms.disarm_leftovers,
     join.promote,
-    join.borrow,
-    join.make_room,
+    join.obtain_release,
+    join.remove_previous_member,
     join.join,
-    rollout.try_,
+    rollout.dry_run,
     rolling_restart.restart,
-    local_member.start_again,
+    local_member.retry_start,
     stalls.yield_leadership,
     # These come last, because they keep failing while the disk is full.
     restore.finish,
-    release_transfer.lend,
+    release_transfer.serve_release,
 )
 
 
 def plan(view: View) -> Plan:
     """Return this unit's next steps and status."""
-    steps, keys = decide(view), clocks(view)
+    steps, keys = decide(view), timer_keys(view)
     state, message = messages.describe(view)
     if not steps and not view.dying and _needs_polling(view, state):
         steps = _schedule_poll(view, state)
@@ -150,11 +150,15 @@ def plan(view: View) -> Plan:
 def _needs_polling(view: View, state: State) -> bool:
     """Return whether this unit waits for something that triggers no Juju event."""
     quiet = state in (State.DEGRADED, State.UPGRADING) and (
-        told_of_it(view) or _only_awaits_departures(view)
+        only_awaits_new_units(view) or _only_awaits_departures(view)
     )
     if state is not State.HEALTHY and not quiet:
         return True
-    return rolling_restart.awaited(view) or rollout.awaited(view) or rotation.awaited(view)
+    return (
+        rolling_restart.needs_polling(view)
+        or rollout.needs_polling(view)
+        or rotation.needs_polling(view)
+    )
 
 
 def _schedule_poll(view: View, state: State) -> Steps:
@@ -166,24 +170,26 @@ def _schedule_poll(view: View, state: State) -> Steps:
     """
     proposal = view.proposal
     if view.generation is None and proposal is None:
-        return (steps.Wake(SLOW),) if view.leader else ()
+        return (steps.ScheduleReconcile(SLOW),) if view.leader else ()
     preparing = proposal is not None and proposal.source is generation.Source.BACKUP
-    if state is State.UPGRADING and rolling_restart.is_anothers(view):
-        return (steps.Wake(SLOW),)  # The lock holder triggers an event when it has restarted.
+    if state is State.UPGRADING and rolling_restart.another_holds_lock(view):
+        return (
+            steps.ScheduleReconcile(SLOW),
+        )  # The lock holder triggers an event when it has restarted.
     seconds = SLOW if preparing or state in _SLOW_POLL_STATES else QUICK
-    return (steps.Wake(seconds, rollout.settles_in(view)),)
+    return (steps.ScheduleReconcile(seconds, rollout.settles_in(view)),)
 
 
-def told_of_it(view: View) -> bool:
+def only_awaits_new_units(view: View) -> bool:
     """Return whether this non-leader only waits for new units to join.
 
     It need not poll: a new unit triggers a relation event, and the Juju leader watches the
     timeouts.
     """
-    members, own = view.etcd.members, queries.mine(view)
+    members, own = view.etcd.members, queries.own_member(view)
     if view.leader or members is None or own is None or own.id != view.etcd.local_id:
         return False
-    if queries.me(view).cut_off:
+    if queries.own_unit(view).cut_off:
         return False
     settled = all(
         m.learner or (queries.counts_for_quorum(m) and queries.unit_of(view, m) is not None)
@@ -199,7 +205,7 @@ def _only_awaits_departures(view: View) -> bool:
     """
     leaving = [u for u in view.units if not u.alive and u.name != view.me]
     silent = [m for u in leaving if (m := queries.member_of(view, u)) and not m.healthy]
-    return bool(silent) and len(degraded.found(view)) == len(silent)
+    return bool(silent) and len(degraded.list_problems(view)) == len(silent)
 
 
 def decide(view: View) -> Steps:
@@ -213,35 +219,35 @@ def decide(view: View) -> Steps:
 
 def _rules(view: View) -> tuple[Rule, ...]:
     if view.dying:
-        return (*RECORD, leave.leave) if view.leader else (leave.leave,)
+        return (*RECORD_RULES, leave.leave) if view.leader else (leave.leave,)
     if view.leader:
-        return (*RECORD, *LOCAL, *MEMBERSHIP, *OWN)
-    return (*LOCAL, *OWN)
+        return (*RECORD_RULES, *LOCAL_RULES, *MEMBERSHIP_RULES, *OWN_MEMBER_RULES)
+    return (*LOCAL_RULES, *OWN_MEMBER_RULES)
 
 
-def clocks(view: View) -> tuple[str, ...]:
+def timer_keys(view: View) -> tuple[str, ...]:
     """Return the keys of the timers that should be running; see `Plan.timers`."""
     keys: list[str] = []
     generation = view.generation
-    if generation is None and queries.published(view):
+    if generation is None and queries.ready_founders(view):
         keys.append("founding")
     if view.proposal is not None:
-        keys.append(restore.proposal_key(view.proposal))
-        if restore.some_ready(view):
-            keys.append(restore.ready_key(view.proposal))
+        keys.append(restore.proposal_timer_key(view.proposal))
+        if restore.any_prepared(view):
+            keys.append(restore.ready_timer_key(view.proposal))
     if generation is not None and not generation.confirmed:
-        keys.append(queries.confirm_key(generation))
+        keys.append(queries.confirm_timer_key(generation))
     if generation is not None and view.etcd.members is None:
-        keys.append(queries.silent_key(generation))
+        keys.append(queries.no_quorum_timer_key(generation))
     if view.proposal is None and any(u.failure for u in view.units):
-        keys.append(bootstrap.RETRY)
+        keys.append(bootstrap.RETRY_TIMER)
     learner = queries.learner(view)
     if learner is not None:
-        keys.append(join.stuck_key(learner))
+        keys.append(join.stuck_timer_key(learner))
         if join.in_sync(view, learner):
-            keys.append(join.sync_key(learner))
+            keys.append(join.sync_timer_key(learner))
     elif join.may_join(view):
-        keys.append(join.queue_key(view))
-    if rolling_restart.is_unused(view):
-        keys.append(queries.turn_key(view))
-    return (*keys, *rollout.clocks(view))
+        keys.append(join.queue_timer_key(view))
+    if rolling_restart.is_lock_pending(view):
+        keys.append(queries.lock_timer_key(view))
+    return (*keys, *rollout.timer_keys(view))

@@ -19,7 +19,7 @@ from machine import untrusted
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    Group = TypeVar("Group", bound="Actions")
+    Group = TypeVar("Group", bound="ActionGroup")
     Handler: TypeAlias = Callable[[Group, ops.ActionEvent], dict[str, Any]]
 
 _YAML_KEYWORDS = "true|false|yes|no|on|off|null"
@@ -31,7 +31,7 @@ class RefusedError(errors.Error):
     """The request was rejected. The message says why, and what to do."""
 
 
-REFUSALS = (errors.Error, OSError)
+EXPECTED_ERRORS = (errors.Error, OSError)
 """Errors that are shown to the operator as a message, without a traceback."""
 _MAX_RESULT_BYTES = 130_000
 """`action-set` takes each result as an argument, and Linux limits an argument to 128 KiB."""
@@ -41,10 +41,10 @@ _WRAP_LENGTH = 70
 """Juju wraps results at column 80. A value up to this length is not wrapped."""
 
 
-class Port(Charm, Protocol):
+class CharmInterface(Charm, Protocol):
     """The parts of the charm that the action handlers use."""
 
-    def node(self) -> Node:
+    def build_node(self) -> Node:
         """Build the context of this unit for the current hook."""
         ...
 
@@ -53,10 +53,10 @@ class Port(Charm, Protocol):
         ...
 
 
-class Actions(ops.Object):
+class ActionGroup(ops.Object):
     """A group of related action handlers."""
 
-    def __init__(self, etcd: ops.CharmBase, charm: Port, key: str):
+    def __init__(self, etcd: ops.CharmBase, charm: CharmInterface, key: str):
         super().__init__(etcd, key)
         self._etcd = etcd
         self._charm = charm
@@ -66,7 +66,7 @@ class Actions(ops.Object):
         for name, handler in handlers.items():
             self.framework.observe(self._etcd.on[name].action, handler)
 
-    def refuse_without_lead(
+    def require_leader(
         self, action: str, params: Mapping[str, Any] = types.MappingProxyType({})
     ) -> None:
         """Raise RefusedError unless this unit is the Juju leader.
@@ -74,23 +74,23 @@ class Actions(ops.Object):
         The message gives the same command for the leader. It includes `params`, because without
         them the leader could do something else, such as restore a different source.
         """
-        if not self._charm.peers.leads():
+        if not self._charm.peers.is_leader():
             known = self._etcd.meta.actions[action].parameters
             given = {k: v for k, v in params.items() if v != known.get(k, {}).get("default")}
-            command = " ".join((f"{self._charm.app.name}/leader", action, *typed(given)))
+            command = " ".join((f"{self._charm.app.name}/leader", action, *format_params(given)))
             raise RefusedError(f"This must be run on the leader: juju run {command}")
 
 
-def answers(handler: Handler[Group]) -> Callable[[Group, ops.ActionEvent], None]:
+def action_handler(handler: Handler[Group]) -> Callable[[Group, ops.ActionEvent], None]:
     """Wrap a handler so that it sets the action's results, or fails it on an expected error."""
 
     @functools.wraps(handler)
     def wrapper(self: Group, event: ops.ActionEvent) -> None:
         try:
-            results = _prevent_wrapping(printable(handler(self, event)))
+            results = _prevent_wrapping(sanitize_results(handler(self, event)))
             _check_size(results)
             event.set_results(results)
-        except REFUSALS as error:
+        except EXPECTED_ERRORS as error:
             event.fail(untrusted.printable(str(error)))
 
     return wrapper
@@ -124,7 +124,7 @@ def _check_size(results: Mapping[str, Any]) -> None:
             )
 
 
-def typed(params: Mapping[str, Any]) -> list[str]:
+def format_params(params: Mapping[str, Any]) -> list[str]:
     """Return action parameters as shell words for `juju run`, which parses each value as YAML."""
 
     def text(value: Any) -> str:
@@ -134,14 +134,14 @@ def typed(params: Mapping[str, Any]) -> list[str]:
     return [shlex.quote(f"{name}={text(value)}") for name, value in params.items()]
 
 
-def moment(params: Mapping[str, Any]) -> tuple[int, str]:
+def recovery_point_params(params: Mapping[str, Any]) -> tuple[int, str]:
     """Return the `revision` and `time` parameters, as 0 and "" if they are not given."""
     return params.get("revision", 0), str(params.get("time", ""))
 
 
-def printable(value: Any) -> Any:
+def sanitize_results(value: Any) -> Any:
     """Replace terminal control characters in the keys and values of action results."""
     if isinstance(value, dict):
         results = cast("dict[str, Any]", value)
-        return {printable(key): printable(inner) for key, inner in results.items()}
+        return {sanitize_results(key): sanitize_results(inner) for key, inner in results.items()}
     return untrusted.printable(value, len(value), lines=True) if isinstance(value, str) else value

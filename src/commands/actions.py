@@ -19,10 +19,10 @@ from commands import (
     recover_preview,
     restore,
 )
-from commands.action_base import Port, RefusedError
+from commands.action_base import CharmInterface, RefusedError
 from hook.backups import restore as backups_restore
 from hook.lifecycle import admin_command
-from hook.lifecycle.admin_command import Place
+from hook.lifecycle.admin_command import AdminConfig
 from hook.reconcile import fast_path
 from hook.reconcile.observe import Observer
 
@@ -30,10 +30,10 @@ if TYPE_CHECKING:
     import ops
 
 
-class Actions(action_base.Actions):
+class Actions(action_base.ActionGroup):
     """Handles the cluster actions, and creates the backup and certificate handlers."""
 
-    def __init__(self, etcd: ops.CharmBase, charm: Port):
+    def __init__(self, etcd: ops.CharmBase, charm: CharmInterface):
         super().__init__(etcd, charm, "actions")
         self.backups = backup_actions.BackupActions(etcd, charm)
         self.certificates = certificate_actions.CertificateActions(etcd, charm)
@@ -58,17 +58,17 @@ class Actions(action_base.Actions):
                 "resume-upgrade": self._on_resume_upgrade,
             }
         )
-        if admin_command.RESTORE in os.environ:
+        if admin_command.REQUEST_VARIABLE in os.environ:
             self.framework.observe(etcd.on.update_status, self._on_admin_request)
 
-    @action_base.answers
+    @action_base.action_handler
     def _on_health(self, _: ops.ActionEvent) -> dict[str, Any]:
-        node = self._charm.node()
+        node = self._charm.build_node()
         expiries = {name: end for name, (_, end) in node.certificate_dates().items()}
         with node.client() as client:
             return operations.health(client, node.settings.quota_bytes, expiries).as_results()
 
-    @action_base.answers
+    @action_base.action_handler
     def _on_snapshot(self, event: ops.ActionEvent) -> dict[str, Any]:
         version = str(event.params.get("keys-version", "v3"))
         if version.strip().lower() not in ("v3", "3", ""):
@@ -76,132 +76,134 @@ class Actions(action_base.Actions):
                 f"keys-version must be v3, not {version}: this cluster has no etcd 2 keys. No "
                 "snapshot was taken"
             )
-        info = backups_restore.take(self._charm.node(), event.params["target"])
-        return operations.snapshot_saved(info, self._charm.unit.name).as_results()
+        info = backups_restore.take_snapshot(self._charm.build_node(), event.params["target"])
+        return operations.describe_snapshot(info, self._charm.unit.name).as_results()
 
-    @action_base.answers
+    @action_base.action_handler
     def _on_restore(self, event: ops.ActionEvent) -> dict[str, Any]:
         return self._restore(event.params)
 
     def _on_admin_request(self, _: ops.UpdateStatusEvent) -> None:
         """Run `etcd-admin restore` or `etcd-admin recover`, which reads the last printed line."""
-        params = json.loads(os.environ[admin_command.RESTORE])
+        params = json.loads(os.environ[admin_command.REQUEST_VARIABLE])
         command = self._recover if params.pop("action", "") == "recover" else self._restore
         try:
             reply = {"results": command(params)}
-        except action_base.REFUSALS as error:
+        except action_base.EXPECTED_ERRORS as error:
             reply = {"refused": str(error)}
         else:
             with contextlib.suppress(OSError):  # the next hook writes it, or reports the error
-                node = self._charm.node()
-                admin_command.ensure(node.charm_dir, Place.of(node))  # for `restore --wait`
+                node = self._charm.build_node()
+                admin_command.ensure(
+                    node.charm_dir, AdminConfig.from_node(node)
+                )  # for `restore --wait`
         sys.stdout.write(json.dumps(reply) + "\n")
 
     def _restore(self, params: dict[str, Any]) -> dict[str, Any]:
-        internal = (admin_command.ASKING, admin_command.CONFIRMED)
-        self.refuse_without_lead("restore", {k: v for k, v in params.items() if k not in internal})
+        internal = (admin_command.PREVIEW_KEY, admin_command.CONFIRMED_KEY)
+        self.require_leader("restore", {k: v for k, v in params.items() if k not in internal})
         return restore.run(self._charm, params)
 
-    @action_base.answers
+    @action_base.action_handler
     def _on_member_list(self, event: ops.ActionEvent) -> dict[str, Any]:
-        with self._charm.node().client() as client:
+        with self._charm.build_node().client() as client:
             return operations.member_list(client).as_results(event.params["format"])
 
-    @action_base.answers
+    @action_base.action_handler
     def _on_endpoint_status(self, event: ops.ActionEvent) -> dict[str, Any]:
-        with self._charm.node().client() as client:
+        with self._charm.build_node().client() as client:
             return operations.endpoint_status(client).as_results(event.params["format"])
 
-    @action_base.answers
+    @action_base.action_handler
     def _on_member_remove(self, event: ops.ActionEvent) -> dict[str, Any]:
-        node = self._charm.node()
+        node = self._charm.build_node()
         with node.client() as client:
             units = node.peers.units()
             member = str(event.params["member"])
             return operations.member_remove(client, member, units).as_results()
 
-    @action_base.answers
+    @action_base.action_handler
     def _on_move_leader(self, event: ops.ActionEvent) -> dict[str, Any]:
-        with self._charm.node().client() as client:
+        with self._charm.build_node().client() as client:
             return operations.move_leader(client, str(event.params["to"])).as_results()
 
-    @action_base.answers
+    @action_base.action_handler
     def _on_alarm_list(self, _: ops.ActionEvent) -> dict[str, Any]:
-        with self._charm.node().client() as client:
+        with self._charm.build_node().client() as client:
             return operations.alarm_list(client).as_results()
 
-    @action_base.answers
+    @action_base.action_handler
     def _on_alarm_disarm(self, _: ops.ActionEvent) -> dict[str, Any]:
-        with self._charm.node().client() as client:
+        with self._charm.build_node().client() as client:
             return operations.alarm_disarm(client).as_results()
 
-    @action_base.answers
+    @action_base.action_handler
     def _on_compact(self, event: ops.ActionEvent) -> dict[str, Any]:
         revision, physical = (event.params[key] for key in ("revision", "physical"))
-        with self._charm.node().client() as client:
+        with self._charm.build_node().client() as client:
             return operations.compact(client, revision, physical).as_results()
 
-    @action_base.answers
+    @action_base.action_handler
     def _on_defrag(self, event: ops.ActionEvent) -> dict[str, Any]:
-        node = self._charm.node()
+        node = self._charm.build_node()
         with node.client() as client:
             done = operations.defrag(client, str(event.params["member"]), node.member, event.log)
         return done.as_results(event.params["format"])
 
-    @action_base.answers
+    @action_base.action_handler
     def _on_upgrade(self, event: ops.ActionEvent) -> dict[str, Any]:
         return self._change_release("upgrade", event.params)
 
-    @action_base.answers
+    @action_base.action_handler
     def _on_downgrade(self, event: ops.ActionEvent) -> dict[str, Any]:
         return self._change_release("downgrade", event.params)
 
-    @action_base.answers
+    @action_base.action_handler
     def _on_pre_upgrade_check(self, event: ops.ActionEvent) -> dict[str, Any]:
         return self._change_release("pre-upgrade-check", event.params)
 
     def _change_release(self, action: str, params: dict[str, Any]) -> dict[str, Any]:
         """Run the pre-upgrade checks or, with `confirm`, start an upgrade or a downgrade."""
-        self.refuse_without_lead(action, params)
-        node = self._charm.node()
+        self.require_leader(action, params)
+        node = self._charm.build_node()
         node.state.ready = True  # Otherwise the observer does not contact etcd.
-        view = Observer(node, self._charm.backups(node)).build_view(leader=True)
+        view = Observer(node, self._charm.build_backups(node)).build_view(leader=True)
         if not params.get("confirm"):
-            return operations.check_release(view).as_results()
-        node.peers.set_upgrade(operations.other_release(view, action))
-        node.wake_in(0)
-        fast_path.forget()
+            return operations.pre_upgrade_check(view).as_results()
+        node.peers.set_upgrade(operations.plan_release_change(view, action))
+        node.schedule_reconcile_exactly(0)
+        fast_path.invalidate()
         return {
             "message": f"The {action} has started. Each unit first tests the release on a copy of "
             "its data. Follow it with juju status"
         }
 
-    @action_base.answers
+    @action_base.action_handler
     def _on_pause_upgrade(self, _: ops.ActionEvent) -> dict[str, Any]:
         return self._pause("pause-upgrade", paused=True)
 
-    @action_base.answers
+    @action_base.action_handler
     def _on_resume_upgrade(self, _: ops.ActionEvent) -> dict[str, Any]:
         return self._pause("resume-upgrade", paused=False)
 
     def _pause(self, action: str, *, paused: bool) -> dict[str, Any]:
-        self.refuse_without_lead(action)
+        self.require_leader(action)
         record = self._charm.peers.upgrade()
-        if record is None or not record.phase.open:
+        if record is None or not record.phase.in_progress:
             raise RefusedError("No upgrade or downgrade is in progress. Nothing was changed")
         self._charm.peers.set_upgrade(dataclasses.replace(record, paused=paused))
-        self._charm.node().wake_in(0)
-        fast_path.forget()
+        self._charm.build_node().schedule_reconcile_exactly(0)
+        fast_path.invalidate()
         return {"upgrade": "paused" if paused else "goes on"}
 
-    @action_base.answers
+    @action_base.action_handler
     def _on_recover(self, event: ops.ActionEvent) -> dict[str, Any]:
         return self._recover(event.params)
 
     def _recover(self, params: dict[str, Any]) -> dict[str, Any]:
         """Describe a recovery from quorum loss or, with `confirm`, start it."""
-        self.refuse_without_lead("recover", params)
-        node = self._charm.node()
+        self.require_leader("recover", params)
+        node = self._charm.build_node()
         try:
             with node.client() as client:
                 client.health()
@@ -215,7 +217,7 @@ class Actions(action_base.Actions):
                 f"{', '.join(each.unit for each in proposal.founders)}. Nothing was changed. "
                 "See juju status"
             )
-        committed, own = node.peers.generation(), node.root.disk(facts=True)
+        committed, own = node.peers.generation(), node.root.inspect_disk(facts=True)
         # A unit that has been off since before the last restore still reports the replaced data.
         current = [u for u in node.peers.units() if not committed or u.token == committed.token]
         disks = {u.name: u.facts for u in current if u.alive and u.facts}
@@ -228,7 +230,7 @@ class Actions(action_base.Actions):
             if u.name not in disks and committed and u.token == committed.token
         ]
         if not disks:
-            raise RefusedError(recover_preview.nowhere(unreported))
+            raise RefusedError(recover_preview.describe_missing_data(unreported))
         broken = {u.name for u in current if u.broken}  # etcd cannot start on their data
         best = max(disks, key=lambda name: (name not in broken, disks[name]))
         # Accept the member name too, because the result lists the disks under that name.
@@ -241,12 +243,12 @@ class Actions(action_base.Actions):
             name.replace("/", "-"): f"revision {f.revision}, term {f.term}, index {f.index}"
             for name, f in disks.items()
         }
-        message = recover_preview.loss(unit, disks, unreported)
+        message = recover_preview.describe_loss(unit, disks, unreported)
         if damage := recover_preview.damage_warning(node, unit, disks[unit]):
             message = f"{damage}. {message}"
         if not params["confirm"]:
             command = f"juju run {node.unit} recover unit={unit} confirm=true"
-            members, advice = recover_preview.left_behind_by(node)
+            members, advice = recover_preview.check_other_members(node)
             message = ". ".join(filter(None, (message, advice)))
             return {"disks": summaries, "members": members, "message": message, "run": command}
         self._charm.reconcile(node, recover=unit)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import errors
 from cluster.model import rotation_record
 from commands import action_base, operations, rotate_ca_preview
-from commands.action_base import Actions, Port, RefusedError
+from commands.action_base import ActionGroup, CharmInterface, RefusedError
 from etcd.admin import formatting
 from hook.certificates import manager as certificate_manager
 from hook.certificates import operator_clients
@@ -16,7 +16,7 @@ from hook.context import deployment
 from hook.context.unit import Node
 from hook.reconcile import fast_path
 from tls import client_archive, inventory
-from tls.issued import Handed
+from tls.issued import IssuedCertificate
 
 if TYPE_CHECKING:
     import pathlib
@@ -31,10 +31,10 @@ _ROOT_WARNING = (
 _CLASSIC_COMMON_NAME = "client"  # the classic charm packs EasyRSA's global client certificate
 
 
-class CertificateActions(Actions):
+class CertificateActions(ActionGroup):
     """Handles the certificate actions."""
 
-    def __init__(self, etcd: ops.CharmBase, charm: Port):
+    def __init__(self, etcd: ops.CharmBase, charm: CharmInterface):
         super().__init__(etcd, charm, "certificate-actions")
         self.observe(
             {
@@ -48,29 +48,29 @@ class CertificateActions(Actions):
             }
         )
 
-    @action_base.answers
+    @action_base.action_handler
     def _on_generate_client_certificates(self, event: ops.ActionEvent) -> dict[str, Any]:
         params = event.params
-        node = self._charm.node()
+        node = self._charm.build_node()
         name = params.get("common-name")
         if name is None:
             name = deployment.default_common_name(node.peers)
-        path, issued = operator_clients.hand_out(
+        path, issued = operator_clients.issue_certificate(
             node, name, params["validity-days"], params["key-type"]
         )
         return _credential_results(node, path, issued)
 
-    @action_base.answers
+    @action_base.action_handler
     def _on_package_client_credentials(self, event: ops.ActionEvent) -> dict[str, Any]:
-        node = self._charm.node()
-        path, issued = operator_clients.hand_out(
+        node = self._charm.build_node()
+        path, issued = operator_clients.issue_certificate(
             node, _CLASSIC_COMMON_NAME, event.params["validity-days"], "rsa", classic=True
         )
         return _credential_results(node, path, issued)
 
-    @action_base.answers
+    @action_base.action_handler
     def _on_certificates(self, event: ops.ActionEvent) -> dict[str, Any]:
-        found = operations.certificates(self._charm.node().certificates)
+        found = operations.certificates(self._charm.build_node().certificates)
         results = found.as_results(event.params["format"])
         relation_id = self._charm.certificates.relation_id
         if deployment.inherits_client_trust(self._etcd.config, self._charm.peers, relation_id):
@@ -81,7 +81,7 @@ class CertificateActions(Actions):
             )
         return results
 
-    @action_base.answers
+    @action_base.action_handler
     def _on_list_client_certificates(self, event: ops.ActionEvent) -> dict[str, Any]:
         records = [
             {
@@ -92,57 +92,63 @@ class CertificateActions(Actions):
                 "unit": each.unit,
                 "state": state,
             }
-            for each, state in operator_clients.states(self._charm.node())
+            for each, state in operator_clients.certificate_states(self._charm.build_node())
         ]
         if event.params["format"] == "json":
             return {"certificates": formatting.to_json(records)}
         columns = ("SERIAL", "COMMON NAME", "ISSUED", "EXPIRES", "UNIT", "STATE")
         return {
-            "certificates": formatting.table(columns, [list(each.values()) for each in records])
+            "certificates": formatting.format_table(
+                columns, [list(each.values()) for each in records]
+            )
         }
 
-    @action_base.answers
+    @action_base.action_handler
     def _on_revoke_client_certificate(self, event: ops.ActionEvent) -> dict[str, Any]:
-        self.refuse_without_lead("revoke-client-certificate", event.params)
-        node = self._charm.node()
+        self.require_leader("revoke-client-certificate", event.params)
+        node = self._charm.build_node()
         serial, name = (event.params[key] for key in ("serial", "common-name"))
-        found = operator_clients.take_back(node, str(serial), str(name))
-        node.wake_in(0)  # so that this unit updates its own CRL too
+        found = operator_clients.revoke_certificates(node, str(serial), str(name))
+        node.schedule_reconcile_exactly(0)  # so that this unit updates its own CRL too
         return {
             "revoked": " ".join(each.serial for each in found),
             "common-name": found[0].name,
         }
 
-    @action_base.answers
+    @action_base.action_handler
     def _on_rotate_ca(self, event: ops.ActionEvent) -> dict[str, Any]:
-        self.refuse_without_lead("rotate-ca", event.params)
-        node, domain = self._charm.node(), event.params["domain"]
-        if problem := rotate_ca_preview.why_not(node, domain):
+        self.require_leader("rotate-ca", event.params)
+        node, domain = self._charm.build_node(), event.params["domain"]
+        if problem := rotate_ca_preview.blocking_reason(node, domain):
             raise RefusedError(f"{problem}. Nothing was changed")
-        planned = rotate_ca_preview.plan(node, domain)
-        if domain == rotation_record.CLIENT and (remote := self._charm.db.cross_model_numbers):
+        planned = rotate_ca_preview.describe_rotation(node, domain)
+        if domain == rotation_record.CLIENT and (
+            remote := self._charm.db.cross_model_relation_ids
+        ):
             planned["warning"] = rotate_ca_preview.cross_model_warning(remote)
         if not event.params["confirm"]:
             command = f"juju run {node.unit} rotate-ca domain={domain} confirm=true"
             return {**planned, "message": "nothing was changed", "run": command}
         node.peers.rotate(domain)
-        fast_path.forget()
-        node.wake_in(0)  # Juju sends the leader no event for its own write.
+        fast_path.invalidate()
+        node.schedule_reconcile_exactly(0)  # Juju sends the leader no event for its own write.
         return {**planned, "message": "The rotation has started. Follow it with juju status"}
 
-    @action_base.answers
+    @action_base.action_handler
     def _on_finish_rotation(self, _: ops.ActionEvent) -> dict[str, Any]:
-        self.refuse_without_lead("finish-rotation")
-        node = self._charm.node()
+        self.require_leader("finish-rotation")
+        node = self._charm.build_node()
         node.peers.end_overlap(time.time())
-        fast_path.forget()
-        node.wake_in(0)  # Juju sends the leader no event for its own write.
+        fast_path.invalidate()
+        node.schedule_reconcile_exactly(0)  # Juju sends the leader no event for its own write.
         return {
             "message": "Members will now stop trusting replaced CAs. Follow it with juju status"
         }
 
 
-def _credential_results(node: Node, path: pathlib.Path, issued: Handed) -> dict[str, Any]:
+def _credential_results(
+    node: Node, path: pathlib.Path, issued: IssuedCertificate
+) -> dict[str, Any]:
     results: dict[str, Any] = {
         "common-name": issued.name,
         "serial": issued.serial,

@@ -19,13 +19,13 @@ from backup.restore import snapshot_file
 from cluster.analysis import queries
 from cluster.model import generation
 from commands import operations, restore_wait
-from commands.operations import Answer
+from commands.operations import CommandResult
 from etcd.admin import formatting
-from etcd.datadir.root import Root
+from etcd.datadir.root import DataRoot
 from etcd.server import service
 from hook.backups import restore
 from hook.lifecycle import admin_command
-from hook.lifecycle.admin_command import Place
+from hook.lifecycle.admin_command import AdminConfig
 from machine import juju_exec, untrusted
 from tls import store
 from values import durations
@@ -55,7 +55,7 @@ class DeclinedError(errors.Error):
     """The person at the terminal did not confirm."""
 
 
-def _health(place: Place) -> Answer:
+def _health(place: AdminConfig) -> CommandResult:
     """Check health, using the certificate expiry dates from the keeper's configuration."""
     expiries = dict[str, float]()
     with contextlib.suppress(ValueError):  # the keeper is not configured yet
@@ -64,21 +64,21 @@ def _health(place: Place) -> Answer:
         return operations.health(client, place.quota, expiries)
 
 
-def _member_remove(place: Place, wanted: str) -> Answer:
+def _member_remove(place: AdminConfig, wanted: str) -> CommandResult:
     with place.client() as client:
         return operations.member_remove(client, wanted, place.units)
 
 
-def _defrag(place: Place, wanted: str) -> Answer:
+def _defrag(place: AdminConfig, wanted: str) -> CommandResult:
     with place.client() as client:
         return operations.defrag(client, wanted, place.member, _progress)
 
 
-def _certificates(_: Place) -> Answer:
+def _certificates(_: AdminConfig) -> CommandResult:
     return operations.certificates(store.Store())
 
 
-def _compact(place: Place, revision: int, physical: bool, yes: bool) -> Answer:
+def _compact(place: AdminConfig, revision: int, physical: bool, yes: bool) -> CommandResult:
     with place.client() as client:
         if _must_ask(yes):
             revision = revision or client.revision()
@@ -89,7 +89,7 @@ def _compact(place: Place, revision: int, physical: bool, yes: bool) -> Answer:
         return operations.compact(client, revision, physical)
 
 
-def _snapshot(place: Place, target: str, file: str = "") -> Answer:
+def _snapshot(place: AdminConfig, target: str, file: str = "") -> CommandResult:
     """Save a snapshot in the directory `target`, or as `file`."""
     name = ""
     if file and pathlib.Path(file).is_dir():
@@ -100,59 +100,59 @@ def _snapshot(place: Place, target: str, file: str = "") -> Answer:
         target, name = os.path.split(file)
     previous = os.umask(0o022)  # `juju scp` must enter new directories; the file stays private
     try:
-        info = restore.save(place.client, _data_root(), target, name)
+        info = restore.save_snapshot(place.client, _data_root(), target, name)
     finally:
         os.umask(previous)
-    return operations.snapshot_saved(info, generation.unit_name(place.member))
+    return operations.describe_snapshot(info, generation.unit_name(place.member))
 
 
-def _data_root() -> Root:
-    return Root(service.unit_root() or service.DATA_ROOT)
+def _data_root() -> DataRoot:
+    return DataRoot(service.configured_data_root() or service.DATA_ROOT)
 
 
 def _backup_diff(
-    place: Place,
+    place: AdminConfig,
     revision: int,
     time_text: str,
     prefix: str,
     count: int,
     path: str,
     save_to: str,
-) -> Answer:
-    snapshot, save_to = operations.diff_paths(revision, time_text, path, save_to)
+) -> CommandResult:
+    snapshot, save_to = operations.resolve_diff_paths(revision, time_text, path, save_to)
     if snapshot:  # this needs no remote
         workdir = _data_root().path / "backup"
         return operations.file_diff(place.client, workdir, snapshot, prefix, count, save_to)
     return operations.backup_diff(_backups(), revision, time_text, prefix, count, save_to)
 
 
-def _backup_list(backups: Operations, cluster_name: str) -> Answer:
+def _backup_list(backups: Operations, cluster_name: str) -> CommandResult:
     result = operations.backup_list(backups, cluster_name)
     if not result.data and "problems" in result.results:  # an empty JSON list cannot carry them
         _progress(result.results["problems"])
     return result
 
 
-def _backup_create(backups: Operations, take_over: bool, force: bool) -> Answer:
+def _backup_create(backups: Operations, take_over: bool, force: bool) -> CommandResult:
     del force  # fly-etcd needs it on a follower; here every unit may take a backup
     return operations.backup_create(backups, _progress, take_over)
 
 
-def _backup_pin(backups: Operations, wanted: str, label: str) -> Answer:
+def _backup_pin(backups: Operations, wanted: str, label: str) -> CommandResult:
     unit, person = _keeper_config().unit, os.environ.get("SUDO_USER", "")
     by = f"{person} on {unit}" if person.isprintable() and person else unit
     return operations.backup_pin(backups, wanted, label, by)
 
 
-def _undelete(backups: Operations, prefix: str, confirm: bool, **moment: Any) -> Answer:
+def _undelete(backups: Operations, prefix: str, confirm: bool, **moment: Any) -> CommandResult:
     """Run undelete. Without `--confirm`, suggest a command for exactly the same revision."""
     result = operations.undelete(backups, prefix=prefix, confirm=confirm, **moment)
     if confirm:
         return result
     output = ("undelete", prefix, "--revision", result.results["revision"], "--confirm")
     command = shlex.join(("sudo", "etcd-admin", *output))
-    return Answer(
-        f"{result.words}. To restore them, run `{command}`", {**result.data, "run": command}
+    return CommandResult(
+        f"{result.text}. To restore them, run `{command}`", {**result.data, "run": command}
     )
 
 
@@ -166,17 +166,19 @@ def _backups() -> Operations:
     return Operations(
         remote=config.root(),
         folder=config.folder,
-        about=create.About(config.unit, config.generation, config.token, config.high)
+        about=create.Origin(config.unit, config.generation, config.token, config.high)
         if config.token
         else None,
         workdir=pathlib.Path(config.workdir),
         retention=config.retention,
-        keys=config.seals(),
+        keys=config.signing_keys(),
         claimant=config.claimant,
         compact=config.compact,
         archive_retention=config.archive_retention,
         copy=config.copy_root(),
-        cluster=dataclasses.replace(worker.reach(config), tls=admin_command.admin_tls()),
+        cluster=dataclasses.replace(
+            worker.cluster_from_config(config), tls=admin_command.admin_tls()
+        ),
     )
 
 
@@ -187,16 +189,16 @@ def _keeper_config() -> keeper_files.Config:
         raise BackupError(str(error)) from error
 
 
-def _open(_: Place) -> Answer:
+def _open(_: AdminConfig) -> CommandResult:
     """Unblock client access on this unit, as the charm does once a restore is confirmed."""
-    root = service.unit_root()
-    opened = root is not None and service.open_to_clients(Root(root), _START_WAIT)
+    root = service.configured_data_root()
+    opened = root is not None and service.open_to_clients(DataRoot(root), _START_WAIT)
     output = f"Client access to this member {'is now' if opened else 'was already'} open"
-    return Answer(output, {"opened": opened})
+    return CommandResult(output, {"opened": opened})
 
 
 def _restore(
-    place: Place,
+    place: AdminConfig,
     path: str | None,
     time_text: str | None,
     *,
@@ -205,27 +207,27 @@ def _restore(
     timeout: float,
     dry_run: bool,
     **arguments: Any,
-) -> Answer:
+) -> CommandResult:
     """Ask the charm to restore, because only the Juju leader can propose a generation."""
     params = {name.replace("_", "-"): value for name, value in arguments.items()}
     params |= {"path": path, "time": time_text}
     params = {name: value for name, value in params.items() if value is not None}
-    seconds = _CHARM_TIMEOUT + _PASSES * _expected_size(path, place) / queries.READ
+    seconds = _CHARM_TIMEOUT + _PASSES * _expected_size(path, place) / queries.DISK_READ_RATE
     if dry_run:
         results = _ask_charm({**params, "dry-run": True}, seconds)
-        return Answer(results["message"], results)
+        return CommandResult(results["message"], results)
     if _must_ask(yes):
         params = _confirm_restore(params, seconds)
     results = _ask_charm(params, seconds)
     output = f"generation {results['generation']} from revision {results['revision']}"
     if not wait:
-        return Answer(f"Restoring {output}: {results['message']}", results)
+        return CommandResult(f"Restoring {output}: {results['message']}", results)
     _progress(results["message"])
     restore_wait.wait(int(results["generation"]), timeout)
-    return Answer(f"Restored {output}", {**results, "outcome": "restored"})
+    return CommandResult(f"Restored {output}", {**results, "outcome": "restored"})
 
 
-def _expected_size(path: str | None, place: Place) -> int:
+def _expected_size(path: str | None, place: AdminConfig) -> int:
     """Return how many bytes the charm may have to verify."""
     with contextlib.suppress(OSError):  # the charm says what is wrong with the file
         if path:
@@ -239,13 +241,13 @@ def _confirm_restore(params: dict[str, Any], seconds: float) -> dict[str, Any]:
 
     `latest` and `10m` may mean something else by the time the person has answered.
     """
-    planned = _ask_charm({**params, admin_command.ASKING: True}, seconds)
+    planned = _ask_charm({**params, admin_command.PREVIEW_KEY: True}, seconds)
     kept = "deleted afterwards" if params["skip-backup"] else "kept on each unit"
     _confirm(
         f"This replaces all data on {planned['units']} with revision {planned['revision']}. The "
         f"current data is {kept}.\n- " + planned["message"].replace("; ", "\n- ")
     )
-    exact = {**params, admin_command.CONFIRMED: planned["fingerprint"]}
+    exact = {**params, admin_command.CONFIRMED_KEY: planned["fingerprint"]}
     if params.get("backup-id"):
         exact["backup-id"] = planned["backup-id"]
     if exact.pop("time", ""):
@@ -253,7 +255,7 @@ def _confirm_restore(params: dict[str, Any], seconds: float) -> dict[str, Any]:
     return exact
 
 
-def _recover(_: Place, unit: str, confirm: bool) -> Answer:
+def _recover(_: AdminConfig, unit: str, confirm: bool) -> CommandResult:
     """Ask the charm to recover. Without `confirm`, it only says what would be lost."""
     results = _ask_charm({"action": "recover", "unit": unit, "confirm": confirm}, _CHARM_TIMEOUT)
     lines = [f"{name}: {held}" for name, held in results["disks"].items()]
@@ -262,7 +264,7 @@ def _recover(_: Place, unit: str, confirm: bool) -> Answer:
         chosen = results["run"].partition(" unit=")[2].split()[0]
         results["run"] = f"sudo etcd-admin recover --unit {chosen} --confirm"
         lines.append(f"Nothing was changed. To recover, run: {results['run']}")
-    return Answer("\n".join(lines), results)
+    return CommandResult("\n".join(lines), results)
 
 
 def _must_ask(yes: bool) -> bool:
@@ -286,9 +288,9 @@ def _confirm(consequence: str) -> None:
 def _ask_charm(request: dict[str, Any], seconds: float) -> dict[str, Any]:
     """Run the charm with a request, and return its results."""
     config = _keeper_config()
-    environment = {admin_command.RESTORE: json.dumps(request)}
+    environment = {admin_command.REQUEST_VARIABLE: json.dumps(request)}
     return _parse_reply(
-        juju_exec.ask(config.unit, pathlib.Path(config.charm_dir), environment, seconds)
+        juju_exec.run_hook(config.unit, pathlib.Path(config.charm_dir), environment, seconds)
     )
 
 
@@ -313,26 +315,26 @@ def _progress(message: str) -> None:
     sys.stderr.write(f"{untrusted.printable(message)}\n")
 
 
-def _with_client(call: Callable[..., Answer]) -> Callable[..., Answer]:
+def _with_client(call: Callable[..., CommandResult]) -> Callable[..., CommandResult]:
     """Adapt an operation that needs only an etcd client."""
 
-    def run(place: Place, **arguments: Any) -> Answer:
+    def run(place: AdminConfig, **arguments: Any) -> CommandResult:
         with place.client() as client:
             return call(client, **arguments)
 
     return run
 
 
-def _with_backups(call: Callable[..., Answer]) -> Callable[..., Answer]:
+def _with_backups(call: Callable[..., CommandResult]) -> Callable[..., CommandResult]:
     """Adapt an operation that needs the backup remote."""
 
-    def run(_: Place, **arguments: Any) -> Answer:
+    def run(_: AdminConfig, **arguments: Any) -> CommandResult:
         return call(_backups(), **arguments)
 
     return run
 
 
-def parser() -> argparse.ArgumentParser:
+def build_parser() -> argparse.ArgumentParser:
     """Return the argument parser.
 
     The name of each argument is a keyword parameter of the function that its command calls.
@@ -342,7 +344,7 @@ def parser() -> argparse.ArgumentParser:
     levels: dict[str, Any] = {"": top.add_subparsers(required=True, metavar="COMMAND")}
 
     def add(
-        path: str, summary: str, call: Callable[..., Answer], aliases: Sequence[str] = ()
+        path: str, summary: str, call: Callable[..., CommandResult], aliases: Sequence[str] = ()
     ) -> argparse.ArgumentParser:
         parent, _, name = path.rpartition(" ")
         if parent not in levels:
@@ -568,7 +570,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     The code is 1 if the command fails, with the reason on standard error. As with etcdctl, it is
     also 1 if a health check finds the cluster unhealthy.
     """
-    args = parser().parse_args(argv)
+    args = build_parser().parse_args(argv)
     try:
         result = _run_command(args)
     except (errors.Error, OSError) as error:
@@ -577,20 +579,20 @@ def main(argv: Sequence[str] | None = None) -> int:
     except KeyboardInterrupt:
         sys.stderr.write("etcd-admin: interrupted. An operation that has started may continue\n")
         return _INTERRUPTED
-    output = formatting.to_json(result.data) if args.output == "json" else result.words
+    output = formatting.to_json(result.data) if args.output == "json" else result.text
     try:
         sys.stdout.write(untrusted.printable(output, len(output), lines=True) + "\n")
         sys.stdout.flush()
     except BrokenPipeError:  # The reader has exited. Stop Python from flushing again at exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-    return 0 if result.well else 1
+    return 0 if result.ok else 1
 
 
-def _run_command(args: argparse.Namespace) -> Answer:
+def _run_command(args: argparse.Namespace) -> CommandResult:
     arguments = {
         name: value for name, value in vars(args).items() if name not in ("call", "output")
     }
-    return args.call(Place.read(), **arguments)
+    return args.call(AdminConfig.read(), **arguments)
 
 
 if __name__ == "__main__":

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 from backup import archiver_status, create, keeper_files
 from backup.admin import diff, operations, restore_target
-from backup.admin.diff import Told
+from backup.admin.diff import DiffSummary
 from backup.admin.operations import BackupError, Operations
 from backup.catalog import manifest
 from backup.pitr.history import Change
@@ -29,7 +29,7 @@ from cluster.upgrade import preflight, rollout
 from etcd.admin import compact_defrag, formatting, membership
 from etcd.admin import health as admin_health
 from etcd.client.api import Client
-from etcd.datadir.root import Root
+from etcd.datadir.root import DataRoot
 from etcd.offline.snapshot import SnapshotInfo
 from etcd.server import service
 from hook.backups import restore
@@ -43,7 +43,7 @@ _LONG_JSON = 100_000  # characters; Juju accepts about 128 KiB in one result
 
 
 @dataclasses.dataclass(frozen=True)
-class Answer:
+class CommandResult:
     """The result of an operation, in each output form.
 
     Attributes:
@@ -54,18 +54,18 @@ class Answer:
         well: False if the operation found a problem. `etcd-admin` then exits with code 1.
     """
 
-    words: str
+    text: str
     data: Any
     results: Mapping[str, Any] = dataclasses.field(default_factory=dict[str, Any])
-    shown: str = ""
-    well: bool = True
+    output_key: str = ""
+    ok: bool = True
 
     def as_results(self, form: str = "table") -> dict[str, Any]:
         """Return the action's results. `form` is the action's `format` parameter."""
-        text = formatting.to_json(self.data) if form == "json" else self.words
+        text = formatting.to_json(self.data) if form == "json" else self.text
         if form == "json" and len(text) > _LONG_JSON:
             text = json.dumps(self.data, separators=(",", ":"), sort_keys=True)
-        return {**({self.shown: text} if self.shown else {}), **self.results}
+        return {**({self.output_key: text} if self.output_key else {}), **self.results}
 
 
 def _with_summary(
@@ -81,7 +81,7 @@ def _with_summary(
 # The cluster.
 
 
-def health(client: Client, quota: int, expiries: Mapping[str, float]) -> Answer:
+def health(client: Client, quota: int, expiries: Mapping[str, float]) -> CommandResult:
     """Check the cluster's health, and add the backup status that the local keeper last wrote.
 
     Args:
@@ -91,36 +91,38 @@ def health(client: Client, quota: int, expiries: Mapping[str, float]) -> Answer:
     """
     now = time.time()
     status = keeper_files.Status.read()
-    archived = archiver_status.Status.read().words(
+    archived = archiver_status.Status.read().summary(
         now, status.window_since, status.archive_proven_at
     )
-    text = "; ".join(filter(None, (keeper_files.silence(now) or status.words(now), archived)))
+    text = "; ".join(
+        filter(None, (keeper_files.unresponsive_message(now) or status.summary(now), archived))
+    )
     days = {name: int((end - now) // certificate.DAY) for name, end in expiries.items()}
     free = None
     with contextlib.suppress(ValueError):  # the keeper is not configured yet
         free = keeper_files.Config.read().free_bytes
-    found = admin_health.look(client, quota, days, {"backups": text}, free)
-    keys = {**found.keys(), "reason": found.reason(keeper_files.reason())}
-    results = {**keys, "summary": found.words()}
-    return Answer(found.words(), keys, results, well=found.healthy)
+    found = admin_health.check_health(client, quota, days, {"backups": text}, free)
+    keys = {**found.to_results(), "reason": found.reason(keeper_files.read_reason())}
+    results = {**keys, "summary": found.to_text()}
+    return CommandResult(found.to_text(), keys, results, ok=found.healthy)
 
 
-def member_list(client: Client) -> Answer:
+def member_list(client: Client) -> CommandResult:
     """List etcd's members."""
     found = client.observe().members
-    return Answer(
-        formatting.member_table(found), formatting.member_records(found), shown="members"
+    return CommandResult(
+        formatting.member_table(found), formatting.member_records(found), output_key="members"
     )
 
 
-def endpoint_status(client: Client) -> Answer:
+def endpoint_status(client: Client) -> CommandResult:
     """Return the version, database size and raft state of every member."""
-    found = formatting.endpoints(client)
+    found = formatting.query_endpoints(client)
     version = {"cluster-version": found.cluster_version}
-    return Answer(found.table(), found.records(), version, "endpoints")
+    return CommandResult(found.table(), found.records(), version, "endpoints")
 
 
-def member_remove(client: Client, wanted: str, units: Iterable[Unit]) -> Answer:
+def member_remove(client: Client, wanted: str, units: Iterable[Unit]) -> CommandResult:
     """Remove a member, unless it belongs to a unit or is needed for quorum.
 
     Raises:
@@ -128,10 +130,12 @@ def member_remove(client: Client, wanted: str, units: Iterable[Unit]) -> Answer:
     """
     member = membership.remove(client, wanted, units)
     text = f"Removed {member.name} ({member.id:x})"
-    return Answer(text, formatting.member_records([member]), {"removed": _member_result(member)})
+    return CommandResult(
+        text, formatting.member_records([member]), {"removed": _member_result(member)}
+    )
 
 
-def move_leader(client: Client, wanted: str) -> Answer:
+def move_leader(client: Client, wanted: str) -> CommandResult:
     """Transfer raft leadership to a member, or to the most up-to-date voter if `wanted` is "".
 
     Raises:
@@ -139,36 +143,40 @@ def move_leader(client: Client, wanted: str) -> Answer:
     """
     member = membership.move_leader(client, wanted)
     text = f"{member.name} ({member.id:x}) is now the raft leader"
-    return Answer(text, formatting.member_records([member]), {"leader": _member_result(member)})
+    return CommandResult(
+        text, formatting.member_records([member]), {"leader": _member_result(member)}
+    )
 
 
 def _member_result(member: Member) -> dict[str, str]:
     return {"name": member.name, "id": f"{member.id:x}"}
 
 
-def alarm_list(client: Client) -> Answer:
+def alarm_list(client: Client) -> CommandResult:
     """List the active alarms."""
     alarms = client.alarms()
     records = [{"member": f"{alarm.member_id:x}", "alarm": alarm.kind} for alarm in alarms]
-    text = formatting.alarm_words(alarms)
-    return Answer(text, records, {"alarms": text})
+    text = formatting.format_alarms(alarms)
+    return CommandResult(text, records, {"alarms": text})
 
 
-def alarm_disarm(client: Client) -> Answer:
+def alarm_disarm(client: Client) -> CommandResult:
     """Disarm all alarms, unless a database is still full."""
     count = compact_defrag.disarm(client)
-    return Answer(f"{count} alarms disarmed", {"disarmed": count}, {"disarmed": str(count)})
+    return CommandResult(f"{count} alarms disarmed", {"disarmed": count}, {"disarmed": str(count)})
 
 
-def compact(client: Client, revision: int, physical: bool) -> Answer:
+def compact(client: Client, revision: int, physical: bool) -> CommandResult:
     """Discard the history before a revision. 0 means the current revision."""
     done = compact_defrag.compact(client, revision, physical)
-    return Answer(f"compacted revision {done}", {"compacted": done}, {"compacted": str(done)})
+    return CommandResult(
+        f"compacted revision {done}", {"compacted": done}, {"compacted": str(done)}
+    )
 
 
 def defrag(
     client: Client, wanted: str, local_member: str, progress: Callable[[str], None]
-) -> Answer:
+) -> CommandResult:
     """Defragment the members one at a time, the raft leader last.
 
     Args:
@@ -177,16 +185,18 @@ def defrag(
         local_member: this unit's member, which is not defragmented while a backup reads from it.
         progress: receives a message for each member.
     """
-    root = service.unit_root()
-    free = {local_member: Root(root).free_bytes()} if root else {}
-    done = compact_defrag.defragment(client, wanted, create.alone_on(local_member), progress, free)
+    root = service.configured_data_root()
+    free = {local_member: DataRoot(root).free_bytes()} if root else {}
+    done = compact_defrag.defragment(
+        client, wanted, create.local_member_lock(local_member), progress, free
+    )
     reclaimed = {"reclaimed": str(sum(each.reclaimed for each in done))}
-    return Answer(
+    return CommandResult(
         formatting.defrag_table(done), formatting.defrag_records(done), reclaimed, "members"
     )
 
 
-def snapshot_saved(info: SnapshotInfo, unit: str) -> Answer:
+def describe_snapshot(info: SnapshotInfo, unit: str) -> CommandResult:
     """Describe a snapshot that was saved on `unit`, with a command that fetches it."""
     if restore.can_be_copied(info.path):
         command = client_archive.copy_command(unit, info.path)
@@ -202,23 +212,28 @@ def snapshot_saved(info: SnapshotInfo, unit: str) -> Answer:
         "revision": str(info.revision),
     }
     results = {"snapshot": snapshot, "copy": {"cmd": command}}
-    text = f"Saved {info.path}, revision {info.revision}, {formatting.size(info.size)}"
-    return Answer(f"{text}\nTo fetch it, run: {command}", results, results)
+    text = f"Saved {info.path}, revision {info.revision}, {formatting.format_size(info.size)}"
+    return CommandResult(f"{text}\nTo fetch it, run: {command}", results, results)
 
 
-def check_release(view: View) -> Answer:
+def pre_upgrade_check(view: View) -> CommandResult:
     """Run the checks for switching all units to their staged etcd release."""
-    found, record = preflight.of(view), rollout.asked(view)
+    found, record = preflight.run_checks(view), rollout.new_record(view)
     rows = [(gate.name, gate.problem or "yes") for gate in found]
     data = [{"gate": gate.name, "problem": gate.problem} for gate in found]
-    results = {"from": upgrade_record.shown(record.before), "to": upgrade_record.shown(record.to)}
+    results = {
+        "from": upgrade_record.version_of(record.before),
+        "to": upgrade_record.version_of(record.to),
+    }
     if not any(gate.problem for gate in found):
         application = view.me.rpartition("/")[0]
-        results["run"] = f"juju run {application}/leader {record.verb} confirm=true"
-    return Answer(formatting.table(("CHECK", "PASSED"), rows), data, results, "gates")
+        results["run"] = f"juju run {application}/leader {record.action} confirm=true"
+    return CommandResult(
+        formatting.format_table(("CHECK", "PASSED"), rows), data, results, "gates"
+    )
 
 
-def other_release(view: View, verb: str) -> Upgrade:
+def plan_release_change(view: View, verb: str) -> Upgrade:
     """Return the record that starts an upgrade or a downgrade to the staged release.
 
     Args:
@@ -228,20 +243,22 @@ def other_release(view: View, verb: str) -> Upgrade:
     Raises:
         membership.OperatorError: a check failed, or the staged release needs the other direction.
     """
-    if state := rollout.doing(view):
+    if state := rollout.describe_progress(view):
         raise membership.OperatorError(
             f"Nothing was changed, because a change of release is already in progress: {state}"
         )
-    problems = [gate.problem for gate in preflight.of(view) if gate.problem]
+    problems = [gate.problem for gate in preflight.run_checks(view) if gate.problem]
     if problems:
         raise membership.OperatorError(
             f"Cannot {verb}: {'; '.join(problems)}. Nothing was changed"
         )
-    record = rollout.asked(view)
-    if record.verb != verb:
-        change = f"{upgrade_record.shown(record.before)} to {upgrade_record.shown(record.to)}"
+    record = rollout.new_record(view)
+    if record.action != verb:
+        change = (
+            f"{upgrade_record.version_of(record.before)} to {upgrade_record.version_of(record.to)}"
+        )
         raise membership.OperatorError(
-            f"To go from {change}, run the {record.verb} action. Nothing was changed"
+            f"To go from {change}, run the {record.action} action. Nothing was changed"
         )
     return record
 
@@ -249,38 +266,44 @@ def other_release(view: View, verb: str) -> Upgrade:
 # Certificates.
 
 
-def certificates(cert_store: store.Store) -> Answer:
+def certificates(cert_store: store.Store) -> CommandResult:
     """List this unit's certificates and the CAs that it knows."""
     found, now = inventory.read(cert_store), time.time()
-    text = formatting.table(inventory.COLUMNS, inventory.rows(found, now))
-    return Answer(text, inventory.records(found, now), shown="certificates")
+    text = formatting.format_table(inventory.COLUMNS, inventory.rows(found, now))
+    return CommandResult(text, inventory.records(found, now), output_key="certificates")
 
 
 # Backups.
 
 
-def backup_create(backups: Operations, progress: Callable[[str], None], take_over: bool) -> Answer:
+def backup_create(
+    backups: Operations, progress: Callable[[str], None], take_over: bool
+) -> CommandResult:
     """Take a backup now."""
-    backup = operations.backup_keys(backups.create(progress, take_over=take_over))
-    return Answer(f"{backup['id']}, revision {backup['revision']}", backup, {"backup": backup})
+    backup = operations.backup_results(backups.create(progress, take_over=take_over))
+    return CommandResult(
+        f"{backup['id']}, revision {backup['revision']}", backup, {"backup": backup}
+    )
 
 
-def backup_list(backups: Operations, cluster_name: str) -> Answer:
+def backup_list(backups: Operations, cluster_name: str) -> CommandResult:
     """List the backups on the remote, and the points in time that can be restored."""
-    found = backups.moments(cluster_name)
+    found = backups.recovery_points(cluster_name)
     listing = found.listing
     summary = {
         "recoverable": [_window_record(each) for each in found.windows] if found.segments else [],
         "gaps": list(found.gaps) if found.segments else [],
-        "owner": listing.owner.words if listing.owner else None,
+        "owner": listing.owner.description if listing.owner else None,
         "problems": list(listing.problems),
     }
     table, records = operations.table(listing), _with_summary(operations.records(listing), summary)
     results = {"problems": "; ".join(listing.problems)} if listing.problems else {}
     if not found.segments:
-        return Answer(table, records, results, "backups")
-    results |= {"recoverable": found.words, "gaps": "; ".join(found.gaps)}
-    return Answer("\n".join([found.words, *found.gaps, table]), records, results, "backups")
+        return CommandResult(table, records, results, "backups")
+    results |= {"recoverable": found.summary, "gaps": "; ".join(found.gaps)}
+    return CommandResult(
+        "\n".join([found.summary, *found.gaps, table]), records, results, "backups"
+    )
 
 
 def _window_record(window: Window) -> dict[str, Any]:
@@ -288,21 +311,23 @@ def _window_record(window: Window) -> dict[str, Any]:
         "cluster-id": f"{window.cluster_id:x}",
         "first-revision": window.first,
         "last-revision": window.last,
-        "from": manifest.stamp(math.ceil(window.began)),
-        "to": manifest.stamp(window.ended),
+        "from": manifest.format_time(math.ceil(window.began)),
+        "to": manifest.format_time(window.ended),
     }
 
 
 def preview(
     backups: Operations, revision: int, time_text: str, count: int, cluster_name: str
-) -> Answer:
+) -> CommandResult:
     """List the archived changes around a point in time, given as a revision or as a time."""
     newest, changes = restore_target.preview(backups, revision, time_text, count, cluster_name)
     text = f"The newest revision at that point in time is {newest}"
     return _changes_result(changes, text, {"moment": text}, {"moment-revision": newest})
 
 
-def history(backups: Operations, prefix: str, since: str, count: int, cluster_name: str) -> Answer:
+def history(
+    backups: Operations, prefix: str, since: str, count: int, cluster_name: str
+) -> CommandResult:
     """List the most recent archived changes to keys with a prefix."""
     changes = restore_target.history(backups, prefix, since, count + 1, cluster_name)
     truncated, changes = len(changes) > count, changes[-count:]
@@ -319,11 +344,11 @@ def _changes_result(
     text: str,
     results: Mapping[str, str],
     summary: Mapping[str, Any],
-) -> Answer:
+) -> CommandResult:
     rows = [
         (
             str(each.revision),
-            manifest.stamp(each.at),
+            manifest.format_time(each.at),
             "delete" if each.deleted else "put",
             _decode_key(each.key),
         )
@@ -332,18 +357,18 @@ def _changes_result(
     columns = ("REVISION", "TIME", "CHANGE", "KEY")
     names = ("revision", "at", "what", "key")
     records = [dict[str, Any](zip(names, row, strict=True)) for row in rows]
-    table = formatting.table(columns, rows)
-    return Answer(f"{table}\n{text}", _with_summary(records, summary), results, "changes")
+    table = formatting.format_table(columns, rows)
+    return CommandResult(f"{table}\n{text}", _with_summary(records, summary), results, "changes")
 
 
 def backup_diff(
     backups: Operations, revision: int, time_text: str, prefix: str, count: int, path: str
-) -> Answer:
+) -> CommandResult:
     """Compare a point in time with the cluster. `path` is a new file for all differences."""
     moment = restore_target.choose(backups, revision, time_text)
-    with diff.opened(backups, moment, prefix) as then, backups.cluster.client() as now:
-        outcome = diff.told(diff.differences(then, now.each(prefix)), count, path)
-    return _diff_result(outcome, moment.words, moment.way.revision, path)
+    with diff.read_target(backups, moment, prefix) as then, backups.cluster.client() as now:
+        outcome = diff.summarise(diff.differences(then, now.iter_prefix(prefix)), count, path)
+    return _diff_result(outcome, moment.description, moment.way.revision, path)
 
 
 def file_diff(
@@ -353,17 +378,17 @@ def file_diff(
     prefix: str,
     count: int,
     save_to: str,
-) -> Answer:
+) -> CommandResult:
     """Compare a snapshot file, in any form that `restore` accepts, with the cluster."""
     with (
         connect() as now,
-        diff.opened_file(pathlib.Path(path), workdir, prefix) as (revision, then),
+        diff.read_file(pathlib.Path(path), workdir, prefix) as (revision, then),
     ):
-        outcome = diff.told(diff.differences(then, now.each(prefix)), count, save_to)
+        outcome = diff.summarise(diff.differences(then, now.iter_prefix(prefix)), count, save_to)
     return _diff_result(outcome, f"revision {revision} in {path}", revision, save_to)
 
 
-def diff_paths(revision: int, time_text: str, path: str, save_to: str) -> tuple[str, str]:
+def resolve_diff_paths(revision: int, time_text: str, path: str, save_to: str) -> tuple[str, str]:
     """Return the snapshot to compare and the file to write, each "" if there is none.
 
     With a time or a revision, `path` is another name for `save-to`. Otherwise it is the snapshot.
@@ -383,8 +408,8 @@ def diff_paths(revision: int, time_text: str, path: str, save_to: str) -> tuple[
     return "", path or save_to
 
 
-def _diff_result(outcome: Told, source: str, revision: int, saved_to: str) -> Answer:
-    rows = [(each.what, _decode_key(each.key)) for each in outcome.first]
+def _diff_result(outcome: DiffSummary, source: str, revision: int, saved_to: str) -> CommandResult:
+    rows = [(each.change, _decode_key(each.key)) for each in outcome.first]
     counts = {what: outcome.counts[what] for what in ("added", "changed", "deleted")}
     text = ", ".join(f"{number} {what}" for what, number in counts.items())
     text = f"Since {source}: {text}" + (f". The full list is in {saved_to}" if saved_to else "")
@@ -392,21 +417,21 @@ def _diff_result(outcome: Told, source: str, revision: int, saved_to: str) -> An
     summary = {"counts": counts, "moment-revision": revision, "truncated": truncated}
     records = _with_summary([{"what": what, "key": key} for what, key in rows], summary)
     results = {**{what: str(number) for what, number in counts.items()}, "moment": text}
-    table = formatting.table(("CHANGE", "KEY"), rows)
-    return Answer(f"{table}\n{text}", records, results, "differences")
+    table = formatting.format_table(("CHANGE", "KEY"), rows)
+    return CommandResult(f"{table}\n{text}", records, results, "differences")
 
 
 def undelete(
     backups: Operations, revision: int, time_text: str, prefix: str, *, confirm: bool
-) -> Answer:
+) -> CommandResult:
     """Restore the keys that were deleted since a point in time. Without `confirm`, list them."""
     if not prefix:
         raise BackupError("The prefix must not be empty. Nothing was changed")
     moment = restore_target.choose(backups, revision, time_text)
-    with diff.opened(backups, moment, prefix) as then, backups.cluster.client() as now:
-        found = diff.differences(then, now.each(prefix))
+    with diff.read_target(backups, moment, prefix) as then, backups.cluster.client() as now:
+        found = diff.differences(then, now.iter_prefix(prefix))
         outcome = diff.undelete(found, now if confirm else None)
-    keys = [_decode_key(key) for key in outcome.named]
+    keys = [_decode_key(key) for key in outcome.first_keys]
     text = (
         f"{outcome.deleted} deleted keys {'were' if confirm else 'would be'} restored. "
         f"{outcome.newer} keys exist now and are left unchanged. "
@@ -414,24 +439,27 @@ def undelete(
     )
     text += "" if confirm else ". Nothing was changed yet"
     results = {"message": text, "revision": str(moment.way.revision)}
-    table = formatting.table(("KEY",), [(key,) for key in keys])
-    return Answer(f"{table}\n{text}", {**results, "keys": keys}, results, "keys")
+    table = formatting.format_table(("KEY",), [(key,) for key in keys])
+    return CommandResult(f"{table}\n{text}", {**results, "keys": keys}, results, "keys")
 
 
 def _decode_key(key: bytes) -> str:
     return key.decode(errors="backslashreplace")
 
 
-def backup_verify(backups: Operations, wanted: str) -> Answer:
+def backup_verify(backups: Operations, wanted: str) -> CommandResult:
     """Verify a backup in a temporary etcd on this unit. An empty ID means the latest."""
     manifest, found = backups.verify(wanted or "latest")
-    keys = {"backup": operations.backup_keys(manifest), "proof": operations.proof_keys(found)}
+    keys = {
+        "backup": operations.backup_results(manifest),
+        "proof": operations.verification_results(found),
+    }
     proof = keys["proof"]
     text = f"Verified {manifest.id} in {proof['seconds']} s. Its hash is {proof['hash']}"
-    return Answer(text, keys, keys)
+    return CommandResult(text, keys, keys)
 
 
-def backup_delete(backups: Operations, wanted: str) -> Answer:
+def backup_delete(backups: Operations, wanted: str) -> CommandResult:
     """Delete a backup. An empty ID means the latest."""
     manifest, lost, stays = backups.delete(wanted or "latest")
     deleted = {"deleted": manifest.id}
@@ -445,18 +473,18 @@ def backup_delete(backups: Operations, wanted: str) -> Answer:
     if stays:
         deleted["copy-stays"] = stays
         text += f". Its copy was not deleted: {stays}"
-    return Answer(text, deleted, deleted)
+    return CommandResult(text, deleted, deleted)
 
 
-def backup_pin(backups: Operations, wanted: str, label: str, by: str) -> Answer:
+def backup_pin(backups: Operations, wanted: str, label: str, by: str) -> CommandResult:
     """Pin a backup, so that retention does not delete it. `by` names who pinned it."""
     manifest, pin = backups.pin(wanted, label, by)
     pinned = {"pinned": manifest.id, "label": pin.label, "by": pin.by}
-    return Answer(f"Pinned {manifest.id}: {pin.words}", pinned, pinned)
+    return CommandResult(f"Pinned {manifest.id}: {pin.description}", pinned, pinned)
 
 
-def backup_unpin(backups: Operations, wanted: str) -> Answer:
+def backup_unpin(backups: Operations, wanted: str) -> CommandResult:
     """Remove a backup's pin."""
     unpinned = {"unpinned": backups.unpin(wanted)}
     text = f"Unpinned {unpinned['unpinned']}. backup-retention applies to it again"
-    return Answer(text, unpinned, unpinned)
+    return CommandResult(text, unpinned, unpinned)

@@ -11,30 +11,32 @@ from etcd.server import service
 from hook.backups import fencing
 from hook.context.unit import Node
 from keeper import fencing as keeper_fencing
-from keeper.fencing import Known
+from keeper.fencing import KnownPeers
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
 
-def left_behind_by(node: Node) -> tuple[dict[str, str], str]:
+def check_other_members(node: Node) -> tuple[dict[str, str], str]:
     """Contact the other members. Return the state of each one, and advice for the operator."""
-    known = Known.read()
+    known = KnownPeers.read()
     members: Mapping[str, str] = known.members if known is not None else {}
     without_address: list[str] = []
     if not members:
         members, without_address = _members_from_databags(node)
-    responses = fencing.ask(node, members)
-    reached = [keeper_fencing.place(members, url) for url in members if url in responses]
-    unreachable = [keeper_fencing.place(members, url) for url in members if url not in responses]
-    keys = formatting.labels(
+    responses = fencing.query_generations(node, members)
+    reached = [keeper_fencing.describe_peer(members, url) for url in members if url in responses]
+    unreachable = [
+        keeper_fencing.describe_peer(members, url) for url in members if url not in responses
+    ]
+    keys = formatting.result_key_labels(
         [name.replace("/", "-").replace(" ", "-") for name in members.values()]
     )
     states = {
         key: f"{url} {'answers' if url in responses else 'cannot be reached'}"
         for key, url in zip(keys, members, strict=True)
     }
-    return states, left_behind(node.unit, reached, unreachable + without_address)
+    return states, describe_other_members(node.unit, reached, unreachable + without_address)
 
 
 def _members_from_databags(node: Node) -> tuple[dict[str, str], list[str]]:
@@ -57,7 +59,7 @@ def _members_from_databags(node: Node) -> tuple[dict[str, str], list[str]]:
     ]
 
 
-def left_behind(unit: str, reached: Sequence[str], unreachable: Sequence[str]) -> str:
+def describe_other_members(unit: str, reached: Sequence[str], unreachable: Sequence[str]) -> str:
     """Return what the other members may do after a recovery, and how to prevent it.
 
     Args:
@@ -81,7 +83,7 @@ def left_behind(unit: str, reached: Sequence[str], unreachable: Sequence[str]) -
     return ". ".join(sentences)
 
 
-def nowhere(others: Sequence[str]) -> str:
+def describe_missing_data(others: Sequence[str]) -> str:
     """Return why there is no data to recover from, and what to do.
 
     Args:
@@ -105,7 +107,7 @@ def damage_warning(node: Node, unit: str, facts: DiskFacts) -> str:
     if unit == node.unit:
         # A running etcd has read its log successfully, and is still writing to it.
         damaged = node.peers.me().broken or (
-            service.state() is not Service.RUNNING and integrity.log_broken(node.root.etcd_dir)
+            service.state() is not Service.RUNNING and integrity.is_wal_damaged(node.root.etcd_dir)
         )
     else:
         damaged = any(each.broken for each in node.peers.units() if each.name == unit)
@@ -124,7 +126,7 @@ def damage_warning(node: Node, unit: str, facts: DiskFacts) -> str:
     )
 
 
-def loss(unit: str, disks: Mapping[str, DiskFacts], unreported: Sequence[str]) -> str:
+def describe_loss(unit: str, disks: Mapping[str, DiskFacts], unreported: Sequence[str]) -> str:
     """Return what a recovery keeps and what it loses.
 
     Args:

@@ -13,7 +13,7 @@ import ops
 import errors
 from cluster.model.generation import PointInTime, RemoteBackup
 from commands import action_base
-from commands.action_base import Port, RefusedError
+from commands.action_base import CharmInterface, RefusedError
 from etcd.offline import snapshot
 from etcd.storage import bbolt
 from hook.backups import restore
@@ -75,7 +75,7 @@ class Source:
         return f"{content}:{detail.revision}:{detail.carries}"
 
 
-def run(charm: Port, params: Mapping[str, Any]) -> dict[str, str]:
+def run(charm: CharmInterface, params: Mapping[str, Any]) -> dict[str, str]:
     """Start a restore on the Juju leader, or only describe it if `dry-run` is set.
 
     Returns:
@@ -84,26 +84,26 @@ def run(charm: Port, params: Mapping[str, Any]) -> dict[str, str]:
     Raises:
         errors.Error: the restore was not started, and nothing was changed.
     """
-    node = charm.node()
+    node = charm.build_node()
     # A large file takes long to read, so keep the leadership lease meanwhile.
-    with charm.peers.leading(), _open_source(charm, node, params) as source:
-        if params.get(admin_command.CONFIRMED, source.fingerprint) != source.fingerprint:
+    with charm.peers.tracking_leadership(), _open_source(charm, node, params) as source:
+        if params.get(admin_command.CONFIRMED_KEY, source.fingerprint) != source.fingerprint:
             raise RefusedError(
                 "the source has changed since you confirmed it. Nothing was changed. Try again"
             )
-        proposal = restore.propose(
+        proposal = restore.build_proposal(
             node,
             source.detail,
-            known=lambda: charm.backups(node).high(),
+            known=lambda: charm.build_backups(node).highest_revision(),
             keep=params["target"],
             skip_backup=params["skip-backup"],
         )
         warning = authentication_warning(node, source.detail)
-        if params.get("dry-run") or params.get(admin_command.ASKING):
+        if params.get("dry-run") or params.get(admin_command.PREVIEW_KEY):
             results = _results(source, proposal, warning, "nothing was changed yet")
             return {**results, "fingerprint": source.fingerprint}
-        restore.serve(node, proposal, source.unpacked)
-    fast_path.forget()  # otherwise the next update-status could report active again
+        restore.start_share(node, proposal, source.unpacked)
+    fast_path.invalidate()  # otherwise the next update-status could report active again
     charm.peers.set_proposal(proposal)
     charm.peers.set_state("withdrawn", "")
     # A script that waits for active must not see the status from before the restore.
@@ -173,13 +173,15 @@ def _is_authentication_on(node: Node) -> bool | None:
         return True
     database = node.root.etcd_dir / "member" / "snap" / "db"
     with contextlib.suppress(OSError, ValueError), bbolt.File(database) as file:
-        if "authentication" in snapshot.carries(file):
+        if "authentication" in snapshot.read_extra_state(file):
             return True
     return None
 
 
 @contextlib.contextmanager
-def _open_source(charm: Port, node: Node, params: Mapping[str, Any]) -> Generator[Source]:
+def _open_source(
+    charm: CharmInterface, node: Node, params: Mapping[str, Any]
+) -> Generator[Source]:
     """Find what the parameters name. An empty parameter counts as not given."""
     given = [key for key in _SOURCES if params.get(key)]
     if len(given) > 1:
@@ -189,7 +191,7 @@ def _open_source(charm: Port, node: Node, params: Mapping[str, Any]) -> Generato
         return
     if not given and params.get("time") == "":
         raise RefusedError("The time parameter is empty. Nothing was changed")
-    path = params.get("path") or install.resource(charm.model, "snapshot")
+    path = params.get("path") or install.fetch_resource(charm.model, "snapshot")
     if not path:
         raise RefusedError(
             "There is nothing to restore. Give path=, backup-id=, time= or revision=, or attach "
@@ -204,14 +206,16 @@ def _open_source(charm: Port, node: Node, params: Mapping[str, Any]) -> Generato
         )
 
 
-def _stored_source(charm: Port, node: Node, params: Mapping[str, Any]) -> Source:
+def _stored_source(charm: CharmInterface, node: Node, params: Mapping[str, Any]) -> Source:
     """Return the backup or the point in time that the parameters name."""
-    backups, cluster_name = charm.backups(node), params["cluster-name"]
+    backups, cluster_name = charm.build_backups(node), params["cluster-name"]
     if params.get("backup-id"):
-        _, detail = backups.chosen(params["backup-id"], cluster_name)
+        _, detail = backups.select_backup(params["backup-id"], cluster_name)
         note = f"backup {detail.id}, taken at {_backup_time(detail.id)}"
     else:
-        detail, note = backups.moment(*action_base.moment(params), cluster_name)
+        detail, note = backups.select_point_in_time(
+            *action_base.recovery_point_params(params), cluster_name
+        )
     restore.check_quota(node, detail.size)
     return Source(detail, (note,))
 

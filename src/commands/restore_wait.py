@@ -10,7 +10,7 @@ import time
 
 import errors
 from etcd.server import service
-from hook.lifecycle.admin_command import Place, Progress
+from hook.lifecycle.admin_command import AdminConfig, Progress
 
 _POLL = 1.0  # seconds
 
@@ -51,7 +51,7 @@ def wait(number: int, timeout: float) -> None:
         WaitTimeoutError: `timeout` seconds have passed.
     """
     deadline = time.monotonic() + timeout
-    while not is_confirmed(Place.read().progress, number) or service.is_closed():
+    while not is_confirmed(AdminConfig.read().progress, number) or service.blocks_clients():
         if time.monotonic() >= deadline:
             raise WaitTimeoutError(
                 f"the restore is not finished after {timeout:.0f} s. It continues: see juju status"

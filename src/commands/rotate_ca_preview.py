@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 
-def why_not(node: Node, domain: str) -> str:
+def blocking_reason(node: Node, domain: str) -> str:
     """Return why the CA of a domain cannot be rotated now, or "" if it can."""
     if any(record.domain == domain for record in node.peers.rotations()):
         return f"The {domain} CA is being replaced already. See juju status for the current stage"
@@ -24,14 +24,14 @@ def why_not(node: Node, domain: str) -> str:
     if not record.confirmed or node.peers.proposal() is not None:
         return "A restore or a recovery is in progress. Wait until it has finished"
     upgrade = node.peers.upgrade()
-    if upgrade is not None and upgrade.phase.open:
-        return f"An etcd {upgrade.verb} is in progress. Wait until it has finished"
+    if upgrade is not None and upgrade.phase.in_progress:
+        return f"An etcd {upgrade.action} is in progress. Wait until it has finished"
     return ""
 
 
-def plan(node: Node, domain: str) -> dict[str, Any]:
+def describe_rotation(node: Node, domain: str) -> dict[str, Any]:
     """Return the effects of a rotation, as action results."""
-    names = trust_state.signed(node.certificates, domain)
+    names = trust_state.certificates_signed_by(node.certificates, domain)
     count = sum(unit.alive for unit in node.peers.units())
     effects = {
         "certificates": f"{', '.join(names)} on each of {count} units, without a restart",
@@ -42,7 +42,7 @@ def plan(node: Node, domain: str) -> dict[str, Any]:
     now = time.time()
     issued = [
         f"{each.name}, {int((now - each.made) // certificate.DAY)} days old, serial {each.serial}"
-        for each, state in operator_clients.states(node)
+        for each, state in operator_clients.certificate_states(node)
         if state == "believed"
     ]
     return {**effects, "clients": _describe_clients(issued, node.settings.authority_overlap)}

@@ -16,7 +16,7 @@ Buffer = bytes | memoryview
 _VARINT, _FIXED64, _LENGTH_DELIMITED, _FIXED32 = 0, 1, 2, 5  # wire types
 
 
-def varint(data: Buffer, at: int) -> tuple[int, int]:
+def decode_varint(data: Buffer, at: int) -> tuple[int, int]:
     """Return the variable-length integer at offset `at`, and the offset that follows it.
 
     Raises:
@@ -39,7 +39,7 @@ def varint(data: Buffer, at: int) -> tuple[int, int]:
     raise ValueError("a variable-length integer is truncated or too long")
 
 
-def walk(data: Buffer) -> Iterator[tuple[int, int | Buffer]]:
+def iter_fields(data: Buffer) -> Iterator[tuple[int, int | Buffer]]:
     """Yield the (field number, value) pairs of a message, in order.
 
     A value is a slice for a length-delimited field, and otherwise an integer.
@@ -51,13 +51,13 @@ def walk(data: Buffer) -> Iterator[tuple[int, int | Buffer]]:
     while at < end:
         tag, at = data[at], at + 1
         if tag >= 0x80:
-            tag, at = varint(data, at - 1)
+            tag, at = decode_varint(data, at - 1)
         number, kind = tag >> 3, tag & 7
         value: int | Buffer
         if kind == _VARINT:
-            value, at = varint(data, at)
+            value, at = decode_varint(data, at)
         elif kind == _LENGTH_DELIMITED:
-            size, at = varint(data, at)
+            size, at = decode_varint(data, at)
             if at + size > end:
                 raise ValueError("a field is longer than its message")
             value, at = data[at : at + size], at + size
@@ -72,47 +72,49 @@ def walk(data: Buffer) -> Iterator[tuple[int, int | Buffer]]:
         yield number, value
 
 
-def number(data: Buffer, field: int, default: int = 0) -> int:
+def get_int(data: Buffer, field: int, default: int = 0) -> int:
     """Return the last value of an integer field, or `default` if the field is absent."""
     found = default
-    for key, value in walk(data):
+    for key, value in iter_fields(data):
         if key == field and isinstance(value, int):
             found = value
     return found
 
 
-def chunk(data: Buffer, field: int) -> bytes:
+def get_bytes(data: Buffer, field: int) -> bytes:
     """Return the last value of a length-delimited field, or b"" if the field is absent."""
     found = b""
-    for key, value in walk(data):
+    for key, value in iter_fields(data):
         if key == field and not isinstance(value, int):
             found = bytes(value)
     return found
 
 
-def chunks(data: Buffer, field: int) -> list[bytes]:
+def get_repeated_bytes(data: Buffer, field: int) -> list[bytes]:
     """Return all values of a repeated length-delimited field."""
     return [
-        bytes(value) for key, value in walk(data) if key == field and not isinstance(value, int)
+        bytes(value)
+        for key, value in iter_fields(data)
+        if key == field and not isinstance(value, int)
     ]
 
 
 def int_field(field: int, value: int) -> bytes:
     """Encode a field that holds a non-negative integer, a boolean or an enum."""
-    return encoded(field << 3 | _VARINT) + encoded(value)
+    return encode_varint(field << 3 | _VARINT) + encode_varint(value)
 
 
 def bytes_field(field: int, value: bytes) -> bytes:
     """Encode a field that holds bytes, a string or a message."""
-    return encoded(field << 3 | _LENGTH_DELIMITED) + encoded(len(value)) + value
+    return encode_varint(field << 3 | _LENGTH_DELIMITED) + encode_varint(len(value)) + value
 
 
-def fields(*values: int) -> bytes:
+def encode_ints(*values: int) -> bytes:
     """Encode a message whose fields 1, 2, ... hold the given integers."""
     return b"".join(int_field(field, value) for field, value in enumerate(values, 1))
 
 
-def encoded(value: int) -> bytes:
+def encode_varint(value: int) -> bytes:
     """Encode a non-negative integer as a variable-length integer."""
     out = bytearray()
     while value >= 0x80:

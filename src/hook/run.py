@@ -12,7 +12,7 @@ import ops
 import errors
 from backup import keeper_files
 from cluster.status import messages
-from etcd.datadir.root import Root
+from etcd.datadir.root import DataRoot
 from etcd.release import install
 from hook import unit_status
 from hook.backups.manager import Backups, Problem
@@ -23,7 +23,7 @@ from hook.context import config_rollout
 from hook.context import unit as unit_context
 from hook.context.configurator import EtcdConfigurator
 from hook.lifecycle import admin_command, upgrade
-from hook.lifecycle.admin_command import Place
+from hook.lifecycle.admin_command import AdminConfig
 from hook.reconcile import fast_path
 from hook.reconcile.driver import Reconciler
 from hook.reconcile.execute import Executor
@@ -31,7 +31,7 @@ from hook.reconcile.observe import Observer
 
 if TYPE_CHECKING:
     from hook.context.unit import Node
-    from hook.unit_status import Shown
+    from hook.unit_status import UnitStatus
     from relations import certificates, cos, db
     from relations.peer.relation import Peers
 
@@ -76,7 +76,7 @@ class Charm(Protocol):
         """The relations with observability agents."""
         ...
 
-    def backups(self, node: Node) -> Backups:
+    def build_backups(self, node: Node) -> Backups:
         """Return the application's backups."""
         ...
 
@@ -87,7 +87,7 @@ def run(
     recover: str | None = None,
     *,
     event: ops.EventBase | None = None,
-) -> Shown:
+) -> UnitStatus:
     """Run a full reconcile, and return the unit's status.
 
     Args:
@@ -96,70 +96,75 @@ def run(
         recover: the unit whose disk the operator has chosen to recover from.
         event: the event of this hook, or None in an action.
     """
-    fast_path.forget()
+    fast_path.invalidate()
     state, keyring = node.state, _build_keyring(charm, node)
     periodic, routine = isinstance(event, ops.UpdateStatusEvent), _is_routine(event)
     state.real_hook = event is not None and not periodic
     state.quiet = routine and keyring.is_fresh()
 
     # Certificates and configuration.
-    certs = keyring.heed() if state.quiet else keyring.ensure()
-    if certs.again is not None:
-        node.wake(certs.again)
+    certs = keyring.update_crl() if state.quiet else keyring.ensure()
+    if certs.recheck_in is not None:
+        node.schedule_reconcile(certs.recheck_in)
     state.ready = certs.ready and install.await_packages()
-    config_rollout.put_in_place(node, options_only=event is None or not certs.ready or routine)
+    config_rollout.apply_options(node, options_only=event is None or not certs.ready or routine)
     if periodic:
-        config_rollout.try_again(node)
+        config_rollout.retry_rejected(node)
     _check_storage_size(node)
 
     # The planner loop.
-    state.leads = leader = charm.peers.leads()
-    with charm.peers.leading():  # Observing members, disks and remotes can take a long time.
-        settings, backups = node.settings, charm.backups(node)
+    state.leads = leader = charm.peers.is_leader()
+    with (
+        charm.peers.tracking_leadership()
+    ):  # Observing members, disks and remotes can take a long time.
+        settings, backups = node.settings, charm.build_backups(node)
         executor = Executor(node, EtcdConfigurator(node), backups, keyring)
         reconciler = Reconciler(node, Observer(node, backups), executor, charm.unit)
         plan = reconciler.reconcile(leader=leader, recover=recover)
     if node.settings is not settings:  # A failed restart has reverted the options.
-        backups = charm.backups(node)
+        backups = charm.build_backups(node)
 
     # Relations and the keeper. Even update-status publishes if this unit has changed, because no
     # other event follows when etcd becomes ready or is promoted after its hook has ended.
     changed = not (state.quiet and periodic) or plan.steps or state.me != state.me_at_start
     if changed:
         db_clients.publish(node, charm.db, leader=leader)
-        ca_migration.tell(node, charm.db)
-    leaving = leader and certificate_manager.revoke(node)
+        ca_migration.report_published_cas(node, charm.db)
+    leaving = leader and certificate_manager.revoke_departed_units(node)
     if leader:
-        operator_clients.remember(node)
-        keyring.heed()  # Juju sends the leader no event for its own revocations.
+        operator_clients.record_issued(node)
+        keyring.update_crl()  # Juju sends the leader no event for its own revocations.
     problem = _configure_tools(node, backups)
     if changed:
         _publish_cos(charm, node)
-    if problem and problem.passing and plan.status == "active":
-        node.wake(unit_context.WAKE_LONGEST)
+    if problem and problem.transient and plan.status == "active":
+        node.schedule_reconcile(unit_context.MAX_RECONCILE_DELAY)
 
     # The status.
     withdrawn = charm.peers.state().get("withdrawn", "") if leader else ""
     record = charm.peers.generation() if leader else None
-    outcome = messages.aftermath(plan.state, withdrawn, record)
-    status = unit_status.of(plan, certs, problem, outcome or node.settings.notice)
-    busy = certs.message or plan.steps or plan.clocks or outcome or leaving
+    outcome = messages.describe_last_failure(plan.state, withdrawn, record)
+    status = unit_status.choose_status(plan, certs, problem, outcome or node.settings.notice)
+    busy = certs.message or plan.steps or plan.timers or outcome or leaving
     busy = busy or charm.peers.rotations()  # No event announces a rotation's deadlines.
     if status.status == "active" and not busy:
-        upgrade.tidy(node)
-        fast_path.remember(node, status.sentence)
+        upgrade.clean_up(node)
+        fast_path.record_idle_state(node, status.message)
     return status
 
 
 def _build_keyring(charm: Charm, node: Node) -> Keyring:
-    owner = (charm.unit.name, charm.app.name, charm.model.uuid, node.token)
+    owner = (charm.unit.name, charm.app.name, charm.model.uuid, node.data_token)
     return Keyring(
         node.certificates,
         charm.peers,
         charm.certificates,
         *owner,
         node.settings.trust_client_authority,
-        (*node.settings.sans(charm.unit.name, os.uname().nodename), *charm.db.reached().values()),
+        (
+            *node.settings.sans(charm.unit.name, os.uname().nodename),
+            *charm.db.cross_model_addresses().values(),
+        ),
         node.settings.authority_overlap,
         charm.db.related or charm.cos.related,
         key_type=node.settings.certificate_key_type,
@@ -175,7 +180,7 @@ def _check_storage_size(node: Node) -> None:
     if state.storage is None:
         return
     try:
-        node.root.refuse_small(Root(state.storage))
+        node.root.check_fits_in(DataRoot(state.storage))
     except errors.TargetError as error:
         problem = node.settings.problem or str(error)
         state.settings = dataclasses.replace(node.settings, problem=problem)
@@ -187,12 +192,14 @@ def _configure_tools(node: Node, backups: Backups) -> Problem | None:
     try:
         problem = None
         if node.state.ready and node.root.stamp() is not None:
-            with node.peers.leading():  # An unreachable remote takes a minute to time out.
-                problem = backups.ensure()
-        admin_command.ensure(node.charm_dir, Place.of(node))
+            with (
+                node.peers.tracking_leadership()
+            ):  # An unreachable remote takes a minute to time out.
+                problem = backups.configure_keeper()
+        admin_command.ensure(node.charm_dir, AdminConfig.from_node(node))
     except OSError as error:
         log.warning("Cannot update the configuration of etcd-keeper and etcd-admin: %s", error)
-        return Problem.untold(error)
+        return Problem.from_write_error(error)
     if node.settings.problem:
         return Problem(node.settings.problem, reason="configuration")
     return problem

@@ -9,17 +9,17 @@ from typing import TYPE_CHECKING
 import errors
 from backup import keeper_files
 from hook.context.settings import SettingsError
-from hook.lifecycle.machine_owner import ForeignError
+from hook.lifecycle.machine_owner import ForeignEtcdError
 from machine import files, untrusted
 from relations.peer.schema import PeerError
 
 if TYPE_CHECKING:
     from cluster.plan import Plan
     from hook.backups.manager import Problem
-    from hook.certificates.manager import Trust
+    from hook.certificates.manager import CertificateStatus
 
-FAULTS: dict[type[Exception], str] = {
-    ForeignError: "machine",
+ERROR_REASONS: dict[type[Exception], str] = {
+    ForeignEtcdError: "machine",
     SettingsError: "configuration",
     PeerError: "relation",
     errors.EtcdError: "machine-tool",
@@ -28,7 +28,7 @@ FAULTS: dict[type[Exception], str] = {
 
 
 @dataclasses.dataclass(frozen=True)
-class Shown:
+class UnitStatus:
     """A unit status.
 
     Attributes:
@@ -39,34 +39,34 @@ class Shown:
 
     reason: str
     status: str
-    sentence: str
+    message: str
 
     @property
     def printable(self) -> str:
         """The message without control characters. It may quote untrusted text."""
-        return untrusted.printable(self.sentence)
+        return untrusted.printable(self.message)
 
-    def tell(self) -> None:
+    def save_reason(self) -> None:
         """Save the reason key for the keeper and the actions, unless the disk is full."""
-        if self.reason in ("", FAULTS[ForeignError]):
+        if self.reason in ("", ERROR_REASONS[ForeignEtcdError]):
             return  # If another unit owns the machine, it owns this file too.
         with contextlib.suppress(OSError):
             files.ensure_dir(keeper_files.REASON.parent)
             files.write(keeper_files.REASON, self.reason, 0o644)
 
 
-def fault(error: Exception) -> Shown:
+def from_error(error: Exception) -> UnitStatus:
     """Return the status of a hook that ended with one of `ERROR_REASONS`."""
-    reason = next(name for kind, name in FAULTS.items() if isinstance(error, kind))
-    return Shown(reason, "blocked", str(error))
+    reason = next(name for kind, name in ERROR_REASONS.items() if isinstance(error, kind))
+    return UnitStatus(reason, "blocked", str(error))
 
 
-def of(
+def choose_status(
     plan: Plan,
-    trusted: Trust,
+    trusted: CertificateStatus,
     problem: Problem | None,
     aftermath: str,
-) -> Shown:
+) -> UnitStatus:
     """Return the status of a completed hook.
 
     Certificate problems come first, because they stop etcd from serving. Backup and option
@@ -78,9 +78,13 @@ def of(
         problem: a problem with the backups or the options.
         aftermath: why the last restore failed, or another notice. May be empty.
     """
-    if not trusted.ready or trusted.wrong:
-        return Shown("certificates", "blocked" if trusted.wrong else "waiting", trusted.message)
+    if not trusted.ready or trusted.blocked:
+        return UnitStatus(
+            "certificates", "blocked" if trusted.blocked else "waiting", trusted.message
+        )
     if problem and plan.status == "active":
-        return Shown(problem.reason, "waiting" if problem.waiting else "blocked", problem.sentence)
+        return UnitStatus(
+            problem.reason, "waiting" if problem.waiting else "blocked", problem.message
+        )
     text = "; ".join(filter(None, [plan.message, aftermath, trusted.message]))
-    return Shown(plan.state.value, plan.status, text)
+    return UnitStatus(plan.state.value, plan.status, text)

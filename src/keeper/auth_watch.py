@@ -64,7 +64,7 @@ class AuthWatch:
         config = keeper_files.Config.read(self._config)
         if not config.leads:
             return
-        with worker.reach(config).client() as client:
+        with worker.cluster_from_config(config).client() as client:
             enabled = client.auth_enabled()
         if enabled != recorded:
             keeper_files.AUTH_CHANGED.touch()

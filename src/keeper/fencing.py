@@ -21,13 +21,13 @@ from typing import TYPE_CHECKING
 import errors
 from backup import keeper_files
 from etcd.client import connected
-from etcd.datadir.root import Root
+from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Fence, Stamp
 from etcd.server import config as etcd_config
 from etcd.server import service
 from machine import codec, files, systemd
 from tls import generation_uri
-from tls.generation_uri import Served
+from tls.generation_uri import GenerationId
 
 if TYPE_CHECKING:
     import threading
@@ -37,14 +37,14 @@ if TYPE_CHECKING:
 log = logging.getLogger("etcd-keeper")
 
 FILE = pathlib.Path("/etc/etcd/fence.json")
-CALM = 5.0  # seconds between checks while all members are connected
-ALERT = 2.0  # seconds between checks while a member is disconnected
-GONE = 3.0  # seconds for which the unit's directory must be missing to count as removed
+NORMAL_INTERVAL = 5.0  # seconds between checks while all members are connected
+DEGRADED_INTERVAL = 2.0  # seconds between checks while a member is disconnected
+REMOVAL_GRACE = 3.0  # seconds for which the unit's directory must be missing to count as removed
 _ETCD_TIMEOUT = 2.0  # seconds for a request to this unit's etcd
 
 
 @dataclasses.dataclass(frozen=True)
-class Known:
+class KnownPeers:
     """The fencing configuration that the charm writes: current and former members.
 
     Attributes:
@@ -64,7 +64,7 @@ class Known:
         return json.dumps(_KNOWN.to_object(self), indent=1) + "\n"  # unsorted: `former` is ordered
 
     @classmethod
-    def read(cls, path: pathlib.Path | None = None) -> Known | None:
+    def read(cls, path: pathlib.Path | None = None) -> KnownPeers | None:
         """Read the file. Return None if it is missing or malformed.
 
         Raises:
@@ -76,7 +76,9 @@ class Known:
         except (FileNotFoundError, ValueError):
             return None
         except OSError as error:
-            raise errors.UnreadError(f"cannot read {path or FILE}: {error.strerror}") from error
+            raise errors.UnreadableError(
+                f"cannot read {path or FILE}: {error.strerror}"
+            ) from error
 
     @property
     def peers(self) -> dict[str, str]:
@@ -85,16 +87,19 @@ class Known:
 
 
 # Member names are untrusted: any client that can add a member can choose them.
-_FORMS = {"members": codec.Form(told=True), "former": codec.Form(told=True, count=10_000)}
-_KNOWN = codec.Codec(Known, _FORMS)
+_FORMS = {
+    "members": codec.Form(sanitize=True),
+    "former": codec.Form(sanitize=True, max_items=10_000),
+}
+_KNOWN = codec.Codec(KnownPeers, _FORMS)
 
 
-def place(peers: Mapping[str, str], url: str) -> str:
+def describe_peer(peers: Mapping[str, str], url: str) -> str:
     """Return a peer's unit name and address, for messages."""
     return f"{peers[url]} at {url.removeprefix('https://')}"
 
 
-class Guard:
+class FenceGuard:
     """Stops this unit's etcd when its data must no longer be served."""
 
     def __init__(
@@ -121,51 +126,51 @@ class Guard:
         self._config = config
         self._certificate = certificate or etcd_config.TLS / "peer"
         self._runs = runs or (lambda: systemd.service_active(service.UNIT))
-        self._stop_etcd = stop_etcd or service.end
+        self._stop_etcd = stop_etcd or service.force_stop
         self._missing_since: float | None = None
 
     def run(self, stop: threading.Event) -> None:
         """Check until `stop` is set. If the unit was removed, set `stop` to stop the keeper."""
-        pause = ALERT
+        pause = DEGRADED_INTERVAL
         while not stop.wait(pause):
             try:
-                pause = self.look()
+                pause = self.check()
             except (OSError, ValueError, errors.EtcdError) as error:
                 log.warning("cannot check for a newer generation: %s", error)
-                pause = ALERT
+                pause = DEGRADED_INTERVAL
             except Exception:  # the guard must outlive any error
                 log.exception("unexpected error while checking for a newer generation")
-                pause = ALERT
+                pause = DEGRADED_INTERVAL
             if pause <= 0:
                 stop.set()
 
-    def look(self) -> float:
+    def check(self) -> float:
         """Check once. Return the seconds until the next check, or 0 if the unit was removed."""
-        known = Known.read(self._known)
+        known = KnownPeers.read(self._known)
         if known is None:
-            return CALM
-        root = Root(pathlib.Path(known.root), owner=None)
+            return NORMAL_INTERVAL
+        root = DataRoot(pathlib.Path(known.root), owner=None)
         if self._unit_removed(known):
             self._fence(root, self._stamp(root), 0, "")
             return 0.0
         if self._missing_since is not None:
-            return GONE
+            return REMOVAL_GRACE
         if not self._runs():
-            return ALERT
+            return DEGRADED_INTERVAL
         stamp = root.stamp()
         if stamp is None or self._all_connected(known):
-            return CALM
+            return NORMAL_INTERVAL
         own = self._own_generation(stamp)
-        found = generation_uri.ask_all(known.peers, self._certificate)
+        found = generation_uri.probe_peers(known.peers, self._certificate)
         newer = {url: other for url, other in found.items() if other.replaces(own)}
         if newer:
             where = max(newer, key=lambda url: newer[url].number)
             self._fence(root, stamp, newer[where].number, where)
             with contextlib.suppress(errors.EtcdError):
                 self._wake()
-        return ALERT
+        return DEGRADED_INTERVAL
 
-    def _unit_removed(self, known: Known) -> bool:
+    def _unit_removed(self, known: KnownPeers) -> bool:
         """Return whether the unit's directory was missing in two checks, some seconds apart."""
         if files.is_folder(pathlib.Path(known.home)):
             self._missing_since = None
@@ -173,32 +178,32 @@ class Guard:
         now = time.monotonic()
         if self._missing_since is None:
             self._missing_since = now
-        return now - self._missing_since >= GONE
+        return now - self._missing_since >= REMOVAL_GRACE
 
-    def _own_generation(self, stamp: Stamp) -> Served:
+    def _own_generation(self, stamp: Stamp) -> GenerationId:
         """Return the generation that this unit serves.
 
         After a rollback, old data is served under a higher generation number than its stamp has.
         That number is in the peer certificate.
         """
-        own = Served.of(stamp.generation, stamp.token)
+        own = GenerationId.of(stamp.generation, stamp.token)
         with contextlib.suppress(OSError, ValueError, KeyError, TypeError):
             facts = json.loads((self._certificate / "facts.json").read_text())
-            certified = Served.read(map(str, facts["uris"]))
+            certified = GenerationId.read(map(str, facts["uris"]))
             if certified.token == own.token and certified.number > own.number:
                 return certified
         return own
 
-    def _all_connected(self, known: Known) -> bool:
+    def _all_connected(self, known: KnownPeers) -> bool:
         """Whether this unit's etcd is connected to all other members of its cluster."""
         try:
             config = keeper_files.Config.read(self._config)
-            dialled = connected.dialled(config.local, config.tls, _ETCD_TIMEOUT)
+            dialled = connected.connected_peers(config.local, config.tls, _ETCD_TIMEOUT)
         except (OSError, ValueError):
             return False
         return len(dialled) >= len(known.members)
 
-    def _fence(self, root: Root, stamp: Stamp | None, number: int, where: str) -> None:
+    def _fence(self, root: DataRoot, stamp: Stamp | None, number: int, where: str) -> None:
         """Mark the data of `stamp` as fenced, so that it cannot start again, and stop etcd."""
         now = datetime.datetime.now(datetime.timezone.utc).isoformat(timespec="seconds")
         try:
@@ -213,8 +218,8 @@ class Guard:
         self._stop_etcd()
 
     @staticmethod
-    def _stamp(root: Root) -> Stamp | None:
+    def _stamp(root: DataRoot) -> Stamp | None:
         try:
             return root.stamp()
-        except (errors.DataError, errors.UnreadError):
+        except (errors.DataError, errors.UnreadableError):
             return None

@@ -28,7 +28,7 @@ from etcd.client.api import Client
 from etcd.faults import fault_reports
 from etcd.server import config as etcd_config
 from etcd.server import service
-from keeper.monitor import Sight
+from keeper.monitor import Reachability
 from tls import pem_files
 
 if TYPE_CHECKING:
@@ -50,7 +50,7 @@ _VERSION = re.compile(r'^etcd_server_version\{server_version="([^"]+)"\} 1$', re
 
 
 @dataclasses.dataclass(frozen=True)
-class Seen:
+class EtcdMetrics:
     """The data that one scrape gets from this unit's etcd.
 
     Attributes:
@@ -66,14 +66,14 @@ class Seen:
     alarms: Mapping[str, int] | None = None
 
 
-def look(config: keeper_files.Config) -> Seen | None:
+def scrape_etcd(config: keeper_files.Config) -> EtcdMetrics | None:
     """Query this unit's etcd. Return None if it does not respond or client access is blocked."""
-    if service.is_closed():
+    if service.blocks_clients():
         return None
     seen = None
     client = Client((config.local,), config.tls, _ETCD_TIMEOUT)
     with contextlib.suppress(errors.EtcdError), client:
-        seen = Seen(client.metrics(config.local))
+        seen = EtcdMetrics(client.metrics(config.local))
         members = client.members(linearizable=False).members
         learners = sum(member.learner for member in members)
         seen = dataclasses.replace(seen, members=len(members), learners=learners)
@@ -86,10 +86,10 @@ def look(config: keeper_files.Config) -> Seen | None:
 def render(
     config: keeper_files.Config | None,
     status: keeper_files.Status,
-    seen: Seen | None,
+    seen: EtcdMetrics | None,
     now: float,
     closed: bool = False,
-    sight: Sight | None = None,
+    sight: Reachability | None = None,
     reason: str = "",
     archived: archiver_status.Status | None = None,
     free: int | None = None,
@@ -167,7 +167,7 @@ def _lifetime_left(config: keeper_files.Config, now: float) -> Iterable[tuple[st
 
 
 def _cluster(
-    config: keeper_files.Config | None, seen: Seen | None, now: float
+    config: keeper_files.Config | None, seen: EtcdMetrics | None, now: float
 ) -> Iterable[_Gauge]:
     if config is not None:
         yield _gauge("etcd_charm_units", "Number of Juju units.", config.units)
@@ -188,7 +188,7 @@ def _cluster(
         help_text = (
             "Whether this etcd version is unsupported or lacks fixes. See the health action."
         )
-        outdated = bool(versions.outdated(version[1]))
+        outdated = bool(versions.outdated_warning(version[1]))
         yield _Gauge("etcd_charm_outdated", help_text, (({"version": version[1]}, outdated),))
     if seen is not None and seen.members is not None:
         yield _gauge("etcd_charm_members", "Number of members, including learners.", seen.members)
@@ -201,21 +201,21 @@ def _cluster(
         )
 
 
-def _reachability(sight: Sight | None) -> Iterable[_Gauge]:
+def _reachability(sight: Reachability | None) -> Iterable[_Gauge]:
     """Yield metrics about all members, so that a dead machine is reported by the other units."""
     if sight is None:
         return
     yield _Gauge(
         "etcd_charm_member_answers",
         "Whether a member responds to this unit.",
-        tuple(({"member": name}, answered) for name, answered in sorted(sight.answers.items())),
+        tuple(({"member": name}, answered) for name, answered in sorted(sight.responds.items())),
     )
     help_text = "Number of members that respond to this unit."
-    yield _gauge("etcd_charm_members_answering", help_text, sum(sight.answers.values()))
+    yield _gauge("etcd_charm_members_answering", help_text, sum(sight.responds.values()))
     help_text = (
         "How many more voters can fail, as seen from this unit. Negative if quorum is lost."
     )
-    yield _gauge("etcd_charm_quorum_margin", help_text, sight.margin)
+    yield _gauge("etcd_charm_quorum_margin", help_text, sight.quorum_margin)
 
 
 def _backups(
@@ -291,9 +291,11 @@ def _archive(
     )
     yield _gauge("etcd_archive_interval_seconds", help_text, config.archive_interval)
     help_text = "Age of the archive's newest verified point, or of its start if none is verified."
-    proven = schedule.last((backups.archive_proven_at, backups.archive_since), now) or 0.0
+    proven = (
+        schedule.latest_past_time((backups.archive_proven_at, backups.archive_since), now) or 0.0
+    )
     yield _gauge("etcd_archive_proven_age_seconds", help_text, _age(proven, now))
-    if not status.works(now):
+    if not status.is_active(now):
         return
     if config.copy:
         help_text = "Age of the newest change on the secondary remote. +Inf if there is none."
@@ -315,7 +317,9 @@ def _archive(
 
 
 def _age(at: float, now: float) -> float:
-    known = 0 < at <= now + schedule.SKEW  # a time in the future means that a clock is wrong
+    known = (
+        0 < at <= now + schedule.MAX_CLOCK_SKEW
+    )  # a time in the future means that a clock is wrong
     return max(now - at, 0.0) if known else math.inf
 
 
@@ -340,7 +344,7 @@ class Exporter:
         config: pathlib.Path = keeper_files.CONFIG,
         status: pathlib.Path = keeper_files.STATUS,
         tls: pem_files.TLSFiles | None = None,
-        sight: Callable[[], Sight | None] = lambda: None,
+        sight: Callable[[], Reachability | None] = lambda: None,
     ) -> None:
         """Create the exporter. It starts to listen in `apply_config`.
 
@@ -357,7 +361,7 @@ class Exporter:
         self._server: _Server | None = None
         self._last_logged = ""
 
-    def follow(self) -> None:
+    def apply_config(self) -> None:
         """Listen on the configured port. If the port is in use, the next call tries again."""
         try:
             port = keeper_files.Config.read(self._config).metrics_port
@@ -385,15 +389,15 @@ class Exporter:
             server.shutdown()
             server.server_close()
 
-    def page(self) -> str:
+    def render_page(self) -> str:
         """Collect the current metrics and return the page."""
         try:
             config = keeper_files.Config.read(self._config)
         except ValueError:
             config = None
-        seen = look(config) if config is not None else None
+        seen = scrape_etcd(config) if config is not None else None
         status = keeper_files.Status.read(self._status)
-        closed, reason = service.is_closed(), keeper_files.reason()
+        closed, reason = service.blocks_clients(), keeper_files.read_reason()
         archived = archiver_status.Status.read(self._status.with_name(archiver_status.FILE.name))
         return render(
             config,
@@ -408,7 +412,7 @@ class Exporter:
             (fault_reports.current_stall(), fault_reports.read(fault_reports.DATA).fault),
         )
 
-    def context(self) -> ssl.SSLContext:
+    def tls_context(self) -> ssl.SSLContext:
         """Return a new TLS context. Each connection gets its own, so renewals apply at once."""
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         tls.minimum_version = ssl.TLSVersion.TLSv1_2
@@ -441,7 +445,7 @@ class _Server(socketserver.ThreadingTCPServer):
         """Do the TLS handshake in the connection's thread, so an idle client blocks no others."""
         plain: socket.socket = request
         plain.settimeout(_SCRAPER_TIMEOUT)
-        with self.exporter.context().wrap_socket(plain, server_side=True) as secured:
+        with self.exporter.tls_context().wrap_socket(plain, server_side=True) as secured:
             super().finish_request(secured, client_address)
 
     def handle_error(self, request: Any, client_address: Any) -> None:
@@ -455,7 +459,7 @@ class _Handler(http.server.BaseHTTPRequestHandler):
         if urllib.parse.urlsplit(self.path).path != keeper_files.METRICS_PATH:
             self.send_error(http.HTTPStatus.NOT_FOUND)
             return
-        body = cast("_Server", self.server).exporter.page().encode()
+        body = cast("_Server", self.server).exporter.render_page().encode()
         self.send_response(http.HTTPStatus.OK)
         self.send_header("Content-Type", CONTENT_TYPE)
         self.send_header("Content-Length", str(len(body)))

@@ -36,7 +36,7 @@ _RECHECK_PERIOD = 3600.0  # seconds after which those repeated hooks stop
 
 
 @dataclasses.dataclass(frozen=True)
-class Sight:
+class Reachability:
     """Which members respond to this unit.
 
     Attributes:
@@ -48,24 +48,24 @@ class Sight:
         local_errors: the errors in the status of this unit's member, such as alarms.
     """
 
-    answers: Mapping[str, bool]
-    silent: tuple[str, ...]
+    responds: Mapping[str, bool]
+    unreachable: tuple[str, ...]
     voters: int
-    answering: int
-    reported: tuple[str, ...] = ()
+    responding_voters: int
+    local_errors: tuple[str, ...] = ()
 
     @property
-    def margin(self) -> int:
+    def quorum_margin(self) -> int:
         """How many more voters can fail before quorum is lost. Negative if it is already lost."""
-        return self.answering - (self.voters // 2 + 1)
+        return self.responding_voters - (self.voters // 2 + 1)
 
     @property
-    def news(self) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    def problems(self) -> tuple[tuple[str, ...], tuple[str, ...]]:
         """The findings that affect `juju status`: local errors and unreachable members."""
-        return self.reported, self.silent
+        return self.local_errors, self.unreachable
 
 
-class Watch:
+class ClusterMonitor:
     """Polls the members, and triggers a hook when two polls in a row find the same change.
 
     A single poll may only have caught an election or a restart.
@@ -87,7 +87,7 @@ class Watch:
         self._wake = wake
         self._config = config
         self._clock = clock
-        self._seen: Sight | None = None
+        self._seen: Reachability | None = None
         self._seen_at = 0.0
         self._reported: tuple[tuple[str, ...], tuple[str, ...]] = ((), ())
         self._reported_at: float | None = None
@@ -99,38 +99,40 @@ class Watch:
         pause = _POLL_INTERVAL
         while not stop.wait(pause):
             try:
-                pause = self.look()
+                pause = self.poll()
             except Exception:  # noqa: PERF203 - the monitor must outlive any error
                 log.exception("unexpected error while polling the members")
                 pause = _POLL_INTERVAL
 
     @property
-    def sight(self) -> Sight | None:
+    def reachability(self) -> Reachability | None:
         """The result of the last successful poll, or None if there is no recent result."""
         return self._seen if self._clock() - self._seen_at < _MAX_AGE else None
 
-    def look(self) -> float:
+    def poll(self) -> float:
         """Poll once, and return the seconds until the next poll.
 
         If this unit's own etcd does not respond, nothing is done: systemd reports its failure.
         """
         try:
             config = keeper_files.Config.read(self._config)
-            found = see(config)
+            found = probe_members(config)
         except (ValueError, OSError, errors.EtcdError):
             return _POLL_INTERVAL
         now, before = self._clock(), self._seen
         self._seen, self._seen_at = found, now
-        if before is None or before.news != found.news:
-            return _POLL_INTERVAL if found.news == self._reported else _CONFIRM_DELAY
-        if found.news != self._reported:
+        if before is None or before.problems != found.problems:
+            return _POLL_INTERVAL if found.problems == self._reported else _CONFIRM_DELAY
+        if found.problems != self._reported:
             if self._reported_at is None or now - self._reported_at >= self._gap:
                 self._report(found, now)
-        elif config.leads and found.silent and self._recheck_due(now) and self._trigger_hook():
+        elif (
+            config.leads and found.unreachable and self._recheck_due(now) and self._trigger_hook()
+        ):
             self._rechecked_at = now
         return _POLL_INTERVAL
 
-    def _report(self, found: Sight, now: float) -> None:
+    def _report(self, found: Reachability, now: float) -> None:
         """Trigger a hook for a change, and back off if changes are frequent.
 
         Juju runs a triggered hook before queued relation events, so frequent triggers could starve
@@ -141,7 +143,7 @@ class Watch:
         least, most = _BACKOFF
         rested = self._reported_at is None or now - self._reported_at > 2 * most
         self._gap = least if rested else min(2 * self._gap, most)
-        self._reported, self._reported_at, self._rechecked_at = found.news, now, now
+        self._reported, self._reported_at, self._rechecked_at = found.problems, now, now
 
     def _recheck_due(self, now: float) -> bool:
         """Return whether the leader should check again if an unreachable unit was removed."""
@@ -160,7 +162,7 @@ class Watch:
         return True
 
 
-def see(config: keeper_files.Config) -> Sight:
+def probe_members(config: keeper_files.Config) -> Reachability:
     """Get the member list from this unit's etcd, and probe each of the other members.
 
     Raises:
@@ -174,14 +176,14 @@ def see(config: keeper_files.Config) -> Sight:
         probes = client.statuses(urls, _PROBE_TIMEOUT)
     answered = {own.member_id} | {p.status.member_id for p in probes if p.status}
     voters = [m for m in members if not m.learner]
-    return Sight(
-        answers={
+    return Reachability(
+        responds={
             _label(m): m.id in answered for m in members if m.id in answered or not m.learner
         },
-        silent=tuple(sorted(_label(m) for m in others if m.id not in answered)),
+        unreachable=tuple(sorted(_label(m) for m in others if m.id not in answered)),
         voters=len(voters),
-        answering=sum(m.id in answered for m in voters),
-        reported=tuple(sorted(own.errors)),
+        responding_voters=sum(m.id in answered for m in voters),
+        local_errors=tuple(sorted(own.errors)),
     )
 
 

@@ -32,9 +32,9 @@ import sys
 import threading
 
 from keeper import auth_watch, metrics, systemd_unit, watchdog
-from keeper.backups.scheduler import Keeper
-from keeper.fencing import Guard
-from keeper.monitor import Watch
+from keeper.backups.scheduler import BackupScheduler
+from keeper.fencing import FenceGuard
+from keeper.monitor import ClusterMonitor
 from machine import juju_exec, untrusted
 
 log = logging.getLogger("etcd-keeper")
@@ -51,7 +51,7 @@ def _code_ctime() -> int:
 def main() -> int:
     """Run the keeper until it is stopped, the charm is refreshed, or the unit is removed."""
     logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s", stream=sys.stderr)
-    untrusted.guard_logs()
+    untrusted.sanitize_logs()
     stop = threading.Event()
 
     def on_signal(*_: object) -> None:
@@ -61,29 +61,31 @@ def main() -> int:
     signal.signal(signal.SIGTERM, on_signal)
     signal.signal(signal.SIGINT, on_signal)
     os.environ.setdefault("PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION", "python")
-    monitor = Watch(juju_exec.wake_now)
-    keeper, exporter = Keeper(), metrics.Exporter(sight=lambda: monitor.sight)
+    monitor = ClusterMonitor(juju_exec.trigger_hook)
+    keeper, exporter = BackupScheduler(), metrics.Exporter(sight=lambda: monitor.reachability)
     started_with = _code_ctime()
     for run in (
         monitor.run,
-        Guard(juju_exec.wake_now).run,
-        auth_watch.AuthWatch(juju_exec.wake_now).run,
+        FenceGuard(juju_exec.trigger_hook).run,
+        auth_watch.AuthWatch(juju_exec.trigger_hook).run,
     ):
         threading.Thread(target=run, args=(stop,), daemon=True).start()
     for kind in (watchdog.StallWatchdog, watchdog.DataWatchdog):
-        check = kind(juju_exec.wake_now).check
+        check = kind(juju_exec.trigger_hook).check
         threading.Thread(target=watchdog.run, args=(check, stop), daemon=True).start()
     try:
-        exporter.follow()
+        exporter.apply_config()
         while not stop.wait(keeper.step()):
-            exporter.follow()
+            exporter.apply_config()
             # 0 means that the charm was removed, which the fence guard handles.
             if _code_ctime() not in (started_with, 0):
                 log.info("the charm was refreshed; exiting so that systemd starts the new code")
                 return 0
     finally:
         keeper.close()
-    return systemd_unit.ORPHANED  # only the fence guard ends the loop, when the unit is removed
+    return (
+        systemd_unit.ORPHANED_EXIT_CODE
+    )  # only the fence guard ends the loop, when the unit is removed
 
 
 if __name__ == "__main__":

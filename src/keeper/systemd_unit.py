@@ -17,7 +17,7 @@ UNIT = "etcd-keeper.service"
 ORPHANED_UNIT = "etcd-orphaned.service"
 ORPHANED_PATH_UNIT = "etcd-orphaned.path"
 """These two units clean up after a Juju unit that was force-removed (`hook.lifecycle.removal`)."""
-ORPHANED = 75
+ORPHANED_EXIT_CODE = 75
 """The keeper's exit code when its Juju unit was removed. systemd does not restart it then."""
 _NO_PROGRAM = 203  # systemd's exit code for a missing executable (systemd.exec)
 _REMOVAL_GRACE = 3  # seconds for which the unit's directory must be missing to count as removed
@@ -75,7 +75,7 @@ def ensure(
         keys=str(keeper_files.KEYS) if keys else "",
         remote=str(keeper_files.REMOTE) if settings else "",
         copy=str(keeper_files.COPY) if copy else "",
-        mark=" ".join([*(each.fingerprint for each in (settings, copy) if each), keys.mark])
+        mark=" ".join([*(each.fingerprint for each in (settings, copy) if each), keys.fingerprint])
         if settings
         else "",
     )
@@ -89,12 +89,12 @@ def ensure(
     return renewed or changed
 
 
-def remote() -> Settings | None:
+def configured_remote() -> Settings | None:
     """Return the remote that the keeper is configured with, or None."""
     return _read_settings(keeper_files.REMOTE)
 
 
-def copy_remote() -> Settings | None:
+def configured_copy_remote() -> Settings | None:
     """Return the secondary remote that the keeper is configured with, or None."""
     return _read_settings(keeper_files.COPY)
 
@@ -106,7 +106,7 @@ def _read_settings(path: pathlib.Path) -> Settings | None:
         return None
 
 
-def absent(path: pathlib.Path) -> str:
+def shell_test_absent(path: pathlib.Path) -> str:
     """Return a shell test that a path does not exist. `! test -e` would pass on any error."""
     return f"LC_ALL=C stat {path} 2>&1 | grep -q No.such.file"
 
@@ -135,7 +135,7 @@ def unit_text(
     home = charm_dir.parent
     stop = f"systemctl stop --no-block {service.UNIT}"
     clean = f"systemctl start --no-block {ORPHANED_UNIT}"
-    orphaned = f"{absent(home)} && sleep {_REMOVAL_GRACE} && {absent(home)}"
+    orphaned = f"{shell_test_absent(home)} && sleep {_REMOVAL_GRACE} && {shell_test_absent(home)}"
     return f"""# Written by the charm; changes made here are lost.
 [Unit]
 Description=etcd-keeper: backups, monitoring and fencing for etcd
@@ -154,7 +154,7 @@ ExecStopPost=-/bin/sh -c 'if {orphaned}; then {stop}; {clean}; fi'
 Restart=always
 RestartSec=5
 # systemd does not check the conditions again before a restart.
-RestartPreventExitStatus={ORPHANED} {_NO_PROGRAM}
+RestartPreventExitStatus={ORPHANED_EXIT_CODE} {_NO_PROGRAM}
 TimeoutStopSec=20
 # Only the keeper gets SIGTERM. It then lets the archiver upload its last segment.
 KillMode=mixed
@@ -183,8 +183,8 @@ WantedBy=multi-user.target
 
 def _sandbox(workdir: str, remotes: list[Settings], metrics_port: int) -> str:
     """Return the sandbox options, relaxed only for local remotes, their files, and low ports."""
-    folders = tuple(dict.fromkeys(folder for each in remotes for folder in each.folders))
-    read = [path for each in remotes for path in each.files]
+    folders = tuple(dict.fromkeys(folder for each in remotes for folder in each.local_folders))
+    read = [path for each in remotes for path in each.local_files]
     caps = ["CAP_SETUID", "CAP_SETGID", "CAP_KILL"]  # to run and stop children as another user
     if folders or read:
         caps.append("CAP_DAC_OVERRIDE" if folders else "CAP_DAC_READ_SEARCH")
@@ -193,7 +193,7 @@ def _sandbox(workdir: str, remotes: list[Settings], metrics_port: int) -> str:
     changes = {"CapabilityBoundingSet": " ".join(caps)}
     if any(path.startswith(_HOMES) for path in (*folders, *read)):
         changes["ProtectHome"] = "read-only"
-    return sandbox.lines(
+    return sandbox.unit_settings(
         [str(pathlib.Path(workdir).parent), *map(_nearest_existing, folders)], **changes
     )
 

@@ -72,7 +72,7 @@ class _Notifier:
 def _read_config(path: pathlib.Path) -> keeper_files.Config | None:
     """Return the keeper's configuration, or None while it cannot act as a client of etcd."""
     try:
-        return None if service.is_closed() else keeper_files.Config.read(path)
+        return None if service.blocks_clients() else keeper_files.Config.read(path)
     except ValueError:
         return None
 
@@ -189,7 +189,7 @@ class DataWatchdog:
         timeout = 2 * sum(consistency.hash_timeout(m.size) for m in comparison.voters)
         command = processes.python("keeper.hash_check", str(self._config))
         try:
-            verdict, seconds = processes.checked(command, timeout).split()
+            verdict, seconds = processes.check_output(command, timeout).split()
         except errors.ToolError as error:
             log.warning("The hashes of the members were not compared: %s", error.output or error)
             return None

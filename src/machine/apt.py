@@ -22,10 +22,10 @@ _UNFINISHED = pathlib.Path("/var/lib/dpkg/updates")
 """Holds files while dpkg works, and after it was killed: apt refuses everything then."""
 _CONFIGURE = 600.0  # seconds
 _LOCKS = ("/var/lib/dpkg/lock-frontend", "/var/lib/apt/lists/lock")
-LOCKED = 60  # seconds that an installation in a hook waits for another one
+LOCK_TIMEOUT = 60  # seconds that an installation in a hook waits for another one
 
 
-def install(*names: str, fetched: str = "true", waits: int = LOCKED) -> bool:
+def install(*names: str, fetched: str = "true", waits: int = LOCK_TIMEOUT) -> bool:
     """Install packages that are missing; True when there were any.
 
     The package lists are only fetched when they do not know a package.
@@ -50,7 +50,7 @@ def install(*names: str, fetched: str = "true", waits: int = LOCKED) -> bool:
         f"--option=DPkg::Lock::Timeout={waits}",
         f"--option=DPkg::Pre-Invoke::={fetched}",
     ]
-    if not all(map(known, missing)):
+    if not all(map(is_available, missing)):
         update()
     # `charmhelpers` would try what is `fatal` eleven times, whatever is wrong.
     apt.apt_install(missing, options, quiet=True)
@@ -80,13 +80,13 @@ def _is_locked(path: str) -> bool:
     return False
 
 
-def known(package: str) -> bool:
+def is_available(package: str) -> bool:
     """The package lists have a version of it to install."""
-    shown = processes.completed(["apt-cache", "policy", package]).stdout
+    shown = processes.run_tool(["apt-cache", "policy", package]).stdout
     return "Candidate:" in shown and "Candidate: (none)" not in shown
 
 
-def unpacks() -> bool:
+def dpkg_in_progress() -> bool:
     """Whether dpkg is at work: what is here now may be of several packages' versions."""
     with contextlib.suppress(OSError):
         return any(_UNFINISHED.iterdir())
@@ -96,14 +96,14 @@ def unpacks() -> bool:
 def _finish() -> None:
     """Let dpkg finish what a reboot or a kill interrupted; where it works, it is left alone."""
     with contextlib.suppress(OSError, subprocess.TimeoutExpired):
-        if unpacks():
+        if dpkg_in_progress():
             configure = "umask 022; exec dpkg --force-confold --configure -a"
             quiet = {"DEBIAN_FRONTEND": "noninteractive"}
             processes.run(["sh", "-c", configure], _CONFIGURE, environment=quiet)
 
 
 def _installed(package: str) -> bool:
-    shown = processes.completed(["dpkg-query", "--show", "--showformat=${Status}", package])
+    shown = processes.run_tool(["dpkg-query", "--show", "--showformat=${Status}", package])
     return shown.returncode == 0 and shown.stdout.endswith("ok installed")
 
 

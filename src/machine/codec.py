@@ -19,7 +19,7 @@ import typing
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 from machine import untrusted
-from machine.untrusted import OutsideError
+from machine.untrusted import InputError
 
 if TYPE_CHECKING:
     import pathlib
@@ -55,17 +55,17 @@ class Form:
     """
 
     pattern: re.Pattern[str] | None = None
-    empty: bool = False
-    free: bool = False
-    told: bool = False
-    longest: int = 4096
-    least: float = 0
-    most: float = (1 << 64) - 1
-    count: int = 1000
+    allow_empty: bool = False
+    any_text: bool = False
+    sanitize: bool = False
+    max_length: int = 4096
+    minimum: float = 0
+    maximum: float = (1 << 64) - 1
+    max_items: int = 1000
     hexadecimal: bool = False
-    listed: bool = False
+    as_list: bool = False
     sparse: bool = False
-    texts: bool = False
+    ints_as_strings: bool = False
 
 
 _ANY = Form()
@@ -141,7 +141,7 @@ class Codec(Generic[_Record]):
             if field.key in raw:
                 values[field.name] = _checked(field, raw[field.key])
             elif field.default is dataclasses.MISSING:
-                raise OutsideError(f"it lacks {field.key}")
+                raise InputError(f"it lacks {field.key}")
         return self._kind(**values)
 
     def read_file(self, path: pathlib.Path) -> _Record:
@@ -154,8 +154,8 @@ class Codec(Generic[_Record]):
     def read_json(
         self,
         text: str | bytes,
-        limit: int = untrusted.LARGEST,
-        depth: int = untrusted.DEEPEST,
+        limit: int = untrusted.MAX_BYTES,
+        depth: int = untrusted.MAX_DEPTH,
         **given: Any,
     ) -> _Record:
         """Read a record's text, see `read` and `outside.json_object`."""
@@ -195,8 +195,8 @@ class Codec(Generic[_Record]):
                 names=self._names,
                 sparse=form.sparse,
             )
-            nested._texts = form.texts
-            return _listed(nested) if form.listed else (nested._read_any, nested.to_object)
+            nested._texts = form.ints_as_strings
+            return _listed(nested) if form.as_list else (nested._read_any, nested.to_object)
         if hint is type(None):
             return _nothing, _same
         if issubclass(hint, enum.Enum):
@@ -217,10 +217,10 @@ def _default(field: dataclasses.Field[Any]) -> Any:
 def _checked(field: _Field, value: Any) -> Any:
     try:
         return field.read(value)
-    except OutsideError:
+    except InputError:
         raise
     except (ValueError, TypeError) as error:
-        raise OutsideError(f"it garbles {field.key}") from error
+        raise InputError(f"it garbles {field.key}") from error
 
 
 def _optional(read: Way, write: Way) -> Ways:
@@ -232,7 +232,7 @@ def _optional(read: Way, write: Way) -> Ways:
 
 def _many(form: Form, read: Way, write: Way) -> Ways:
     return (
-        lambda value: tuple(read(each) for each in _entries(value, form.count)),
+        lambda value: tuple(read(each) for each in _entries(value, form.max_items)),
         lambda value: [write(each) for each in value],
     )
 
@@ -249,7 +249,7 @@ def _few(ways: list[Ways]) -> Ways:
 def _mapping(form: Form, read: Way, write: Way) -> Ways:
     return (
         lambda value: {
-            _text(_ANY, key): read(each) for key, each in _object(value, form.count).items()
+            _text(_ANY, key): read(each) for key, each in _object(value, form.max_items).items()
         },
         lambda value: {key: write(each) for key, each in value.items()},
     )
@@ -280,18 +280,18 @@ def _object(value: Any, count: int = 1 << 20) -> dict[str, Any]:
 def _text(form: Form, value: Any) -> str:
     if not isinstance(value, str):
         raise TypeError
-    if form.told:
-        return untrusted.printable(value, form.longest)
-    if form.empty and not value:
+    if form.sanitize:
+        return untrusted.printable(value, form.max_length)
+    if form.allow_empty and not value:
         return value
-    fits = form.pattern.fullmatch(value) if form.pattern else form.free or value.isprintable()
-    if len(value) > form.longest or not fits:
+    fits = form.pattern.fullmatch(value) if form.pattern else form.any_text or value.isprintable()
+    if len(value) > form.max_length or not fits:
         raise ValueError
     return value
 
 
 def _whole(form: Form, value: Any) -> int:
-    if type(value) is not int or not form.least <= value <= form.most:
+    if type(value) is not int or not form.minimum <= value <= form.maximum:
         raise ValueError
     return value
 
@@ -305,7 +305,7 @@ def _written(form: Form, value: Any) -> int:
 
 
 def _fraction(form: Form, value: Any) -> float:
-    if type(value) not in (int, float) or not form.least <= value <= form.most:
+    if type(value) not in (int, float) or not form.minimum <= value <= form.maximum:
         raise ValueError
     return float(value)
 

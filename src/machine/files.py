@@ -60,10 +60,10 @@ def chown(path: pathlib.Path, owner: str | None) -> None:
 
     A link is given away itself. The directory that the path is in has to be root's.
     """
-    os.chown(path, *ids(owner), follow_symlinks=False)
+    os.chown(path, *owner_ids(owner), follow_symlinks=False)
 
 
-def ids(owner: str | None) -> tuple[int, int]:
+def owner_ids(owner: str | None) -> tuple[int, int]:
     """Numbers of a user and of that one's group; -1 without one, to leave them alone.
 
     Only root gives anything away.
@@ -83,7 +83,7 @@ def write(path: pathlib.Path, content: str | bytes, mode: int = 0o644) -> bool:
         mode: permission bits.
     """
     data = content.encode() if isinstance(content, str) else content
-    if holds(path, data, mode):
+    if has_content(path, data, mode):
         return False
     descriptor, name = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
     temporary = pathlib.Path(name)
@@ -100,10 +100,10 @@ def write(path: pathlib.Path, content: str | bytes, mode: int = 0o644) -> bool:
     return True
 
 
-def holds(path: pathlib.Path, content: str | bytes, mode: int) -> bool:
+def has_content(path: pathlib.Path, content: str | bytes, mode: int) -> bool:
     """Whether a file has this content and mode."""
     data = content.encode() if isinstance(content, str) else content
-    with contextlib.suppress(OSError), opened(path) as descriptor:
+    with contextlib.suppress(OSError), open_file(path) as descriptor:
         details = os.fstat(descriptor)
         same = details.st_mode & 0o7777 == mode and details.st_size == len(data)
         return same and os.read(descriptor, len(data)) == data
@@ -114,7 +114,7 @@ def holds(path: pathlib.Path, content: str | bytes, mode: int) -> bool:
 
 
 @contextlib.contextmanager
-def opened(path: pathlib.Path | str, dir_fd: int | None = None) -> Generator[int]:
+def open_file(path: pathlib.Path | str, dir_fd: int | None = None) -> Generator[int]:
     """A regular file, open for reading; no link, and nothing that would keep us waiting.
 
     Raises:
@@ -130,7 +130,7 @@ def opened(path: pathlib.Path | str, dir_fd: int | None = None) -> Generator[int
         os.close(descriptor)
 
 
-def regular(path: str, flags: int) -> int:
+def regular_file_opener(path: str, flags: int) -> int:
     """An opener for `open` that takes files only: a pipe would keep us waiting, a device not end.
 
     Raises:
@@ -150,7 +150,7 @@ def read(path: pathlib.Path) -> str:
         OSError: it is not there, is a link or no file, or is too large.
         ValueError: it is no text.
     """
-    with opened(path) as descriptor:
+    with open_file(path) as descriptor:
         if os.fstat(descriptor).st_size > _SMALL:
             raise OSError(errno.EFBIG, "too large", str(path))
         return os.read(descriptor, _SMALL).decode()
@@ -179,7 +179,7 @@ def is_folder(path: pathlib.Path) -> bool:
         raise
 
 
-def listed(directory: pathlib.Path, ending: str) -> list[pathlib.Path]:
+def list_directory(directory: pathlib.Path, ending: str) -> list[pathlib.Path]:
     """What is in a directory, by the end of its name, in order; nothing where there is none.
 
     Raises:
@@ -193,7 +193,7 @@ def listed(directory: pathlib.Path, ending: str) -> list[pathlib.Path]:
 
 
 @contextlib.contextmanager
-def folder(path: pathlib.Path | str, dir_fd: int | None = None) -> Generator[int]:
+def open_directory(path: pathlib.Path | str, dir_fd: int | None = None) -> Generator[int]:
     """An open directory; its last name is no link.
 
     Raises:
@@ -207,7 +207,7 @@ def folder(path: pathlib.Path | str, dir_fd: int | None = None) -> Generator[int
 
 
 @contextlib.contextmanager
-def reached(path: pathlib.Path, create: bool = False) -> Generator[int]:
+def open_directory_safely(path: pathlib.Path, create: bool = False) -> Generator[int]:
     """The directory that an operator names, open; only links that root made are followed.
 
     In a directory that another user may change, a link is somebody's attempt to lead root away.
@@ -265,7 +265,7 @@ def path_of(directory: int) -> pathlib.Path:
     return pathlib.Path(os.readlink(f"/proc/self/fd/{directory}"))
 
 
-def through(directory: int) -> pathlib.Path:
+def descriptor_path(directory: int) -> pathlib.Path:
     """A path by which we and our children reach an open directory, whatever is renamed."""
     return pathlib.Path(f"/proc/{os.getpid()}/fd/{directory}")
 
@@ -307,34 +307,34 @@ def _strange(directory: int, name: str) -> errors.DataError:
 
 def fsync_tree(root: pathlib.Path) -> None:
     """Flush every file and directory below `root`, and `root`."""
-    with folder(root) as descriptor:
+    with open_directory(root) as descriptor:
         _visit(descriptor, os.fsync)
 
 
-def give_tree(root: pathlib.Path | str, owner: str | None, dir_fd: int | None = None) -> None:
+def chown_tree(root: pathlib.Path | str, owner: str | None, dir_fd: int | None = None) -> None:
     """Give a directory and all below it to a user, and flush it.
 
     Raises:
         errors.DataError: there is a link in it, or a file of two names.
     """
-    uid, gid = ids(owner)
+    uid, gid = owner_ids(owner)
 
     def give(descriptor: int) -> None:
         os.fchown(descriptor, uid, gid)
         os.fsync(descriptor)
 
-    with folder(root, dir_fd) as descriptor:
+    with open_directory(root, dir_fd) as descriptor:
         _visit(descriptor, give)
 
 
-def give(name: str, owner: str | None, dir_fd: int) -> None:
+def chown_file(name: str, owner: str | None, dir_fd: int) -> None:
     """Give a regular file in an open directory to a user, and nothing else of that name.
 
     Raises:
         OSError: it is not there, or something else.
     """
-    with opened(name, dir_fd) as descriptor:
-        os.fchown(descriptor, *ids(owner))
+    with open_file(name, dir_fd) as descriptor:
+        os.fchown(descriptor, *owner_ids(owner))
 
 
 def copy_tree(
@@ -356,7 +356,7 @@ def copy_tree(
         errors.DataError: there is a link in it, or a file of two names.
     """
     os.mkdir(target, 0o700, dir_fd=target_fd)
-    with folder(source, source_fd) as inside, folder(target, target_fd) as outside:
+    with open_directory(source, source_fd) as inside, open_directory(target, target_fd) as outside:
         for name in sorted(os.listdir(inside)):
             details = os.stat(name, dir_fd=inside, follow_symlinks=False)
             if stat.S_ISDIR(details.st_mode):
@@ -369,7 +369,7 @@ def copy_tree(
 
 def _copy(name: str, source: int, target: int) -> None:
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW
-    with opened(name, source) as taken:
+    with open_file(name, source) as taken:
         descriptor = os.open(name, flags, 0o600, dir_fd=target)
         with os.fdopen(descriptor, "wb") as made, os.fdopen(os.dup(taken), "rb") as read_:
             shutil.copyfileobj(read_, made, _CHUNK)
@@ -388,7 +388,7 @@ def remove(path: pathlib.Path) -> bool:
     return True
 
 
-def switch(link: pathlib.Path, target: pathlib.Path) -> None:
+def replace_symlink(link: pathlib.Path, target: pathlib.Path) -> None:
     """Point a symlink elsewhere, by one rename."""
     temporary = link.with_name(f".{link.name}.new")
     temporary.unlink(missing_ok=True)
@@ -402,10 +402,10 @@ def keep_in_memory(path: pathlib.Path, name: str) -> None:
     ensure_dir(file.parent)
     file.touch(mode=0o600)
     if not path.is_symlink():
-        switch(path, file)
+        replace_symlink(path, file)
 
 
-def forget_in_memory(name: str) -> None:
+def remove_from_memory(name: str) -> None:
     """Delete what `keep_in_memory` kept, and its directory where nothing else is left there."""
     (MEMORY / name).unlink(missing_ok=True)
     with contextlib.suppress(OSError):
@@ -459,7 +459,7 @@ def is_mount(path: pathlib.Path) -> bool:
     return os.fsencode(path.resolve()) in _mounted()
 
 
-def disk_of(path: pathlib.Path) -> pathlib.Path:
+def mount_point(path: pathlib.Path) -> pathlib.Path:
     """Where the file system is mounted that a path is in, links followed."""
     there, mounted = path.resolve(), _mounted()
     places = (place for place in (there, *there.parents) if os.fsencode(place) in mounted)

@@ -36,7 +36,7 @@ the charm has stopped has not failed. Nor has one whose disk was not there in ti
 that one has never left the state `inactive`."""
 
 
-def wake(seconds: float, unit: str, charm_dir: pathlib.Path) -> None:
+def schedule_hook(seconds: float, unit: str, charm_dir: pathlib.Path) -> None:
     """Run the charm again after `seconds`, as `update-status`, without Juju's tick.
 
     The latest call counts: it replaces what was scheduled before, not what already runs. Juju's
@@ -50,9 +50,9 @@ def wake(seconds: float, unit: str, charm_dir: pathlib.Path) -> None:
     Raises:
         errors.ToolError: systemd refuses.
     """
-    cancel_wake(unit)
-    command = processes.alone([*_juju_exec(), unit, wake_script(charm_dir)])
-    processes.checked(
+    cancel_scheduled_hook(unit)
+    command = processes.with_clean_environment([*_juju_exec(), unit, dispatch_script(charm_dir)])
+    processes.check_output(
         [
             "systemd-run",
             "--quiet",
@@ -66,7 +66,7 @@ def wake(seconds: float, unit: str, charm_dir: pathlib.Path) -> None:
     )
 
 
-def wake_now() -> None:
+def trigger_hook() -> None:
     """Have systemd run the charm at once, by a file that it watches: no privilege is needed.
 
     Raises:
@@ -78,7 +78,7 @@ def wake_now() -> None:
         raise errors.ToolError(f"{WAKE} cannot be written: {error.strerror}") from error
 
 
-def ensure_wakes(unit: str, charm_dir: pathlib.Path) -> bool:
+def ensure_trigger_units(unit: str, charm_dir: pathlib.Path) -> bool:
     """Let systemd run the charm when etcd gives up (`OnFailure=`), and for `wake_now`.
 
     Args:
@@ -88,7 +88,9 @@ def ensure_wakes(unit: str, charm_dir: pathlib.Path) -> bool:
     Returns:
         Whether anything of that is new.
     """
-    program, *words = processes.alone([*_juju_exec(), unit, wake_script(charm_dir)])
+    program, *words = processes.with_clean_environment(
+        [*_juju_exec(), unit, dispatch_script(charm_dir)]
+    )
     # systemd expands `%` and `$` in a command line.
     quoted = [shlex.quote(word).replace("%", "%%").replace("$", "$$") for word in words]
     run = f"Type=oneshot\nExecStart={program} {' '.join(quoted)}\n"
@@ -99,13 +101,13 @@ def ensure_wakes(unit: str, charm_dir: pathlib.Path) -> bool:
     units[FAILED_UNIT] = (
         f"{head}[Unit]\nDescription=Tell the charm of {unit} that etcd gave up\n\n"
         f"[Service]\n{run}ExecStopPost=-+/bin/sh -c '{_UNTOLD}'\nTimeoutStopSec=120\n"
-        f"{sandbox.lines(juju)}"
+        f"{sandbox.unit_settings(juju)}"
     )
     # A file that comes while it runs is met afterwards.
     units[WAKE_UNIT] = (
         f"{head}[Unit]\nDescription=Wake the charm of {unit}\nStartLimitIntervalSec=0\n\n"
         f"[Service]\nExecStartPre=/bin/rm -f {WAKE}\n{run}"
-        f"{sandbox.lines([*juju, str(files.MEMORY)])}"
+        f"{sandbox.unit_settings([*juju, str(files.MEMORY)])}"
     )
     units[WAKE_PATH_UNIT] = (
         f"{head}[Unit]\nDescription=Watch for what wakes the charm of {unit}\n\n"
@@ -117,12 +119,12 @@ def ensure_wakes(unit: str, charm_dir: pathlib.Path) -> bool:
     return changed
 
 
-def cancel_wake(unit: str) -> None:
+def cancel_scheduled_hook(unit: str) -> None:
     """Forget a wake that is scheduled and has not begun."""
-    processes.completed(["systemctl", "stop", f"{_wake_name(unit)}-*.timer"])
+    processes.run_tool(["systemctl", "stop", f"{_wake_name(unit)}-*.timer"])
 
 
-def ask(
+def run_hook(
     unit: str, charm_dir: pathlib.Path, environment: Mapping[str, str], timeout: float = 600.0
 ) -> str:
     """Run the charm as `update-status`, wait for it and answer what it prints; not from a hook.
@@ -136,9 +138,9 @@ def ask(
     Raises:
         errors.ToolError: it could not be run, or failed; or Juju may still run it.
     """
-    command = [*_juju_exec(), unit, wake_script(charm_dir, environment)]
+    command = [*_juju_exec(), unit, dispatch_script(charm_dir, environment)]
     try:
-        return processes.checked(command, timeout)
+        return processes.check_output(command, timeout)
     except errors.ToolError as error:
         if not isinstance(error.__cause__, subprocess.TimeoutExpired):
             raise
@@ -148,7 +150,7 @@ def ask(
         ) from error
 
 
-def wake_script(
+def dispatch_script(
     charm_dir: pathlib.Path, environment: Mapping[str, str] = types.MappingProxyType({})
 ) -> str:
     """Shell text that runs the charm as Juju would for `update-status`.

@@ -44,7 +44,7 @@ _JUJU = ("JUJU_", "CHARM_")
 
 
 @contextlib.contextmanager
-def ending_in_order() -> Generator[None]:
+def exit_on_sigterm() -> Generator[None]:
     """Have SIGTERM, by which Juju cancels an action, leave time to clean up; main thread only."""
 
     def end(*_: object) -> None:
@@ -80,10 +80,12 @@ def python(
 def charm_python(charm_dir: pathlib.Path, module: str, *arguments: str) -> list[str]:
     """The command by which a service or a person runs a module of the charm."""
     program = str(charm_dir / "venv" / "bin" / "python")
-    return alone(python(module, *arguments, program=program, sources=charm_dir / "src"))
+    return with_clean_environment(
+        python(module, *arguments, program=program, sources=charm_dir / "src")
+    )
 
 
-def alone(command: Sequence[str], **variables: str) -> list[str]:
+def with_clean_environment(command: Sequence[str], **variables: str) -> list[str]:
     """A command for systemd or a person to start, which gets nothing of the environment there.
 
     Args:
@@ -115,7 +117,7 @@ def run(
         OSError: it cannot be started.
         subprocess.TimeoutExpired: it was ended.
     """
-    person = worker() if outside else None
+    person = worker_user() if outside else None
     done = subprocess.run(
         _bound(arguments, person),
         stdin=DEVNULL,
@@ -132,7 +134,7 @@ def run(
     )
 
 
-def completed(
+def run_tool(
     arguments: Sequence[str], timeout: float = 30.0, environment: Mapping[str, str] | None = None
 ) -> subprocess.CompletedProcess[str]:
     """As `run`, for a tool of the system, whatever it answers.
@@ -146,13 +148,13 @@ def completed(
         raise errors.ToolError(f"{arguments[0]} could not be run: {error}") from error
 
 
-def checked(arguments: Sequence[str], timeout: float = 30.0) -> str:
+def check_output(arguments: Sequence[str], timeout: float = 30.0) -> str:
     """What a tool of the system prints.
 
     Raises:
         errors.ToolError: as for `completed`, or it fails.
     """
-    done = completed(arguments, timeout)
+    done = run_tool(arguments, timeout)
     if done.returncode:
         output = done.stdout + done.stderr
         raise errors.ToolError(f"{arguments[0]} {arguments[1]} failed", output)
@@ -186,7 +188,7 @@ def start(
     Raises:
         OSError: it cannot be started.
     """
-    person = worker() if outside else None
+    person = worker_user() if outside else None
     return subprocess.Popen(
         _bound(arguments, person),
         stdin=stdin,
@@ -200,7 +202,7 @@ def start(
     )
 
 
-def give_way() -> None:
+def lower_priority() -> None:
     """Have a nice process, and what it starts from now on, hold up no other one.
 
     It asks for a long slice, and the session that it leads becomes as nice as it is.
@@ -236,7 +238,7 @@ def lengthen_slice(thread: int = 0) -> None:
         ctypes.CDLL(None).syscall(call, thread, wish, 0)
 
 
-def end(process: subprocess.Popen[bytes], patience: float = 0.5) -> None:
+def kill_session(process: subprocess.Popen[bytes], patience: float = 0.5) -> None:
     """End one that leads a session, with all that it started.
 
     Args:
@@ -277,7 +279,7 @@ def _environment(more: Mapping[str, str] | None) -> dict[str, str]:
     return {"PATH": PATH, "LANG": "C.UTF-8", **(more or {})}
 
 
-def worker() -> pwd.struct_passwd | None:
+def worker_user() -> pwd.struct_passwd | None:
     """Who works on bytes from outside; None for us: without root, or before the install."""
     try:
         return None if os.geteuid() else pwd.getpwnam(WORKER)

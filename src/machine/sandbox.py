@@ -40,7 +40,7 @@ STRICT: Mapping[str, str] = {
 """systemd.exec's settings; root without capabilities is refused what is not root's own."""
 
 
-def lines(writable: Iterable[str] = (), **changes: str) -> str:
+def unit_settings(writable: Iterable[str] = (), **changes: str) -> str:
     """The settings as lines of a unit file.
 
     Args:

@@ -41,7 +41,7 @@ def ensure_files(texts: Mapping[pathlib.Path, str], *enabled: str) -> bool:
     Returns:
         Whether any changed.
     """
-    changed = [path for path, text in texts.items() if not files.holds(path, text, _READ)]
+    changed = [path for path, text in texts.items() if not files.has_content(path, text, _READ)]
     if not changed:
         return False
     for path in changed:
@@ -56,20 +56,20 @@ def ensure_files(texts: Mapping[pathlib.Path, str], *enabled: str) -> bool:
 
 def restart_service(name: str) -> None:
     """Restart a unit, whatever earlier failures systemd counted; does not wait until it is up."""
-    processes.completed(["systemctl", "reset-failed", name])
+    processes.run_tool(["systemctl", "reset-failed", name])
     systemctl("restart", "--no-block", name)
 
 
-def service_runs(name: str) -> bool:
+def service_has_cgroup(name: str) -> bool:
     """A unit has processes in its control group: a twentieth of the cost of asking systemd."""
     return (SLICE / name).is_dir()
 
 
 def service_active(name: str) -> bool:
     """A unit is up: it has processes in its control group, or systemd says so."""
-    if service_runs(name):
+    if service_has_cgroup(name):
         return True
-    return processes.completed(["systemctl", "is-active", "--quiet", name]).returncode == 0
+    return processes.run_tool(["systemctl", "is-active", "--quiet", name]).returncode == 0
 
 
 def service_pids(name: str) -> list[int]:
@@ -78,7 +78,9 @@ def service_pids(name: str) -> list[int]:
         return [int(pid) for pid in (SLICE / name / "cgroup.procs").read_text().split()]
     # The service is stopped, or this machine mounts its control groups elsewhere.
     with contextlib.suppress(errors.ToolError, ValueError):
-        pid = int(processes.checked(["systemctl", "show", name, "--property=MainPID", "--value"]))
+        pid = int(
+            processes.check_output(["systemctl", "show", name, "--property=MainPID", "--value"])
+        )
         return [pid] if pid else []
     return []
 
@@ -89,4 +91,4 @@ def systemctl(*arguments: str, timeout: float = 30.0) -> None:
     Raises:
         errors.ToolError: it refuses.
     """
-    processes.checked(["systemctl", *arguments], timeout)
+    processes.check_output(["systemctl", *arguments], timeout)

@@ -12,19 +12,19 @@ import math
 import re
 from typing import Any, cast
 
-LARGEST = 1 << 20  # bytes of a document, where nobody says less
-DEEPEST = 16  # brackets within brackets: none of our formats has more than six
+MAX_BYTES = 1 << 20  # bytes of a document, where nobody says less
+MAX_DEPTH = 16  # brackets within brackets: none of our formats has more than six
 # Brackets, and whole strings so that those in them do not count; no way to match is tried twice.
 _BRACKETS = re.compile(r'[\[\]{}]|"(?:[^"\\]|\\.?)*(?:"|\Z)', re.DOTALL)
 _LONGEST_LINE = 20_000  # characters of a log's line
 _DIGITS = 19  # of a number: those of 64 bits
 
 
-class OutsideError(ValueError):
+class InputError(ValueError):
     """What was read is not what it should be; the text ends a sentence."""
 
 
-def json_value(text: str | bytes, limit: int = LARGEST, depth: int = DEEPEST) -> Any:
+def json_value(text: str | bytes, limit: int = MAX_BYTES, depth: int = MAX_DEPTH) -> Any:
     """Parse JSON that somebody else wrote.
 
     Args:
@@ -36,7 +36,7 @@ def json_value(text: str | bytes, limit: int = LARGEST, depth: int = DEEPEST) ->
         OutsideError: it is too long, too deep, no JSON, or has a number that is none.
     """
     if len(text) > limit:
-        raise OutsideError(f"it has more than {limit} bytes")
+        raise InputError(f"it has more than {limit} bytes")
     if isinstance(text, bytes):
         text = text.decode(errors="replace")
     _refuse_deep(text, depth)
@@ -44,13 +44,15 @@ def json_value(text: str | bytes, limit: int = LARGEST, depth: int = DEEPEST) ->
         return json.loads(
             text, parse_constant=_refuse_constant, parse_int=_int, parse_float=_float
         )
-    except OutsideError:
+    except InputError:
         raise
     except (ValueError, RecursionError) as error:
-        raise OutsideError("it is not JSON") from error
+        raise InputError("it is not JSON") from error
 
 
-def json_object(text: str | bytes, limit: int = LARGEST, depth: int = DEEPEST) -> dict[str, Any]:
+def json_object(
+    text: str | bytes, limit: int = MAX_BYTES, depth: int = MAX_DEPTH
+) -> dict[str, Any]:
     """Parse JSON that must be an object, see `json_value`.
 
     Raises:
@@ -58,11 +60,11 @@ def json_object(text: str | bytes, limit: int = LARGEST, depth: int = DEEPEST) -
     """
     found = json_value(text, limit, depth)
     if not isinstance(found, dict):
-        raise OutsideError("it is not a JSON object")
+        raise InputError("it is not a JSON object")
     return cast("dict[str, Any]", found)
 
 
-def json_list(text: str | bytes, count: int, limit: int = LARGEST) -> list[Any]:
+def json_list(text: str | bytes, count: int, limit: int = MAX_BYTES) -> list[Any]:
     """Parse JSON that must be a list of at most `count` entries, see `json_value`.
 
     Raises:
@@ -70,10 +72,10 @@ def json_list(text: str | bytes, count: int, limit: int = LARGEST) -> list[Any]:
     """
     found = json_value(text, limit)
     if not isinstance(found, list):
-        raise OutsideError("it is not a JSON list")
+        raise InputError("it is not a JSON list")
     entries = cast("list[Any]", found)
     if len(entries) > count:
-        raise OutsideError(f"it has more than {count} entries")
+        raise InputError(f"it has more than {count} entries")
     return entries
 
 
@@ -103,7 +105,7 @@ class _Printable(logging.Filter):
 _PRINTABLE = _Printable()
 
 
-def guard_logs() -> None:
+def sanitize_logs() -> None:
     """Let nothing that somebody else chose steer the terminal of who reads the log."""
     for handler in logging.getLogger().handlers:
         handler.addFilter(_PRINTABLE)  # once: the same filter is not added again
@@ -117,23 +119,23 @@ def _refuse_deep(text: str, depth: int) -> None:
         if character in "[{":
             level += 1
             if level > depth:
-                raise OutsideError(f"it has more than {depth} brackets within each other")
+                raise InputError(f"it has more than {depth} brackets within each other")
         elif character in "]}":
             level -= 1
 
 
 def _refuse_constant(name: str) -> float:
-    raise OutsideError(f"{name} is no number")
+    raise InputError(f"{name} is no number")
 
 
 def _int(digits: str) -> int:
     if len(digits.lstrip("-")) > _DIGITS + 1:
-        raise OutsideError("it has a number that is too large")
+        raise InputError("it has a number that is too large")
     return int(digits)
 
 
 def _float(digits: str) -> float:
     number = float(digits)
     if math.isinf(number):
-        raise OutsideError("it has a number that is too large")
+        raise InputError("it has a number that is too large")
     return number

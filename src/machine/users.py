@@ -20,7 +20,7 @@ def ensure_user(name: str, home: pathlib.Path) -> bool:
     """Create a system user with a group of its name and no shell; True when it was missing."""
     try:
         if not pwd.getpwnam(name).pw_shell.endswith(("/nologin", "/false")):
-            processes.checked(["usermod", "--shell", _NO_SHELL, name])
+            processes.check_output(["usermod", "--shell", _NO_SHELL, name])
     except KeyError:
         from charmhelpers.core import host  # type: ignore[import-untyped]
 

@@ -19,7 +19,7 @@ import math
 from typing import TYPE_CHECKING, Any, cast
 
 from machine import untrusted
-from machine.untrusted import OutsideError
+from machine.untrusted import InputError
 from tls import certificate, csr
 
 if TYPE_CHECKING:
@@ -42,11 +42,11 @@ class State(enum.Enum):
     NOT_RELATED = "not-related"
     WAITING = "waiting"
     READY = "ready"
-    WRONG = "wrong"
+    FAILED = "wrong"
 
 
 @dataclasses.dataclass(frozen=True)
-class Answer:
+class Response:
     """What the authority has answered.
 
     Attributes:
@@ -61,8 +61,8 @@ class Answer:
 
     state: State
     message: str = ""
-    mend: str = ""
-    leave: str = ""
+    remedy: str = ""
+    remove_command: str = ""
     cert: bytes = b""
     key: bytes = dataclasses.field(default=b"", repr=False)
     ca: bytes = b""
@@ -148,9 +148,9 @@ class Certificates:
             bag[key] = value
         return bool(changed)
 
-    def answer(
+    def response(
         self, common_name: str, sans: Iterable[str], request: csr.Request | None = None
-    ) -> Answer:
+    ) -> Response:
         """What the authority has answered to the request for this name.
 
         The bytes of a ready answer are to be judged by `tls.store.Store.accept`; what that raises
@@ -163,11 +163,11 @@ class Certificates:
         """
         relation = self._relation
         if relation is None:
-            return Answer(State.NOT_RELATED)
+            return Response(State.NOT_RELATED)
         asked = relation.data[self._charm.unit]
         if (asked.get("common_name"), asked.get("sans")) != (common_name, _sans(sans)):
-            return Answer(State.WAITING, f"No certificate asked of {self._remote} yet")
-        found: Answer | None = None
+            return Response(State.WAITING, f"No certificate asked of {self._remote} yet")
+        found: Response | None = None
         if request is not None and (signed := self._told("certificates")):
             found = self._signed(signed, request)
         if found is None:
@@ -178,7 +178,7 @@ class Certificates:
             found = next(iter(told), None)
         if request is not None and (found is None or found.state is State.WAITING):
             found = self._denied(self._told("request_errors"), request, sans) or found
-        return found or Answer(State.WAITING, f"Waiting for a certificate from {self._remote}")
+        return found or Response(State.WAITING, f"Waiting for a certificate from {self._remote}")
 
     def has_signed(self, request: csr.Request) -> bool:
         """Return whether the CA has published a certificate for this signing request."""
@@ -201,25 +201,25 @@ class Certificates:
                 found.append(_chain(entry)[1])
         return certificate.union(b"", *found)
 
-    def refuse(self, error: certificate.CertificateError) -> Answer:
+    def rejection(self, error: certificate.CertificateError) -> Response:
         """The answer as one that cannot be used, with the commands that end it."""
         remote = self._remote
-        return Answer(
-            State.WRONG,
+        return Response(
+            State.FAILED,
             f"{remote} answered with a certificate that cannot be used: {error}",
-            mend=f"mend {remote}",
-            leave=f"`juju remove-relation {self._charm.app.name} {remote}`",
+            remedy=f"mend {remote}",
+            remove_command=f"`juju remove-relation {self._charm.app.name} {remote}`",
         )
 
-    def await_another(self) -> Answer:
+    def awaiting_reissue(self) -> Response:
         """The authority took back what it answered: another certificate follows by itself."""
         remote = self._remote
-        return Answer(
+        return Response(
             State.WAITING,
             f"Waiting for another certificate from {remote}, which revoked the one of before",
         )
 
-    def _denied(self, text: str, request: csr.Request, sans: Iterable[str]) -> Answer | None:
+    def _denied(self, text: str, request: csr.Request, sans: Iterable[str]) -> Response | None:
         """What the authority says against our signing request, None when it says nothing."""
         csr = request.csr.decode().split()
         error = next(
@@ -234,14 +234,14 @@ class Certificates:
         told = ": ".join(parts) or str(said.get("name") or "it does not say why")
         words = untrusted.printable(told, _LONGEST_REASON)
         if said.get("code") == _NOT_AVAILABLE:
-            return Answer(State.WAITING, f"Waiting for {remote}, which cannot sign now: {words}")
-        return Answer(
-            State.WRONG,
+            return Response(State.WAITING, f"Waiting for {remote}, which cannot sign now: {words}")
+        return Response(
+            State.FAILED,
             f"{remote} denied this unit's request for a certificate: {words}",
-            mend=f"configure {remote} to sign for {', '.join(certificate.normal_sans(sans))}",
+            remedy=f"configure {remote} to sign for {', '.join(certificate.normalize_sans(sans))}",
         )
 
-    def _read(self, bag: Mapping[str, str]) -> Answer | None:
+    def _read(self, bag: Mapping[str, str]) -> Response | None:
         """What one unit of the authority answered, None when it has not."""
         name = _key(self._charm.unit.name)
         cert, key = bag.get(f"{name}.server.cert", ""), bag.get(f"{name}.server.key", "")
@@ -250,23 +250,23 @@ class Certificates:
         try:
             ca = _authorities(bag)
         except certificate.CertificateError as error:
-            return self.refuse(error)
+            return self.rejection(error)
         parts = {
-            "certificate": certificate.cut(cert),
-            "private key": certificate.cut(key),
+            "certificate": certificate.strip_preamble(cert),
+            "private key": certificate.strip_preamble(key),
             "certificate authority": ca,
         }
         for what, pem in parts.items():
             if not pem:
-                return self.refuse(certificate.CertificateError(f"the {what} is not PEM"))
-        return Answer(
+                return self.rejection(certificate.CertificateError(f"the {what} is not PEM"))
+        return Response(
             State.READY,
             cert=parts["certificate"],
             key=parts["private key"],
             ca=ca,
         )
 
-    def _signed(self, text: str, request: csr.Request) -> Answer | None:
+    def _signed(self, text: str, request: csr.Request) -> Response | None:
         """The answer to our signing request, None when there is none yet."""
         csr = request.csr.decode().split()
         revoked = False
@@ -279,15 +279,15 @@ class Certificates:
             try:
                 cert, ca = _chain(entry)
             except certificate.CertificateError as error:
-                return self.refuse(error)
+                return self.rejection(error)
             if not cert or not ca:
                 what = "certificate" if not cert else "certificate authority"
-                return self.refuse(certificate.CertificateError(f"the {what} is not PEM"))
-            return Answer(State.READY, cert=cert, key=request.key, ca=ca)
-        return self.await_another() if revoked else None
+                return self.rejection(certificate.CertificateError(f"the {what} is not PEM"))
+            return Response(State.READY, cert=cert, key=request.key, ca=ca)
+        return self.awaiting_reissue() if revoked else None
 
 
-def _newest(answers: list[Answer]) -> Answer:
+def _newest(answers: list[Response]) -> Response:
     """The one whose certificate was made last.
 
     Where several units of an authority answer, one that is down goes on telling what it told.
@@ -295,9 +295,9 @@ def _newest(answers: list[Answer]) -> Answer:
     if len({each.cert for each in answers}) == 1:
         return answers[0]
 
-    def begins(answer: Answer) -> float:
+    def begins(answer: Response) -> float:
         with contextlib.suppress(certificate.CertificateError):
-            return certificate.begins(answer.cert)
+            return certificate.valid_from(answer.cert)
         return -math.inf
 
     return max(answers, key=begins)
@@ -307,7 +307,7 @@ def _entries(text: str) -> list[dict[str, Any]]:
     """The answers of an authority that signs requests; [] when they cannot be read."""
     try:
         raw = untrusted.json_list(text or "[]", _ANSWERS, _LARGEST)
-    except OutsideError:
+    except InputError:
         return []
     return [cast("dict[str, Any]", each) for each in raw if isinstance(each, dict)]
 
@@ -320,9 +320,9 @@ def _chain(entry: Mapping[str, Any]) -> tuple[bytes, bytes]:
     """
     raw = entry.get("chain")
     chain = cast("list[Any]", raw) if isinstance(raw, list) else []
-    above = certificate.authorities(*(str(each).encode(errors="replace") for each in chain))
+    above = certificate.checked_ca_bundle(*(str(each).encode(errors="replace") for each in chain))
     cert = certificate.bundle(_pem(entry.get("certificate")))
-    ca = certificate.authorities(_pem(entry.get("ca")))
+    ca = certificate.checked_ca_bundle(_pem(entry.get("ca")))
     if not cert or not ca:
         return cert, ca
     leaf = certificate.split(cert)[0]
@@ -333,7 +333,7 @@ def _chain(entry: Mapping[str, Any]) -> tuple[bytes, bytes]:
 
 
 def _pem(value: Any) -> bytes:
-    return str(value or "").encode(errors="replace")[: certificate.LARGEST]
+    return str(value or "").encode(errors="replace")[: certificate.MAX_PEM_BYTES]
 
 
 def _key(unit: str) -> str:
@@ -342,7 +342,7 @@ def _key(unit: str) -> str:
 
 
 def _sans(sans: Iterable[str]) -> str:
-    return json.dumps(certificate.normal_sans(sans))
+    return json.dumps(certificate.normalize_sans(sans))
 
 
 def _authorities(bag: Mapping[str, str]) -> bytes:
@@ -351,4 +351,4 @@ def _authorities(bag: Mapping[str, str]) -> bytes:
     Raises:
         certificate.CertificateError: one of them cannot be used.
     """
-    return certificate.authorities(_pem(bag.get("ca")), _pem(bag.get("chain")))
+    return certificate.checked_ca_bundle(_pem(bag.get("ca")), _pem(bag.get("chain")))

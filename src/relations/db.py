@@ -84,12 +84,12 @@ class Db:
         return bool(self._relations)
 
     @property
-    def numbers(self) -> tuple[int, ...]:
+    def relation_ids(self) -> tuple[int, ...]:
         """The relations by Juju's numbers: one for each consumer."""
         return tuple(sorted(each.id for each in self._relations))
 
     @property
-    def cross_model_numbers(self) -> tuple[int, ...]:
+    def cross_model_relation_ids(self) -> tuple[int, ...]:
         """Return the numbers of the relations whose consumer is in another model."""
         return tuple(sorted(each.id for each in self._cross_model_relations))
 
@@ -97,7 +97,7 @@ class Db:
     def _cross_model_relations(self) -> list[ops.Relation]:
         return [r for r in self._relations if r.app and _OTHER_MODEL.fullmatch(r.app.name)]
 
-    def reached(self) -> dict[str, str]:
+    def cross_model_addresses(self) -> dict[str, str]:
         """Where consumers in other models reach this unit, by the relation's number.
 
         Juju has them come to its public address, and opens the port for that way alone. An address
@@ -107,9 +107,11 @@ class Db:
             str(each.id): each.data[self._charm.unit].get("ingress-address", "")
             for each in self._cross_model_relations
         }
-        return {of: host for of, host in hosts.items() if host and network.source(host) != host}
+        return {
+            of: host for of, host in hosts.items() if host and network.source_address(host) != host
+        }
 
-    def told(self, number: int) -> Credentials | None:
+    def published(self, number: int) -> Credentials | None:
         """What this unit told one consumer last, None where it told nothing."""
         for relation in (each for each in self._relations if each.id == number):
             bag = relation.data[self._charm.unit]
@@ -148,7 +150,7 @@ class Db:
             if bag.get("first_unit", "0") != str(first):
                 bag["first_unit"] = str(first)
 
-    def authorities(self) -> tuple[bytes, ...]:
+    def published_cas(self) -> tuple[bytes, ...]:
         """What this unit tells each consumer to verify the servers by, where it has told it."""
         told = (relation.data[self._charm.unit].get("client_ca") for relation in self._relations)
         return tuple(each.encode() for each in told if each)

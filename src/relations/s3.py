@@ -18,7 +18,7 @@ from backup.remote import settings as remote_settings
 from backup.remote.error_map import RemoteError
 from backup.remote.selection import Choice
 from machine import untrusted
-from machine.untrusted import OutsideError
+from machine.untrusted import InputError
 from relations import s3_attributes
 from tls import certificate
 
@@ -78,7 +78,7 @@ class S3:
         offered = self._offered()
         if not encryption or offered.settings is None:
             return offered
-        wanted = remote_settings.encrypted(offered.settings, encryption, kms_key)
+        wanted = remote_settings.with_encryption(offered.settings, encryption, kms_key)
         return dataclasses.replace(offered, settings=wanted)
 
     def _offered(self) -> Choice:
@@ -88,8 +88,8 @@ class S3:
             return selection.OFF
         if len(relations) > 1:
             return Choice(
-                selection.State.WRONG,
-                sentence="Two s3-credentials relations: remove one, backups go to one place",
+                selection.State.INVALID,
+                message="Two s3-credentials relations: remove one, backups go to one place",
             )
         relation = relations[0]
         try:
@@ -97,12 +97,12 @@ class S3:
         except (ops.SecretNotFoundError, ops.ModelError):
             return Choice(
                 selection.State.WAITING,
-                sentence="Waiting for the S3 credentials to be granted",
+                message="Waiting for the S3 credentials to be granted",
             )
         except ValueError:
             return Choice(
-                selection.State.WRONG,
-                sentence="The s3-credentials relation holds no readable data",
+                selection.State.INVALID,
+                message="The s3-credentials relation holds no readable data",
             )
         if not given.get("access-key") and self._charm.unit.is_leader():
             self._ask(relation, given)
@@ -146,12 +146,12 @@ def read(given: dict[str, str], provider: str) -> Choice:
     """
     if not given.get("access-key") or not given.get("secret-key"):
         return Choice(
-            selection.State.WAITING, sentence=f"Waiting for {provider} to give S3 credentials"
+            selection.State.WAITING, message=f"Waiting for {provider} to give S3 credentials"
         )
     if not given.get("bucket"):
         return Choice(
-            selection.State.WRONG,
-            sentence=f"{provider} names no bucket: set its bucket option",
+            selection.State.INVALID,
+            message=f"{provider} names no bucket: set its bucket option",
         )
     attributes = s3_attributes.parse(given.get("attributes", ""))
     try:
@@ -176,7 +176,7 @@ def read(given: dict[str, str], provider: str) -> Choice:
         )
     except (RemoteError, ValueError) as error:
         return Choice(
-            selection.State.WRONG, sentence=f"What {provider} gives cannot be used: {error}"
+            selection.State.INVALID, message=f"What {provider} gives cannot be used: {error}"
         )
     return Choice(selection.State.READY, made)
 
@@ -209,13 +209,13 @@ def _chain(text: str) -> tuple[str, ...]:
     text = text.strip()
     if not text or text in ("[]", "null", '""'):
         return ()
-    if len(text) > certificate.LARGEST:
+    if len(text) > certificate.MAX_PEM_BYTES:
         raise ValueError("tls-ca-chain is too long")
     raw: Any = text
     if text.startswith(("[", '"')):
         try:
             raw = untrusted.json_value(text)
-        except OutsideError as error:
+        except InputError as error:
             raise ValueError(f"tls-ca-chain: {error}") from error
     items = cast("list[Any]", raw) if isinstance(raw, list) else [raw]
     return tuple(_pem(str(item)) for item in items if str(item).strip())

@@ -7,7 +7,7 @@ import re
 
 from backup.remote import settings as remote_settings
 from machine import untrusted
-from machine.untrusted import OutsideError
+from machine.untrusted import InputError
 
 _MAX_HEADERS = 100
 _MAX_LENGTH = 16 * 1024  # characters; S3 allows 8 KiB of headers
@@ -96,7 +96,7 @@ def _read_headers(text: str) -> tuple[dict[str, str], list[str]]:
     if text.startswith("["):
         try:
             entries = [str(entry) for entry in untrusted.json_list(text, _MAX_HEADERS)]
-        except OutsideError:
+        except InputError:
             return {}, malformed
     else:
         entries = _SEPARATOR.split(text)

@@ -105,7 +105,7 @@ class Authority:
         return certificate.split(cert)[0] + self.links
 
     @property
-    def for_clients(self) -> Authority:
+    def client_signer(self) -> Authority:
         """What signs clients' certificates: the successor as soon as every member believes it."""
         learns = self.rotation is not None and self.rotation.stage is Stage.LEARN
         if self.successor is None or not learns:
@@ -136,7 +136,10 @@ class Authority:
             new = Authority.create(
                 self._common_name() if domain == rotation_record.PEER else common_name
             )
-            marks = rotation_record.mark(self.fingerprint), rotation_record.mark(new.fingerprint)
+            marks = (
+                rotation_record.short_fingerprint(self.fingerprint),
+                rotation_record.short_fingerprint(new.fingerprint),
+            )
             record = Rotation(domain, *marks, since=now)
             successor = Pair(new.cert, new.key)
             return Authority(self.cert, self.key, new.cert, record, successor, self.links)
@@ -144,7 +147,7 @@ class Authority:
             return dataclasses.replace(
                 self, rotation=dataclasses.replace(self.rotation, since=now)
             )
-        after = self.rotation.followed(now)
+        after = self.rotation.next_stage(now)
         if after is None:
             return Authority(self.cert, self.key, links=self.links)
         if after.stage is Stage.SHOW and self.successor is not None:
@@ -155,7 +158,7 @@ class Authority:
         return dataclasses.replace(self, trust=trust, rotation=after)
 
     def _common_name(self) -> str:
-        return certificate.common_name_of(certificate.loaded(self.cert, "the CA")[0].subject)
+        return certificate.common_name_of(certificate.load_all(self.cert, "the CA")[0].subject)
 
     def _signing_key(self) -> ec.EllipticCurvePrivateKey:
         from cryptography.hazmat.primitives import serialization
@@ -274,7 +277,7 @@ class Authority:
                 critical=False,
             )
         )
-        names = [general_name(san) for san in certificate.normal_sans(sans)]
+        names = [general_name(san) for san in certificate.normalize_sans(sans)]
         names += [x509.UniformResourceIdentifier(uri) for uri in uris]
         if names:
             builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
@@ -315,7 +318,7 @@ class Authorities:
         return dataclasses.replace(self, **{domain: after})
 
     @property
-    def mark(self) -> str:
+    def fingerprint(self) -> str:
         """A short public fingerprint of everything to believe and of who signs."""
         parts = "\n".join(
             (
@@ -361,13 +364,13 @@ class Authorities:
             raise ValueError(f"the authorities secret has no {error}") from error
 
 
-def rotations_text(rotations: Iterable[Rotation]) -> str:
+def encode_rotations(rotations: Iterable[Rotation]) -> str:
     """What all may know of them, "" for none."""
     told = [ROTATION.to_object(each) for each in rotations]
     return json.dumps(told, sort_keys=True) if told else ""
 
 
-def read_rotations(text: str) -> tuple[Rotation, ...]:
+def decode_rotations(text: str) -> tuple[Rotation, ...]:
     """What `rotations_text` wrote.
 
     Raises:

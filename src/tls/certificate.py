@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 _BEGIN, _END = b"-----BEGIN CERTIFICATE-----", b"-----END CERTIFICATE-----"
 _BODY = re.compile(rb"\s[A-Za-z0-9+/=\s]+")
-LARGEST = 256 * 1024  # bytes of all certificates of one answer: a hundred of the usual size
+MAX_PEM_BYTES = 256 * 1024  # bytes of all certificates of one answer: a hundred of the usual size
 _LARGEST_KEY = 16 * 1024  # bytes of a PEM key: twice those of RSA with 8192 bits
 _RSA_BITS = (1024, 8192)  # that Go's TLS takes part with
 _CURVES = ("secp224r1", "secp256r1", "secp384r1", "secp521r1")  # that Go reads
@@ -78,7 +78,7 @@ class Facts:
         return (self.not_after - now) / DAY
 
 
-def cut(text: bytes | str) -> bytes:
+def strip_preamble(text: bytes | str) -> bytes:
     """The PEM part of `text`, from the first BEGIN line on, with one newline at the end.
 
     EasyRSA sends certificates with `openssl -text` output before the block.
@@ -109,18 +109,18 @@ def _bodies(pem: bytes) -> list[bytes]:
     return found
 
 
-def authorities(*pems: bytes) -> bytes:
+def checked_ca_bundle(*pems: bytes) -> bytes:
     """One PEM of authorities' certificates, each read in full: etcd does not start with a bad one.
 
     Raises:
         CertificateError: one of them cannot be read or used, or there is too much.
     """
     what = "the certificate authority's certificate"
-    if sum(map(len, pems)) > LARGEST:
-        raise CertificateError(f"{what} has more than {LARGEST >> 10} KiB")
+    if sum(map(len, pems)) > MAX_PEM_BYTES:
+        raise CertificateError(f"{what} has more than {MAX_PEM_BYTES >> 10} KiB")
     joined = bundle(*pems)
-    for each in loaded(joined, what) if joined else ():
-        with reading(what):
+    for each in load_all(joined, what) if joined else ():
+        with parse_errors(what):
             _refuse_unusable(each)
     return joined
 
@@ -152,10 +152,10 @@ def union(first: bytes, *pems: bytes) -> bytes:
     others: set[bytes] = set()
     for pem in pems:
         with contextlib.suppress(CertificateError):
-            others |= set(split(authorities(pem)))
+            others |= set(split(checked_ca_bundle(pem)))
     joined = bundle(first)
     for each in sorted(others - set(split(first))):
-        joined += each if len(joined) + len(each) <= LARGEST else b""
+        joined += each if len(joined) + len(each) <= MAX_PEM_BYTES else b""
     return joined
 
 
@@ -196,7 +196,7 @@ def bundle_fingerprint(pem: bytes) -> str:
     return hashlib.sha256("\n".join(each).encode()).hexdigest()
 
 
-def normal_sans(sans: Iterable[str]) -> tuple[str, ...]:
+def normalize_sans(sans: Iterable[str]) -> tuple[str, ...]:
     """`sans` without repetition, addresses in canonical form, host names lower-case, sorted."""
     return tuple(sorted({_normal(san) for san in sans if san}))
 
@@ -216,17 +216,17 @@ def parse(cert: bytes, ca: bytes) -> Facts:
     """
     from cryptography.hazmat.primitives import hashes
 
-    chain = loaded(cert, "the certificate")
-    roots = loaded(ca, "the certificate authority's certificate")
+    chain = load_all(cert, "the certificate")
+    roots = load_all(ca, "the certificate authority's certificate")
     leaf, above = chain[0], _authorities_of(chain, roots)
     verified = [*above, *_to_root(above[-1], roots)]
     first = min(verified, key=lambda each: each.not_valid_after_utc)
-    with reading("the certificate"):
+    with parse_errors("the certificate"):
         sans, uris = alternative_names(leaf)
         return Facts(
             common_name=common_name_of(leaf.subject),
             issuer=common_name_of(leaf.issuer),
-            sans=normal_sans(sans),
+            sans=normalize_sans(sans),
             not_before=leaf.not_valid_before_utc.timestamp(),
             not_after=leaf.not_valid_after_utc.timestamp(),
             fingerprint=fingerprint(cert),
@@ -260,17 +260,17 @@ def check_pair(
     Raises:
         CertificateError: what is wrong with it, in one sentence.
     """
-    if len(cert) > LARGEST or len(key) > _LARGEST_KEY:
+    if len(cert) > MAX_PEM_BYTES or len(key) > _LARGEST_KEY:
         raise CertificateError("the certificate or its private key is too long to be one")
     facts = parse(cert, ca)
-    with reading("the certificate"):
-        _refuse_unusable(loaded(cert, "the certificate")[0])
+    with parse_errors("the certificate"):
+        _refuse_unusable(load_all(cert, "the certificate")[0])
     now = time.time() if now is None else now
     if facts.common_name != common_name:
         raise CertificateError(
             f"the certificate is for '{facts.common_name}', not for '{common_name}'"
         )
-    missing = [san for san in normal_sans(sans) if san not in facts.sans]
+    missing = [san for san in normalize_sans(sans) if san not in facts.sans]
     if missing:
         raise CertificateError(f"the certificate does not cover {', '.join(missing)}")
     if not _matches(cert, key):
@@ -287,14 +287,14 @@ def check_pair(
     return facts
 
 
-def begins(cert: bytes) -> float:
+def valid_from(cert: bytes) -> float:
     """From when on a certificate is valid, Unix seconds.
 
     Raises:
         CertificateError: it is not a PEM certificate.
     """
-    with reading("the certificate"):
-        return loaded(cert, "the certificate")[0].not_valid_before_utc.timestamp()
+    with parse_errors("the certificate"):
+        return load_all(cert, "the certificate")[0].not_valid_before_utc.timestamp()
 
 
 def is_valid_at(cert: bytes, now: float) -> bool:
@@ -303,12 +303,12 @@ def is_valid_at(cert: bytes, now: float) -> bool:
     Raises:
         CertificateError: it is not a PEM certificate.
     """
-    leaf = loaded(cert, "the certificate")[0]
+    leaf = load_all(cert, "the certificate")[0]
     return leaf.not_valid_before_utc.timestamp() <= now <= leaf.not_valid_after_utc.timestamp()
 
 
 @contextlib.contextmanager
-def reading(what: str) -> Generator[None]:
+def parse_errors(what: str) -> Generator[None]:
     """Parsing is lazy: a damaged certificate can fail at any of its fields."""
     from cryptography import exceptions, x509
 
@@ -326,7 +326,7 @@ def reading(what: str) -> Generator[None]:
         raise CertificateError(f"{what} cannot be read: {reason}") from error
 
 
-def loaded(pem: bytes, what: str) -> list[x509.Certificate]:
+def load_all(pem: bytes, what: str) -> list[x509.Certificate]:
     """Each certificate of a PEM text, in order.
 
     Args:
@@ -338,7 +338,7 @@ def loaded(pem: bytes, what: str) -> list[x509.Certificate]:
     """
     from cryptography import x509
 
-    with reading(what):
+    with parse_errors(what):
         found = [x509.load_pem_x509_certificate(block) for block in split(pem)]
     if not found:
         raise CertificateError(f"{what} is not a PEM certificate")
@@ -377,9 +377,9 @@ def _authorities_of(
     at = chain[0]
     found: list[x509.Certificate] = []
     for _ in range(_LONGEST_CHAIN):
-        if signers := [root for root in roots if issued(at, root)]:
+        if signers := [root for root in roots if is_issued_by(at, root)]:
             return [*found, max(signers, key=lambda each: each.not_valid_after_utc)]
-        above = next((c for c in chain[1:] if c is not at and issued(at, c)), None)
+        above = next((c for c in chain[1:] if c is not at and is_issued_by(at, c)), None)
         if above is None:
             break
         found.append(above)
@@ -392,8 +392,8 @@ def _authorities_of(
 def _to_root(at: x509.Certificate, roots: list[x509.Certificate]) -> list[x509.Certificate]:
     """What stands above an authority that is believed itself: many clients look at that, too."""
     found: list[x509.Certificate] = []
-    while len(found) < _LONGEST_CHAIN and not issued(at, at):
-        signers = [each for each in roots if each not in found and issued(at, each)]
+    while len(found) < _LONGEST_CHAIN and not is_issued_by(at, at):
+        signers = [each for each in roots if each not in found and is_issued_by(at, each)]
         if not signers:
             break
         at = max(signers, key=lambda each: each.not_valid_after_utc)
@@ -401,7 +401,7 @@ def _to_root(at: x509.Certificate, roots: list[x509.Certificate]) -> list[x509.C
     return found
 
 
-def issued(cert: x509.Certificate, authority: x509.Certificate) -> bool:
+def is_issued_by(cert: x509.Certificate, authority: x509.Certificate) -> bool:
     """Whether `authority` signed `cert`, by name and by key."""
     from cryptography import exceptions
 
@@ -425,12 +425,12 @@ def _matches(cert: bytes, key: bytes) -> bool:
         private = serialization.load_pem_private_key(key, password=None)
     except (ValueError, TypeError, exceptions.UnsupportedAlgorithm) as error:
         raise CertificateError("the private key is not a PEM key without password") from error
-    leaf = loaded(cert, "the certificate")[0]
+    leaf = load_all(cert, "the certificate")[0]
     form = (
         serialization.Encoding.DER,
         serialization.PublicFormat.SubjectPublicKeyInfo,
     )
-    with reading("the certificate"):
+    with parse_errors("the certificate"):
         public = leaf.public_key().public_bytes(*form)
     return private.public_key().public_bytes(*form) == public
 
@@ -439,7 +439,7 @@ def _serves(cert: bytes) -> bool:
     from cryptography import x509
     from cryptography.x509 import oid
 
-    leaf = loaded(cert, "the certificate")[0]
+    leaf = load_all(cert, "the certificate")[0]
     try:
         # `parse` has read the extensions before.
         usages = leaf.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value

@@ -29,16 +29,16 @@ class Chain:
         above: PEM of all authorities above it, the one that it ends at last.
     """
 
-    sent: bytes
-    above: bytes
+    presented: bytes
+    issuers: bytes
 
     @functools.cached_property
     def root(self) -> str:
         """SHA-256 of the authority that it ends at, hexadecimal: whoever believes it verifies."""
-        return certificate.fingerprint(certificate.split(self.above)[-1])
+        return certificate.fingerprint(certificate.split(self.issuers)[-1])
 
 
-def arranged(cert: bytes, authorities: bytes) -> Chain:
+def build(cert: bytes, authorities: bytes) -> Chain:
     """Put an answer in order; what does not belong to the certificate is left out.
 
     Args:
@@ -49,12 +49,12 @@ def arranged(cert: bytes, authorities: bytes) -> Chain:
         CertificateError: one cannot be read, there is too much, or none of them signed the
             certificate.
     """
-    if len(cert) > certificate.LARGEST:
+    if len(cert) > certificate.MAX_PEM_BYTES:
         raise certificate.CertificateError(
-            f"the certificate has more than {certificate.LARGEST >> 10} KiB"
+            f"the certificate has more than {certificate.MAX_PEM_BYTES >> 10} KiB"
         )
-    leaf, *behind = certificate.loaded(cert, "the certificate")
-    others = certificate.loaded(authorities, "the certificate authority's certificate")
+    leaf, *behind = certificate.load_all(cert, "the certificate")
+    others = certificate.load_all(authorities, "the certificate authority's certificate")
     # As they were sent: bundles are compared as texts.
     texts = dict(
         zip(
@@ -81,7 +81,7 @@ def check(chain: Chain, now: float) -> None:
     """
     from cryptography import x509
 
-    for each in certificate.loaded(chain.above, "the certificate authority's certificate"):
+    for each in certificate.load_all(chain.issuers, "the certificate authority's certificate"):
         name = certificate.common_name_of(each.subject)
         begins, ends = each.not_valid_before_utc.timestamp(), each.not_valid_after_utc.timestamp()
         if ends <= now:
@@ -108,7 +108,9 @@ def _above(leaf: x509.Certificate, others: list[x509.Certificate]) -> list[x509.
     found: list[x509.Certificate] = []
     at = leaf
     while len(found) < _LONGEST and not (found and _is_root(at)):
-        signers = [each for each in others if each not in found and certificate.issued(at, each)]
+        signers = [
+            each for each in others if each not in found and certificate.is_issued_by(at, each)
+        ]
         if not signers:
             break
         at = max(signers, key=lambda each: (_is_root(each), each.not_valid_after_utc))
@@ -117,4 +119,4 @@ def _above(leaf: x509.Certificate, others: list[x509.Certificate]) -> list[x509.
 
 
 def _is_root(cert: x509.Certificate) -> bool:
-    return cert.subject == cert.issuer and certificate.issued(cert, cert)
+    return cert.subject == cert.issuer and certificate.is_issued_by(cert, cert)

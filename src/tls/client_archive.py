@@ -28,8 +28,8 @@ CLASSIC_PATH = _HOME / "etcd_credentials.tar.gz"
 _CLASSIC_FOLDER = "etcd_credentials"
 _SUBJECT_PREFIX = re.compile(r"(?:subject\s*=\s*)?/?\s*CN\s*=\s*", re.IGNORECASE)
 _FURTHER_ATTRIBUTE = re.compile(r"[,/+]\s*[A-Za-z]+\s*=")
-LONGEST_NAME = 64
-LONGEST_DAYS = 3650
+MAX_NAME_BYTES = 64
+MAX_DAYS = 3650
 _ENV = """\
 # Source this in the directory that it is in: . ./env
 export ETCDCTL_API=3
@@ -105,9 +105,9 @@ def check_common_name(name: object) -> str:
     if "/" in name:
         raise BundleError("common-name must not contain a slash")
     size = len(name.encode(errors="replace"))
-    if size > LONGEST_NAME:
+    if size > MAX_NAME_BYTES:
         raise BundleError(
-            f"common-name must have at most {LONGEST_NAME} characters in UTF-8, not {size}"
+            f"common-name must have at most {MAX_NAME_BYTES} characters in UTF-8, not {size}"
         )
     # Lone surrogates are not printable either.
     if not name.isprintable():
@@ -121,9 +121,9 @@ def check_days(days: object) -> int:
     Raises:
         BundleError: it is anything else.
     """
-    if isinstance(days, bool) or not isinstance(days, int) or not 1 <= days <= LONGEST_DAYS:
+    if isinstance(days, bool) or not isinstance(days, int) or not 1 <= days <= MAX_DAYS:
         raise BundleError(
-            f"validity-days must be a whole number from 1 to {LONGEST_DAYS}, not {days!r}"
+            f"validity-days must be a whole number from 1 to {MAX_DAYS}, not {days!r}"
         )
     return days
 

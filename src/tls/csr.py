@@ -74,7 +74,7 @@ class Requests:
             is_signed: returns whether the CA has signed a request. A signed request from an
                 earlier revision is kept until its renewal, so a refresh replaces no certificate.
         """
-        wanted = [common_name, list(certificate.normal_sans(sans))]
+        wanted = [common_name, list(certificate.normalize_sans(sans))]
         present = self._read()
         if present is not None and present.names == wanted and present.request.key != spent:
             if (present.key_type or KeyType.EC.value) == key_type.value:
@@ -117,7 +117,7 @@ def make(common_name: str, sans: Iterable[str], key_type: KeyType = KeyType.RSA)
 
     key = ca.new_key(key_type, RSA_BITS)
     builder = x509.CertificateSigningRequestBuilder().subject_name(ca.subject(common_name))
-    names = [ca.general_name(san) for san in certificate.normal_sans(sans)]
+    names = [ca.general_name(san) for san in certificate.normalize_sans(sans)]
     if names:
         builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
     csr = builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)

@@ -32,7 +32,7 @@ _REQUEST = b"GET /version HTTP/1.1\r\nHost: peer\r\nConnection: close\r\n\r\n"
 
 
 @dataclasses.dataclass(frozen=True)
-class Served:
+class GenerationId:
     """A generation, as a certificate names it.
 
     Attributes:
@@ -44,12 +44,12 @@ class Served:
     token: str = ""
 
     @classmethod
-    def of(cls, number: int, token: str) -> Served:
+    def of(cls, number: int, token: str) -> GenerationId:
         """The generation with this number and this whole token."""
         return cls(number, token[:_TOKEN])
 
     @classmethod
-    def read(cls, uris: Iterable[str]) -> Served:
+    def read(cls, uris: Iterable[str]) -> GenerationId:
         """What the URIs of a certificate say."""
         for uri in uris:
             prefix, _, rest = uri.rpartition(f"{_PREFIX}:")
@@ -63,7 +63,7 @@ class Served:
         """What a certificate says."""
         return f"{_PREFIX}:{self.number}:{self.token}"
 
-    def replaces(self, other: Served) -> bool:
+    def replaces(self, other: GenerationId) -> bool:
         """Whether this is a later generation with other data.
 
         A rollback is a later number with the same token: the same data.
@@ -71,9 +71,9 @@ class Served:
         return self.number > other.number and self.token != other.token
 
 
-def ask_all(
+def probe_peers(
     urls: Iterable[str], folder: pathlib.Path, timeout: float = TIMEOUT
-) -> dict[str, Served]:
+) -> dict[str, GenerationId]:
     """Ask peers at the same time; those that do not answer are left out.
 
     Args:
@@ -103,7 +103,7 @@ def _context(folder: pathlib.Path) -> ssl.SSLContext:
     return context
 
 
-def _ask(url: str, context: ssl.SSLContext, timeout: float) -> Served | None:
+def _ask(url: str, context: ssl.SSLContext, timeout: float) -> GenerationId | None:
     """What the peer at `url` serves, None when none of this cluster answers there."""
     try:
         parts = urllib.parse.urlsplit(url)
@@ -114,7 +114,7 @@ def _ask(url: str, context: ssl.SSLContext, timeout: float) -> Served | None:
             names = _verified_certificate(peer).get("subjectAltName", ())
     except (OSError, ValueError):
         return None
-    return Served.read(str(value) for kind, value in names if kind == "URI")
+    return GenerationId.read(str(value) for kind, value in names if kind == "URI")
 
 
 def _verified_certificate(peer: ssl.SSLSocket) -> dict[str, Any]:

@@ -60,8 +60,8 @@ def details(pem: bytes) -> list[Details]:
     from cryptography.hazmat.primitives import hashes
 
     found: list[Details] = []
-    for each in certificate.loaded(pem, "the certificate"):
-        with certificate.reading("the certificate"):
+    for each in certificate.load_all(pem, "the certificate"):
+        with certificate.parse_errors("the certificate"):
             sans, uris = certificate.alternative_names(each)
             found.append(
                 Details(

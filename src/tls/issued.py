@@ -8,7 +8,7 @@ import re
 from typing import TYPE_CHECKING, Any
 
 from machine import untrusted
-from machine.untrusted import OutsideError
+from machine.untrusted import InputError
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -23,7 +23,7 @@ _LARGEST = 512 * _MOST  # characters of a text: JSON has six for a letter that i
 
 
 @dataclasses.dataclass(frozen=True)
-class Handed:
+class IssuedCertificate:
     """One certificate.
 
     Attributes:
@@ -43,24 +43,24 @@ class Handed:
     signer: str = ""
 
 
-def read(text: str) -> tuple[Handed, ...]:
+def read(text: str) -> tuple[IssuedCertificate, ...]:
     """What `to_text` wrote; what cannot be read is left out."""
     if not text:
         return ()
     try:
         told = untrusted.json_object(text, _LARGEST, depth=3)
-    except OutsideError:
+    except InputError:
         return ()
     found = (_one(serial, each) for serial, each in told.items())
     return latest(each for each in found if each is not None)
 
 
-def known(texts: Iterable[str], now: float) -> tuple[Handed, ...]:
+def unexpired(texts: Iterable[str], now: float) -> tuple[IssuedCertificate, ...]:
     """All that these texts tell of and that have not ended, the newest first; Unix seconds."""
     return latest((one for text in texts for one in read(text)), now=now)
 
 
-def _one(serial: str, told: Any) -> Handed | None:
+def _one(serial: str, told: Any) -> IssuedCertificate | None:
     try:
         name, made, until, unit, *later = told
     except (TypeError, ValueError):
@@ -71,10 +71,12 @@ def _one(serial: str, told: Any) -> Handed | None:
     texts = texts and _SERIAL.fullmatch(serial) and _SIGNER.fullmatch(signer)
     if not (numbers and texts and _UNIT.fullmatch(unit)):
         return None
-    return Handed(serial, untrusted.printable(name, _LONGEST_NAME), made, until, unit, signer)
+    return IssuedCertificate(
+        serial, untrusted.printable(name, _LONGEST_NAME), made, until, unit, signer
+    )
 
 
-def to_text(handed: Iterable[Handed]) -> str:
+def to_text(handed: Iterable[IssuedCertificate]) -> str:
     """The same as text, "" for none."""
     told = {
         each.serial: [each.name, each.made, each.until, each.unit, each.signer] for each in handed
@@ -82,12 +84,16 @@ def to_text(handed: Iterable[Handed]) -> str:
     return json.dumps(told, sort_keys=True) if told else ""
 
 
-def added(known: Iterable[Handed], new: Handed) -> tuple[Handed, ...]:
+def with_entry(
+    known: Iterable[IssuedCertificate], new: IssuedCertificate
+) -> tuple[IssuedCertificate, ...]:
     """What one unit tells of, with one more."""
     return latest((*known, new), _OF_ONE, float(new.made))
 
 
-def latest(handed: Iterable[Handed], most: int = _MOST, now: float = 0.0) -> tuple[Handed, ...]:
+def latest(
+    handed: Iterable[IssuedCertificate], most: int = _MOST, now: float = 0.0
+) -> tuple[IssuedCertificate, ...]:
     """Those that end last, each once, without those that have ended; the newest first."""
     each = {one.serial: one for one in handed if one.until > now}
     kept = sorted(each.values(), key=lambda one: (-one.until, one.serial))[:most]

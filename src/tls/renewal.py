@@ -37,7 +37,7 @@ def reason(
         return "there is none"
     if common_name is not None and facts.common_name != common_name:
         return f"it is for {facts.common_name}"
-    if certificate.normal_sans(sans) != facts.sans:
+    if certificate.normalize_sans(sans) != facts.sans:
         return "the addresses changed"
     if uris is not None and facts.uris != uris:
         return "the generation changed"
@@ -47,12 +47,12 @@ def reason(
         return ""  # by this clock, no certificate of the authority is valid
     if facts.not_before > now:
         return "it is not valid yet: the clock was ahead when it was made"
-    if ends_soon(facts, now):
+    if is_due(facts, now):
         return f"it has {max(0.0, facts.days_left(now)):.0f} days left"
     return ""
 
 
-def ends_soon(facts: certificate.Facts, now: float) -> bool:
+def is_due(facts: certificate.Facts, now: float) -> bool:
     """Whether less than `FRACTION` of its lifetime is left; `now` in Unix seconds."""
     return now > due_at(facts)
 
@@ -67,5 +67,5 @@ def next_due(many: Iterable[certificate.Facts], since: float) -> float:
 
     One that nobody renewed is due once more: when any that clients believe takes its place.
     """
-    moments = (at for each in many for at in (due_at(each), migration.ends_at(each)))
+    moments = (at for each in many for at in (due_at(each), migration.replace_at(each)))
     return min((at for at in moments if at >= since), default=math.inf)

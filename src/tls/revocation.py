@@ -23,7 +23,7 @@ _OF_ALL = 2000  # that are listed: etcd reads them all at every handshake
 _AHEAD = 365 * 86400  # seconds: to a clock that is further ahead, no member's certificate is valid
 
 
-def of_unit(text: str) -> dict[str, int]:
+def parse_unit_serials(text: str) -> dict[str, int]:
     """What a unit says of its certificates: serial number, hexadecimal, to its end, Unix seconds.
 
     Words that cannot be read are left out.
@@ -31,7 +31,7 @@ def of_unit(text: str) -> dict[str, int]:
     return _read(text, _OF_ONE)
 
 
-def of_all(text: str) -> dict[str, int]:
+def parse_revoked_serials(text: str) -> dict[str, int]:
     """The same of all that are believed no more."""
     return _read(text, _OF_ALL)
 

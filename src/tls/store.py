@@ -63,7 +63,7 @@ class Store:
                 return None
             raise
 
-    def holds(self, name: str, cert: bytes, key: bytes) -> bool:
+    def has_pair(self, name: str, cert: bytes, key: bytes) -> bool:
         """Whether exactly this certificate and key are published."""
         present = self.read(name)
         return present is not None and present[:2] == (cert, key)
@@ -156,7 +156,7 @@ class Store:
         Raises:
             CertificateError: see `certificate.check_pair`; what was published stays.
         """
-        if not self.holds(name, cert, key):
+        if not self.has_pair(name, cert, key):
             certificate.check_pair(cert, key, ca, common_name, sans)
         return self.publish(name, cert, key, certificate.bundle(trust, ca))
 
@@ -205,11 +205,11 @@ class Store:
 _FACTS = codec.Codec(
     certificate.Facts,
     {
-        "sans": codec.Form(count=10_000),
-        "not_before": codec.Form(least=-1e12),
-        "chain_begins": codec.Form(least=-1e12),
+        "sans": codec.Form(max_items=10_000),
+        "not_before": codec.Form(minimum=-1e12),
+        "chain_begins": codec.Form(minimum=-1e12),
     },
-    otherwise=codec.Form(told=True),  # an authority may put anything into a name
+    otherwise=codec.Form(sanitize=True),  # an authority may put anything into a name
     # Under its own name, earlier revisions left out what stands above a believed intermediate.
     names={"chain_ends": "ends_to_root"},
 )

@@ -20,7 +20,7 @@ _START = datetime.datetime(2024, 1, 1, tzinfo=datetime.timezone.utc).timestamp()
 _LEAP_CYCLE = 4 * YEAR + DAY
 
 
-def looks_like(text: str) -> bool:
+def is_expression(text: str) -> bool:
     """Return whether the text is meant as a cron expression rather than as a duration."""
     words = text.split()
     return "*" in text or (

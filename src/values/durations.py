@@ -8,7 +8,7 @@ from values.invalid import AmbiguousValueError, InvalidValueError
 
 MINUTE, HOUR, DAY = 60, 3600, 86400
 WEEK, MONTH, YEAR = 7 * DAY, 30 * DAY, 365 * DAY
-LONGEST = 10**15
+MAX_SECONDS = 10**15
 """Longer durations are reduced to this many seconds, which every stored record can hold."""
 
 _UNITS = {
@@ -57,12 +57,12 @@ def parse(text: str, *, bare_unit: int | None = None, months_in: str = "M") -> f
     if (number := whole_number(text)) is not None:
         if number and bare_unit is None:
             raise AmbiguousValueError(f"Add a unit, such as {number}s, {number}min or {number}h")
-        return float(min(number * (bare_unit or 0), LONGEST))
+        return float(min(number * (bare_unit or 0), MAX_SECONDS))
     terms = _split_terms(text.lower())
     amount = terms[0][0]
     if terms == [(amount, "m")] and text[-1] in months_in and float(amount):
         raise AmbiguousValueError(f"Write {amount}min for minutes or {amount}mo for months")
-    return float(min(sum(_term_seconds(*term) for term in terms), LONGEST))
+    return float(min(sum(_term_seconds(*term) for term in terms), MAX_SECONDS))
 
 
 def whole_number(text: str) -> int | None:

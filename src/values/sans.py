@@ -7,7 +7,7 @@ import re
 
 from values.invalid import InvalidValueError, quote
 
-MOST = 32
+MAX_ENTRIES = 32
 _LABEL = re.compile(r"[A-Za-z0-9]([A-Za-z0-9_-]{0,61}[A-Za-z0-9])?")
 _COMMENT = re.compile(r"(?:^|(?<=\s))#.*")
 _TYPE = re.compile(r"\b(dns|ip)(?: address)?:[ \t]*", re.IGNORECASE)
@@ -28,8 +28,8 @@ def parse(text: str) -> tuple[str, ...]:
     text = _TYPE.sub(lambda match: f"{match[1]}:", _COMMENT.sub("", text))
     words = (word.strip("[]\"'") for word in re.split(r"[\s,]+", text))
     entries = tuple(dict.fromkeys(_parse_entry(word) for word in words if word not in ("", "-")))
-    if len(entries) > MOST:
-        raise InvalidValueError(f"It has {len(entries)} entries. Use at most {MOST}")
+    if len(entries) > MAX_ENTRIES:
+        raise InvalidValueError(f"It has {len(entries)} entries. Use at most {MAX_ENTRIES}")
     return entries
 
 

@@ -30,7 +30,7 @@ from etcd.admin import compact_defrag
 from etcd.changelog import segment
 from etcd.changelog.segment import Writer
 from etcd.datadir import inspection
-from etcd.datadir.root import Root
+from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.offline import integrity, snapshot
 from etcd.release import tarball
@@ -38,7 +38,7 @@ from etcd.server import exit_reason, service
 from etcd.storage import bbolt, bbolt_compact, bbolt_writer, wal
 from etcd.storage.bbolt import FormatError
 from machine import processes, untrusted
-from machine.untrusted import OutsideError
+from machine.untrusted import InputError
 from relations import certificates, s3
 from relations.peer import goal_state, schema
 from relations.peer.relation import Peers
@@ -46,7 +46,7 @@ from relations.peer.schema import PeerError
 from support import keeper_config, snapshot_archives, watch_messages
 from tls import certificate
 from tls.ca import Authority, Pair
-from tls.generation_uri import Served
+from tls.generation_uri import GenerationId
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -74,7 +74,7 @@ def _text(raw: bytes) -> str:
 
 
 def _owners() -> list[bytes]:
-    made = Claimant("etcd", "prod", "01234567-89ab", "token").owner(0xABC)
+    made = Claimant("etcd", "prod", "01234567-89ab", "token").to_owner(0xABC)
     return [made.to_json().encode()]
 
 
@@ -88,16 +88,16 @@ def _pins() -> list[bytes]:
 
 def _read_pin(raw: bytes, _: pathlib.Path) -> None:
     found = pins.Pin.from_json(_text(raw))
-    assert found.words.isprintable() and found.record()
+    assert found.description.isprintable() and found.to_result()
 
 
 def _keys() -> list[bytes]:
-    return [Keys().renewed(0.0).to_json().encode()]
+    return [Keys().rotated(0.0).to_json().encode()]
 
 
 def _read_keys(raw: bytes, _: pathlib.Path) -> None:
     found = Keys.from_json(_text(raw))
-    found.holds("manifest", found.sealed("manifest", {"id": "a"}, 1e9))
+    found.verify("manifest", found.sign("manifest", {"id": "a"}, 1e9))
 
 
 def _manifests() -> list[bytes]:
@@ -115,8 +115,8 @@ def _manifests() -> list[bytes]:
 def _read_manifest(raw: bytes, _: pathlib.Path) -> None:
     found = Manifest.from_json(_text(raw))
     # What list-backups and the keeper do with it.
-    manifest.stamp(found.taken_at)
-    manifest.stamp(found.proven_at or 0)
+    manifest.format_time(found.taken_at)
+    manifest.format_time(found.proven_at or 0)
     assert all(part.isprintable() for part in (found.id, found.taken_by, found.etcd_version))
     assert Manifest.from_json(found.to_json()) == found
 
@@ -140,7 +140,7 @@ class _Said(rclone.Remote):
 
 
 def _read_listing(raw: bytes, _: pathlib.Path) -> None:
-    found = listing.judge(_Said(raw).list(), {}, 1_795_000_000.0)
+    found = listing.build_listing(_Said(raw).list(), {}, 1_795_000_000.0)
     assert all(problem.isprintable() for problem in found.problems)
 
 
@@ -157,7 +157,7 @@ def _bags() -> list[bytes]:
 
 
 def _read_bag(raw: bytes, _: pathlib.Path) -> None:
-    found = schema.read_unit("etcd/1", {"unit": _text(raw)})
+    found = schema.decode_unit("etcd/1", {"unit": _text(raw)})
     told = (found.peer_url, found.client_url, found.token, found.registered_peer_url, found.member)
     assert all(text is None or text.isprintable() for text in told)
 
@@ -204,7 +204,7 @@ def _certificates() -> list[bytes]:
 
 
 def _read_authorities(raw: bytes, _: pathlib.Path) -> None:
-    certificate.authorities(raw)
+    certificate.checked_ca_bundle(raw)
 
 
 def _read_pair(raw: bytes, _: pathlib.Path) -> None:
@@ -222,11 +222,11 @@ def _check(cert: bytes, key: bytes, ca: bytes) -> None:
 
 
 def _uris() -> list[bytes]:
-    return [Served(3, "0123456789abcdef").uri.encode(), b"urn:other:5\nspiffe://a/b"]
+    return [GenerationId(3, "0123456789abcdef").uri.encode(), b"urn:other:5\nspiffe://a/b"]
 
 
 def _read_uris(raw: bytes, _: pathlib.Path) -> None:
-    Served.read(_text(raw).splitlines())
+    GenerationId.read(_text(raw).splitlines())
 
 
 def _answers() -> list[bytes]:
@@ -255,7 +255,7 @@ def _buckets() -> list[bytes]:
 
 def _read_bucket(raw: bytes, _: pathlib.Path) -> None:
     given = {key: str(value) for key, value in untrusted.json_object(raw).items()}
-    assert "\n" not in s3.read(given, "provider").sentence
+    assert "\n" not in s3.read(given, "provider").message
 
 
 def _read_chain(raw: bytes, _: pathlib.Path) -> None:
@@ -286,12 +286,12 @@ def _read_database(raw: bytes, folder: pathlib.Path) -> None:
             for _ in file.items(bucket):
                 pass
         bbolt.revision(file)
-        snapshot.carries(file)
+        snapshot.read_extra_state(file)
 
 
 def _copy_pages(raw: bytes, folder: pathlib.Path) -> None:
     (folder / "db").write_bytes(raw)
-    size, _ = bbolt_compact.copy(folder / "db", folder / "live")
+    size, _ = bbolt_compact.copy_live_pages(folder / "db", folder / "live")
     assert size <= len(raw) + 64
 
 
@@ -299,7 +299,7 @@ def _write_database(raw: bytes, folder: pathlib.Path) -> None:
     path = folder / "db"
     path.write_bytes(raw)
     try:
-        bbolt_writer.bump(path, 1_000_000)
+        bbolt_writer.bump_revision(path, 1_000_000)
     finally:
         assert path.stat().st_blocks * 512 < 32 << 20
         path.unlink()
@@ -310,7 +310,7 @@ def _read_snapshot(raw: bytes, folder: pathlib.Path) -> None:
     path.write_bytes(raw)
     before, service.version = service.version, lambda *_: (3, 5, 16)
     try:
-        snapshot.refuse_newer(path)
+        snapshot.check_version(path)
     finally:
         service.version = before
 
@@ -323,8 +323,8 @@ def _read_log(raw: bytes, folder: pathlib.Path) -> None:
     place = folder / "member" / "wal"
     place.mkdir(parents=True, exist_ok=True)
     (place / f"{0:016x}-{0:016x}.wal").write_bytes(raw)
-    integrity.log_broken(folder)
-    inspection.disk_facts(folder)
+    integrity.is_wal_damaged(folder)
+    inspection.read_facts(folder)
     wal.commit_tail(folder)
 
 
@@ -344,7 +344,7 @@ def _segment() -> bytes:
 def _read_segment(raw: bytes, folder: pathlib.Path) -> None:
     path = folder / "segment"
     path.write_bytes(raw)
-    for _ in segment.follow([path], 7, 1, 3):
+    for _ in segment.iter_changes([path], 7, 1, 3):
         pass
 
 
@@ -382,7 +382,7 @@ def _packed() -> list[bytes]:
 
 def _read_packed(raw: bytes, folder: pathlib.Path) -> None:
     (folder / "p").write_bytes(raw)
-    compression.unpack(folder / "p", folder / "u", "gzip", 45_000)
+    compression.decompress(folder / "p", folder / "u", "gzip", 45_000)
 
 
 def _words() -> list[bytes]:
@@ -391,7 +391,7 @@ def _words() -> list[bytes]:
 
 
 def _read_words(raw: bytes, _: pathlib.Path) -> None:
-    error = error_map.refusal("s3:b", 1, _text(raw), "key = secret-value\n")
+    error = error_map.to_error("s3:b", 1, _text(raw), "key = secret-value\n")
     assert str(error).isprintable()
 
 
@@ -407,8 +407,8 @@ def _etcd_log() -> list[bytes]:
 
 
 def _read_etcd_log(raw: bytes, _: pathlib.Path) -> None:
-    found = exit_reason.reason(_text(raw).splitlines())
-    assert found is None or found.sentence.isprintable()
+    found = exit_reason.parse_failure(_text(raw).splitlines())
+    assert found is None or found.message.isprintable()
 
 
 def _orders() -> list[bytes]:
@@ -429,8 +429,8 @@ def _statuses() -> list[bytes]:
 def _read_status(raw: bytes, folder: pathlib.Path) -> None:
     (folder / "s").write_bytes(raw)
     status = keeper_files.Status.read(folder / "s")
-    status.trouble(1e9)
-    status.words(1e9)
+    status.problem_message(1e9)
+    status.summary(1e9)
 
 
 def _settings() -> list[bytes]:
@@ -447,12 +447,12 @@ def _stamps() -> list[bytes]:
 
 
 def _read_stamp(raw: bytes, folder: pathlib.Path) -> None:
-    root = Root(folder / "root", owner=None)
+    root = DataRoot(folder / "root", owner=None)
     kept = root.kept_dir / "one"
     kept.mkdir(parents=True, exist_ok=True)
     (kept / "kept.json").write_bytes(raw)
     (kept / "stamp.json").write_bytes(raw)
-    root.kept()
+    root.list_retained()
     Stamp.from_json(_text(raw))
 
 
@@ -499,7 +499,7 @@ TARGETS = {
     "certificate": Target(_read_pair, _certificates),
     "certificate's URIs": Target(_read_uris, _uris),
     "signed answers": Target(_read_answers, _answers, (certificate.CertificateError,)),
-    "s3 relation": Target(_read_bucket, _buckets, (OutsideError,)),
+    "s3 relation": Target(_read_bucket, _buckets, (InputError,)),
     "tls-ca-chain": Target(_read_chain, _certificates),
     "rclone-config": Target(_read_config, _configs, (RemoteError,)),
     "bolt": Target(_read_database, _databases, (FormatError,)),

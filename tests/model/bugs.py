@@ -14,7 +14,7 @@ from cluster.analysis import queries, quorum_loss, revision_bump
 from cluster.ca import rotation
 from cluster.model import generation as generation_model
 from cluster.model import steps
-from cluster.model.generation import Detail, Generation
+from cluster.model.generation import Generation, SourceDetail
 from cluster.model.rotation_record import Rotation, Stage
 from cluster.model.view import DiskFacts, Service, Unit, View
 from cluster.plan import Plan
@@ -27,9 +27,9 @@ if TYPE_CHECKING:
 
 
 _RULES = planner._rules
-_ALL_LOST = quorum_loss.all_lost
-_BEGIN = revision_bump.begin
-_ENDED = loop.Ended
+_ALL_LOST = quorum_loss.all_data_lost
+_BEGIN = revision_bump.first_revision
+_ENDED = loop.Outcome
 
 
 def _never(_: View) -> None:
@@ -90,23 +90,23 @@ def _impatient() -> Iterator[None]:
     def facts(view: View, unit: Unit) -> DiskFacts:
         return facts_of(view, unit) or DiskFacts(0, 0, 0)
 
-    with _patch(quorum_loss.lost_by_juju, lost), _patch(queries.facts_of, facts):
+    with _patch(quorum_loss.majority_removed, lost), _patch(queries.facts_of, facts):
         yield
 
 
 def _keep_old(view: View) -> tuple[steps.Step, ...] | None:
     old = view.generation and view.disk.token not in (None, view.generation.token)
-    return (steps.Start(), steps.Wake(5)) if old else None
+    return (steps.Start(), steps.ScheduleReconcile(5)) if old else None
 
 
 def _stop_first(view: View) -> tuple[steps.Step, ...] | None:
-    mended = local_member.mend(view)
+    mended = local_member.replace_bad_data(view)
     removal = [x for x in mended or () if isinstance(x, steps.RemoveMember)]
     return (*[x for x in mended or () if x not in removal], *removal) or None
 
 
 def _add_blindly(view: View) -> tuple[steps.Step, ...] | None:
-    url = queries.me(view).peer_url
+    url = queries.own_unit(view).peer_url
     return (steps.AddLearner(url),) if join.may_join(view) and url else join.join(view)
 
 
@@ -152,7 +152,7 @@ def _patch(target: Any, value: Any) -> Any:
 
 @contextlib.contextmanager
 def _without_lock_checks() -> Iterator[None]:
-    with _patch(queries.turn_of_another, _no), _patch(queries.somebody_leaves, _no):
+    with _patch(queries.another_may_be_restarting, _no), _patch(queries.any_unit_leaving, _no):
         yield
 
 
@@ -178,7 +178,10 @@ def _replaced_once(view: View) -> str:
 @contextlib.contextmanager
 def _unserved() -> Iterator[None]:
     """Roll back to an unconfirmed restore. The check for its data would hide this bug."""
-    with _patch(restore._rollback_target, _back_to), _patch(restore.replaced, _replaced_once):
+    with (
+        _patch(restore._rollback_target, _back_to),
+        _patch(restore.rollback_token, _replaced_once),
+    ):
         yield
 
 
@@ -186,7 +189,7 @@ def _leave_anyway(view: View) -> tuple[steps.Step, ...] | None:
     """Stop a leaving unit's etcd instead of waiting."""
     left = leave.leave(view) or ()
     running_now = view.etcd.service is Service.RUNNING
-    kept = any(isinstance(step, steps.Wake) for step in left)
+    kept = any(isinstance(step, steps.ScheduleReconcile) for step in left)
     return ((steps.Stop(),) if running_now else ()) if kept else left
 
 
@@ -195,16 +198,18 @@ def _lost_by_silence(view: View) -> bool:
     generation = view.generation
     if generation is None or view.etcd.members is not None or view.proposal is not None:
         return False
-    settled = generation.confirmed or queries.overdue(view)
-    return settled and not any(queries.committed(view, u) for u in view.units)
+    settled = generation.confirmed or queries.is_confirm_overdue(view)
+    return settled and not any(queries.has_committed_data(view, u) for u in view.units)
 
 
 def _lost_at_once(view: View) -> bool:
     """Trust a joining unit's earlier report that it has no data."""
     asked = tuple(dataclasses.replace(u, unanswered=True) for u in view.units)
-    since = () if view.generation is None else ((queries.silent_key(view.generation), -1e9),)
-    confirming = tuple(pair for pair in view.since if pair[0].startswith("confirm"))
-    return _ALL_LOST(dataclasses.replace(view, units=asked, since=since + confirming))
+    since = (
+        () if view.generation is None else ((queries.no_quorum_timer_key(view.generation), -1e9),)
+    )
+    confirming = tuple(pair for pair in view.timers if pair[0].startswith("confirm"))
+    return _ALL_LOST(dataclasses.replace(view, units=asked, timers=since + confirming))
 
 
 def _from_snapshot(*, snapshot: int = 0, **_: object) -> int:
@@ -228,7 +233,7 @@ def _undo_forgetfully(view: View) -> tuple[steps.Step, ...] | None:
     return undone
 
 
-def _unmarked(detail: Detail) -> Detail:
+def _unmarked(detail: SourceDetail) -> SourceDetail:
     return dataclasses.replace(detail, high=0)
 
 
@@ -270,7 +275,7 @@ def _eager() -> Iterator[None]:
         yield
 
 
-def _never_stay(plan: Plan, stays: bool = False) -> loop.Ended:
+def _never_stay(plan: Plan, stays: bool = False) -> loop.Outcome:
     """End the hook successfully although the cluster still needs the leaving unit."""
     del stays
     return _ENDED(plan)
@@ -408,11 +413,11 @@ BUGS: dict[str, tuple[Callable[[], Any], Any]] = {
         planner.plan,
     ),
     "runs data of an older generation": (
-        lambda: _without(local_member.replace, _keep_old),
+        lambda: _without(local_member.set_aside_old_data, _keep_old),
         planner.plan,
     ),
     "stops a corrupt voter before removing it": (
-        lambda: _without(local_member.mend, _stop_first),
+        lambda: _without(local_member.replace_bad_data, _stop_first),
         planner.plan,
     ),
     "adds a learner without listing the members": (
@@ -428,12 +433,12 @@ BUGS: dict[str, tuple[Callable[[], Any], Any]] = {
         planner.plan,
     ),
     "lets clients in before it is confirmed": (
-        lambda: _without(restore.open_, _open_early),
+        lambda: _without(restore.open_to_clients, _open_early),
         planner.plan,
     ),
-    "never lets clients in": (lambda: _without(restore.open_), planner.plan),
+    "never lets clients in": (lambda: _without(restore.open_to_clients), planner.plan),
     "restarts without the lock": (
-        lambda: _without_recheck(_patch(queries.has_turn, _always)),
+        lambda: _without_recheck(_patch(queries.holds_lock, _always)),
         planner.plan,
     ),
     "leaves while another restarts": (
@@ -445,12 +450,12 @@ BUGS: dict[str, tuple[Callable[[], Any], Any]] = {
         planner.plan,
     ),
     "lets the old cluster serve alongside the new": (
-        lambda: _patch(quorum_loss.may_serve_beside, _no),
+        lambda: _patch(quorum_loss.old_cluster_may_serve, _no),
         planner.plan,
     ),
     "rolls back to an unconfirmed restore": (_unserved, planner.plan),
     "rolls back to data that no unit has": (
-        lambda: _patch(restore.replaced, _replaced_once),
+        lambda: _patch(restore.rollback_token, _replaced_once),
         planner.plan,
     ),
     "acts as leader on outdated records": (
@@ -463,7 +468,7 @@ BUGS: dict[str, tuple[Callable[[], Any], Any]] = {
     ),
     "acts before its record is stored": (_eager, planner.plan),
     "leaves when its hook has waited long enough": (
-        lambda: _patch(loop.Ended, _never_stay),
+        lambda: _patch(loop.Outcome, _never_stay),
         planner.plan,
     ),
     "restarts on an old view": (
@@ -483,11 +488,11 @@ BUGS: dict[str, tuple[Callable[[], Any], Any]] = {
         planner.plan,
     ),
     "counts revisions from the snapshot only": (
-        lambda: _patch(revision_bump.begin, _from_snapshot),
+        lambda: _patch(revision_bump.first_revision, _from_snapshot),
         planner.plan,
     ),
     "ignores the first revision of earlier stores": (
-        lambda: _patch(revision_bump.begin, _unrecorded),
+        lambda: _patch(revision_bump.first_revision, _unrecorded),
         planner.plan,
     ),
     "forgets the first revision in a rollback": (
@@ -495,15 +500,15 @@ BUGS: dict[str, tuple[Callable[[], Any], Any]] = {
         planner.plan,
     ),
     "reports total loss while a unit joins": (
-        lambda: _patch(quorum_loss.all_lost, _lost_at_once),
+        lambda: _patch(quorum_loss.all_data_lost, _lost_at_once),
         planner.plan,
     ),
     "ignores units that have published nothing": (
-        lambda: _patch(queries.untold, lambda _: ()),
+        lambda: _patch(queries.unreported_units, lambda _: ()),
         planner.plan,
     ),
     "takes an outdated report for data loss": (
-        lambda: _patch(quorum_loss.all_lost, _lost_by_silence),
+        lambda: _patch(quorum_loss.all_data_lost, _lost_by_silence),
         planner.plan,
     ),
     "ignores other units' reports of quorum": (
@@ -527,32 +532,35 @@ BUGS: dict[str, tuple[Callable[[], Any], Any]] = {
         planner.plan,
     ),
     "upgrades the next unit without waiting": (
-        lambda: _patch(rollout._settled, preflight.all_well),
+        lambda: _patch(rollout._settled, preflight.all_healthy),
         planner.plan,
     ),
-    "never rolls a release back": (lambda: _without(rollout.go_back), planner.plan),
+    "never rolls a release back": (lambda: _without(rollout.switch_back), planner.plan),
     "skips a minor version": (lambda: _patch(preflight._path_problem, lambda _: ""), planner.plan),
     "downgrades before the data is converted": (_hurried_down, planner.plan),
     "rolls back to a release that cannot read the data": (
-        lambda: _patch(rollout._can_roll_back, lambda view: bool(queries.me(view).before)),
+        lambda: _patch(rollout._can_roll_back, lambda view: bool(queries.own_unit(view).before)),
         planner.plan,
     ),
     "bootstraps with any attached release": (
-        lambda: _patch(direct_switch.is_left_out, _no),
+        lambda: _patch(direct_switch.has_incompatible_release, _no),
         planner.plan,
     ),
     "restores with mixed releases": (
         lambda: _patch(direct_switch._only_backups_remain, _no),
         planner.plan,
     ),
-    "never patches a member that fails": (lambda: _without(direct_switch.patch), planner.plan),
-    "joins in a downgrade": (lambda: _patch(rollout.admits_nobody, _no), planner.plan),
-    "joins with any attached release": (
-        lambda: _patch(release_transfer.fits, _always),
+    "never patches a member that fails": (
+        lambda: _without(direct_switch.patch_failed_member),
         planner.plan,
     ),
-    "never serves its release": (lambda: _without(release_transfer.lend), planner.plan),
-    "leaves a downgrade enabled": (lambda: _without(rollout.cancel), planner.plan),
+    "joins in a downgrade": (lambda: _patch(rollout.blocks_joining, _no), planner.plan),
+    "joins with any attached release": (
+        lambda: _patch(release_transfer.is_compatible, _always),
+        planner.plan,
+    ),
+    "never serves its release": (lambda: _without(release_transfer.serve_release), planner.plan),
+    "leaves a downgrade enabled": (lambda: _without(rollout.cancel_downgrade), planner.plan),
     "drops a CA whose certificates are in use": (
         lambda: _taken_for_done(Stage.SHOW),
         planner.plan,
@@ -562,13 +570,19 @@ BUGS: dict[str, tuple[Callable[[], Any], Any]] = {
         planner.plan,
     ),
     "rotates past a unit that has not reported": (
-        lambda: _patch(rotation.late, _pending_among_reported),
+        lambda: _patch(rotation.pending_units, _pending_among_reported),
         planner.plan,
     ),
     "never promotes": (lambda: _without(join.promote), planner.plan),
-    "never removes orphaned members": (lambda: _without(leave.remove_gone), planner.plan),
-    "never removes a stuck learner": (lambda: _without(join.remove_stuck), planner.plan),
-    "never removes its previous member": (lambda: _without(join.make_room), planner.plan),
+    "never removes orphaned members": (
+        lambda: _without(leave.remove_orphaned_member),
+        planner.plan,
+    ),
+    "never removes a stuck learner": (lambda: _without(join.remove_stuck_learner), planner.plan),
+    "never removes its previous member": (
+        lambda: _without(join.remove_previous_member),
+        planner.plan,
+    ),
     "never withdraws a proposal": (lambda: _without(restore.withdraw), planner.plan),
 }
 

@@ -238,17 +238,17 @@ class History:
         machine = world.machines.get(world.leader)
         if record is None or not record.confirmed or machine is None:
             return
-        if min(world.versions.get(record.token, (0, 0)), (3, 7)) < preflight.FIRST_DOWN:
+        if min(world.versions.get(record.token, (0, 0)), (3, 7)) < preflight.FIRST_DOWNGRADABLE:
             return
-        if world.upgrade is not None and world.upgrade.phase.open:
+        if world.upgrade is not None and world.upgrade.phase.in_progress:
             return
         self.attach(-1, self.random.choice(("", "", "started", "soon")))
         for each in list(world.machines.values()):
             if each.up and not each.mute:
                 world.full_hook(each.name)
         view = world.observe(machine, simulator.Hook(world, machine.name))
-        if not any(gate.problem for gate in preflight.of(view)):
-            world.upgrade = rollout.asked(view)
+        if not any(gate.problem for gate in preflight.run_checks(view)):
+            world.upgrade = rollout.new_record(view)
             world.log(f"OPERATOR downgrade {world.upgrade}")
 
     def attach_good(self) -> None:
@@ -627,7 +627,7 @@ class History:
 
 def quick(view: View) -> Plan:
     """Return the plan without a status message, which only the end of a history needs."""
-    return Plan(planner.decide(view), planner.State.DEGRADED, "", planner.clocks(view))
+    return Plan(planner.decide(view), planner.State.DEGRADED, "", planner.timer_keys(view))
 
 
 VERBS = sorted(

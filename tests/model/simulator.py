@@ -26,10 +26,10 @@ from typing import TYPE_CHECKING, Any
 
 from cluster import leadership, loop, plan
 from cluster.analysis import queries, quorum_loss, revision_bump, unit_report
-from cluster.analysis.unit_report import Known
-from cluster.leadership import Lead
+from cluster.analysis.unit_report import LocalFacts
+from cluster.leadership import Leadership
 from cluster.model import generation, overlap, rotation_record, steps, upgrade_record, versions
-from cluster.model.generation import Detail, Founder, Generation, LocalFile
+from cluster.model.generation import Founder, Generation, LocalFile, SourceDetail
 from cluster.model.rotation_record import Rotation, Stage
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import (
@@ -41,12 +41,12 @@ from cluster.model.view import (
     Fault,
     Fenced,
     KnownVoters,
-    Loan,
     Member,
     Policy,
+    ReleaseOffer,
     Releases,
+    RestartLock,
     Service,
-    Turn,
     Unit,
     View,
 )
@@ -193,7 +193,7 @@ class Authority:
             return Authority(self.signs, frozenset((self.signs, new)), self.signs, record)
         if again:
             return dataclasses.replace(self, rotation=dataclasses.replace(record, since=now))
-        after = record.followed(now)
+        after = record.next_stage(now)
         if after is None:
             return Authority.single(record.new)
         both = frozenset((record.old, record.new))
@@ -246,7 +246,7 @@ class Machine:
     releases: Releases = _new(lambda: Releases(RELEASE, RELEASE))
     ran: str = RELEASE  # the release that its etcd last ran
     may_run: str = ""  # the release that a step has switched to
-    loan: Loan | None = None  # the release that it serves
+    loan: ReleaseOffer | None = None  # the release that it serves
     began: float = 0.0  # when its etcd started
     dies_at: float = 0.0  # 0 for an etcd that does not die by itself
     trusts: frozenset[str] = frozenset()  # the trusted CAs on its disk
@@ -260,7 +260,7 @@ class Machine:
         return named and self.last_started < record.number
 
     def end_loan(self) -> None:
-        self.loan, self.releases = None, dataclasses.replace(self.releases, lent=False)
+        self.loan, self.releases = None, dataclasses.replace(self.releases, served=False)
 
     @property
     def connected(self) -> bool:
@@ -288,7 +288,7 @@ class World:
     ids: int = 100
     generation: Generation | None = None
     proposal: Generation | None = None
-    turn: Turn = _new(Turn)
+    turn: RestartLock = _new(RestartLock)
     bags: dict[str, Unit] = _new(dict)
     older: dict[str, Unit] = _new(dict)
     flaky: bool = True
@@ -303,7 +303,7 @@ class World:
     acts: int = 0  # attempted steps, except for scheduled reconciles
     ended: dict[str, Plan] = _new(dict)
     trace: list[str] | None = None
-    backup: Detail = FILE
+    backup: SourceDetail = FILE
     served: dict[str, tuple[int, int]] = _new(dict)  # token to its first and newest revision
     recorded: set[str] = _new(set)
     confirmed: set[int] = _new(set)
@@ -473,14 +473,14 @@ class World:
     def back_up(self, revision: int, record: Generation) -> None:
         """Take a scheduled backup, whose manifest records the highest known revision."""
         if record.confirmed:
-            known = max(revision_bump.high(record), revision, self.known())
+            known = max(revision_bump.highest_known(record), revision, self.known())
             self.backup = LocalFile(path=f"b{revision}", revision=revision, high=known)
 
     def known(self) -> int:
         """The highest revision that the backups' manifests know of."""
         return self.backup.high
 
-    def restorable(self) -> Detail:
+    def restorable(self) -> SourceDetail:
         """Return what an operator restores: alternately the newest backup and the old file."""
         detail = self.backup if self.tokens % 2 else FILE
         machine = self.machines[self.leader]
@@ -488,7 +488,7 @@ class World:
         disks = [bag.facts for bag in self.bags.values()]
         if found is None and machine.current is not None:
             disks.append(DiskFacts(1, machine.current.index, machine.current.revision))
-        high = revision_bump.begin(
+        high = revision_bump.first_revision(
             snapshot=detail.revision,
             live=found[0].revision if found else 0,
             disks=disks,
@@ -641,8 +641,10 @@ class World:
 
     def leads(self, hook: Hook) -> bool:
         """Return whether the hook has been the leader throughout, as the peer relation does."""
-        known = hook.lead.known(self.now)
-        return hook.lead.heard(self.ask_lead(hook.unit), self.now) if known is None else known
+        known = hook.lead.cached(self.now)
+        return (
+            hook.lead.record_check(self.ask_lead(hook.unit), self.now) if known is None else known
+        )
 
     def wrote_in_time(self, hook: Hook) -> bool:
         """Return whether the hook is still the leader when it writes."""
@@ -651,7 +653,7 @@ class World:
     def ask_lead(self, unit: str) -> bool:
         """Answer `is-leader`. A true answer guarantees the lease for a while."""
         if self.leader == unit:
-            self.leased = self.now + leadership.HELD
+            self.leased = self.now + leadership.LEASE
         return self.leader == unit
 
     # observe
@@ -713,10 +715,12 @@ class World:
         generation = hook.generation
         if etcd.members is not None:
             others = [bag for name, bag in hook.bags.items() if name in hook.names]
-            machine.seen = unit_report.seen(etcd, generation, [*others, hook.me], machine.seen)
+            machine.seen = unit_report.observed_voters(
+                etcd, generation, [*others, hook.me], machine.seen
+            )
         began = None
         if generation and machine.since:
-            began = machine.since.get(queries.silent_key(generation))
+            began = machine.since.get(queries.no_quorum_timer_key(generation))
         waited = 0.0 if began is None else self.now + machine.skew - began
         url = machine.url if machine.installed else None
         joins = len(machine.joins) - bisect.bisect(machine.joins, self.now - 3600)
@@ -725,13 +729,13 @@ class World:
             hook.me,
             etcd,
             disk,
-            Known(
+            LocalFacts(
                 *(machine.seen, url, url, joins, "", False, waited, releases, believes, shows),
                 hung_restarts=self.recent_restarts(machine),
             ),
             committed=generation,
             proposal=hook.proposal,
-            patience=self.policy.answer_wait,
+            patience=self.policy.quorum_wait,
         )
 
     def recent_restarts(self, machine: Machine) -> int:
@@ -745,7 +749,7 @@ class World:
         if version is None:
             return here
         data = versions.dotted(version)
-        return _releases(here.active, here.offered, here.before, data, 0, here.lent)
+        return _releases(here.active, here.offered, here.before, data, 0, here.served)
 
     def disk(self, machine: Machine, facts: bool) -> Disk:
         data = machine.current
@@ -902,7 +906,7 @@ class World:
         machine.stale = machine.stale or (machine.running and machine.trusts != machine.believes)
         self.check_trust()
 
-    def drive(self, machine: Machine, hook: Hook) -> Generator[None, None, loop.Ended]:
+    def drive(self, machine: Machine, hook: Hook) -> Generator[None, None, loop.Outcome]:
         """Drive the real loop. Other hooks may run between any two requests."""
         run = loop.run(
             leaves=hook.leaves,
@@ -918,29 +922,29 @@ class World:
                 return end.value
             answer = None
             match type(request):
-                case loop.Time:
+                case loop.ReadClock:
                     if not hook.alone:
                         yield
                     answer = self.now
-                case loop.Look:
+                case loop.Observe:
                     answer = hook.view = self.observe(machine, hook)
                     hook.epoch = self.epoch
                     self.check_loss(hook.view)
                 case loop.Planned:
                     self.note(machine, hook, request.plan, request.now)
-                case loop.Again:
+                case loop.ScheduleHook:
                     machine.between = machine.between or (request.exactly and hook.dying)
                     self.now += WAIT if hook.leaves and not request.exactly else 0
-                case loop.Do:
+                case loop.Execute:
                     answer = yield from self.do(machine, hook, request.step)
 
     def note(self, machine: Machine, hook: Hook, plan: Plan, now: float) -> None:
         """Store the plan and update its timers."""
         since, machine.since = machine.since, {}
-        for key in plan.clocks:
+        for key in plan.timers:
             machine.since[key] = min(since.get(key, now), now)
         self.ended[machine.name] = plan
-        if hook.leaves and not plan.steps and queries.alive(hook.view):
+        if hook.leaves and not plan.steps and queries.alive_units(hook.view):
             self.check_leaver(machine)  # The unit cannot know about later faults.
 
     def do(self, machine: Machine, hook: Hook, step: steps.Step) -> Generator[None, None, str]:
@@ -954,7 +958,7 @@ class World:
             self.log(f"{machine.name} refused: {error}")
             if machine.current is None:
                 machine.last_started = begun
-            if token := loop.founding(step):
+            if token := loop.bootstrap_token(step):
                 hook.me = dataclasses.replace(hook.me, failure=Failure(token, str(error)))
             return str(error)
         if isinstance(step, steps.Restart):
@@ -962,7 +966,7 @@ class World:
             self.run(machine)
             machine.turn_done = hook.turn.number
         hook.me = _having_done(hook.me, machine.last_started, machine.turn_done)
-        if isinstance(step, steps.Wake) and hook.leaves:
+        if isinstance(step, steps.ScheduleReconcile) and hook.leaves:
             self.now += WAIT
         return ""
 
@@ -1002,7 +1006,7 @@ class World:
     def check_loss(self, view: View) -> None:
         """Check that no unit reports total loss while some unit has the data."""
         generation = self.generation
-        if generation is None or not quorum_loss.all_lost(view):
+        if generation is None or not quorum_loss.all_data_lost(view):
             return
         token = generation.token
         there = [
@@ -1073,13 +1077,13 @@ class World:
         return there or any(token in (unit.token, unit.kept) for unit in told)
 
     def step(self, machine: Machine, hook: Hook, step: steps.Step) -> None:
-        if isinstance(step, steps.Wake):
+        if isinstance(step, steps.ScheduleReconcile):
             return
         self.acts += 1
         view = hook.view
         token = self.generation.token if self.generation else ""
         before = view.etcd.members is not None and bool(self.quorum(machine, token))
-        ordered = (view.dying and not queries.alive(view)) or (
+        ordered = (view.dying and not queries.alive_units(view)) or (
             machine.current is not None
             and view.generation is not None
             and machine.current.token != view.generation.token
@@ -1161,7 +1165,7 @@ class World:
             hook.writes["proposal"] = None
 
     def do_Grant(self, machine: Machine, hook: Hook, step: steps.Grant) -> None:
-        hook.writes["turn"] = Turn(step.unit, step.number)
+        hook.writes["turn"] = RestartLock(step.unit, step.number)
 
     def do_Rotate(self, machine: Machine, hook: Hook, step: steps.Rotate) -> None:
         after = self.authorities[step.domain].rotated(
@@ -1182,14 +1186,14 @@ class World:
         if machine.unable:
             machine.unable = False
             raise Refused("no space left")
-        content, base = 0, revision_bump.high(g)
+        content, base = 0, revision_bump.highest_known(g)
         if g.source is generation.Source.SURVIVOR:
             if machine.running:
                 raise Violation("salvage of a running member's disk")
             if machine.current is None:
                 raise Refused("no data")
             content = machine.current.content
-            base = max(base, revision_bump.begin(snapshot=machine.current.revision))
+            base = max(base, revision_bump.first_revision(snapshot=machine.current.revision))
         mine = member_id(machine.url, g.token)
         data = Data(g.token, mine, 1, self.founding_records(g), content)
         data.name = generation.member_name(machine.name)
@@ -1305,8 +1309,8 @@ class World:
         hook.me = dataclasses.replace(hook.me, borrows=step.release)
 
     def do_ServeRelease(self, machine: Machine, hook: Hook, step: steps.ServeRelease) -> None:
-        machine.releases = dataclasses.replace(machine.releases, lent=True)
-        machine.loan = Loan(step.release, machine.url, 1, str(self.acts))
+        machine.releases = dataclasses.replace(machine.releases, served=True)
+        machine.loan = ReleaseOffer(step.release, machine.url, 1, str(self.acts))
         hook.me = dataclasses.replace(hook.me, lends=machine.loan)
 
     def do_StopServingRelease(
@@ -1585,7 +1589,7 @@ def _member(
     lowered: bool = False,
 ) -> Member:
     urls = (r.url,), (r.url,) if r.started else ()
-    shown = upgrade_record.shown(ran), versions.dotted(store), lowered and ran >= "3.6"
+    shown = upgrade_record.version_of(ran), versions.dotted(store), lowered and ran >= "3.6"
     return Member(r.id, r.name, *urls, r.learner, well, index, corrupt, *shown)
 
 
@@ -1625,8 +1629,8 @@ class Hook:
 
     def __init__(self, world: World, unit: str):
         self.read_at = world.now
-        self.lead = Lead()
-        self.lead.heard(world.ask_lead(unit), world.now)  # before anything is read
+        self.lead = Leadership()
+        self.lead.record_check(world.ask_lead(unit), world.now)  # before anything is read
         self.generation, self.proposal = world.generation, world.proposal
         self.turn, self.upgrade = world.turn, world.upgrade
         self.authorities = world.authorities

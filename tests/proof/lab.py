@@ -233,7 +233,7 @@ class Lab:
     def hold(self, unit: str, boundary: str) -> None:
         """Let the next hook of a unit that comes to a step's boundary stay there."""
         with self.acting("hold", unit, boundary):
-            steps.order(self.cluster, unit, [f"hold {boundary}"])
+            steps.sort_key(self.cluster, unit, [f"hold {boundary}"])
         self.after(lambda: steps.release(self.cluster, unit))
 
     def await_held(self, unit: str, boundary: str, timeout: float = 120) -> bool:
@@ -480,7 +480,7 @@ class Lab:
                 return
         with self.acting("clock off by an hour", unit):
             test_clock.shift(self.cluster, unit, 1 / 24)
-        self.after(lambda: test_clock.mend(self.cluster, unit))
+        self.after(lambda: test_clock.remedy(self.cluster, unit))
 
     def learn(self) -> None:
         """Learn where the units are, while nothing is recorded yet."""

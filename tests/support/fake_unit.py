@@ -13,8 +13,8 @@ from backup.remote import selection
 from cluster.model import view
 from cluster.model.overlap import Overlap
 from cluster.model.rotation_record import Rotation
-from cluster.model.view import Turn
-from etcd.datadir.root import Root
+from cluster.model.view import RestartLock
+from etcd.datadir.root import DataRoot
 from hook.backups.manager import Backups
 from hook.context.configurator import EtcdConfigurator
 from hook.context.hook_state import HookState
@@ -62,7 +62,7 @@ class Peers:
     others: tuple[view.Unit, ...] = ()
     told: view.Unit | None = None
     free: dict[str, str] = dataclasses.field(default_factory=dict[str, str])
-    granted: Turn = dataclasses.field(default_factory=Turn)
+    granted: RestartLock = dataclasses.field(default_factory=RestartLock)
     rotating: tuple[Rotation, ...] = ()
     keys: Keys | None = None
     address: str = ADDRESS
@@ -99,10 +99,10 @@ class Peers:
             self.free[key] = value
         return self.free != before
 
-    def turn(self) -> Turn:
+    def turn(self) -> RestartLock:
         return self.granted
 
-    def set_turn(self, turn: Turn) -> bool:
+    def set_turn(self, turn: RestartLock) -> bool:
         changed, self.granted = turn != self.granted, turn
         return changed
 
@@ -171,7 +171,7 @@ def made(
     defaults = {
         "me": relation.me(),
         "settings": Settings(),
-        "root": Root(folder / "root", owner=None),
+        "root": DataRoot(folder / "root", owner=None),
     }
     certificates = store.Store(folder / "tls", owner=None)
     state = HookState(**{**defaults, **changes})

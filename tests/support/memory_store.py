@@ -33,7 +33,7 @@ class Store:
         refused: the names for which a delete was refused.
     """
 
-    words = "store"
+    location = "store"
     settings = types.SimpleNamespace(folders=("/store",), warnings=())
 
     def __init__(self) -> None:
@@ -48,13 +48,13 @@ class Store:
         found._place += f"{folder}/"
         return found
 
-    def paced(self, _: float) -> Store:
+    def with_rate_limit(self, _: float) -> Store:
         return self
 
     def check(self) -> str:
         return ""
 
-    def refuse_unseen(self) -> None:
+    def check_visible(self) -> None:
         """Pass, because this store is never hidden."""
 
     def list(self, prefix: str = "") -> tuple[lsjson.Entry, ...]:
@@ -138,7 +138,7 @@ def add(
     at = time.time() - days * DAY
     made = manifest(at, revision, **{"proven_at": at, "compacted": revision, **changes})
     store.child("here/snapshots").put_bytes(made.file, SNAPSHOT)
-    folder(store, keys).describe(made)
+    folder(store, keys).write_manifest(made)
     return made
 
 

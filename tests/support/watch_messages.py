@@ -7,8 +7,10 @@ from etcd import protowire
 
 def _field(number: int, value: int | bytes) -> bytes:
     if isinstance(value, int):
-        return protowire.encoded(number << 3) + protowire.encoded(value) if value else b""
-    return protowire.encoded(number << 3 | 2) + protowire.encoded(len(value)) + value
+        return (
+            protowire.encode_varint(number << 3) + protowire.encode_varint(value) if value else b""
+        )
+    return protowire.encode_varint(number << 3 | 2) + protowire.encode_varint(len(value)) + value
 
 
 def put(revision: int, key: bytes, value: bytes = b"v", lease: int = 0) -> bytes:

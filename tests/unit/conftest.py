@@ -15,7 +15,9 @@ def _own_machine(
     monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     monkeypatch.setattr(keeper_files, "REASON", tmp_path_factory.getbasetemp() / "reason")
-    monkeypatch.setattr(local_state, "MISSED", tmp_path_factory.getbasetemp() / "missed")
+    monkeypatch.setattr(
+        local_state, "MISSING_MOUNT_FILE", tmp_path_factory.getbasetemp() / "missed"
+    )
     needrestart = tmp_path_factory.getbasetemp() / "needrestart" / "conf.d" / "etcd-charm.conf"
     monkeypatch.setattr(libraries, "NEEDRESTART_CONFIG", needrestart)
     monkeypatch.setattr(machine_owner, "claim", lambda *_: False)

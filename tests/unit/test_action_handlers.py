@@ -15,18 +15,18 @@ from ops import testing
 import errors
 from backup import create
 from cluster.model import generation
-from cluster.model.generation import Detail, Founder, Generation
+from cluster.model.generation import Founder, Generation, SourceDetail
 from cluster.model.view import Alarm, Disk, DiskFacts, Member, Service, Unit
 from commands import action_base, backup_actions, etcd_admin, operations, recover_preview, restore
 from etcd.admin import compact_defrag
-from etcd.admin.compact_defrag import Defragmented
-from etcd.datadir.root import Root
+from etcd.admin.compact_defrag import DefragResult
+from etcd.datadir.root import DataRoot
 from etcd.server import service
 from hook.backups import restore as backups_restore
-from hook.certificates.manager import Keyring, Trust
+from hook.certificates.manager import CertificateStatus, Keyring
 from hook.context.unit import Node
 from hook.lifecycle import admin_command
-from hook.lifecycle.admin_command import Place
+from hook.lifecycle.admin_command import AdminConfig
 from hook.reconcile import fast_path
 from machine import juju_exec
 from minijuju.model import formats
@@ -38,13 +38,13 @@ def juju(monkeypatch: pytest.MonkeyPatch):
     """Juju's goal state: three units, none of them leaving."""
     goals = {f"etcd/{number}": "active" for number in range(3)}
     monkeypatch.setattr(goal_state, "goal_state", lambda: goals)
-    monkeypatch.setattr(goal_state, "told_ahead", lambda *_: {})
-    monkeypatch.setattr(juju_exec, "wake", lambda *_: None)
+    monkeypatch.setattr(goal_state, "read_unjoined_databag", lambda *_: {})
+    monkeypatch.setattr(juju_exec, "schedule_hook", lambda *_: None)
     monkeypatch.setattr(admin_command, "ensure", lambda *_: False)
     monkeypatch.setattr(
         Keyring,
         "ensure",
-        lambda _: Trust(ready=False, message="no certificates"),
+        lambda _: CertificateStatus(ready=False, message="no certificates"),
     )
     return goals
 
@@ -64,7 +64,7 @@ def state(**changes) -> testing.State:
 
 
 def test_given_results_and_refusals_when_an_action_answers_then_they_steer_no_terminal():
-    told = action_base.printable({"a\x1b": {"b": "x\x1b[31m\ny"}, "n": 5})
+    told = action_base.sanitize_results({"a\x1b": {"b": "x\x1b[31m\ny"}, "n": 5})
     assert told == {"a\ufffd": {"b": "x\ufffd[31m\ny"}, "n": 5}
 
 
@@ -83,7 +83,7 @@ def test_given_a_command_in_results_when_juju_prints_it_then_it_is_pasted_as_one
         "copy": {"cmd": given[1]},
         "message": f"{'x' * length}: run `{given[1]}`",
     }
-    action_base.answers(lambda *_: results)(None, event)
+    action_base.action_handler(lambda *_: results)(None, event)
     lines = [
         line.removeprefix("run: ").strip() for line in formats.yaml_text(found[0]).split("\n")
     ]
@@ -98,7 +98,7 @@ def test_given_more_than_an_argument_holds_when_an_action_answers_then_it_says_s
     """Juju's tool takes results as arguments: `Argument list too long` helps nobody."""
     refused: list[str] = []
     event = types.SimpleNamespace(fail=refused.append, set_results=refused.append)
-    action_base.answers(lambda *_: results)(None, event)
+    action_base.action_handler(lambda *_: results)(None, event)
     assert [words.partition(",")[0] for words in refused] == ["history has 128 KiB"]
 
 
@@ -137,7 +137,7 @@ def test_given_deleted_keys_when_shown_then_the_command_that_follows_brings_back
     context: testing.Context, monkeypatch: pytest.MonkeyPatch, prefix: str
 ):
     """`juju run` reads values as YAML: a shorter prefix would bring back more."""
-    answer = operations.Answer("", {}, {"revision": "5"})
+    answer = operations.CommandResult("", {}, {"revision": "5"})
     monkeypatch.setattr(operations, "undelete", lambda *_, **__: answer)
     monkeypatch.setattr(backup_actions.BackupActions, "_manual", lambda _: None)
     given = {"prefix": prefix, "revision": 5, "confirm": False}
@@ -166,12 +166,12 @@ def test_given_a_restore_when_it_answers_then_the_status_is_not_active_any_more(
     monkeypatch.setattr(service, "DATA_ROOT", tmp_path)
     monkeypatch.setattr(fast_path, "FILE", tmp_path / "idle.json")
     fast_path.FILE.write_text("what was seen while all was well")
-    detail = Detail(high=9, revision=5)
+    detail = SourceDetail(high=9, revision=5)
     founders = (Founder("etcd/0", "https://198.18.0.10:2380"),)
     proposal = Generation(2, "two", generation.Source.BACKUP, founders, detail)
     monkeypatch.setattr(restore, "_stored_source", lambda *_: restore.Source(detail, ()))
-    monkeypatch.setattr(backups_restore, "propose", lambda *_, **__: proposal)
-    monkeypatch.setattr(backups_restore, "serve", lambda *_: None)
+    monkeypatch.setattr(backups_restore, "build_proposal", lambda *_, **__: proposal)
+    monkeypatch.setattr(backups_restore, "start_share", lambda *_: None)
     before = state(leader=True, unit_status=testing.ActiveStatus("Healthy with 1 known peers"))
     params = {"backup-id": "b", "target": "", "skip-backup": False}
     after = context.run(context.on.action("restore", params=params), before)
@@ -202,10 +202,10 @@ def test_given_a_recovery_that_does_not_begin_when_asked_for_then_it_says_so(
     monkeypatch.setattr(service, "DATA_ROOT", tmp_path)
     monkeypatch.setattr(service, "state", lambda: Service.STOPPED)
     found = Disk("one", facts=DiskFacts(2, 90, 40))
-    monkeypatch.setattr(Root, "disk", lambda *_, **__: found)
+    monkeypatch.setattr(DataRoot, "inspect_disk", lambda *_, **__: found)
     founders = (Founder(founder, "https://198.18.0.11:2380"),)
     proposal = Generation(1, "one", generation.Source.SURVIVOR, founders)
-    bag = {"proposal": schema.record_text(proposal)} if founder else {}
+    bag = {"proposal": schema.encode_generation(proposal)} if founder else {}
     before = state(leader=True, bags={"local_app_data": bag})
     params = {"unit": "etcd/0", "confirm": confirm}
     with pytest.raises(testing.ActionFailed, match=words):
@@ -231,8 +231,8 @@ def test_given_data_on_a_unit_that_leaves_when_a_recovery_is_asked_for_then_it_i
     told = Unit("etcd/1", token=token or None, facts=DiskFacts(2, 90, 40))
     relation = testing.PeerRelation(
         "cluster",
-        peers_data={1: {"unit": schema.unit_text(told)}, 2: {}},
-        local_app_data={"generation": schema.record_text(record)},
+        peers_data={1: {"unit": schema.encode_unit(told)}, 2: {}},
+        local_app_data={"generation": schema.encode_generation(record)},
     )
     with pytest.raises(testing.ActionFailed, match=words):
         context.run(context.on.action("recover"), testing.State(relations={relation}, leader=True))
@@ -248,14 +248,14 @@ def test_given_data_from_before_a_restore_when_a_recovery_is_asked_for_then_it_i
     """
     monkeypatch.setattr(service, "DATA_ROOT", tmp_path)
     found = Disk("two", facts=DiskFacts(2, 90, 4000))
-    monkeypatch.setattr(Root, "disk", lambda *_, **__: found)
+    monkeypatch.setattr(DataRoot, "inspect_disk", lambda *_, **__: found)
     founders = (Founder("etcd/0", "https://198.18.0.10:2380"),)
     record = Generation(2, "two", generation.Source.SURVIVOR, founders, confirmed=True)
     told = Unit("etcd/1", facts=DiskFacts(7, 9000, 40), **other)
     relation = testing.PeerRelation(
         "cluster",
-        peers_data={1: {"unit": schema.unit_text(told)}, 2: {}},
-        local_app_data={"generation": schema.record_text(record)},
+        peers_data={1: {"unit": schema.encode_unit(told)}, 2: {}},
+        local_app_data={"generation": schema.encode_generation(record)},
     )
     asked = context.on.action("recover", params={"unit": "", "confirm": False})
     context.run(asked, testing.State(relations={relation}, leader=True))
@@ -266,18 +266,20 @@ def test_given_data_from_before_a_restore_when_a_recovery_is_asked_for_then_it_i
 
 def test_given_units_that_did_not_tell_when_a_recovery_is_weighed_then_they_are_named():
     disks = {"etcd/0": DiskFacts(2, 90, 40), "etcd/1": DiskFacts(2, 95, 45)}
-    assert recover_preview.loss("etcd/0", disks, []) == (
+    assert recover_preview.describe_loss("etcd/0", disks, []) == (
         "etcd/0 holds up to revision 40, 5 behind the newest disk here; what only the missing "
         "members acknowledged would be lost"
     )
-    told = recover_preview.loss("etcd/1", disks, ["etcd/2", "etcd/3"])
+    told = recover_preview.describe_loss("etcd/1", disks, ["etcd/2", "etcd/3"])
     assert "etcd/2, etcd/3 did not report, and may still serve clients" in told
     assert "run `juju remove-unit --force etcd/2 etcd/3` first" in told
 
 
 def test_given_members_left_behind_when_a_recovery_is_weighed_then_what_to_do_about_each():
-    assert recover_preview.left_behind("etcd/0", [], []) == ""
-    told = recover_preview.left_behind("etcd/0", ["etcd/2 at c:2380"], ["etcd/1 at b:2380"])
+    assert recover_preview.describe_other_members("etcd/0", [], []) == ""
+    told = recover_preview.describe_other_members(
+        "etcd/0", ["etcd/2 at c:2380"], ["etcd/1 at b:2380"]
+    )
     assert "etcd/0 cannot reach etcd/1 at b:2380: make sure that these machines are off" in told
     assert "`systemctl disable --now etcd-keeper etcd`" in told
     assert "etcd/2 at c:2380 can be reached: etcd stops there before clients are let in" in told
@@ -336,13 +338,13 @@ def test_given_a_defragmentation_when_asked_then_the_own_member_is_locked_and_a_
     def defragment(_, which, alone, say, free):
         with alone(member) as had:
             assert had
-            with create.member_alone(tmp_path / "lock") as again:
+            with create.member_lock(tmp_path / "lock") as again:
                 assert not again
         say("etcd-0: 9 bytes before, 4 after")
-        return (Defragmented(member, 9, 4, 0.5),)
+        return (DefragResult(member, 9, 4, 0.5),)
 
-    alone = create.member_alone
-    monkeypatch.setattr(create, "member_alone", lambda *_: alone(tmp_path / "lock"))
+    alone = create.member_lock
+    monkeypatch.setattr(create, "member_lock", lambda *_: alone(tmp_path / "lock"))
     monkeypatch.setattr(compact_defrag, "defragment", defragment)
     context.run(context.on.action("defrag", params={"member": "", "format": "table"}), state())
     assert context.action_results is not None
@@ -354,8 +356,8 @@ def test_given_actions_and_their_twins_when_asked_of_alarms_then_the_words_are_t
     context: testing.Context, online: Online, monkeypatch: pytest.MonkeyPatch
 ):
     context.run(context.on.action("alarm-list"), state())
-    monkeypatch.setattr(Place, "read", lambda: Place(()))
-    monkeypatch.setattr(Place, "client", lambda _: contextlib.nullcontext(online))
-    twin = etcd_admin._answer(etcd_admin.parser().parse_args(["alarm", "list"]))
+    monkeypatch.setattr(AdminConfig, "read", lambda: AdminConfig(()))
+    monkeypatch.setattr(AdminConfig, "client", lambda _: contextlib.nullcontext(online))
+    twin = etcd_admin._answer(etcd_admin.build_parser().parse_args(["alarm", "list"]))
     assert context.action_results == {"alarms": twin.words}
     assert twin.words == "NOSPACE on a"

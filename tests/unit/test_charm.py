@@ -17,24 +17,24 @@ from cluster import plan
 from cluster.model.view import Service
 from cluster.plan import Plan
 from cluster.status import reasons
-from etcd.datadir.root import Root
+from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.release import install
 from etcd.server import service
 from hook import run as hook_run
 from hook.certificates import db_clients
-from hook.certificates.manager import Keyring, Trust
+from hook.certificates.manager import CertificateStatus, Keyring
 from hook.context import local_state
 from hook.context.configurator import EtcdConfigurator
 from hook.context.settings import SettingsError
 from hook.context.unit import Node
 from hook.lifecycle import admin_command
 from hook.lifecycle import install as lifecycle_install
-from hook.lifecycle.machine_owner import ForeignError
+from hook.lifecycle.machine_owner import ForeignEtcdError
 from hook.reconcile.driver import Reconciler
 from machine import files, juju_exec
 from relations.peer import goal_state
-from relations.peer.databags import LeadLostError
+from relations.peer.databags import LeadershipLostError
 from relations.peer.relation import Peers
 from relations.peer.schema import PeerError
 
@@ -44,13 +44,13 @@ def juju(monkeypatch: pytest.MonkeyPatch):
     """Juju's goal state: three units, none of them leaving."""
     goals = {f"etcd/{number}": "active" for number in range(3)}
     monkeypatch.setattr(goal_state, "goal_state", lambda: goals)
-    monkeypatch.setattr(goal_state, "told_ahead", lambda *_: {})
-    monkeypatch.setattr(juju_exec, "wake", lambda *_: None)
+    monkeypatch.setattr(goal_state, "read_unjoined_databag", lambda *_: {})
+    monkeypatch.setattr(juju_exec, "schedule_hook", lambda *_: None)
     monkeypatch.setattr(admin_command, "ensure", lambda *_: False)
     monkeypatch.setattr(
         Keyring,
         "ensure",
-        lambda _: Trust(ready=False, message="no certificates"),
+        lambda _: CertificateStatus(ready=False, message="no certificates"),
     )
     return goals
 
@@ -87,7 +87,7 @@ def test_own_corrupt_databag_blocks(context: testing.Context):
     after = run(context, testing.State(relations={relation}))
     assert isinstance(after.unit_status, testing.BlockedStatus)
     assert "etcd/0" in after.unit_status.message
-    assert keeper_files.reason() == "relation"
+    assert keeper_files.read_reason() == "relation"
 
 
 def test_old_port_is_closed_after_restart(
@@ -131,7 +131,7 @@ def test_detach_stops_etcd_only_if_data_is_there(context, monkeypatch, tmp_path,
     stopped: list[bool] = []
     monkeypatch.setattr(service, "stop", lambda: stopped.append(True))
     woken: list[float] = []
-    monkeypatch.setattr(juju_exec, "wake", lambda seconds, *_: woken.append(seconds))
+    monkeypatch.setattr(juju_exec, "schedule_hook", lambda seconds, *_: woken.append(seconds))
     storage = testing.Storage("data", index=7)
     well = testing.ActiveStatus("Healthy with 3 known peers")
     before = state(storages={storage}, unit_status=well)
@@ -145,14 +145,14 @@ def test_detach_stops_etcd_only_if_data_is_there(context, monkeypatch, tmp_path,
 @pytest.mark.parametrize("before", [True, False])
 def test_late_mounted_storage_changes_nothing(context, monkeypatch, tmp_path, before):
     """Juju runs `start` before the mount. The empty directory does not mean a lost disk."""
-    monkeypatch.setattr(local_state, "LOCAL", tmp_path)
+    monkeypatch.setattr(local_state, "STATE_DIR", tmp_path)
     monkeypatch.setattr(local_state, "MOUNT_WAIT", 0)
     monkeypatch.setattr(lifecycle_install, "ensure", lambda *_: None)
-    monkeypatch.setattr(lifecycle_install, "problem", lambda: "")
+    monkeypatch.setattr(lifecycle_install, "install_error", lambda: "")
     ran: list[bool] = []
     monkeypatch.setattr(hook_run, "run", lambda *_, **__: ran.append(True))
     woken: list[float] = []
-    monkeypatch.setattr(juju_exec, "wake", lambda seconds, *_: woken.append(seconds))
+    monkeypatch.setattr(juju_exec, "schedule_hook", lambda seconds, *_: woken.append(seconds))
     mounted = before
     monkeypatch.setattr(files, "is_mount", lambda _: mounted)
     with_storage = state(storages={testing.Storage("data")})
@@ -168,10 +168,10 @@ def test_late_mounted_storage_changes_nothing(context, monkeypatch, tmp_path, be
     ("fault", "again"),
     [
         (errors.ToolError("systemctl show failed"), [60]),
-        (errors.UnreadError("a file cannot be read now"), [60]),
+        (errors.UnreadableError("a file cannot be read now"), [60]),
         (PeerError("Juju does not say which units there are"), [60]),
         (SettingsError("port is no number"), []),  # config-changed will follow
-        (ForeignError("the etcd here is another's"), []),  # permanent
+        (ForeignEtcdError("the etcd here is another's"), []),  # permanent
     ],
 )
 def test_transient_error_schedules_retry(context, monkeypatch, fault, again):
@@ -182,7 +182,7 @@ def test_transient_error_schedules_retry(context, monkeypatch, fault, again):
 
     monkeypatch.setattr(hook_run, "run", stumbles)
     woken: list[float] = []
-    monkeypatch.setattr(juju_exec, "wake", lambda seconds, *_: woken.append(seconds))
+    monkeypatch.setattr(juju_exec, "schedule_hook", lambda seconds, *_: woken.append(seconds))
     after = run(context, state())
     assert after.unit_status == testing.BlockedStatus(str(fault))
     assert woken == again
@@ -200,7 +200,7 @@ RUNS = Service.RUNNING
         ("active", RUNS, errors.ToolError("systemctl show failed"), True),
         ("active", STOPPED, errors.ToolError("systemctl show failed"), False),
         ("dying", RUNS, PeerError("the record cannot be read"), False),
-        ("active", RUNS, ForeignError("the etcd here is another's"), False),
+        ("active", RUNS, ForeignEtcdError("the etcd here is another's"), False),
     ],
 )
 def test_error_during_removal_fails_hook(context, monkeypatch, juju, others, etcd, fault, stays):
@@ -229,11 +229,11 @@ def test_late_mounted_disk_is_not_data_loss(context, monkeypatch, tmp_path, copi
     disk.mkdir()
     if linked:
         root.symlink_to(disk / "etcd")
-    monkeypatch.setattr(local_state, "LOCAL", tmp_path / "notes")
+    monkeypatch.setattr(local_state, "STATE_DIR", tmp_path / "notes")
     monkeypatch.setattr(local_state, "MOUNT_WAIT", 0)
     monkeypatch.setattr(service, "DATA_ROOT", root)
     monkeypatch.setattr(lifecycle_install, "ensure", lambda *_: None)
-    monkeypatch.setattr(lifecycle_install, "problem", lambda: "")
+    monkeypatch.setattr(lifecycle_install, "install_error", lambda: "")
     ran: list[bool] = []
     monkeypatch.setattr(hook_run, "run", lambda *_, **__: ran.append(True))
     monkeypatch.setattr(files, "_MOUNTS", tmp_path / "mountinfo")
@@ -261,7 +261,7 @@ def test_late_mounted_disk_is_not_data_loss(context, monkeypatch, tmp_path, copi
 @pytest.mark.parametrize("mounted", [True, False])
 def test_unmounted_storage_gets_no_data(context, monkeypatch, tmp_path, mounted):
     """LXD reports the storage as attached, but mounts it over the data at the next boot."""
-    monkeypatch.setattr(local_state, "LOCAL", tmp_path)
+    monkeypatch.setattr(local_state, "STATE_DIR", tmp_path)
     monkeypatch.setattr(service, "DATA_ROOT", tmp_path / "machine")
     (tmp_path / "machine" / "current").mkdir(parents=True)
     monkeypatch.setattr(files, "is_mount", lambda _: mounted)
@@ -287,7 +287,7 @@ def test_unused_secret_revision_is_removed(version: str, removed: list[int]):
 def test_status_has_no_control_characters(
     context: testing.Context, monkeypatch: pytest.MonkeyPatch
 ):
-    evil = Trust(ready=False, message="the issuer is \x1b[2J\u202e\r\nHealthy")
+    evil = CertificateStatus(ready=False, message="the issuer is \x1b[2J\u202e\r\nHealthy")
     monkeypatch.setattr(Keyring, "ensure", lambda _: evil)
     after = run(context, state())
     assert after.unit_status.message.startswith("the issuer is ")
@@ -304,14 +304,14 @@ def test_conflicting_timings_block(context: testing.Context):
     after = run(context, state(config={"election-timeout": 100}))
     assert isinstance(after.unit_status, testing.BlockedStatus)
     assert "election-timeout=100" in after.unit_status.message
-    assert keeper_files.reason() == "configuration"
-    assert keeper_files.reason() in reasons.REASONS
+    assert keeper_files.read_reason() == "configuration"
+    assert keeper_files.read_reason() in reasons.REASONS
 
 
 def test_missing_certificates_set_waiting(context: testing.Context):
     after = run(context, state())
     assert after.unit_status == testing.WaitingStatus("no certificates")
-    assert keeper_files.reason() == "certificates"
+    assert keeper_files.read_reason() == "certificates"
 
 
 @pytest.mark.parametrize("started", [True, False])
@@ -333,7 +333,7 @@ def test_late_start_is_published_to_clients(
 
 def test_lost_leadership_fails_hook(context: testing.Context, monkeypatch: pytest.MonkeyPatch):
     def lost(_: Peers) -> None:
-        raise LeadLostError("another unit may have led")
+        raise LeadershipLostError("another unit may have led")
 
     monkeypatch.setattr(Peers, "check_lead", lost)
     with pytest.raises(testing.errors.UncaughtCharmError, match="another unit may have led"):
@@ -346,7 +346,7 @@ def test_full_disk_does_not_fail_hook(context: testing.Context, monkeypatch: pyt
 
     monkeypatch.setattr(EtcdConfigurator, "configure", full)
     monkeypatch.setattr(install, "await_install", lambda: None)
-    monkeypatch.setattr(Root, "stamp", lambda _: Stamp("one", 1, None, "etcd-0"))
+    monkeypatch.setattr(DataRoot, "stamp", lambda _: Stamp("one", 1, None, "etcd-0"))
     after = context.run(context.on.config_changed(), state())
     assert after.unit_status == testing.WaitingStatus("no certificates")
 

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import errors
 from backup import create, verify
 from backup.admin import operations
-from backup.admin.restore_target import Chosen
+from backup.admin.restore_target import RestoreTarget
 from backup.pitr import archive
 from backup.restore import fetch, snapshot_file
 from etcd.client import responses
@@ -50,7 +50,7 @@ class Difference(NamedTuple):
     now: responses.KeyValue | None
 
     @property
-    def what(self) -> str:
+    def change(self) -> str:
         """`added`, `changed` or `deleted`."""
         if self.then is None:
             return "added"
@@ -72,11 +72,11 @@ class Undeleted:
     deleted: int = 0
     newer: int = 0
     leased: int = 0
-    named: list[bytes] = dataclasses.field(default_factory=list[bytes])
+    first_keys: list[bytes] = dataclasses.field(default_factory=list[bytes])
 
 
 @dataclasses.dataclass
-class Told:
+class DiffSummary:
     """A summary of differences.
 
     Attributes:
@@ -89,8 +89,8 @@ class Told:
 
 
 @contextlib.contextmanager
-def opened(
-    backups: operations.Operations, target: Chosen, prefix: str
+def read_target(
+    backups: operations.Operations, target: RestoreTarget, prefix: str
 ) -> Generator[Iterator[responses.KeyValue]]:
     """Yield the keys that start with `prefix` at a restore target, in order.
 
@@ -98,19 +98,19 @@ def opened(
         errors.EtcdError: the temporary etcd did not start.
         RemoteError: the backup or a segment cannot be downloaded, or is damaged.
     """
-    base, segments = target.way.base, archive.digest(target.way.segments)
+    base, segments = target.way.base, archive.chain_digest(target.way.segments)
     place = (backups.folder, base.id, base.sha256, base.size)
-    with create.scratch(backups.workdir) as folder:
-        source = fetch.Moment(*place, target.way.revision, segments)
-        remote, other = backups.holding(target.found.listing, base.id)
+    with create.work_directory(backups.workdir) as folder:
+        source = fetch.PointInTime(*place, target.way.revision, segments)
+        remote, other = backups.remotes_for(target.found.listing, base.id)
         fetched = fetch.fetch(source, folder / "fetched", remote, other=other, keys=backups.keys)
-        with verify.opened(fetched.path, folder / "past") as client:
+        with verify.serve_snapshot(fetched.path, folder / "past") as client:
             # Read at that revision, because leases expire in the temporary etcd too.
-            yield client.each(prefix, target.way.revision)
+            yield client.iter_prefix(prefix, target.way.revision)
 
 
 @contextlib.contextmanager
-def opened_file(
+def read_file(
     path: pathlib.Path, workdir: pathlib.Path, prefix: str
 ) -> Generator[tuple[int, Iterator[responses.KeyValue]]]:
     """Yield the revision of a snapshot file and its keys in order, from an etcd on loopback.
@@ -123,7 +123,7 @@ def opened_file(
     Raises:
         errors.EtcdError: the file cannot be used, or the etcd does not start.
     """
-    with create.scratch(workdir) as folder:
+    with create.work_directory(workdir) as folder:
         copy = snapshot_file.copy_database(path, folder / "fetched")
         try:
             info = snapshot.verify(copy.path, allow_missing_hash=True)
@@ -131,9 +131,11 @@ def opened_file(
             error.args = (str(error).replace(str(copy.path), str(path)),)
             raise
         if not info.hashed:
-            bbolt_writer.seal(copy.path)  # the restore into the temporary etcd requires a hash
-        with verify.opened(copy.path, folder / "past") as client:
-            yield info.revision, client.each(prefix, info.revision)
+            bbolt_writer.append_hash(
+                copy.path
+            )  # the restore into the temporary etcd requires a hash
+        with verify.serve_snapshot(copy.path, folder / "past") as client:
+            yield info.revision, client.iter_prefix(prefix, info.revision)
 
 
 def differences(
@@ -160,7 +162,7 @@ def differences(
             before, after = next(old, None), next(new, None)
 
 
-def told(found: Iterable[Difference], count: int, path: str = "") -> Told:
+def summarise(found: Iterable[Difference], count: int, path: str = "") -> DiffSummary:
     """Count differences, and optionally write them all to a file.
 
     Args:
@@ -172,15 +174,15 @@ def told(found: Iterable[Difference], count: int, path: str = "") -> Told:
     Raises:
         BackupError: the file already exists or cannot be written.
     """
-    result = Told(collections.Counter(), [])
+    result = DiffSummary(collections.Counter(), [])
     with _create_private(path) as file:
         for each in found:
-            result.counts[each.what] += 1
+            result.counts[each.change] += 1
             if len(result.first) < count:
                 result.first.append(each)
             if file:
                 line = {
-                    "what": each.what,
+                    "what": each.change,
                     "key": base64.b64encode(each.key).decode(),
                     "then": _encode_value(each.then),
                     "now": _encode_value(each.now),
@@ -199,7 +201,7 @@ def _create_private(path: str) -> Generator[TextIO | None]:
     try:
         if not target.is_absolute():
             raise OSError(errno.EINVAL, "it is not an absolute path")
-        with files.reached(target.parent) as parent:
+        with files.open_directory_safely(target.parent) as parent:
             flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW
             with os.fdopen(os.open(target.name, flags, 0o600, dir_fd=parent), "w") as file:
                 yield file
@@ -234,5 +236,5 @@ def undelete(found: Iterable[Difference], client: Client | None) -> Undeleted:
             result.newer += 1  # a client created it meanwhile
         else:
             result.deleted += 1
-            result.named += [each.key] if len(result.named) < _MAX_NAMED else []
+            result.first_keys += [each.key] if len(result.first_keys) < _MAX_NAMED else []
     return result

@@ -19,11 +19,11 @@ from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
 from backup.catalog.write_access import Claimant
 from backup.pitr import archive
-from backup.pitr.recovery_points import Moments
+from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote import rclone
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch
-from backup.verify import Proof
+from backup.verify import Verification
 from etcd.admin import formatting
 from etcd.client import responses
 from etcd.faults import consistency
@@ -61,7 +61,7 @@ class Operations:
 
     remote: rclone.Remote
     folder: str
-    about: create.About | None
+    about: create.Origin | None
     workdir: pathlib.Path
     cluster: worker.Cluster
     retention: str = ""
@@ -91,11 +91,11 @@ class Operations:
             listing = catalog.read()
             if not take_over:
                 self._check_write_access(listing, cluster_id)
-            owner = self.claimant.owner(cluster_id)
+            owner = self.claimant.to_owner(cluster_id)
             if self.claimant.application and listing.owner != owner:
-                catalog.claim(owner)
+                catalog.write_owner(owner)
             if take_over and self.copy:
-                self._catalog_on(self.copy).claim(owner)
+                self._catalog_on(self.copy).write_owner(owner)
             return create.create_backup(
                 client,
                 self.cluster,
@@ -107,7 +107,7 @@ class Operations:
                 compact=self.compact,
             )
 
-    def moments(self, cluster_name: str = "") -> Moments:
+    def recovery_points(self, cluster_name: str = "") -> RecoveryPoints:
         """Return what can be restored from this cluster's folder, or from `cluster_name`.
 
         Raises:
@@ -115,11 +115,13 @@ class Operations:
             RemoteError: the remote cannot be read.
         """
         listing = self._read(cluster_name)
-        found = Moments(listing, self.archive(cluster_name, bool(listing.unseen)).read())
+        found = RecoveryPoints(
+            listing, self.archive(cluster_name, bool(listing.primary_error)).list_segments()
+        )
         if cluster_name:
             return found
-        needed, _ = found.needed(found.kept_since(self.archive_retention))
-        listing = dataclasses.replace(listing, needed=needed)
+        needed, _ = found.plan_pruning(found.retention_cutoff(self.archive_retention))
+        listing = dataclasses.replace(listing, archive_bases=needed)
         listing = dataclasses.replace(
             listing,
             problems=(*listing.problems, *self._undeleted_message(listing)),
@@ -135,7 +137,7 @@ class Operations:
             secondary_only: skip the primary remote, because it does not respond.
         """
         remotes = (self.copy, None) if secondary_only and self.copy else (self.remote, self.copy)
-        folder = place(self.folder, cluster_name)
+        folder = resolve_folder(self.folder, cluster_name)
         return archive.Archive(remotes[0], folder, remotes[1], self.keys)
 
     def _read(self, cluster_name: str = "") -> Listing:
@@ -147,18 +149,18 @@ class Operations:
         """Return the IDs of expired copies that the keeper has had enough time to delete."""
         current = listing.without({m.id for m in listing.manifests} - (listing.copied or set()))
         now = time.time()
-        if current.newest is None or now - current.at(current.newest) < _PRUNING_TIME:
+        if current.newest is None or now - current.time_of(current.newest) < _PRUNING_TIME:
             return frozenset()
-        return current.doomed(schedule.Retention.parse(self.retention), now)
+        return current.expired_ids(schedule.Retention.parse(self.retention), now)
 
     def _undeleted_message(self, listing: Listing) -> tuple[str, ...]:
         """Return a message if expired backups still exist on the primary remote."""
         now = time.time()
-        listing = listing.without(listing.alone)
+        listing = listing.without(listing.secondary_only)
         newest = listing.newest
-        if newest is None or now - listing.at(newest) < _PRUNING_TIME:
+        if newest is None or now - listing.time_of(newest) < _PRUNING_TIME:
             return ()  # the keeper may still be pruning
-        doomed = listing.doomed(schedule.Retention.parse(self.retention), now)
+        doomed = listing.expired_ids(schedule.Retention.parse(self.retention), now)
         if not doomed:
             return ()
         return (
@@ -167,10 +169,10 @@ class Operations:
         )
 
     def _check_write_access(self, listing: Listing, cluster_id: int) -> None:
-        if reason := self.claimant.refused(listing, self.folder, cluster_id):
+        if reason := self.claimant.denial_reason(listing, self.folder, cluster_id):
             raise BackupError(reason)
 
-    def verify(self, wanted: str) -> tuple[Manifest, Proof]:
+    def verify(self, wanted: str) -> tuple[Manifest, Verification]:
         """Verify a backup by restoring it into a temporary etcd. No cluster is needed.
 
         Raises:
@@ -180,8 +182,8 @@ class Operations:
         """
         listing = self._read()
         manifest = select(listing, wanted)
-        remote, _ = self.holding(listing, manifest.id)
-        may_write = not self.claimant.refused(listing, self.folder, 0)
+        remote, _ = self.remotes_for(listing, manifest.id)
+        may_write = not self.claimant.denial_reason(listing, self.folder, 0)
         stored = fetch.Stored.of(self.folder, manifest)
 
         def cluster_hash(revision: int) -> responses.HashKV | None:
@@ -191,9 +193,9 @@ class Operations:
                     return consistency.majority_hash(client, client.observe(), local, revision)
             return None
 
-        with create.scratch(self.workdir) as folder:
+        with create.work_directory(self.workdir) as folder:
             fetched = fetch.fetch(stored, folder / "fetched", remote)
-            found = verify.prove(fetched.path, folder / "proof", manifest, cluster_hash)
+            found = verify.verify_snapshot(fetched.path, folder / "proof", manifest, cluster_hash)
         if may_write:
             hashed, sign = (found.hash, found.compacted), manifest.id in listing.authentic
             catalog = self._catalog_with(listing, manifest.id)
@@ -202,7 +204,7 @@ class Operations:
                 m for m in current.manifests if m.id == manifest.id and m.id in current.authentic
             )
             present = next(same, manifest)
-            catalog.mark_proven(present, time.time(), found.keys, hashed, sign=sign)
+            catalog.mark_verified(present, time.time(), found.keys, hashed, sign=sign)
         return manifest, found
 
     def delete(self, wanted: str) -> tuple[Manifest, str, str]:
@@ -219,35 +221,35 @@ class Operations:
             BackupError: there is no such backup, or it is protected.
             RemoteError: the delete failed.
         """
-        known = self.moments()
+        known = self.recovery_points()
         found = known.listing
         manifest = select(found, wanted)
-        if found.unseen:
-            raise BackupError(f"{manifest.id} was not deleted: {found.unseen}")
+        if found.primary_error:
+            raise BackupError(f"{manifest.id} was not deleted: {found.primary_error}")
         self._check_write_access(found, 0)
-        if found.guarded is not None and manifest.id == found.guarded.id:
+        if found.protected_backup is not None and manifest.id == found.protected_backup.id:
             raise BackupError(f"{manifest.id} was not deleted: it is the newest verified backup")
         if manifest.id in found.pins:
             application = self.claimant.application or "etcd"
             raise BackupError(
                 f"{manifest.id} was not deleted, because it is pinned: "
-                f"{found.pins[manifest.id].words}. "
+                f"{found.pins[manifest.id].description}. "
                 f"To unpin it, run `juju run {application}/leader unpin-backup "
                 f"backup-id={manifest.id}`"
             )
-        lost = known.lost_without(manifest)
-        if lost and manifest.id in found.needed:
+        lost = known.revisions_lost_without(manifest)
+        if lost and manifest.id in found.archive_bases:
             raise BackupError(
                 f"{manifest.id} was not deleted: the change archive needs it to restore "
                 f"revisions {lost}. Shorten archive-retention to release it"
             )
-        if manifest.id not in found.alone:
+        if manifest.id not in found.secondary_only:
             self._catalog().delete(manifest)
         return manifest, lost, self._delete_copy(found, manifest)
 
     def _delete_copy(self, listing: Listing, manifest: Manifest) -> str:
         """Delete a backup's copy, if it has one. Return the error message if that fails, or ""."""
-        if self.copy is not None and listing.copy_of(manifest.id) != "no":
+        if self.copy is not None and listing.copy_state(manifest.id) != "no":
             try:
                 self._catalog_on(self.copy).delete(manifest)
             except RemoteError as error:
@@ -267,13 +269,13 @@ class Operations:
             RemoteError: the pin could not be written.
         """
         try:
-            pin = pins.labelled(label, by, time.time())
+            pin = pins.new_pin(label, by, time.time())
         except ValueError as error:
             raise BackupError(str(error)) from error
         found = self._read()
         manifest = select(found, wanted)
-        if found.unseen:  # the keeper copies pins from the primary remote, never to it
-            raise BackupError(f"{manifest.id} was not pinned: {found.unseen}")
+        if found.primary_error:  # the keeper copies pins from the primary remote, never to it
+            raise BackupError(f"{manifest.id} was not pinned: {found.primary_error}")
         self._check_write_access(found, 0)
         catalog = self._catalog_with(found, manifest.id)
         catalog.pin(manifest.id, pin)
@@ -300,24 +302,26 @@ class Operations:
                 self._catalog_on(self.copy).unpin(name)
         return name
 
-    def holding(self, listing: Listing, wanted: str) -> tuple[rclone.Remote, rclone.Remote | None]:
+    def remotes_for(
+        self, listing: Listing, wanted: str
+    ) -> tuple[rclone.Remote, rclone.Remote | None]:
         """Return the remote that has a backup, preferring the primary, and the other remote."""
-        if self.copy and wanted in listing.alone:
+        if self.copy and wanted in listing.secondary_only:
             return self.copy, self.remote
         return self.remote, self.copy
 
     def _catalog_with(self, listing: Listing, wanted: str) -> Catalog:
         """Return the cluster's folder on the remote that has a backup."""
-        return self._catalog_on(self.holding(listing, wanted)[0])
+        return self._catalog_on(self.remotes_for(listing, wanted)[0])
 
     def _catalog_on(self, copy: rclone.Remote, cluster_name: str = "") -> Catalog:
-        return Catalog(copy, place(self.folder, cluster_name), keys=self.keys)
+        return Catalog(copy, resolve_folder(self.folder, cluster_name), keys=self.keys)
 
     def _catalog(self, cluster_name: str = "") -> Catalog:
-        return Catalog(self.remote, place(self.folder, cluster_name), keys=self.keys)
+        return Catalog(self.remote, resolve_folder(self.folder, cluster_name), keys=self.keys)
 
 
-def place(own: str, cluster_name: str) -> str:
+def resolve_folder(own: str, cluster_name: str) -> str:
     """Return the folder for `cluster_name`, or `own` if the name is empty.
 
     Raises:
@@ -359,16 +363,16 @@ def table(listing: Listing) -> str:
     rows = [
         (
             m.id,
-            manifest.stamp(listing.at(m)),
+            manifest.format_time(listing.time_of(m)),
             str(m.revision),
-            formatting.size(m.database_size),
-            formatting.size(m.size),
+            formatting.format_size(m.database_size),
+            formatting.format_size(m.size),
             m.etcd_version,
             f"{m.cluster_id:x}",
-            manifest.stamp(m.proven_at) if m.proven_at else "-",
+            manifest.format_time(m.proven_at) if m.proven_at else "-",
             "yes" if m.id in listing.authentic else "no",
-            listing.copy_of(m.id) or "-",
-            listing.pins[m.id].words if m.id in listing.pins else "-",
+            listing.copy_state(m.id) or "-",
+            listing.pins[m.id].description if m.id in listing.pins else "-",
         )
         for m in listing.manifests
     ]
@@ -377,9 +381,9 @@ def table(listing: Listing) -> str:
         for n, name in enumerate(_COLUMNS)
     ]
     shown = [tuple(itertools.compress(each, visible)) for each in (_COLUMNS, *rows)]
-    text = formatting.table(shown[0], shown[1:]) if rows else "no backups"
+    text = formatting.format_table(shown[0], shown[1:]) if rows else "no backups"
     note = [_UNSIGNED_NOTE] if len(listing.authentic) < len(rows) else []
-    owner = [f"the folder belongs to {listing.owner.words}"] if listing.owner else []
+    owner = [f"the folder belongs to {listing.owner.description}"] if listing.owner else []
     return "\n".join([text, *note, *owner, *listing.problems])
 
 
@@ -388,23 +392,23 @@ def records(listing: Listing) -> list[dict[str, Any]]:
     return [
         {
             "id": m.id,
-            "taken-at": manifest.stamp(listing.at(m)),
+            "taken-at": manifest.format_time(listing.time_of(m)),
             "revision": m.revision,
             "db-size": m.database_size,
             "size": m.size,
             "etcd-version": m.etcd_version,
             "cluster-id": f"{m.cluster_id:x}",
             "generation": m.generation,
-            "proven-at": manifest.stamp(m.proven_at) if m.proven_at else None,
+            "proven-at": manifest.format_time(m.proven_at) if m.proven_at else None,
             "authentic": m.id in listing.authentic,
-            "copy": listing.copy_of(m.id) or None,
-            "pinned": listing.pins[m.id].record() if m.id in listing.pins else None,
+            "copy": listing.copy_state(m.id) or None,
+            "pinned": listing.pins[m.id].to_result() if m.id in listing.pins else None,
         }
         for m in listing.manifests
     ]
 
 
-def backup_keys(manifest: Manifest) -> dict[str, str]:
+def backup_results(manifest: Manifest) -> dict[str, str]:
     """Return the action results that describe a backup."""
     taken = datetime.datetime.fromtimestamp(manifest.taken_at, datetime.timezone.utc)
     return {
@@ -418,7 +422,7 @@ def backup_keys(manifest: Manifest) -> dict[str, str]:
     }
 
 
-def proof_keys(found: Proof) -> dict[str, str]:
+def verification_results(found: Verification) -> dict[str, str]:
     """Return the action results that describe a verification."""
     compared = {True: "equal to the cluster's", False: "differs", None: "not compared"}
     return {"hash": compared[found.matched], "seconds": f"{found.seconds:.1f}"}

@@ -14,15 +14,15 @@ from backup.catalog import manifest
 from backup.catalog.signing import Keys
 from backup.pitr import auth_history
 from backup.pitr import history as pitr_history
-from backup.pitr.history import Change, Found, Records
-from backup.pitr.recovery_points import MomentError, Moments, Way
+from backup.pitr.history import Change, HistoryReader, RecoveryPoint
+from backup.pitr.recovery_points import RebuildPlan, RecoveryPointError, RecoveryPoints
 
 if TYPE_CHECKING:
     from collections.abc import Generator
 
 
 @dataclasses.dataclass(frozen=True)
-class Chosen:
+class RestoreTarget:
     """A point in time that can be restored.
 
     Attributes:
@@ -34,34 +34,36 @@ class Chosen:
         auth: the auth state to restore.
     """
 
-    way: Way
-    found: Moments
-    later: int
+    way: RebuildPlan
+    found: RecoveryPoints
+    later_revisions: int
     at: float | None = None
-    error: float = 0.0
-    auth: auth_history.Target = dataclasses.field(default_factory=auth_history.Target)
+    uncertainty: float = 0.0
+    auth: auth_history.AuthTarget = dataclasses.field(default_factory=auth_history.AuthTarget)
 
     @property
-    def words(self) -> str:
+    def description(self) -> str:
         """A description of the target for the operator."""
         when = ""
         if self.at is not None:
-            when = f", the newest at {manifest.stamp(self.at)} (within {self.error:.1f} s)"
+            at = manifest.format_time(self.at)
+            when = f", the newest at {at} (within {self.uncertainty:.1f} s)"
         users = "".join(f"; {remark}" for remark in self.auth.remarks(self.way.base))
         return (
-            f"revision {self.way.revision}{when}; {self.later} later revisions are left out; "
-            f"built from backup {self.way.words}{users}"
+            f"revision {self.way.revision}{when}; {self.later_revisions} later revisions are left "
+            "out; "
+            f"built from backup {self.way.description}{users}"
         )
 
     def authentic(self, keys: Keys) -> bool:
         """Return whether this application signed the backup and all segments that are used."""
         signed = self.way.base.id in self.found.listing.authentic
-        return signed and all(segment.authentic(keys) for segment in self.way.segments)
+        return signed and all(segment.is_authentic(keys) for segment in self.way.segments)
 
 
 def choose(
     backups: operations.Operations, revision: int, time_text: str, cluster_name: str = ""
-) -> Chosen:
+) -> RestoreTarget:
     """Return the restore target for a revision or a time.
 
     Args:
@@ -78,17 +80,22 @@ def choose(
     with _as_backup_error():
         at = _parse_time(revision, time_text)
         with _open_records(backups, cluster_name) as records:
-            point = Found(revision) if at is None else records.at(at)
-            records.leave_out_damaged(point)
-        found = records.found
-        timeline = found.way(point.revision, point.cluster_id).base.cluster_id
-        with create.scratch(backups.workdir) as folder:
-            segments = found.leading_to(point.revision, timeline, at)
+            point = RecoveryPoint(revision) if at is None else records.point_at(at)
+            records.drop_if_damaged(point)
+        found = records.points
+        timeline = found.plan_rebuild(point.revision, point.cluster_id).base.cluster_id
+        with create.work_directory(backups.workdir) as folder:
+            segments = found.segments_leading_to(point.revision, timeline, at)
             headers = auth_history.read_headers(backups.archive(cluster_name), segments, folder)
         auth = auth_history.target_at(point.revision, at, found.trusted_backups(timeline), headers)
-        way = found.way(point.revision, timeline, auth)
-    return Chosen(
-        way, found, _newest_revision(backups, found, way) - way.revision, at, point.error, auth
+        way = found.plan_rebuild(point.revision, timeline, auth)
+    return RestoreTarget(
+        way,
+        found,
+        _newest_revision(backups, found, way) - way.revision,
+        at,
+        point.uncertainty,
+        auth,
     )
 
 
@@ -106,8 +113,8 @@ def preview(
     with _as_backup_error():
         at = _parse_time(revision, time_text)
         with _open_records(backups, cluster_name) as records:
-            point = Found(revision) if at is None else records.at(at)
-            return point.revision, records.around(point, count)
+            point = RecoveryPoint(revision) if at is None else records.point_at(at)
+            return point.revision, records.changes_around(point, count)
 
 
 def history(
@@ -119,34 +126,36 @@ def history(
     and the exceptions are as for `choose`.
     """
     with _as_backup_error():
-        at = pitr_history.time_of(since, time.time())
+        at = pitr_history.parse_time(since, time.time())
         with _open_records(backups, cluster_name) as records:
-            return records.history(prefix.encode(), at, count)
+            return records.recent_changes(prefix.encode(), at, count)
 
 
 @contextlib.contextmanager
 def _as_backup_error() -> Generator[None]:
     try:
         yield
-    except MomentError as problem:
+    except RecoveryPointError as problem:
         raise operations.BackupError(f"{problem}. Nothing was changed") from problem
 
 
 def _parse_time(revision: int, time_text: str) -> float | None:
     """Return the requested time in seconds since the epoch, or None if a revision is requested."""
     if bool(revision) == bool(time_text):
-        raise MomentError("give either a time or a revision")
-    return pitr_history.time_of(time_text, time.time()) if time_text else None
+        raise RecoveryPointError("give either a time or a revision")
+    return pitr_history.parse_time(time_text, time.time()) if time_text else None
 
 
 @contextlib.contextmanager
-def _open_records(backups: operations.Operations, cluster_name: str) -> Generator[Records]:
-    found, place = backups.moments(cluster_name), backups.archive(cluster_name)
-    with create.scratch(backups.workdir) as folder:
-        yield Records(found, place, folder)
+def _open_records(backups: operations.Operations, cluster_name: str) -> Generator[HistoryReader]:
+    found, place = backups.recovery_points(cluster_name), backups.archive(cluster_name)
+    with create.work_directory(backups.workdir) as folder:
+        yield HistoryReader(found, place, folder)
 
 
-def _newest_revision(backups: operations.Operations, found: Moments, way: Way) -> int:
+def _newest_revision(
+    backups: operations.Operations, found: RecoveryPoints, way: RebuildPlan
+) -> int:
     """Return the newest known revision of the cluster that the base backup was taken from."""
     timeline = way.base.cluster_id
     archived = max(w.last for w in found.windows if w.cluster_id == timeline)

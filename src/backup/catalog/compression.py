@@ -62,7 +62,7 @@ def copy(path: pathlib.Path, target: pathlib.Path, limit: int) -> Digest:
     """
     hashed, size = hashlib.sha256(), 0
     with (
-        open(path, "rb", opener=files.regular) as read,
+        open(path, "rb", opener=files.regular_file_opener) as read,
         open(target, "xb", opener=_open_private) as output,
     ):
         while block := read.read(_CHUNK):
@@ -96,7 +96,7 @@ def choose(path: pathlib.Path) -> str:
     return tool if packed <= _MAX_RATIO * taken else ""
 
 
-def pack(source: pathlib.Path, target: pathlib.Path, compression: str) -> Digest:
+def compress(source: pathlib.Path, target: pathlib.Path, compression: str) -> Digest:
     """Compress `source` to `target`, and return the digest of `target`.
 
     Raises:
@@ -115,7 +115,7 @@ def pack(source: pathlib.Path, target: pathlib.Path, compression: str) -> Digest
     return Digest(size, hashed.hexdigest())
 
 
-def unpack(source: pathlib.Path, target: pathlib.Path, compression: str, limit: int) -> Digest:
+def decompress(source: pathlib.Path, target: pathlib.Path, compression: str, limit: int) -> Digest:
     """Decompress `source` to `target`, and return the digest of `target`.
 
     Raises:

@@ -17,14 +17,14 @@ from backup.catalog.pins import Pin
 from backup.catalog.signing import Keys
 from backup.remote import lsjson
 from machine import files, untrusted
-from machine.untrusted import OutsideError
+from machine.untrusted import InputError
 
 if TYPE_CHECKING:
     import pathlib
     from collections.abc import Collection, Iterable, Mapping
 
 SNAPSHOTS = "snapshots"
-LEFTOVER = 86400.0  # seconds after which a file without a manifest counts as a failed upload
+LEFTOVER_AGE = 86400.0  # seconds after which a file without a manifest counts as a failed upload
 _MAX_PROBLEMS = 50  # further problems are only counted
 # The temporary name of owner.json during its upload.
 _PARTIAL_OWNER = re.compile(rf"({re.escape(catalog_owner.FILE)})(\.[0-9a-z.]{{1,60}}\.partial)")
@@ -59,22 +59,22 @@ class Listing:
     leftovers: tuple[str, ...] = ()
     times: Mapping[str, float] = dataclasses.field(default_factory=dict[str, float])
     authentic: frozenset[str] = frozenset()
-    clock: float = 0.0
+    store_time: float = 0.0
     owner: catalog_owner.Owner | None = None
-    claimed: bool = False
+    has_owner_file: bool = False
     pins: Mapping[str, Pin] = dataclasses.field(default_factory=dict[str, Pin])
-    needed: frozenset[str] = frozenset()
+    archive_bases: frozenset[str] = frozenset()
     copied: frozenset[str] | None = None
-    alone: frozenset[str] = frozenset()
+    secondary_only: frozenset[str] = frozenset()
     locked: frozenset[str] = frozenset()
-    unseen: str = ""
-    unread: frozenset[str] = frozenset()
+    primary_error: str = ""
+    unreadable: frozenset[str] = frozenset()
 
-    def at(self, manifest: Manifest) -> float:
+    def time_of(self, manifest: Manifest) -> float:
         """Return when a backup was taken, in seconds since the epoch."""
         return self.times.get(manifest.id, manifest.taken_at)
 
-    def copy_of(self, wanted: str) -> str:
+    def copy_state(self, wanted: str) -> str:
         """Return the state of a backup's copy on the secondary remote, or "" if it is unknown.
 
         The state is `yes`, `no`, `only` (the primary remote no longer has the backup) or `locked`
@@ -84,11 +84,11 @@ class Listing:
             return ""
         if wanted in self.locked:
             return "locked"
-        if wanted in self.alone and not self.unseen:
+        if wanted in self.secondary_only and not self.primary_error:
             return "only"
         return "yes" if wanted in self.copied else "no"
 
-    def having(self, manifest: Manifest) -> Listing:
+    def with_backup(self, manifest: Manifest) -> Listing:
         """Return this listing with a backup that this application just stored or updated."""
         others = tuple(m for m in self.manifests if m.id != manifest.id)
         if len(others) < len(self.manifests):
@@ -103,7 +103,7 @@ class Listing:
         kept = tuple(m for m in self.manifests if m.id not in ids)
         return dataclasses.replace(self, manifests=kept, authentic=self.authentic - frozenset(ids))
 
-    def doomed(self, retention: schedule.Retention, now: float) -> frozenset[str]:
+    def expired_ids(self, retention: schedule.Retention, now: float) -> frozenset[str]:
         """Return the IDs of the backups that retention would delete.
 
         Args:
@@ -112,12 +112,14 @@ class Listing:
                 clock on this unit cannot expire backups.
         """
         unpinned = (m for m in self.manifests if m.id not in self.pins)
-        guarded = self.guarded  # search only once: there may be years of backups
-        points = (schedule.Point(m.id, self.at(m), m == guarded) for m in unpinned)
-        return retention.doomed(points, min(now, self.clock or now)) - self.needed
+        guarded = self.protected_backup  # search only once: there may be years of backups
+        points = (schedule.Point(m.id, self.time_of(m), m == guarded) for m in unpinned)
+        return (
+            retention.select_expired(points, min(now, self.store_time or now)) - self.archive_bases
+        )
 
     @property
-    def high(self) -> int:
+    def highest_revision(self) -> int:
         """The highest revision that any backup records, or 0 if there are no backups.
 
         If some backups are authentic, only they count. The newest of them covers all earlier
@@ -132,21 +134,21 @@ class Listing:
         return self.manifests[0] if self.manifests else None
 
     @property
-    def proven(self) -> Manifest | None:
+    def newest_verified(self) -> Manifest | None:
         """The newest verified backup with a valid signature. An unsigned claim could be forged."""
         mine = (m for m in self.manifests if m.id in self.authentic)
         return next((m for m in mine if m.proven_at is not None), None)
 
     @property
-    def archive_proven(self) -> Manifest | None:
+    def newest_archive_verified(self) -> Manifest | None:
         """The newest backup that a replay of the change archive was verified against."""
         return next((m for m in self.manifests if m.archive_proven_at is not None), None)
 
     @property
-    def guarded(self) -> Manifest | None:
+    def protected_backup(self) -> Manifest | None:
         """The backup that is never deleted: the newest verified one, preferably authentic."""
         unsigned = (m for m in self.manifests if m.proven_at is not None)
-        return self.proven or next(unsigned, None)
+        return self.newest_verified or next(unsigned, None)
 
 
 def select(listing: Listing, wanted: str) -> Manifest:
@@ -162,9 +164,10 @@ def select(listing: Listing, wanted: str) -> Manifest:
     newest_first = listing.manifests
     if not wanted:
         raise LookupError("no backup was specified. Give an ID from list-backups, or latest")
-    if listing.unseen and wanted in ("latest", "proven"):
+    if listing.primary_error and wanted in ("latest", "proven"):
         raise LookupError(
-            f"cannot tell which backup is {wanted}: {listing.unseen}. Run list-backups to see "
+            f"cannot tell which backup is {wanted}: {listing.primary_error}. Run list-backups to "
+            "see "
             "the copies on the secondary remote, and give the ID of one"
         )
     if not newest_first:
@@ -172,9 +175,9 @@ def select(listing: Listing, wanted: str) -> Manifest:
     if wanted == "latest":
         return newest_first[0]
     if wanted == "proven":
-        if listing.guarded is None:
+        if listing.protected_backup is None:
             raise LookupError("no backup has been verified yet. Run verify-backup")
-        return listing.guarded
+        return listing.protected_backup
     found = [
         m for m in newest_first if m.id.startswith(wanted) or m.id.rpartition("-")[2] == wanted
     ]
@@ -185,7 +188,7 @@ def select(listing: Listing, wanted: str) -> Manifest:
     return found[0]
 
 
-def judge(
+def build_listing(
     entries: Iterable[lsjson.Entry],
     texts: Mapping[str, str],
     now: float,
@@ -206,7 +209,7 @@ def judge(
     problems: list[str] = []
     unread: list[str] = []
     owner: catalog_owner.Owner | None = None
-    pins = catalog_pins.take(objects, texts)
+    pins = catalog_pins.pop_pins(objects, texts)
     if claimed:
         try:
             owner = catalog_owner.Owner.from_json(texts.get(catalog_owner.FILE, ""))
@@ -236,7 +239,7 @@ def judge(
             continue
         if match[1] in ids and not name.endswith(".partial"):
             continue
-        if entry.modified and min(now, clock) - entry.modified > LEFTOVER:
+        if entry.modified and min(now, clock) - entry.modified > LEFTOVER_AGE:
             leftovers.append(f"{SNAPSHOTS}/{name}")
             problems.append(f"{name} has no manifest: it was left by a failed upload")
         else:
@@ -247,12 +250,12 @@ def judge(
         for m in found
         if objects[m.file].archive_class
     )
-    times = {m.id: backup_manifest.taken(m, objects[m.file].modified) for m in found}
+    times = {m.id: backup_manifest.plausible_time(m, objects[m.file].modified) for m in found}
     problems += filter(None, (_time_problem(m, times[m.id], now) for m in found))
     if len(problems) > _MAX_PROBLEMS:
         problems[_MAX_PROBLEMS:] = [f"{len(problems) - _MAX_PROBLEMS} more objects have problems"]
     return Listing(
-        ordered(found, times, now),
+        sort_newest_first(found, times, now),
         tuple(problems),
         tuple(leftovers),
         times,
@@ -261,7 +264,7 @@ def judge(
         owner,
         claimed,
         pins,
-        unread=frozenset(unread),
+        unreadable=frozenset(unread),
     )
 
 
@@ -273,20 +276,21 @@ def _match_name(name: str) -> re.Match[str] | None:
 def _time_problem(manifest: Manifest, at: float, now: float) -> str:
     """Return a message if a backup's time is implausible, otherwise ""."""
     if at != manifest.taken_at:
-        ahead = duration(manifest.taken_at - at)
+        ahead = format_duration(manifest.taken_at - at)
         return (
             f"{manifest.id} is dated {ahead} after its upload, so the clock of "
             f"{manifest.taken_by} was wrong. The store's time is used instead"
         )
-    if at > now + schedule.SKEW:
+    if at > now + schedule.MAX_CLOCK_SKEW:
         return (
-            f"{manifest.id} is dated {duration(at - now)} in the future. Check the clocks of this "
+            f"{manifest.id} is dated {format_duration(at - now)} in the future. Check the clocks "
+            "of this "
             f"unit and of {manifest.taken_by}"
         )
     return ""
 
 
-def ordered(
+def sort_newest_first(
     manifests: Iterable[Manifest], times: Mapping[str, float], now: float
 ) -> tuple[Manifest, ...]:
     """Sort backups newest first.
@@ -294,7 +298,10 @@ def ordered(
     Clusters are ordered by the time of their last backup, ignoring times in the future. Within a
     cluster, backups are ordered by generation and revision.
     """
-    valid = {m.id: at if (at := times[m.id]) <= now + schedule.SKEW else 0.0 for m in manifests}
+    valid = {
+        m.id: at if (at := times[m.id]) <= now + schedule.MAX_CLOCK_SKEW else 0.0
+        for m in manifests
+    }
     last: dict[int, float] = {}
     for m in manifests:
         last[m.cluster_id] = max(last.get(m.cluster_id, 0.0), valid[m.id])
@@ -312,14 +319,14 @@ def ordered(
 def _is_authentic(text: str, keys: Keys | None) -> bool:
     if not keys:
         return False
-    with contextlib.suppress(OutsideError, ValueError):
-        return keys.holds(
-            backup_manifest.KIND, untrusted.json_object(text, backup_manifest.LARGEST, depth=4)
+    with contextlib.suppress(InputError, ValueError):
+        return keys.verify(
+            backup_manifest.KIND, untrusted.json_object(text, backup_manifest.MAX_BYTES, depth=4)
         )
     return False
 
 
-def duration(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """Format a duration for people: `42 s`, `12 min`, `5 h`, `3 days`."""
     for limit, unit, size in ((120, "s", 1), (7200, "min", 60), (172800, "h", 3600)):
         if seconds < limit:
@@ -362,9 +369,9 @@ def _complete_manifest(
     return manifest
 
 
-def text_of(path: pathlib.Path) -> str | None:
+def read_cached(path: pathlib.Path) -> str | None:
     """Return the text of a cached manifest, or None if it is too large or not a regular file."""
-    with contextlib.suppress(OSError), files.opened(path) as descriptor:
-        if os.fstat(descriptor).st_size <= backup_manifest.LARGEST:
-            return os.read(descriptor, backup_manifest.LARGEST).decode(errors="replace")
+    with contextlib.suppress(OSError), files.open_file(path) as descriptor:
+        if os.fstat(descriptor).st_size <= backup_manifest.MAX_BYTES:
+            return os.read(descriptor, backup_manifest.MAX_BYTES).decode(errors="replace")
     return None

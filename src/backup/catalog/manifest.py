@@ -18,9 +18,9 @@ FORMAT = 1
 SUFFIXES = {"": ".db", "zstd": ".db.zst", "gzip": ".db.gz"}
 ID = re.compile(r"[0-9]{8}T[0-9]{6}Z-g[0-9]{1,20}-r[0-9]{1,20}-[0-9a-f]{6}")
 KIND = "manifest"  # the document kind in a manifest's signature
-LARGEST = 256 * 1024  # enough for the names of a thousand members
-LATEST = 32503680000.0  # seconds since the epoch: the year 3000
-LONGEST = 100 * 86400.0  # seconds; the longest plausible time to take a backup
+MAX_BYTES = 256 * 1024  # enough for the names of a thousand members
+MAX_TIMESTAMP = 32503680000.0  # seconds since the epoch: the year 3000
+MAX_DURATION = 100 * 86400.0  # seconds; the longest plausible time to take a backup
 # rclone and `Remote.put` first upload to a `.partial` name on stores that can rename.
 FILE = re.compile(rf"({ID.pattern})(\.db|\.db\.zst|\.db\.gz|\.json|\.[0-9a-z.]{{1,60}}\.partial)")
 
@@ -97,13 +97,13 @@ class Manifest:
         return self.full_size or self.size
 
     @property
-    def first(self) -> int:
+    def oldest_revision(self) -> int:
         """The oldest revision that can be restored from this backup."""
         if self.compacted:
             return self.compacted
         return max(self.hash_compacted, 1) if self.hash else self.revision
 
-    def is_of(self, version: str) -> bool:
+    def has_same_minor(self, version: str) -> bool:
         """Return whether the backup is from the same minor etcd version as `version`."""
         return versions.minor_of(self.etcd_version) == versions.minor_of(version)
 
@@ -114,8 +114,8 @@ class Manifest:
             keys: the application's keys, or None to leave the manifest unsigned.
             now: seconds since the epoch; it determines which key signs.
         """
-        raw = {"format": FORMAT, **_MANIFEST.to_object(self), "taken": stamp(self.taken_at)}
-        raw = keys.sealed(KIND, raw, now) if keys else raw
+        raw = {"format": FORMAT, **_MANIFEST.to_object(self), "taken": format_time(self.taken_at)}
+        raw = keys.sign(KIND, raw, now) if keys else raw
         return json.dumps(raw, indent=2, sort_keys=True) + "\n"
 
     @classmethod
@@ -125,12 +125,12 @@ class Manifest:
         Raises:
             ValueError: the manifest is malformed, or has an unknown format.
         """
-        values = untrusted.json_object(text, LARGEST, depth=4)
+        values = untrusted.json_object(text, MAX_BYTES, depth=4)
         if values.get("format") != FORMAT:
             named = repr(values.get("format"))[:40]
             raise ValueError(f"its format is {named}, but this charm reads only format {FORMAT}")
         took = values.get("duration")
-        if isinstance(took, (int, float)) and not 0 <= took <= LONGEST:
+        if isinstance(took, (int, float)) and not 0 <= took <= MAX_DURATION:
             values["duration"] = 0.0  # earlier charm revisions stored this after a clock change
         manifest = _MANIFEST.read(values)
         if problem := _problem(manifest):
@@ -145,14 +145,14 @@ _MANIFEST = codec.Codec(
         "cluster_id": codec.Form(hexadecimal=True),
         "sha256": _HASH,
         "stored_sha256": _HASH,
-        "members": codec.Form(longest=256, count=10_000),
-        "taken_at": codec.Form(most=LATEST),
-        "proven_at": codec.Form(most=LATEST),
-        "archive_proven_at": codec.Form(most=LATEST),
-        "duration": codec.Form(most=LONGEST),
-        "hash_compacted": codec.Form(least=-1),  # etcd reports -1 before the first compaction
+        "members": codec.Form(max_length=256, max_items=10_000),
+        "taken_at": codec.Form(maximum=MAX_TIMESTAMP),
+        "proven_at": codec.Form(maximum=MAX_TIMESTAMP),
+        "archive_proven_at": codec.Form(maximum=MAX_TIMESTAMP),
+        "duration": codec.Form(maximum=MAX_DURATION),
+        "hash_compacted": codec.Form(minimum=-1),  # etcd reports -1 before the first compaction
     },
-    otherwise=codec.Form(longest=256),
+    otherwise=codec.Form(max_length=256),
 )
 
 
@@ -171,17 +171,17 @@ def _problem(manifest: Manifest) -> str:
 
 def new_id(taken_at: float, generation: int, revision: int) -> str:
     """Return a backup ID: time, generation, revision, and six random digits for uniqueness."""
-    utc = stamp(taken_at).replace("-", "").replace(":", "")
+    utc = format_time(taken_at).replace("-", "").replace(":", "")
     return f"{utc}-g{generation}-r{revision}-{secrets.token_hex(3)}"
 
 
-def stamp(seconds: float) -> str:
+def format_time(seconds: float) -> str:
     """Format seconds since the epoch as UTC, such as `2026-11-21T02:08:49Z`."""
     utc = datetime.datetime.fromtimestamp(int(seconds), tz=datetime.timezone.utc)
     return utc.strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-def taken(manifest: Manifest, stored: float) -> float:
+def plausible_time(manifest: Manifest, stored: float) -> float:
     """Return when a backup was taken, or its upload time `stored` if the manifest's is later."""
-    late = stored and manifest.taken_at > stored + schedule.SKEW
+    late = stored and manifest.taken_at > stored + schedule.MAX_CLOCK_SKEW
     return stored if late else manifest.taken_at

@@ -48,9 +48,9 @@ class Owner:
         return _OWNER.read(raw)
 
     @property
-    def words(self) -> str:
+    def description(self) -> str:
         """The application and its model, for messages."""
         return f"application {self.application} of model {self.model} ({self.model_uuid[:8]})"
 
 
-_OWNER = codec.Codec(Owner, otherwise=codec.Form(longest=256))
+_OWNER = codec.Codec(Owner, otherwise=codec.Form(max_length=256))

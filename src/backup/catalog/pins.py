@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 SUFFIX = ".pin.json"
 FORMAT = 1
-LONGEST = 200  # characters
+MAX_LABEL = 200  # characters
 
 
 @dataclasses.dataclass(frozen=True)
@@ -38,17 +38,17 @@ class Pin:
     at: float = 0.0
 
     @property
-    def words(self) -> str:
+    def description(self) -> str:
         """The label and its author, for messages."""
         return f"{self.label} ({self.by})" if self.label else "its pin cannot be read"
 
-    def record(self) -> dict[str, str]:
+    def to_result(self) -> dict[str, str]:
         """Return the pin for machine-readable output."""
-        return {"label": self.label, "by": self.by, "at": manifest.stamp(self.at)}
+        return {"label": self.label, "by": self.by, "at": manifest.format_time(self.at)}
 
     def to_json(self) -> str:
         """Return the pin as it is stored on the remote."""
-        raw = {"format": FORMAT, **_PIN.to_object(self), "pinned": manifest.stamp(self.at)}
+        raw = {"format": FORMAT, **_PIN.to_object(self), "pinned": manifest.format_time(self.at)}
         return json.dumps(raw, indent=2, sort_keys=True) + "\n"
 
     @classmethod
@@ -58,31 +58,33 @@ class Pin:
         Raises:
             ValueError: it is malformed, or has an unknown format.
         """
-        raw = untrusted.json_object(text, manifest.LARGEST, depth=4)
+        raw = untrusted.json_object(text, manifest.MAX_BYTES, depth=4)
         if raw.get("format") != FORMAT:
             raise ValueError("its format is not supported")
         return _PIN.read(raw)
 
 
-_PIN = codec.Codec(Pin, {"at": codec.Form(most=manifest.LATEST)}, otherwise=codec.Form())
+_PIN = codec.Codec(Pin, {"at": codec.Form(maximum=manifest.MAX_TIMESTAMP)}, otherwise=codec.Form())
 
 
-def labelled(label: str, by: str, at: float) -> Pin:
+def new_pin(label: str, by: str, at: float) -> Pin:
     """Return a pin with the operator's label.
 
     Raises:
         ValueError: the label is empty, too long or not printable.
     """
     label = label.strip()
-    if not label.isprintable() or not 0 < len(label) <= LONGEST:
+    if not label.isprintable() or not 0 < len(label) <= MAX_LABEL:
         raise ValueError(
-            f"the label must be one line of 1 to {LONGEST} characters that says why the backup "
+            f"the label must be one line of 1 to {MAX_LABEL} characters that says why the backup "
             "is kept. Nothing was pinned"
         )
     return Pin(label, by, float(int(at)))
 
 
-def take(objects: MutableMapping[str, lsjson.Entry], texts: Mapping[str, str]) -> dict[str, Pin]:
+def pop_pins(
+    objects: MutableMapping[str, lsjson.Entry], texts: Mapping[str, str]
+) -> dict[str, Pin]:
     """Remove the pins from `objects`, and return them by backup ID.
 
     A pin that cannot be read still protects its backup.

@@ -101,16 +101,16 @@ class Catalog:
             # Always download owner.json: a new one may have the same size, and some stores
             # report no modification time.
             files.remove(folder / catalog_owner.FILE)
-            self._snapshots.mirror(_METADATA_FILES, folder, backup_manifest.LARGEST)
+            self._snapshots.mirror(_METADATA_FILES, folder, backup_manifest.MAX_BYTES)
             names = {entry.name for entry in entries}
             texts: dict[str, str] = {}
             for path in folder.iterdir():
-                text = listing.text_of(path) if path.name in names else None
+                text = listing.read_cached(path) if path.name in names else None
                 if text is None:
                     files.remove(path)
                 else:
                     texts[path.name] = text
-        return listing.judge(entries, texts, time.time(), self._keys)
+        return listing.build_listing(entries, texts, time.time(), self._keys)
 
     def publish(
         self,
@@ -128,11 +128,11 @@ class Catalog:
             self._snapshots.put(file, manifest.file, progress=progress)
             took = manifest.duration or time.time() - manifest.taken_at
             known = (
-                0 <= took <= backup_manifest.LONGEST
+                0 <= took <= backup_manifest.MAX_DURATION
             )  # otherwise the clock was changed meanwhile
             done = dataclasses.replace(manifest, duration=took if known else 0.0)
             sent.insert(0, f"{manifest.id}.json")
-            self.describe(done)
+            self.write_manifest(done)
         except RemoteError:
             # Delete the snapshot only if no manifest refers to it. Ours may have been stored
             # despite the error, or another unit may have copied the same backup meanwhile.
@@ -143,7 +143,7 @@ class Catalog:
             raise
         return done
 
-    def describe(self, manifest: Manifest, *, sign: bool = True) -> None:
+    def write_manifest(self, manifest: Manifest, *, sign: bool = True) -> None:
         """Write or overwrite a manifest.
 
         Args:
@@ -156,7 +156,7 @@ class Catalog:
         text = manifest.to_json(self._keys if sign else None, time.time())
         self._snapshots.put_bytes(f"{manifest.id}.json", text.encode())
 
-    def claim(self, owner: catalog_owner.Owner) -> None:
+    def write_owner(self, owner: catalog_owner.Owner) -> None:
         """Record which application owns this folder.
 
         Raises:
@@ -180,7 +180,7 @@ class Catalog:
         """
         return self._snapshots.delete(f"{backup_id}{pins.SUFFIX}")
 
-    def mark_proven(
+    def mark_verified(
         self,
         manifest: Manifest,
         at: float,
@@ -208,10 +208,10 @@ class Catalog:
             hash=hashed[0] or manifest.hash,
             hash_compacted=hashed[1] if hashed[0] else manifest.hash_compacted,
         )
-        self.describe_proven(verified, sign=sign)
+        self.update_manifest(verified, sign=sign)
         return verified
 
-    def describe_proven(self, manifest: Manifest, *, sign: bool = True) -> None:
+    def update_manifest(self, manifest: Manifest, *, sign: bool = True) -> None:
         """Overwrite a manifest after a verification, unless the backup was deleted meanwhile.
 
         A manifest without a snapshot would never be cleaned up.
@@ -223,7 +223,7 @@ class Catalog:
             raise RemoteError(
                 error_map.Kind.NOT_FOUND, f"{manifest.id} was deleted during its verification"
             )
-        self.describe(manifest, sign=sign)
+        self.write_manifest(manifest, sign=sign)
 
     def manifest(self, backup_id: str) -> Manifest:
         """Download the manifest of one backup.
@@ -234,7 +234,7 @@ class Catalog:
         if not backup_manifest.ID.fullmatch(backup_id):
             raise RemoteError(error_map.Kind.NOT_FOUND, f"{backup_id[:80]!r} is not a backup ID")
         try:
-            found = self._snapshots.get_bytes(f"{backup_id}.json", backup_manifest.LARGEST + 1)
+            found = self._snapshots.get_bytes(f"{backup_id}.json", backup_manifest.MAX_BYTES + 1)
             text = found.decode(errors="replace")
             return Manifest.from_json(text)
         except ValueError as error:
@@ -244,7 +244,7 @@ class Catalog:
         except RemoteError as error:
             if error.kind is error_map.Kind.NOT_FOUND:
                 raise RemoteError(
-                    error.kind, f"there is no backup {backup_id} in {self.remote.words}"
+                    error.kind, f"there is no backup {backup_id} in {self.remote.location}"
                 ) from error
             raise
 
@@ -288,7 +288,7 @@ class Catalog:
         present = {entry.name for entry in self._snapshots.list()}
         unpinned = [m for m in backups if f"{m.id}{pins.SUFFIX}" not in present]
         try:
-            with error_map.held():
+            with error_map.ignore_protected():
                 self._snapshots.delete_all([f"{m.id}.json" for m in unpinned])
         finally:  # some manifests may have been deleted before the failure
             gone = self._delete_files(unpinned, authentic)
@@ -300,14 +300,14 @@ class Catalog:
         gone: dict[str, str] = {}
         for manifest in (m for m in backups if f"{m.id}.json" not in present):
             if f"{manifest.id}{pins.SUFFIX}" in present:  # pinned meanwhile: put its manifest back
-                self.describe(manifest, sign=manifest.id in authentic)
+                self.write_manifest(manifest, sign=manifest.id in authentic)
             else:
                 gone[manifest.id] = manifest.file
-        with error_map.held():
+        with error_map.ignore_protected():
             self._snapshots.delete_all(list(gone.values()))
         return set(gone)
 
-    def sweep(self, names: Iterable[str]) -> None:
+    def delete_leftovers(self, names: Iterable[str]) -> None:
         """Delete the objects named in `Listing.leftovers`, and abort old multipart uploads.
 
         Objects that the store refuses to delete are skipped.
@@ -316,6 +316,6 @@ class Catalog:
             RemoteError: a delete failed for another reason.
         """
         for name in names:
-            with error_map.held():
+            with error_map.ignore_protected():
                 self.remote.delete(name)
-        self.remote.abort_uploads(listing.LEFTOVER)
+        self.remote.abort_uploads(listing.LEFTOVER_AGE)

@@ -54,18 +54,18 @@ class Keys:
         return bool(self.keys)
 
     @property
-    def mark(self) -> str:
+    def fingerprint(self) -> str:
         """A string that changes with the keys and reveals no secret."""
         return " ".join(key.name for key in self.keys)
 
-    def renewed(self, now: float) -> Keys:
+    def rotated(self, now: float) -> Keys:
         """Return these keys, with a new one added if there is none or the newest is a year old."""
         if self.keys and now - self.keys[0].made_at < _ROTATION_AGE:
             return self
         made = Key(secrets.token_hex(4), secrets.token_hex(_KEY_BYTES), float(int(now)))
         return Keys((made, *self.keys)[:_MAX_KEYS])
 
-    def sealed(self, kind: str, document: Mapping[str, Any], now: float) -> dict[str, Any]:
+    def sign(self, kind: str, document: Mapping[str, Any], now: float) -> dict[str, Any]:
         """Return a document with its signature added, or unchanged if there are no keys.
 
         Args:
@@ -83,7 +83,7 @@ class Keys:
         active = [key for key in self.keys if now - key.made_at >= _ACTIVATION_DELAY]
         return active[0] if active else self.keys[-1]
 
-    def holds(self, kind: str, document: Mapping[str, Any]) -> bool:
+    def verify(self, kind: str, document: Mapping[str, Any]) -> bool:
         """Return whether one of these keys signed the document.
 
         Args:
@@ -97,7 +97,7 @@ class Keys:
         matching = (key for key in self.keys if key.name == document.get(_KEY_FIELD))
         return any(hmac.compare_digest(_hmac(key, kind, named), signature) for key in matching)
 
-    def stamp(self, kind: str, document: Mapping[str, Any], now: float) -> str:
+    def short_signature(self, kind: str, document: Mapping[str, Any], now: float) -> str:
         """Return the key's name and a signature that fit in a file name, or "" without keys.
 
         The arguments are as for `sign`.
@@ -107,7 +107,7 @@ class Keys:
         key = self._signing_key(now)
         return f"{key.name}-{_hmac(key, kind, document)[:_SHORT_DIGITS]}"
 
-    def stamped(self, kind: str, document: Mapping[str, Any], signature: str) -> bool:
+    def verify_short(self, kind: str, document: Mapping[str, Any], signature: str) -> bool:
         """Return whether `signature` is a valid result of `short_signature` for the document."""
         matching = (key for key in self.keys if signature.startswith(f"{key.name}-"))
         given = (f"{key.name}-{_hmac(key, kind, document)[:_SHORT_DIGITS]}" for key in matching)

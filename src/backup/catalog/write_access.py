@@ -30,13 +30,13 @@ class Claimant:
     token: str = ""
     continues: str = ""
 
-    def owner(self, cluster_id: int) -> catalog_owner.Owner:
+    def to_owner(self, cluster_id: int) -> catalog_owner.Owner:
         """Return the owner record for this application, whose cluster has the given ID."""
         return catalog_owner.Owner(
             self.application, self.model, self.model_uuid, f"{cluster_id:x}", self.token
         )
 
-    def refused(self, listing: Listing, folder: str, cluster_id: int) -> str:
+    def denial_reason(self, listing: Listing, folder: str, cluster_id: int) -> str:
         """Return why this application may not write to the folder, or "" if it may.
 
         Args:
@@ -46,7 +46,7 @@ class Claimant:
         """
         if not self.application or self._owns(listing, folder, {f"{cluster_id:x}"} - {"0"}):
             return ""
-        whose = listing.owner.words if listing.owner else "another cluster"
+        whose = listing.owner.description if listing.owner else "another cluster"
         return (
             f"the folder {folder} on the remote belongs to {whose}. Nothing is written or deleted "
             "there. Set another cluster-name. If the owner is permanently gone, run `juju run "
@@ -59,7 +59,7 @@ class Claimant:
         if owner is not None:
             same = (owner.model_uuid, owner.application) == (self.model_uuid, self.application)
             return same or owner.cluster_id in clusters
-        if listing.claimed:  # owner.json exists, but cannot be read
+        if listing.has_owner_file:  # owner.json exists, but cannot be read
             return False
         # Earlier charm revisions wrote no owner.json, so judge by the newest backup.
         newest = listing.newest

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 FOLDER = "archive"
-KIND = "segment"  # the kind of object, which is part of what is signed
+SIGNATURE_KIND = "segment"  # the kind of object, which is part of what is signed
 NEWEST_LISTED = 150_000
 """Covers `recovery_points.MAX_SEGMENTS`, the segments back to their base, and a margin."""
 OLDEST_LISTED = 10_000
@@ -82,12 +82,12 @@ class Segment:
         return self.name.rpartition("/")[2]
 
     @property
-    def order(self) -> tuple[int, int, float]:
+    def sort_key(self) -> tuple[int, int, float]:
         """The key by which one cluster's segments are sorted."""
         return self.first, self.last, self.ended
 
     @property
-    def largest(self) -> int:
+    def max_size(self) -> int:
         """The most bytes to accept when downloading this segment."""
         return self.size if self.size > 0 else _LARGEST
 
@@ -97,7 +97,7 @@ class Segment:
         return f"{self.first:016}-{self.last:016}-{began:013}-{ended:013}-{self.digest}"
 
     @classmethod
-    def read(cls, name: str, size: int = 0, stored: float = 0.0) -> Segment | None:
+    def parse(cls, name: str, size: int = 0, stored: float = 0.0) -> Segment | None:
         """Parse a path inside the archive's folder. Return None if it is not a segment's path."""
         match = _NAME.fullmatch(name)
         if not match:
@@ -108,13 +108,15 @@ class Segment:
         began, ended = int(match[4]) / 1000, int(match[5]) / 1000
         return cls(cluster_id, first, last, began, ended, match[6], match[7], size, stored)
 
-    def sealed(self, keys: Keys, now: float) -> Segment:
+    def signed(self, keys: Keys, now: float) -> Segment:
         """Return a copy with the application's signature over the rest of the name."""
-        return dataclasses.replace(self, code=keys.stamp(KIND, self._document, now))
+        return dataclasses.replace(
+            self, code=keys.short_signature(SIGNATURE_KIND, self._document, now)
+        )
 
-    def authentic(self, keys: Keys) -> bool:
+    def is_authentic(self, keys: Keys) -> bool:
         """Return whether this application signed the segment."""
-        return keys.stamped(KIND, self._document, self.code)
+        return keys.verify_short(SIGNATURE_KIND, self._document, self.code)
 
     @property
     def _document(self) -> dict[str, str]:
@@ -145,7 +147,7 @@ class Archive:
         self._keys = keys
         self._leftovers: tuple[str, ...] = ()  # interrupted uploads in the last listing
 
-    def read(self, cluster_id: int | None = None) -> tuple[Segment, ...]:
+    def list_segments(self, cluster_id: int | None = None) -> tuple[Segment, ...]:
         """Return the trusted segments of all clusters, or of one cluster, sorted by name.
 
         If the archive has outgrown its limit, only the newest and the oldest are returned.
@@ -162,9 +164,9 @@ class Archive:
                 found |= _list_segments(self._copy, subfolder).segments()
             except RemoteError as error:
                 log.warning("cannot list the archive on the secondary remote: %s", error)
-        return believed([found[name] for name in sorted(found)], self._keys)
+        return trusted_segments([found[name] for name in sorted(found)], self._keys)
 
-    def is_whole(self, segment: Segment, path: pathlib.Path) -> bool:
+    def is_intact(self, segment: Segment, path: pathlib.Path) -> bool:
         """Download a segment to the new file `path`, and return whether its checksum matches.
 
         On an encrypted remote, a truncated file looks like a dropped connection. So a segment also
@@ -177,7 +179,7 @@ class Archive:
         size = segment.size if segment.size > 0 else None
         for first_try in (True, False):
             try:
-                self.remote.get(segment.name, path, size=size, largest=segment.largest)
+                self.remote.get(segment.name, path, size=size, largest=segment.max_size)
                 return compression.digest(path).sha256.startswith(segment.digest)
             except RemoteError as error:  # noqa: PERF203 - twice at most
                 if error.kind is error_map.Kind.ARCHIVED:
@@ -193,7 +195,7 @@ class Archive:
             return True
         return False
 
-    def put_all(self, segments: Sequence[Segment], folder: pathlib.Path) -> None:
+    def upload_all(self, segments: Sequence[Segment], folder: pathlib.Path) -> None:
         """Upload segments of one cluster from a folder that `download` filled.
 
         Raises:
@@ -203,7 +205,7 @@ class Archive:
             [s.file for s in segments], folder
         )
 
-    def get(self, segments: Sequence[Segment], folder: pathlib.Path) -> list[pathlib.Path]:
+    def download(self, segments: Sequence[Segment], folder: pathlib.Path) -> list[pathlib.Path]:
         """Download segments of one cluster, except those that are already in the folder.
 
         Args:
@@ -225,7 +227,9 @@ class Archive:
             )
         return [folder / segment.file for segment in segments]
 
-    def get_sound(self, segments: Sequence[Segment], folder: pathlib.Path) -> tuple[Segment, ...]:
+    def download_intact(
+        self, segments: Sequence[Segment], folder: pathlib.Path
+    ) -> tuple[Segment, ...]:
         """Download like `download`, but skip damaged segments. Return the intact segments.
 
         Raises:
@@ -237,7 +241,7 @@ class Archive:
                 raise refused
             paths = {each: folder / each.file for each in missing}
             missing = [
-                s for s, path in paths.items() if not (self.is_whole(s, path) and path.exists())
+                s for s, path in paths.items() if not (self.is_intact(s, path) and path.exists())
             ]
         return tuple(segment for segment in segments if segment not in missing)
 
@@ -249,7 +253,7 @@ class Archive:
         for remote in filter(None, (self.remote, self._copy)):
             if not missing:
                 break
-            names, largest = [s.file for s in missing], max(s.largest for s in missing)
+            names, largest = [s.file for s in missing], max(s.max_size for s in missing)
             try:
                 remote.child(f"{segments[0].cluster_id:x}").get_all(names, folder, largest)
             except RemoteError as error:
@@ -271,16 +275,16 @@ class Archive:
         """
         names = [each.name for each in sorted(segments, key=lambda segment: segment.ended)]
         done, count = 0, 1
-        with error_map.held():
+        with error_map.ignore_protected():
             self.remote.delete_all(self._leftovers)
-        with error_map.held():
+        with error_map.ignore_protected():
             while done < len(names):  # start with small batches, because each refusal is slow
                 self.remote.delete_all(names[done : done + count])
                 done, count = min(done + count, len(names)), min(10 * count, _BATCH)
         return done
 
 
-def believed(segments: Sequence[Segment], keys: Keys | None) -> tuple[Segment, ...]:
+def trusted_segments(segments: Sequence[Segment], keys: Keys | None) -> tuple[Segment, ...]:
     """Filter out segments that may be forged.
 
     Anyone with write access to the remote could add segments that extend or alter the history. So
@@ -292,11 +296,11 @@ def believed(segments: Sequence[Segment], keys: Keys | None) -> tuple[Segment, .
         segments: all segments of one or more clusters.
         keys: the application's signing keys, if it has any.
     """
-    ours = {segment for segment in segments if keys and segment.authentic(keys)}
+    ours = {segment for segment in segments if keys and segment.is_authentic(keys)}
     if not ours:
         return tuple(segments)
     clusters, began = {segment.cluster_id for segment in ours}, dict[int, float]()
-    for segment in sorted(segments, key=lambda s: s.order):
+    for segment in sorted(segments, key=lambda s: s.sort_key):
         if segment in ours or segment.cluster_id not in clusters:
             began.setdefault(segment.cluster_id, segment.began)
     since = min(began[cluster] for cluster in clusters)
@@ -304,7 +308,7 @@ def believed(segments: Sequence[Segment], keys: Keys | None) -> tuple[Segment, .
     return tuple(s for s in segments if s in ours or s.cluster_id in before)
 
 
-def digest(segments: Iterable[Segment]) -> str:
+def chain_digest(segments: Iterable[Segment]) -> str:
     """Return a fingerprint of a sequence of segments, or "" if it is empty."""
     names = "\n".join(segment.name for segment in segments)
     return hashlib.sha256(names.encode()).hexdigest() if names else ""
@@ -329,7 +333,7 @@ class _BoundedListing:
         """Add an object. An oversized one is ignored: it could fill the disk of its reader."""
         name = self._prefix + entry.name
         self._store_clock = max(self._store_clock, entry.modified)
-        if entry.size <= _LARGEST and (segment := Segment.read(name, entry.size, entry.modified)):
+        if entry.size <= _LARGEST and (segment := Segment.parse(name, entry.size, entry.modified)):
             self._segments.append(segment)
             if len(self._segments) >= NEWEST_LISTED + 2 * OLDEST_LISTED:
                 self._trim()
@@ -343,7 +347,7 @@ class _BoundedListing:
 
     def leftovers(self) -> tuple[str, ...]:
         """Return the names of unfinished uploads that are over a day old by the store's clock."""
-        limit = self._store_clock - listing.LEFTOVER
+        limit = self._store_clock - listing.LEFTOVER_AGE
         return tuple(sorted(name for name, stored in self._partial if 0 < stored < limit))
 
     def _trim(self) -> None:
@@ -362,7 +366,7 @@ def _list_segments(remote: rclone.Remote, subfolder: str) -> _BoundedListing:
         log.warning(
             "%s has more than %d segments, so older ones are ignored. Allow deletes there, or "
             "expire old segments with a lifecycle rule.",
-            remote.words,
+            remote.location,
             NEWEST_LISTED + OLDEST_LISTED,
         )
     return listed

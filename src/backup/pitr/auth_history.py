@@ -29,7 +29,7 @@ AUTHENTICATION = "authentication"
 
 
 @dataclasses.dataclass(frozen=True)
-class Target:
+class AuthTarget:
     """The auth state that a restore should produce.
 
     Attributes:
@@ -99,7 +99,7 @@ def read_headers(
         errors.ArchiveError: a file matches its checksum but is not a segment.
     """
     headers: list[segment.Header] = []
-    for each in source.get_sound(segments, folder):
+    for each in source.download_intact(segments, folder):
         with (folder / each.file).open("rb") as file:
             headers.append(segment.read_header(file))
     return headers
@@ -110,7 +110,7 @@ def target_at(
     at: float | None,
     backups: Iterable[Manifest],
     headers: Sequence[segment.Header],
-) -> Target:
+) -> AuthTarget:
     """Return the auth state to restore for a recovery point.
 
     Args:
@@ -131,7 +131,7 @@ def target_at(
     ]
     counted = [reading for reading in readings if reading.auth_revision]
     revisions = [state.revision for state in _bracket(counted, revision, at) if state]
-    return Target(
+    return AuthTarget(
         revision=min(revisions, default=0),
         enabled=any(flags),
         uncertain=len(set(revisions)) > 1 or len(set(flags)) > 1,

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from backup.catalog import manifest
 from backup.pitr import archive
-from backup.pitr.recovery_points import MomentError, Moments
+from backup.pitr.recovery_points import RecoveryPointError, RecoveryPoints
 from etcd.changelog import segment
 from values import times
 from values.invalid import InvalidValueError, quote
@@ -23,7 +23,7 @@ _AT_ONCE = 50  # segments downloaded at a time
 
 
 @dataclasses.dataclass(frozen=True)
-class Found:
+class RecoveryPoint:
     """A recovery point: the newest revision at a given time, or a revision given by number.
 
     Attributes:
@@ -34,7 +34,7 @@ class Found:
 
     revision: int
     cluster_id: int | None = None
-    error: float = 0.0
+    uncertainty: float = 0.0
 
 
 @dataclasses.dataclass(frozen=True)
@@ -54,7 +54,7 @@ class Change:
     key: bytes
 
 
-def time_of(text: str, now: float) -> float:
+def parse_time(text: str, now: float) -> float:
     """Return the Unix time that an operator names, in any form that `values.times` accepts.
 
     Raises:
@@ -63,22 +63,22 @@ def time_of(text: str, now: float) -> float:
     try:
         at = times.parse(text, now)
     except InvalidValueError as error:
-        raise MomentError(f"Cannot read the time {quote(text)}. {error}") from error
+        raise RecoveryPointError(f"Cannot read the time {quote(text)}. {error}") from error
     if at > now:
-        raise MomentError(
-            f"The time {quote(text)} is in the future. It is now {manifest.stamp(now)}"
+        raise RecoveryPointError(
+            f"The time {quote(text)} is in the future. It is now {manifest.format_time(now)}"
         )
     return at
 
 
-class Records:
+class HistoryReader:
     """Reads the segments of an archive to answer queries.
 
     Every method can raise `errors.ArchiveError` if a segment is damaged, and
     `RemoteError` if it cannot be downloaded.
     """
 
-    def __init__(self, found: Moments, place: archive.Archive, folder: pathlib.Path):
+    def __init__(self, found: RecoveryPoints, place: archive.Archive, folder: pathlib.Path):
         """Prepare to read an archive.
 
         Args:
@@ -86,18 +86,18 @@ class Records:
             place: the archive to download segments from.
             folder: a private directory for the downloads.
         """
-        self.found = found
+        self.points = found
         self._place = place
         self._folder = folder
 
-    def at(self, time: float) -> Found:
+    def point_at(self, time: float) -> RecoveryPoint:
         """Return the newest revision at a Unix time.
 
         Raises:
             RecoveryPointError: the archive does not cover that time.
         """
-        held = self.found.recorded_at(time)
-        (path,) = self._place.get([held], self._folder)
+        held = self.points.segment_at(time)
+        (path,) = self._place.download([held], self._folder)
         with path.open("rb") as file:
             looks = segment.read_header(file).moments
         then = int(time * 1e9)
@@ -110,26 +110,26 @@ class Records:
                 revision = max(revision, record.changes[-1].revision)
         since = max((look.answered / 1e9 for look in known), default=held.began)
         until = min((look.asked / 1e9 for look in looks if look.asked >= then), default=held.ended)
-        return Found(revision, held.cluster_id, max(until - since, 0.0))
+        return RecoveryPoint(revision, held.cluster_id, max(until - since, 0.0))
 
-    def leave_out_damaged(self, moment: Found) -> None:
+    def drop_if_damaged(self, moment: RecoveryPoint) -> None:
         """Drop the segment that holds a recovery point from `found` if it is damaged.
 
         The revision may still be restorable from a later backup.
         """
         held = self._holding(moment)
-        damaged = {*held} - {*self._place.get_sound(held, self._folder)}
-        left = tuple(segment for segment in self.found.segments if segment not in damaged)
-        self.found = dataclasses.replace(self.found, segments=left)
+        damaged = {*held} - {*self._place.download_intact(held, self._folder)}
+        left = tuple(segment for segment in self.points.segments if segment not in damaged)
+        self.points = dataclasses.replace(self.points, segments=left)
 
-    def auth_revision(self, moment: Found) -> int:
+    def auth_revision(self, moment: RecoveryPoint) -> int:
         """Return etcd's auth revision at a recovery point, or 0 if the archive lacks it."""
-        for path in self._place.get(self._holding(moment), self._folder):
+        for path in self._place.download(self._holding(moment), self._folder):
             with path.open("rb") as file:
                 return segment.read_header(file).auth_revision
         return 0
 
-    def around(self, moment: Found, count: int) -> tuple[Change, ...]:
+    def changes_around(self, moment: RecoveryPoint, count: int) -> tuple[Change, ...]:
         """Return the last `count` changes up to a recovery point, and the next `count`.
 
         Raises:
@@ -137,7 +137,7 @@ class Records:
         """
         before: collections.deque[Change] = collections.deque(maxlen=count)
         after: list[Change] = []
-        chosen = self.found.around(moment.revision, count, moment.cluster_id)
+        chosen = self.points.segments_around(moment.revision, count, moment.cluster_id)
         for change in self._changes(chosen):
             if change.revision <= moment.revision:
                 before.append(change)
@@ -147,7 +147,7 @@ class Records:
                 break
         return (*before, *after)
 
-    def history(self, prefix: bytes, since: float, count: int) -> tuple[Change, ...]:
+    def recent_changes(self, prefix: bytes, since: float, count: int) -> tuple[Change, ...]:
         """Return the most recent changes, oldest first.
 
         Args:
@@ -155,7 +155,7 @@ class Records:
             since: include only changes from this Unix time on.
             count: the most changes to return.
         """
-        chosen = [s for own in self.found.timelines.values() for s in own if s.ended >= since]
+        chosen = [s for own in self.points.timelines.values() for s in own if s.ended >= since]
         changes = (
             change
             for change in self._changes(chosen)
@@ -163,11 +163,11 @@ class Records:
         )
         return tuple(collections.deque(changes, maxlen=count))
 
-    def _holding(self, moment: Found) -> tuple[archive.Segment, ...]:
+    def _holding(self, moment: RecoveryPoint) -> tuple[archive.Segment, ...]:
         """Return the segment that holds a recovery point, or () if the archive lacks it."""
         try:
-            return self.found.around(moment.revision, 0, moment.cluster_id)[-1:]
-        except MomentError:
+            return self.points.segments_around(moment.revision, 0, moment.cluster_id)[-1:]
+        except RecoveryPointError:
             return ()
 
     def _changes(self, chosen: Iterable[archive.Segment]) -> Iterator[Change]:
@@ -175,7 +175,7 @@ class Records:
         for _, own in itertools.groupby(chosen, key=lambda segment: segment.cluster_id):
             last = 0
             while some := list(itertools.islice(own, _AT_ONCE)):
-                for path in self._place.get(some, self._folder):
+                for path in self._place.download(some, self._folder):
                     for record in segment.read(path):
                         at = record.at / 1e9
                         for change in record.changes:

@@ -52,13 +52,13 @@ def rebuild(
     try:
         if revision < base.revision:
             known = functools.partial(_archived_ttls, recorded, keys, base.cluster_id, downloads)
-            replay.cut(path, revision, leases=known)
+            replay.truncate(path, revision, leases=known)
         elif revision > base.revision:
-            every = recorded.read(base.cluster_id)
+            every = recorded.list_segments(base.cluster_id)
             found = _planned_segments(every, keys, base.revision, revision, digest)
             _check_space(path.parent, sum(each.size for each in found))  # etcd shares this disk
             downloads.mkdir(mode=0o700, exist_ok=True)
-            files = recorded.get(found, downloads)
+            files = recorded.download(found, downloads)
             headers = _headers(files)
             _check_space(path.parent, sum(header.size for header in headers))
             replay.roll_forward(
@@ -90,9 +90,9 @@ def _planned_segments(
     digest: str,
 ) -> tuple[archive.Segment, ...]:
     """Return the segments that match `digest`, selected either with the keys or without."""
-    for candidates in (archive.believed(every, keys), every):
-        found = recovery_points.chain(candidates, after, until)
-        if archive.digest(found) == digest:
+    for candidates in (archive.trusted_segments(every, keys), every):
+        found = recovery_points.segment_chain(candidates, after, until)
+        if archive.chain_digest(found) == digest:
             return found
     raise RemoteError(
         error_map.Kind.CORRUPT,
@@ -113,7 +113,7 @@ def _archived_ttls(
     at once, it may be in the next segment.
     """
     revisions = sorted(puts.values())
-    every = archive.believed(recorded.read(cluster_id), keys)
+    every = archive.trusted_segments(recorded.list_segments(cluster_id), keys)
     wanted: dict[archive.Segment, None] = {}
     for at, each in enumerate(every):
         if bisect.bisect_left(revisions, each.first) < bisect.bisect_right(revisions, each.last):
@@ -123,7 +123,9 @@ def _archived_ttls(
     _check_space(downloads.parent, sum(each.size for each in wanted))
     downloads.mkdir(mode=0o700, exist_ok=True)
     return _ttls(
-        _headers([downloads / each.file for each in recorded.get_sound([*wanted], downloads)])
+        _headers(
+            [downloads / each.file for each in recorded.download_intact([*wanted], downloads)]
+        )
     )
 
 
@@ -165,11 +167,11 @@ def _check_hash(
         errors.ArchiveError: the hashes differ.
     """
     known = (h for h in hashes if base.revision < h.revision <= revision)
-    known = [h for h in known if max(h.compact_revision, 1) >= base.first]
+    known = [h for h in known if max(h.compact_revision, 1) >= base.oldest_revision]
     if not known:
         return
     nearest = max(known, key=lambda hashed: hashed.revision)
-    if not kv_hash.agrees(path, nearest.revision, nearest.compact_revision, nearest.hash):
+    if not kv_hash.matches_hash(path, nearest.revision, nearest.compact_revision, nearest.hash):
         raise errors.ArchiveError(
             f"the rebuilt data does not match the cluster's hash at revision {nearest.revision}. "
             "Restore a backup, or an earlier point in time"

@@ -28,18 +28,18 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
 
-MOST = 120_000
+MAX_SEGMENTS = 120_000
 """The most segments that an archive keeps. A listing has room for a few more hours' worth."""
 _MAX_CHAIN = 20_000  # segments after a base backup beyond which another backup is kept as a base
 _REPLAY_COST = 4  # time to replay a byte of changes, relative to restoring a byte of snapshot
 
 
-class MomentError(LookupError):
+class RecoveryPointError(LookupError):
     """The requested time or revision cannot be restored. The message is for the operator."""
 
 
 @dataclasses.dataclass(frozen=True)
-class Way:
+class RebuildPlan:
     """How to rebuild one revision.
 
     Attributes:
@@ -53,7 +53,7 @@ class Way:
     segments: tuple[archive.Segment, ...] = ()
 
     @property
-    def words(self) -> str:
+    def description(self) -> str:
         """The plan, described for the operator."""
         if self.segments:
             return f"{self.base.id}, rolled forward through {len(self.segments)} segments"
@@ -87,7 +87,7 @@ class Window:
 
 
 @dataclasses.dataclass(frozen=True)
-class Moments:
+class RecoveryPoints:
     """The recovery points in one backup folder.
 
     Attributes:
@@ -102,7 +102,7 @@ class Moments:
     def timelines(self) -> dict[int, list[archive.Segment]]:
         """The segments of each timeline, sorted by revision. The newest timeline comes last."""
         found: dict[int, list[archive.Segment]] = {}
-        for segment in sorted(self.segments, key=lambda s: s.order):
+        for segment in sorted(self.segments, key=lambda s: s.sort_key):
             found.setdefault(segment.cluster_id, []).append(segment)
         return dict(sorted(found.items(), key=lambda item: item[1][0].began))
 
@@ -127,19 +127,24 @@ class Moments:
 
     def _window_of(self, base: Manifest) -> Window:
         """Return the range of revisions that can be rebuilt from one backup."""
-        own, at = self.timelines.get(base.cluster_id, []), self.listing.at(base)
-        held = (s.began for s in own if base.first <= s.first and s.last <= base.revision)
+        own, at = self.timelines.get(base.cluster_id, []), self.listing.time_of(base)
+        held = (
+            s.began for s in own if base.oldest_revision <= s.first and s.last <= base.revision
+        )
         last, ended = base.revision, at
         for segment in own:
             if segment.first > last + 1:
                 break
             if segment.last >= last:
                 last, ended = segment.last, max(ended, segment.ended)
-        return Window(base.cluster_id, base.first, last, min(at, next(held, at)), ended)
+        return Window(base.cluster_id, base.oldest_revision, last, min(at, next(held, at)), ended)
 
-    def way(
-        self, revision: int, cluster_id: int | None = None, auth: auth_history.Target | None = None
-    ) -> Way:
+    def plan_rebuild(
+        self,
+        revision: int,
+        cluster_id: int | None = None,
+        auth: auth_history.AuthTarget | None = None,
+    ) -> RebuildPlan:
         """Return the cheapest plan for a revision, preferring backups signed by us.
 
         Args:
@@ -150,35 +155,35 @@ class Moments:
         Raises:
             RecoveryPointError: the revision cannot be restored. The message says what can be.
         """
-        signed, mismatch = self.listing.authentic, (auth or auth_history.Target()).mismatch
+        signed, mismatch = self.listing.authentic, (auth or auth_history.AuthTarget()).mismatch
         newest = sorted(self.listing.manifests, key=lambda m: m.id not in signed)
         for timeline in dict.fromkeys(m.cluster_id for m in newest):
             if cluster_id in (None, timeline) and (plans := self._plans(revision, timeline)):
                 return min(
                     plans, key=lambda w: (w.base.id not in signed, mismatch(w.base), w.cost)
                 )
-        raise MomentError(f"revision {revision} cannot be restored: {self.words}")
+        raise RecoveryPointError(f"revision {revision} cannot be restored: {self.summary}")
 
-    def _plans(self, revision: int, cluster_id: int) -> list[Way]:
+    def _plans(self, revision: int, cluster_id: int) -> list[RebuildPlan]:
         """Return plans from the previous backup and from the next backup of each auth state."""
-        later: dict[tuple[int, bool], Way] = {}
+        later: dict[tuple[int, bool], RebuildPlan] = {}
         for base in itertools.chain(*self._candidates(cluster_id)):
-            if base.first <= revision <= base.revision:
-                later.setdefault(auth_history.state_of(base), Way(revision, base))
+            if base.oldest_revision <= revision <= base.revision:
+                later.setdefault(auth_history.state_of(base), RebuildPlan(revision, base))
         plans = list(later.values())
-        forward = self.forward(revision, cluster_id)
+        forward = self.plan_roll_forward(revision, cluster_id)
         return [*plans, forward] if forward else plans
 
-    def forward(self, revision: int, cluster_id: int) -> Way | None:
+    def plan_roll_forward(self, revision: int, cluster_id: int) -> RebuildPlan | None:
         """Return the plan from the last backup before a revision, or None if there is a gap."""
         for bases in self._candidates(cluster_id):
             for base in [base for base in bases if base.revision < revision][-1:]:
-                way = chain(self.timelines.get(cluster_id, ()), base.revision, revision)
+                way = segment_chain(self.timelines.get(cluster_id, ()), base.revision, revision)
                 if way and way[-1].last >= revision:
-                    return Way(revision, base, way)
+                    return RebuildPlan(revision, base, way)
         return None
 
-    def recorded_at(self, at: float) -> archive.Segment:
+    def segment_at(self, at: float) -> archive.Segment:
         """Return the segment that shows which revision was current at a Unix time.
 
         Raises:
@@ -193,15 +198,16 @@ class Moments:
                 found = max(there, key=lambda s: (s.first, s.began), default=found)
             later = any(s.began > at and s.first <= found.last + 1 for s in own)
             same = (m for m in self._bases(found.cluster_id) if m.revision == found.last)
-            if at <= found.ended or later or any(self.listing.at(m) >= at for m in same):
+            if at <= found.ended or later or any(self.listing.time_of(m) >= at for m in same):
                 return found
-        raise MomentError(
-            f"the archive does not cover {manifest.stamp(at)} ({self.words}){self._suggestion(at)}"
+        raise RecoveryPointError(
+            f"the archive does not cover {manifest.format_time(at)} "
+            f"({self.summary}){self._suggestion(at)}"
         )
 
     def _suggestion(self, at: float) -> str:
         """Return a clause that names the newest restorable point before a time, "" if none."""
-        points = [(self.listing.at(m), m.revision) for m in self.listing.manifests]
+        points = [(self.listing.time_of(m), m.revision) for m in self.listing.manifests]
         points += [
             (s.ended, s.last)
             for s in self.segments
@@ -214,11 +220,11 @@ class Moments:
             return ""
         when, revision = max(earlier)
         return (
-            f". The newest recovery point before that time is from {manifest.stamp(when)}. "
+            f". The newest recovery point before that time is from {manifest.format_time(when)}. "
             f"To use it, pass revision {revision} to restore, diff-backup or undelete"
         )
 
-    def leading_to(
+    def segments_leading_to(
         self, revision: int, cluster_id: int, at: float | None
     ) -> list[archive.Segment]:
         """Return the segment that holds a recovery point, preceded by the segment before it.
@@ -238,7 +244,7 @@ class Moments:
         index = own.index(holding[-1])
         return own[max(index - 1, 0) : index + 1]
 
-    def around(
+    def segments_around(
         self, revision: int, count: int, cluster_id: int | None = None
     ) -> tuple[archive.Segment, ...]:
         """Return the segments that hold a revision and the `count` revisions on each side of it.
@@ -255,9 +261,9 @@ class Moments:
             if any(segment.first - 1 <= revision <= segment.last for segment in own):
                 first, last = revision - count, revision + count
                 return tuple(s for s in own if max(s.first, first) <= min(s.last, last))
-        raise MomentError(f"the archive does not have revision {revision}: {self.words}")
+        raise RecoveryPointError(f"the archive does not have revision {revision}: {self.summary}")
 
-    def kept_since(self, retention: float) -> float:
+    def retention_cutoff(self, retention: float) -> float:
         """Return the Unix time from which every point in time must stay restorable.
 
         The earlier of this unit's clock and the store's clock is used, so a fast local clock
@@ -268,9 +274,11 @@ class Moments:
         """
         now = time.time()
         clock = max((segment.stored for segment in self.segments), default=0.0)
-        return min(now, max(clock, self.listing.clock) or now) - retention if retention else 0.0
+        return (
+            min(now, max(clock, self.listing.store_time) or now) - retention if retention else 0.0
+        )
 
-    def needed(self, since: float) -> tuple[frozenset[str], tuple[archive.Segment, ...]]:
+    def plan_pruning(self, since: float) -> tuple[frozenset[str], tuple[archive.Segment, ...]]:
         """Work out what is needed to keep every recovery point since a Unix time.
 
         Beyond `MAX_SEGMENTS`, the oldest segments expire regardless of their age.
@@ -278,8 +286,8 @@ class Moments:
         Returns:
             The IDs of the backups to keep, and the segments that can be deleted.
         """
-        if len(self.segments) > MOST:
-            since = max(since, sorted(segment.ended for segment in self.segments)[-MOST])
+        if len(self.segments) > MAX_SEGMENTS:
+            since = max(since, sorted(segment.ended for segment in self.segments)[-MAX_SEGMENTS])
         bases: set[str] = set()
         kept: set[archive.Segment] = set()
         for own in self.timelines.values():
@@ -290,21 +298,21 @@ class Moments:
                     bases.update((base.id, *self._intermediate_bases(base, (*way, *run))))
         return frozenset(bases), tuple(s for s in self.segments if s not in kept)
 
-    def unbroken_since(self, without: Iterable[archive.Segment] = ()) -> float:
+    def restorable_since(self, without: Iterable[archive.Segment] = ()) -> float:
         """Return the Unix time since which there is no gap, or 0 if nothing can be restored.
 
         Args:
             without: segments to ignore, because they are about to be deleted.
         """
         gone = set(without)
-        left = Moments(self.listing, tuple(s for s in self.segments if s not in gone))
+        left = RecoveryPoints(self.listing, tuple(s for s in self.segments if s not in gone))
         if not left.windows:
             return 0.0
         newest = left.windows[-1]
         runs = _split_at_gaps(left.timelines.get(newest.cluster_id, ()))
         return max(newest.began, runs[-1][0].began) if runs else newest.ended
 
-    def lost_without(self, base: Manifest) -> str:
+    def revisions_lost_without(self, base: Manifest) -> str:
         """Describe the revisions that can be restored only from this backup, or return ""."""
         others = tuple(m for m in self.listing.manifests if m.id != base.id)
         left = dataclasses.replace(
@@ -333,11 +341,13 @@ class Moments:
         choices = self._candidates(run[0].cluster_id)
         for bases in choices:
             for base in [base for base in bases if base.revision < first][-1:]:
-                way = chain(own, base.revision, first - 1)
+                way = segment_chain(own, base.revision, first - 1)
                 if (way[-1].last if way else base.revision) >= first - 1:
                     return base, way
         every = itertools.chain(*choices)
-        return next((b for b in every if first <= b.revision and b.first <= last), None), ()
+        return next(
+            (b for b in every if first <= b.revision and b.oldest_revision <= last), None
+        ), ()
 
     def _intermediate_bases(self, base: Manifest, way: Iterable[archive.Segment]) -> Iterator[str]:
         """Yield the IDs of backups along a long chain of segments, to keep as future bases.
@@ -355,17 +365,19 @@ class Moments:
                 reached = bisect.bisect_right(starts, each.revision)
 
     @property
-    def words(self) -> str:
+    def summary(self) -> str:
         """The restorable range and the number of gaps in it, described for the operator."""
         if not self.windows:
             return "there are no recovery points"
         first, last = self.windows[0], self.windows[-1]
         count = len(self.windows) - 1
         gaps = {0: "no gap", 1: "1 gap"}.get(count, f"{count} gaps")
-        began = manifest.stamp(math.ceil(first.began))  # round up to a time that is restorable
+        began = manifest.format_time(
+            math.ceil(first.began)
+        )  # round up to a time that is restorable
         return (
             f"recoverable from {began} (revision {first.first}) to "
-            f"{manifest.stamp(last.ended)} (revision {last.last}), {gaps}"
+            f"{manifest.format_time(last.ended)} (revision {last.last}), {gaps}"
         )
 
     @property
@@ -392,7 +404,7 @@ class Moments:
         return [m for m in self.listing.manifests if m.cluster_id == cluster_id]
 
 
-def chain(
+def segment_chain(
     segments: Iterable[archive.Segment], after: int, until: int
 ) -> tuple[archive.Segment, ...]:
     """Return consecutive segments from a revision up to `until`, or up to the first gap.
@@ -430,7 +442,7 @@ def _split_at_gaps(segments: Iterable[archive.Segment]) -> list[list[archive.Seg
 
 
 def _describe_gap(before: Window, after: Window) -> str:
-    since, until = manifest.stamp(before.ended), manifest.stamp(math.ceil(after.began))
+    since, until = manifest.format_time(before.ended), manifest.format_time(math.ceil(after.began))
     if before.cluster_id != after.cluster_id:
         return f"gap: {since} to {until}: cluster {before.cluster_id:x} was replaced"
     return f"gap: revisions {before.last + 1} to {after.first - 1}, {since} to {until}"

@@ -21,7 +21,7 @@ import errors
 from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
 from backup.pitr import archive, recovery_points
-from backup.pitr.recovery_points import Moments
+from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from etcd import protowire
@@ -62,7 +62,7 @@ class _End:
     rows: tuple[bytes, ...] = ()
 
 
-def store(
+def archive_missing_revisions(
     data_dir: pathlib.Path,
     stamp: Stamp,
     catalog: Catalog,
@@ -100,7 +100,7 @@ def store(
                 end, reachable = _find_end(catalog, recorded, cluster_id, folder), True
             except RemoteError as error:
                 log.warning("the end of the archive is unknown: %s", error)
-                after = max(bbolt.compacted(file), bbolt.revision(file) - _BLIND)
+                after = max(bbolt.compacted_revision(file), bbolt.revision(file) - _BLIND)
                 end, reachable = _End(after, stopped), False
             if end.revision >= bbolt.revision(file):
                 return True
@@ -125,27 +125,27 @@ def _find_end(
             as a disk that is not mounted does.
     """
     listing = catalog.read()
-    found = Moments(listing, recorded.read(cluster_id))
+    found = RecoveryPoints(listing, recorded.list_segments(cluster_id))
     signed = [m for m in found.trusted_backups(cluster_id) if m.id in listing.authentic]
     if not signed:
         raise RemoteError(
             error_map.Kind.NOT_FOUND, f"the remote has no backup of cluster {cluster_id:x}"
         )
     base = signed[-1]
-    chain = recovery_points.chain(found.segments, base.revision, 1 << 63)
+    chain = recovery_points.segment_chain(found.segments, base.revision, 1 << 63)
     # A segment that was being uploaded when its unit stopped may be incomplete.
     for last in reversed(chain[-2:]):
-        if recorded.get_sound([last], folder):
+        if recorded.download_intact([last], folder):
             records = segment.read(folder / last.file)
             rows = (c.row for r in records for c in r.changes if c.revision == last.last)
             until = max(s.ended for s in found.segments if s.last == last.last)
             return _End(last.last, until, tuple(rows))
-    return _End(base.revision, listing.at(base))
+    return _End(base.revision, listing.time_of(base))
 
 
 def _check_continues(file: bbolt.File, end: _End) -> None:
     """Raise `errors.ArchiveError` unless the database continues the archive's history."""
-    compacted = bbolt.compacted(file)
+    compacted = bbolt.compacted_revision(file)
     if end.revision < compacted:
         raise errors.ArchiveError(
             f"the archive ends at revision {end.revision}, but etcd compacted the history before "
@@ -174,7 +174,7 @@ def _write(
     """
     (folder / f"{header.cluster_id:x}").mkdir(mode=0o700, parents=True)
     ttls = {
-        int.from_bytes(lease, "big"): protowire.number(record, 2)
+        int.from_bytes(lease, "big"): protowire.get_int(record, 2)
         for lease, record in file.items(file.bucket(b"lease"))
     }
     state, newest, at = auth.read_state(file), bbolt.revision(file), int(stopped * 1e9)
@@ -195,9 +195,9 @@ def _write(
                 )
             )
         finally:
-            writer.drop()
+            writer.discard()
         name = archive.Segment(done.cluster_id, done.first, done.last, began, stopped, sha256[:32])
-        name = name.sealed(keys, time.time())
+        name = name.signed(keys, time.time())
         (folder / "next").replace(folder / name.name)
         yield name
         last, began, total = done.last, stopped, total + done.size
@@ -212,13 +212,13 @@ def _fill(writer: segment.Writer, responses: Iterator[bytes], at: int) -> list[i
             break
     if not writer.size:
         raise errors.GapError(f"the database lacks revision {writer.last + 1}")
-    return sorted(leases)[: segment.MOST_LEASES]
+    return sorted(leases)[: segment.MAX_LEASES]
 
 
 def _responses(file: bbolt.File, header: segment.Header, after: int) -> Iterator[bytes]:
     """Yield the watch responses that etcd would send for the revisions above `after`."""
-    ids = protowire.fields(header.cluster_id, header.member_id, bbolt.revision(file))
-    packer = Packer(b"\x0a" + protowire.encoded(len(ids)) + ids)  # field 1: the header
+    ids = protowire.encode_ints(header.cluster_id, header.member_id, bbolt.revision(file))
+    packer = Packer(b"\x0a" + protowire.encode_varint(len(ids)) + ids)  # field 1: the header
     for revision, deleted, row in _rows(file, after + 1):
         if complete := packer.add(revision, events.event_of(revision, row, deleted=deleted)):
             yield complete
@@ -227,11 +227,11 @@ def _responses(file: bbolt.File, header: segment.Header, after: int) -> Iterator
 
 def _rows(file: bbolt.File, first: int) -> Iterator[tuple[int, bool, bytes]]:
     """Yield (revision, deleted, row) for each change from revision `first` on."""
-    start, bucket = replay.ROW.pack(first, b"_", 0), file.bucket(b"key")
+    start, bucket = replay.ROW_KEY.pack(first, b"_", 0), file.bucket(b"key")
     if bucket is None:
         raise FormatError("there is no bucket key")
     for key, row in _items_from(file, bucket, start, _MAX_DEPTH):
-        yield int.from_bytes(key[:8], "big"), key[replay.ROW.size :] == _TOMBSTONE, row
+        yield int.from_bytes(key[:8], "big"), key[replay.ROW_KEY.size :] == _TOMBSTONE, row
 
 
 def _items_from(

@@ -58,20 +58,20 @@ class Daemon(Process):
         signer = Authority.create("uploads")
         pair = signer.sign("rclone", [_LOOPBACK])
         with (
-            files.folder(folder) as source,
-            remote_process.memory("ca", signer.ca) as ca,
-            remote_process.memory("cert", pair.cert) as cert,
-            remote_process.memory("key", pair.key) as key,
+            files.open_directory(folder) as source,
+            remote_process.memory_file("ca", signer.ca) as ca,
+            remote_process.memory_file("cert", pair.cert) as cert,
+            remote_process.memory_file("key", pair.key) as key,
         ):
             os.fchmod(source, 0o755)
-            self._source = remote_process.through(source)
-            ca_path, cert_path, key_path = map(remote_process.through, (ca, cert, key))
+            self._source = remote_process.fd_path(source)
+            ca_path, cert_path, key_path = map(remote_process.fd_path, (ca, cert, key))
             tls = ssl.create_default_context(cadata=signer.ca.decode())
             tls.load_cert_chain(cert_path, key_path)
             self._connection = http.client.HTTPSConnection(
-                _LOOPBACK, self._port, timeout=remote_process.STALL, context=tls
+                _LOOPBACK, self._port, timeout=remote_process.STALL_TIMEOUT, context=tls
             )
-            arguments = ["rcd", "--rc-addr", f"{_LOOPBACK}:{self._port}", *rclone.UPLOADS]
+            arguments = ["rcd", "--rc-addr", f"{_LOOPBACK}:{self._port}", *rclone.UPLOAD_OPTIONS]
             arguments += ["--rc-no-auth", "--rc-client-ca", ca_path]  # mutual TLS, no password
             arguments += ["--rc-cert", cert_path, "--rc-key", key_path]
             with self._prepared(arguments, (source, ca, cert, key)) as prepared:
@@ -132,7 +132,7 @@ class Daemon(Process):
     def close(self) -> None:
         """Stop the daemon."""
         self._connection.close()
-        remote_process.end(self._process)
+        remote_process.kill_process(self._process)
 
 
 class Uploader:
@@ -159,7 +159,7 @@ class Uploader:
             log.info("The rclone daemon failed to upload %s. Retrying without it", name)
         self.close()
         self._remote.put(local, name)
-        if not self._remote.settings.folders and time.monotonic() >= self._next_start:
+        if not self._remote.settings.local_folders and time.monotonic() >= self._next_start:
             self._start_daemon(local.parent)
 
     def _start_daemon(self, folder: pathlib.Path) -> None:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 import errors
 from machine import untrusted
-from machine.untrusted import OutsideError
+from machine.untrusted import InputError
 
 if TYPE_CHECKING:
     from collections.abc import Generator
@@ -55,23 +55,23 @@ class RemoteError(errors.Error):
         self.folder_absent = folder_absent
 
     @property
-    def passing(self) -> bool:
+    def transient(self) -> bool:
         """Whether a retry may succeed."""
         return self.kind in _TRANSIENT
 
     @property
-    def stays(self) -> bool:
+    def protected(self) -> bool:
         """Whether the store refuses to delete or overwrite, because of a lock or a permission."""
         return self.kind in (Kind.LOCKED, Kind.READ_ONLY)
 
 
 @contextlib.contextmanager
-def held() -> Generator[None]:
+def ignore_protected() -> Generator[None]:
     """Suppress the error of a store that refuses to delete or overwrite an object."""
     try:
         yield
     except RemoteError as error:
-        if not error.stays:
+        if not error.protected:
             raise
         log.info("Leaving an object in place: %s", error)
 
@@ -150,7 +150,7 @@ _PHRASES = {
 }
 
 
-def refusal(
+def to_error(
     location: str, code: int, stderr: str, config: str, *, listed: bool = False
 ) -> RemoteError:
     """Return the error for a failed run of rclone.
@@ -179,7 +179,7 @@ def classify(code: int, stderr: str, location: str = "") -> tuple[Kind, str]:
     """
     messages: list[str] = []
     for line in stderr.splitlines():
-        _, entry = heard(line)
+        _, entry = parse_log_line(line)
         if entry and not _CONFIG_NOT_SAVED.search(entry):
             messages.append(entry)
     # Callers may skip archived objects, so any other cause in the same run takes precedence.
@@ -211,13 +211,13 @@ def _reason(message: str) -> str:
     return message if len(message) <= 240 else "... " + message[-236:]
 
 
-def heard(line: str) -> tuple[int | None, str]:
+def parse_log_line(line: str) -> tuple[int | None, str]:
     """Return a log line's byte count (None unless it has statistics) and its message."""
     if not line.startswith("{"):
         return None, line.strip()
     try:
         raw = untrusted.json_object(line)
-    except OutsideError:
+    except InputError:
         return None, line.strip()
     stats = raw.get("stats")
     if isinstance(stats, dict):

@@ -23,11 +23,11 @@ if TYPE_CHECKING:
     import subprocess
     from collections.abc import Callable, Generator
 
-SHORT = 90.0  # seconds for a request of at most a few kilobytes
-STALL = 300.0  # seconds without progress after which a transfer is aborted
+REQUEST_TIMEOUT = 90.0  # seconds for a request of at most a few kilobytes
+STALL_TIMEOUT = 300.0  # seconds without progress after which a transfer is aborted
 _CONNECT_TIMEOUT = "15s"
 _IDLE_TIMEOUT = "60s"
-LIMIT = 1 << 20  # bytes
+MAX_OUTPUT = 1 << 20  # bytes
 _MAX_STDERR = 64 * 1024  # bytes to keep from the end of rclone's standard error
 _GOOGLE_S3_SINCE = (1, 63)  # the first rclone whose signatures Google's S3 API accepts
 # The default upload buffers of these backends would use too much memory.
@@ -65,10 +65,10 @@ class Process:
 
     def __repr__(self) -> str:
         """Return a representation without secrets."""
-        return f"Remote({self.words})"
+        return f"Remote({self.location})"
 
     @property
-    def words(self) -> str:
+    def location(self) -> str:
         """The remote's path. It contains no secret, so it can be used in messages."""
         return self.settings.path
 
@@ -76,8 +76,8 @@ class Process:
         self,
         arguments: list[str],
         data: bytes = b"",
-        timeout: float = SHORT,
-        limit: int = LIMIT,
+        timeout: float = REQUEST_TIMEOUT,
+        limit: int = MAX_OUTPUT,
         check: Callable[[], int] | None = None,
         descriptors: tuple[int, ...] = (),
         on_stderr: Callable[[str], object] | None = None,
@@ -98,7 +98,7 @@ class Process:
                 to a single line.
         """
         with self._prepared(arguments, descriptors) as (command, inherited, environment):
-            with memory("input", data) as stdin:
+            with memory_file("input", data) as stdin:
                 os.lseek(stdin, 0, os.SEEK_SET)
                 process = self._start(command, inherited, environment, stdin=stdin)
             try:
@@ -107,10 +107,10 @@ class Process:
             except TimeoutError as error:
                 raise RemoteError(
                     error_map.Kind.TIMEOUT,
-                    f"{self.words} did not respond within {timeout:.0f} s",
+                    f"{self.location} did not respond within {timeout:.0f} s",
                 ) from error
             finally:
-                end(process)
+                kill_process(process)
         if code:
             listed = bool(out.strip(b"[]\n"))
             raise self._to_error(code, stderr.decode(errors="replace"), listed=listed)
@@ -175,7 +175,7 @@ class Process:
                 if len(out) > limit:
                     raise RemoteError(
                         error_map.Kind.CORRUPT,
-                        f"{self.words} sent a response of more than {limit} bytes",
+                        f"{self.location} sent a response of more than {limit} bytes",
                     )
                 if check and (now := check()) != seen:
                     deadline, seen = time.monotonic() + timeout, now
@@ -199,7 +199,7 @@ class Process:
                 stderr = self._watch(process, moved, report)
                 code = process.wait(timeout=30)
             finally:
-                end(process)
+                kill_process(process)
         if code:
             raise self._to_error(code, stderr)
 
@@ -224,7 +224,7 @@ class Process:
                     *lines, pending = (pending + chunk).split(b"\n")
                     pending = pending[-_MAX_STDERR:]
                     for line in lines:
-                        stats, message = error_map.heard(line.decode(errors="replace"))
+                        stats, message = error_map.parse_log_line(line.decode(errors="replace"))
                         counted = counted if stats is None else stats
                         last = (last + "\n" + message)[-8000:] if message else last
                 now = time.monotonic()
@@ -232,10 +232,11 @@ class Process:
                 if done != before:
                     last_progress, before = now, done
                     report(done)
-                if now - last_progress > STALL:
+                if now - last_progress > STALL_TIMEOUT:
                     raise RemoteError(
                         error_map.Kind.LOST,
-                        f"{self.words} transferred no data for {STALL:.0f} s, so the transfer was "
+                        f"{self.location} transferred no data for {STALL_TIMEOUT:.0f} s, so the "
+                        "transfer was "
                         "aborted",
                     )
 
@@ -247,9 +248,9 @@ class Process:
         settings = self.settings
         with contextlib.ExitStack() as stack:
             text = defaults.with_defaults(settings.config)
-            config = stack.enter_context(memory("rclone", text.encode()))
+            config = stack.enter_context(memory_file("rclone", text.encode()))
             descriptors = [config, *more]
-            command = [str(self._binary or binary()), "--config", through(config)]
+            command = [str(self._binary or find_binary()), "--config", fd_path(config)]
             # rclone never writes to its cache here, so the directory need not exist.
             command += ["--cache-dir", "/nonexistent/rclone", "--use-json-log"]
             command += ["--contimeout", _CONNECT_TIMEOUT, "--timeout", _IDLE_TIMEOUT]
@@ -260,19 +261,19 @@ class Process:
                 command += ["--bwlimit", settings.bandwidth]
             command += [f"--header-upload={k}: {v}" for k, v in settings.upload_headers]
             if settings.ca:
-                ca = stack.enter_context(memory("ca", settings.ca.encode() + b"\n"))
+                ca = stack.enter_context(memory_file("ca", settings.ca.encode() + b"\n"))
                 descriptors.append(ca)
-                command += ["--ca-cert", through(ca)]
+                command += ["--ca-cert", fd_path(ca)]
             for option, path in zip(("cert", "key"), self._client or (), strict=False):
-                held = stack.enter_context(memory(option, path.read_bytes()))
+                held = stack.enter_context(memory_file(option, path.read_bytes()))
                 descriptors.append(held)
-                command += [f"--client-{option}", through(held)]
+                command += [f"--client-{option}", fd_path(held)]
             yield command + arguments, tuple(descriptors), _environment(settings)
 
     @functools.cached_property
     def _runs_unprivileged(self) -> bool:
         """Whether rclone needs no local folder or file, and so can run as an unprivileged user."""
-        return not self.settings.folders and not self.settings.files
+        return not self.settings.local_folders and not self.settings.local_files
 
     def _to_error(self, code: int, stderr: str, *, listed: bool = False) -> RemoteError:
         # Google rewrites the Accept-Encoding header, which older versions of rclone sign.
@@ -285,7 +286,7 @@ class Process:
                     f"{version[1]}. Set backup-remote to a remote of rclone's native type `google "
                     "cloud storage` instead, with a service account in rclone-config",
                 )
-        return error_map.refusal(self.words, code, stderr, self.settings.config, listed=listed)
+        return error_map.to_error(self.location, code, stderr, self.settings.config, listed=listed)
 
     def _version(self) -> tuple[int, int] | None:
         """Return rclone's major and minor version, or None if it does not print one."""
@@ -293,7 +294,7 @@ class Process:
         return (int(match[1]), int(match[2])) if match else None
 
 
-def binary() -> pathlib.Path:
+def find_binary() -> pathlib.Path:
     """Return the path of rclone.
 
     Raises:
@@ -305,12 +306,12 @@ def binary() -> pathlib.Path:
     return found
 
 
-def through(descriptor: int) -> str:
+def fd_path(descriptor: int) -> str:
     """Return the path by which a child process opens a descriptor that it inherits."""
     return f"/proc/self/fd/{descriptor}"
 
 
-def end(process: subprocess.Popen[bytes]) -> None:
+def kill_process(process: subprocess.Popen[bytes]) -> None:
     """Kill a process if it is still running, and close its pipes."""
     if process.poll() is None:
         process.kill()
@@ -333,7 +334,7 @@ def _environment(settings: Settings) -> dict[str, str]:
 
 
 @contextlib.contextmanager
-def memory(name: str, content: bytes) -> Generator[int]:
+def memory_file(name: str, content: bytes) -> Generator[int]:
     """Yield the descriptor of an in-memory file, which exists only while a process has it open."""
     descriptor = os.memfd_create(name, os.MFD_CLOEXEC)
     try:

@@ -28,7 +28,7 @@ from backup.remote import process as remote_process
 from backup.remote.error_map import RemoteError
 from backup.remote.process import Process
 from machine import files, processes
-from machine.untrusted import OutsideError
+from machine.untrusted import InputError
 
 if TYPE_CHECKING:
     import pathlib
@@ -43,9 +43,9 @@ _MIN_PROGRESS = 1 << 20  # bytes that an attempt must download to count as progr
 _BULK_TIMEOUT = 1800.0  # seconds for a command that makes many small requests
 _MAX_NAME_PREFIX = 80  # characters kept in a temporary name; `crypt` doubles the length
 _NO_MD5 = ("--ignore-checksum",)  # rclone still compares sizes
-UPLOADS = ("--no-check-dest", "--copy-links", *_NO_MD5)
+UPLOAD_OPTIONS = ("--no-check-dest", "--copy-links", *_NO_MD5)
 """Options for every upload. Object names are unique, so the destination need not be checked."""
-_UPLOAD = ("copyto", *UPLOADS)
+_UPLOAD = ("copyto", *UPLOAD_OPTIONS)
 _LIST = ("lsjson", "--files-only", "--no-mimetype", "--use-server-modtime")
 _OLD_PROBES = (  # a recent probe may belong to a check that another unit is running
     *("--max-depth", "1", "--include", "/.probe-" + "[0-9a-f]" * 16),
@@ -58,7 +58,7 @@ _MAX_BY_NAME = 1000  # up to this many objects are requested by name, without li
 class Remote(Process):
     """A folder on a remote."""
 
-    def paced(self, pace: float) -> Remote:
+    def with_rate_limit(self, pace: float) -> Remote:
         """Return this remote limited to `pace` bytes per second, unless it already has a limit."""
         if self.settings.bandwidth:
             return self
@@ -94,10 +94,10 @@ class Remote(Process):
         try:
             self.delete(name)
         except RemoteError as error:
-            if error.stays:
+            if error.protected:
                 return str(error)
             raise RemoteError(
-                error.kind, f"cannot delete objects from {self.words}: {error}"
+                error.kind, f"cannot delete objects from {self.location}: {error}"
             ) from error
         with contextlib.suppress(RemoteError):
             self._run(["delete", *_OLD_PROBES, self._path("")])
@@ -116,16 +116,18 @@ class Remote(Process):
         except RemoteError as error:
             if error.kind is error_map.Kind.TOOL:
                 raise
-            message = f"{self.words} accepts uploads, but reading them back fails: {error}"
+            message = f"{self.location} accepts uploads, but reading them back fails: {error}"
             if error.kind is error_map.Kind.ARCHIVED:
                 message = (
-                    f"{self.words} puts new objects in an archive storage class, so backups could "
+                    f"{self.location} puts new objects in an archive storage class, so backups "
+                    "could "
                     "not be read back. Choose a class such as STANDARD"
                 )
             raise RemoteError(error.kind, message) from error
         if back != content:
             raise RemoteError(
-                error_map.Kind.CORRUPT, f"{self.words} returned different data than was uploaded"
+                error_map.Kind.CORRUPT,
+                f"{self.location} returned different data than was uploaded",
             )
 
     def put(
@@ -158,13 +160,13 @@ class Remote(Process):
             try:
                 with self._upload_name(name) as upload_name:
                     self._transfer(
-                        [*_UPLOAD, remote_process.through(file.fileno()), self._path(upload_name)],
+                        [*_UPLOAD, remote_process.fd_path(file.fileno()), self._path(upload_name)],
                         stdout=processes.DEVNULL,
                         report=report,
                         descriptors=(file.fileno(),),
                     )
             except RemoteError as error:
-                stored = self.find(name) if error.stays else None
+                stored = self.find(name) if error.protected else None
                 if stored is None or stored.size != total:
                     raise
         report(total)
@@ -205,13 +207,13 @@ class Remote(Process):
                     if size is not None and got < size:
                         raise RemoteError(
                             error_map.Kind.CORRUPT,
-                            f"{name} on {self.words} is truncated: got {got} of {size} bytes",
+                            f"{name} on {self.location} is truncated: got {got} of {size} bytes",
                         )
                     break
                 except RemoteError as error:
                     if os.fstat(target.fileno()).st_size - before >= _MIN_PROGRESS:
                         attempt = 1
-                    if not error.passing or attempt == _ATTEMPTS:
+                    if not error.transient or attempt == _ATTEMPTS:
                         raise
                     time.sleep(min(2.0 ** (attempt - 1), 8.0))
             got = os.fstat(target.fileno()).st_size
@@ -219,7 +221,7 @@ class Remote(Process):
                 target.truncate(0)
                 raise RemoteError(
                     error_map.Kind.CORRUPT,
-                    f"{name} on {self.words} is larger than the expected {limit} bytes",
+                    f"{name} on {self.location} is larger than the expected {limit} bytes",
                 )
         part.replace(local)
 
@@ -253,7 +255,9 @@ class Remote(Process):
         if download([self._path(name)]):
             return
         if self.find(name) is None:
-            raise RemoteError(error_map.Kind.NOT_FOUND, f"{name} does not exist on {self.words}")
+            raise RemoteError(
+                error_map.Kind.NOT_FOUND, f"{name} does not exist on {self.location}"
+            )
         download(self._select(name))
 
     def put_bytes(self, name: str, data: bytes) -> None:
@@ -264,7 +268,7 @@ class Remote(Process):
         """
         # Do not use `rcat`: it omits the Content-MD5 header that buckets with object lock require.
         with self._upload_name(name) as upload_name:
-            self._run([*_UPLOAD, remote_process.through(0), self._path(upload_name)], data=data)
+            self._run([*_UPLOAD, remote_process.fd_path(0), self._path(upload_name)], data=data)
 
     @contextlib.contextmanager
     def _upload_name(self, name: str) -> Generator[str]:
@@ -273,7 +277,7 @@ class Remote(Process):
         In a local folder, another user may have created a symlink called `name`. rclone before
         1.63 would follow it and write to its target as root. A rename replaces the link instead.
         """
-        if not self.settings.folders:
+        if not self.settings.local_folders:
             yield name
             return
         upload_name = f"{name[:_MAX_NAME_PREFIX]}.{secrets.token_hex(4)}.partial"
@@ -286,7 +290,7 @@ class Remote(Process):
                 self.delete(upload_name)
             raise
 
-    def get_bytes(self, name: str, limit: int = remote_process.LIMIT) -> bytes:
+    def get_bytes(self, name: str, limit: int = remote_process.MAX_OUTPUT) -> bytes:
         """Return up to `limit` bytes of a small object.
 
         Raises:
@@ -343,8 +347,13 @@ class Remote(Process):
 
         command = [*_LIST, "--recursive", self._path(prefix)]
         try:
-            self._run(command, timeout=remote_process.SHORT * 4, check=progress, on_line=on_line)
-        except OutsideError as error:
+            self._run(
+                command,
+                timeout=remote_process.REQUEST_TIMEOUT * 4,
+                check=progress,
+                on_line=on_line,
+            )
+        except InputError as error:
             raise self._malformed_listing(error) from error
         except RemoteError as error:
             if count or not error.folder_absent:
@@ -353,19 +362,19 @@ class Remote(Process):
     def _list(self, source: Sequence[str]) -> tuple[lsjson.Entry, ...]:
         try:
             raw = self._run(
-                [*_LIST, *source], timeout=remote_process.SHORT * 4, limit=_MAX_LISTING
+                [*_LIST, *source], timeout=remote_process.REQUEST_TIMEOUT * 4, limit=_MAX_LISTING
             )
             return lsjson.read(raw, _MAX_LISTING)
-        except OutsideError as error:
+        except InputError as error:
             raise self._malformed_listing(error) from error
         except RemoteError as error:
             if error.folder_absent:
                 return ()
             raise
 
-    def _malformed_listing(self, error: OutsideError) -> RemoteError:
+    def _malformed_listing(self, error: InputError) -> RemoteError:
         return RemoteError(
-            error_map.Kind.OTHER, f"cannot parse the listing of {self.words}: {error}"
+            error_map.Kind.OTHER, f"cannot parse the listing of {self.location}: {error}"
         )
 
     def _select(self, name: str) -> Sequence[str]:
@@ -374,7 +383,7 @@ class Remote(Process):
         pattern = re.sub(r"([\\*?\[\]{}])", r"\\\1", leaf)
         return ["--max-depth", "1", "--include", f"/{pattern}", self._path(folder)]
 
-    def refuse_unseen(self) -> None:
+    def check_visible(self) -> None:
         """Check that an empty listing really means that the folder is empty.
 
         `list` also returns nothing for a local folder whose disk is not mounted, and for a `crypt`
@@ -391,16 +400,16 @@ class Remote(Process):
         except RemoteError as error:
             if not error.folder_absent:
                 raise
-            if self.settings.folders:
+            if self.settings.local_folders:
                 raise RemoteError(
-                    error.kind, f"{self.words} does not exist. Mount it, or create the folder"
+                    error.kind, f"{self.location} does not exist. Mount it, or create the folder"
                 ) from error
             self.check()
         else:
             if not listed.strip() and "undecryptable" in logs[0]:
                 raise RemoteError(
                     error_map.Kind.CONFIG,
-                    f"the password in rclone-config does not decrypt the names in {self.words}",
+                    f"the password in rclone-config does not decrypt the names in {self.location}",
                 )
 
     def mirror(self, pattern: str, local: pathlib.Path, largest: int) -> None:
@@ -436,7 +445,7 @@ class Remote(Process):
             oversized.append(too_large)
         raise RemoteError(
             error_map.Kind.CORRUPT,
-            f"{self.words} sent more data than its listing declared for several objects",
+            f"{self.location} sent more data than its listing declared for several objects",
         )
 
     def get_all(self, names: Sequence[str], local: pathlib.Path, largest: int) -> None:
@@ -454,7 +463,7 @@ class Remote(Process):
             too_large := self._mirror(command, local, largest, "\n".join(names).encode())
         ):
             raise RemoteError(
-                error_map.Kind.CORRUPT, f"{too_large} on {self.words} is larger than expected"
+                error_map.Kind.CORRUPT, f"{too_large} on {self.location} is larger than expected"
             )
 
     def put_all(self, names: Sequence[str], local: pathlib.Path) -> None:
@@ -467,15 +476,15 @@ class Remote(Process):
         Raises:
             RemoteError: some files were not uploaded.
         """
-        if self.settings.folders:
+        if self.settings.local_folders:
             for name in names:
                 self.put(local / name, name)
             return
         command = ["copy", "--transfers", "8", "--no-check-dest", *_NO_MD5]
         command += ["--files-from-raw", "-"]
-        with files.folder(local) as folder:
+        with files.open_directory(local) as folder:
             self._run(
-                [*command, remote_process.through(folder), self._path("")],
+                [*command, remote_process.fd_path(folder), self._path("")],
                 "\n".join(names).encode(),
                 _BULK_TIMEOUT,
                 descriptors=(folder,),
@@ -492,12 +501,12 @@ class Remote(Process):
             return size if data else len(os.listdir(local))
 
         try:
-            with files.folder(local) as folder:
+            with files.open_directory(local) as folder:
                 os.fchmod(folder, 0o777)
                 self._run(
-                    [*command, self._path(""), remote_process.through(folder)],
+                    [*command, self._path(""), remote_process.fd_path(folder)],
                     data,
-                    timeout=remote_process.SHORT * 4,
+                    timeout=remote_process.REQUEST_TIMEOUT * 4,
                     check=check,
                     descriptors=(folder,),
                 )
@@ -507,12 +516,13 @@ class Remote(Process):
             if error.kind is error_map.Kind.FULL:
                 raise RemoteError(
                     error.kind,
-                    f"cannot read {self.words}: this unit's disk is full, or the remote's quota "
+                    f"cannot read {self.location}: this unit's disk is full, or the remote's "
+                    "quota "
                     "is used up",
                 ) from error
             # Ignore failures that affect only some of the objects.
             some = error.kind in (error_map.Kind.NOT_FOUND, error_map.Kind.CORRUPT)
-            if not some and not (error.stays and any(local.iterdir())):
+            if not some and not (error.protected and any(local.iterdir())):
                 raise
         return ""
 

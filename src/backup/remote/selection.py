@@ -16,8 +16,8 @@ class State(enum.Enum):
     OFF = "off"  # neither related nor configured
     WAITING = "waiting"
     READY = "ready"  # the settings are valid; `Remote.check` tests whether they work
-    UNREAD = "unread"  # the configuration cannot be read at the moment
-    WRONG = "wrong"
+    UNREADABLE = "unread"  # the configuration cannot be read at the moment
+    INVALID = "wrong"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -32,7 +32,7 @@ class Choice:
 
     state: State
     settings: Settings | None = None
-    sentence: str = ""
+    message: str = ""
 
 
 OFF = Choice(State.OFF)
@@ -73,7 +73,7 @@ def choose_copy(first: Choice, second: Choice) -> Choice:
     """
     if second.state is State.OFF:
         return OFF
-    sentence = f"{second.sentence[:1].lower()}{second.sentence[1:]}"
+    sentence = f"{second.message[:1].lower()}{second.message[1:]}"
     sentence = sentence.replace("backup-remote", "backup-copy-remote")
     if second.settings and first.settings == second.settings:
         sentence = "backup-copy-remote is the same as the primary remote. Set it to another one"
@@ -81,9 +81,9 @@ def choose_copy(first: Choice, second: Choice) -> Choice:
         sentence = "there are no backups to copy. Set backup-remote, or relate s3-credentials"
     if not sentence:
         return second
-    unread = second.state is State.UNREAD and first.state is not State.OFF
-    state = State.UNREAD if unread else State.WRONG
-    return Choice(state, sentence=f"Backups are not copied: {sentence}")
+    unread = second.state is State.UNREADABLE and first.state is not State.OFF
+    state = State.UNREADABLE if unread else State.INVALID
+    return Choice(state, message=f"Backups are not copied: {sentence}")
 
 
 def _select(
@@ -98,14 +98,14 @@ def _select(
         return related
     if related.state is not State.OFF:
         return Choice(
-            State.WRONG,
-            sentence="Two places for backups: reset backup-remote, or remove the s3-credentials "
+            State.INVALID,
+            message="Two places for backups: reset backup-remote, or remove the s3-credentials "
             "relation",
         )
     if config == "":
         return Choice(
-            State.UNREAD,
-            sentence="The secret rclone-config cannot be read: grant it to this application, and "
+            State.UNREADABLE,
+            message="The secret rclone-config cannot be read: grant it to this application, and "
             "check that it has the field rclone-conf",
         )
     try:
@@ -113,4 +113,4 @@ def _select(
             State.READY, remote_settings.from_config(path, config or "", limit, environment)
         )
     except RemoteError as error:
-        return Choice(State.WRONG, sentence=f"{str(error)[:1].upper()}{str(error)[1:]}")
+        return Choice(State.INVALID, message=f"{str(error)[:1].upper()}{str(error)[1:]}")

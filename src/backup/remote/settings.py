@@ -10,7 +10,7 @@ import re
 from backup.remote import error_map, paths
 from backup.remote.error_map import RemoteError
 from machine import codec, untrusted
-from machine.untrusted import OutsideError
+from machine.untrusted import InputError
 
 _MAX_CONFIG = 1_000_000  # characters; the most that a Juju secret can hold
 _AWS_ARCHIVE_CLASSES = ("GLACIER", "DEEP_ARCHIVE")
@@ -20,7 +20,12 @@ _FILE_OPTION = re.compile(
     r"file|path|socket|cert|ccache|command|credentials$|^ssh$", re.IGNORECASE
 )
 """Matches options that name a file or program. A secret key may also start with a slash."""
-PASSED = ("AWS_", "AZURE_", "GOOGLE_", "OS_")  # of the variables that rclone's backends read
+ENVIRONMENT_PREFIXES = (
+    "AWS_",
+    "AZURE_",
+    "GOOGLE_",
+    "OS_",
+)  # of the variables that rclone's backends read
 
 
 @dataclasses.dataclass(frozen=True)
@@ -88,7 +93,7 @@ class Settings:
         return False
 
     @property
-    def folders(self) -> tuple[str, ...]:
+    def local_folders(self) -> tuple[str, ...]:
         """The local folders that rclone may write to, directly or through other remotes."""
         parser = _parse_config(self.config)
         sections = list(parser.values()) if parser else []
@@ -106,7 +111,7 @@ class Settings:
         return tuple(dict.fromkeys(found))
 
     @property
-    def files(self) -> tuple[str, ...]:
+    def local_files(self) -> tuple[str, ...]:
         """The local files that rclone must read, such as a token file."""
         parser = _parse_config(self.config)
         named = list(self.environment)
@@ -129,13 +134,15 @@ class Settings:
         """
         try:
             return _SETTINGS.read_json(text, 8 * _MAX_CONFIG)
-        except OutsideError as error:
+        except InputError as error:
             raise RemoteError(
                 error_map.Kind.CONFIG, "the remote settings stored on this unit are malformed"
             ) from error
 
 
-_SETTINGS = codec.Codec(Settings, otherwise=codec.Form(free=True, longest=untrusted.LARGEST))
+_SETTINGS = codec.Codec(
+    Settings, otherwise=codec.Form(any_text=True, max_length=untrusted.MAX_BYTES)
+)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -258,7 +265,7 @@ def encryption_problem(encryption: str, kms_key: str) -> str:
     return ""
 
 
-def encrypted(settings: Settings, encryption: str, kms_key: str = "") -> Settings:
+def with_encryption(settings: Settings, encryption: str, kms_key: str = "") -> Settings:
     """Return settings from `from_s3` with another server-side encryption.
 
     Validate the arguments with `encryption_problem` first.
@@ -310,7 +317,10 @@ def _problem(settings: Settings) -> str:
     ):
         return f"the bandwidth limit {settings.bandwidth!r} must be a number with B, K, M or G"
     for variable, value in settings.environment:
-        if not re.fullmatch(rf"({'|'.join(PASSED)})[A-Z0-9_]+", variable) or not value:
+        if (
+            not re.fullmatch(rf"({'|'.join(ENVIRONMENT_PREFIXES)})[A-Z0-9_]+", variable)
+            or not value
+        ):
             return (
                 "each line in the environment field of rclone-config must be NAME=value, where "
                 "NAME starts with AWS_, AZURE_, GOOGLE_ or OS_"

@@ -76,7 +76,7 @@ class Stored:
 
 
 @dataclasses.dataclass(frozen=True)
-class Moment(Stored):
+class PointInTime(Stored):
     """A snapshot of one revision, which this unit builds from a backup and the change archive.
 
     Attributes:
@@ -115,11 +115,11 @@ class Fetched:
 
 def to_detail(source: Stored) -> generation.RemoteBackup:
     """Return a backup in the form that the generation record stores. It holds no credentials."""
-    kind = generation.PointInTime if isinstance(source, Moment) else generation.RemoteBackup
+    kind = generation.PointInTime if isinstance(source, PointInTime) else generation.RemoteBackup
     return kind(**dataclasses.asdict(source))
 
 
-def from_detail(detail: generation.Detail) -> Source:
+def from_detail(detail: generation.SourceDetail) -> Source:
     """Return where to fetch the snapshot that a generation record describes.
 
     Raises:
@@ -130,7 +130,7 @@ def from_detail(detail: generation.Detail) -> Source:
     if isinstance(detail, generation.RemoteBackup) and detail.folder and detail.id:
         backup = (detail.folder, detail.id, detail.sha256, detail.size)
         if isinstance(detail, generation.PointInTime):
-            return Moment(*backup, detail.revision, detail.segments, detail.carries)
+            return PointInTime(*backup, detail.revision, detail.segments, detail.carries)
         return Stored(*backup)
     raise ValueError(f"the generation record has no usable snapshot source: {detail.source!r}")
 
@@ -164,7 +164,7 @@ def fetch(
             return _fetch_file(source, directory)
         if isinstance(source, Shared):
             return _fetch_shared(source, directory, tls)
-        if isinstance(source, Moment):
+        if isinstance(source, PointInTime):
             return _fetch_point_in_time(source, directory, remote, other, keys)
         return _fetch_stored(source, directory, remote)
     except OSError as error:
@@ -235,7 +235,7 @@ def _fetch_stored(
     found = _download_checked(download, stored, name, manifest.stored_sha256, manifest.stored_size)
     if manifest.compression:
         try:
-            found = compression.unpack(stored, target, manifest.compression, manifest.size)
+            found = compression.decompress(stored, target, manifest.compression, manifest.size)
             _check_digest(name, found, manifest.sha256, manifest.size)
         except RemoteError:
             target.unlink(missing_ok=True)
@@ -246,7 +246,7 @@ def _fetch_stored(
 
 
 def _fetch_point_in_time(
-    source: Moment,
+    source: PointInTime,
     directory: pathlib.Path,
     remote: rclone.Remote | None,
     other: rclone.Remote | None,

@@ -89,10 +89,7 @@ def _check_not_revoked(peer: ssl.SSLSocket) -> None:
     """
     serial = int(str((peer.getpeercert() or {})["serialNumber"]), 16)
     with contextlib.suppress(FileNotFoundError):
-        if (
-            serial.to_bytes(serial.bit_length() // 8 + 1, "big")
-            in etcd_config.REVOKED.read_bytes()
-        ):
+        if serial.to_bytes(serial.bit_length() // 8 + 1, "big") in etcd_config.CRL.read_bytes():
             raise PermissionError(f"the certificate {serial:x} is revoked")
 
 

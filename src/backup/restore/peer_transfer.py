@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     import pathlib
 
 SHARE_UNIT = "etcd-share.service"
-LOAN_UNIT = "etcd-loan.service"
+RELEASE_UNIT = "etcd-loan.service"
 NAME = "snapshot.db"  # used for any file, because earlier charm revisions request only this name
 _SYSTEMD_TIMEOUT = 30.0  # seconds
 PORTS = range(20000, 30000)  # below Linux's ephemeral ports
@@ -96,7 +96,9 @@ class Share:
         }
         command += [f"--property={name}={value}" for name, value in limits.items()]
         try:
-            done = processes.run(command + processes.alone(self.argv()), _SYSTEMD_TIMEOUT)
+            done = processes.run(
+                command + processes.with_clean_environment(self.argv()), _SYSTEMD_TIMEOUT
+            )
             reason = "" if not done.returncode else done.stderr.strip() or "systemd-run failed"
         except (OSError, subprocess.SubprocessError) as error:
             reason = str(error)

@@ -20,7 +20,7 @@ from backup.restore import fetch, unpacker
 from backup.restore.unpacker import Reason, UnpackError
 from cluster.analysis import queries
 from machine import files, processes, untrusted
-from machine.untrusted import OutsideError
+from machine.untrusted import InputError
 
 if TYPE_CHECKING:
     import pathlib
@@ -51,7 +51,7 @@ def is_packed(path: pathlib.Path) -> bool:
     """Return whether `path` is a folder, an archive or a compressed file."""
     if path.is_dir():
         return True
-    with contextlib.suppress(OSError), open(path, "rb", opener=files.regular) as file:
+    with contextlib.suppress(OSError), open(path, "rb", opener=files.regular_file_opener) as file:
         return unpacker.detect_format(file.read(unpacker.HEAD_BYTES)) not in ("", "bolt")
     return False
 
@@ -93,11 +93,11 @@ def _unpack(path: pathlib.Path, directory: pathlib.Path, max_size: int) -> Copy:
     with contextlib.ExitStack() as stack:
         stack.callback(files.remove, output)
         inputs = _Inputs(path, stack)
-        descriptor = stack.enter_context(files.folder(output))
+        descriptor = stack.enter_context(files.open_directory(output))
         result = _run_unpacker(path, inputs, descriptor, limits)
         if "reason" in result:
             raise _error_of(result, limits)
-        with files.opened(unpacker.DATABASE, descriptor) as database:
+        with files.open_file(unpacker.DATABASE, descriptor) as database:
             os.fchown(database, os.geteuid(), os.getegid())
         os.rename(unpacker.DATABASE, target, src_dir_fd=descriptor)
     name = untrusted.printable(str(result["name"]), 200)
@@ -116,7 +116,7 @@ def _run_unpacker(
     path: pathlib.Path, inputs: _Inputs, directory: int, limits: unpacker.Limits
 ) -> dict[str, Any]:
     descriptors = [descriptor for _, descriptor in inputs.files]
-    worker = processes.worker()
+    worker = processes.worker_user()
     if worker is not None:
         os.fchown(directory, worker.pw_uid, worker.pw_gid)
     request = {
@@ -128,7 +128,7 @@ def _run_unpacker(
         "limits": dataclasses.asdict(limits),
     }
     input_size = sum(os.fstat(descriptor).st_size for descriptor in descriptors)
-    timeout = _BASE_TIMEOUT + (input_size + limits.database) / queries.READ
+    timeout = _BASE_TIMEOUT + (input_size + limits.database) / queries.DISK_READ_RATE
     with processes.start(
         processes.python("backup.restore.unpacker"),
         stdin=processes.PIPE,
@@ -144,10 +144,10 @@ def _run_unpacker(
                 Reason.LIMIT, f"{path} was not unpacked within {timeout:.0f} s"
             ) from error
         finally:
-            processes.end(process, patience=0)
+            processes.kill_session(process, patience=0)
     try:
         return untrusted.json_object(printed)
-    except OutsideError as error:
+    except InputError as error:
         raise UnpackError(
             Reason.FAILED,
             f"{path} was not unpacked: the unpacker exited with {process.returncode}",
@@ -169,10 +169,10 @@ class _Inputs:
         self.files: list[tuple[str, int]] = []
         self.has_wal = False
         if path.is_dir():
-            with files.folder(path.resolve()) as descriptor:
+            with files.open_directory(path.resolve()) as descriptor:
                 self._walk(descriptor, "", 0)
         else:
-            self._add("", files.regular(str(path), os.O_RDONLY))
+            self._add("", files.regular_file_opener(str(path), os.O_RDONLY))
 
     def _add(self, name: str, descriptor: int) -> None:
         self._stack.callback(os.close, descriptor)
@@ -183,11 +183,11 @@ class _Inputs:
         for name in self._list(folder, depth):
             mode = os.stat(name, dir_fd=folder, follow_symlinks=False).st_mode
             if stat.S_ISDIR(mode):
-                with files.folder(name, folder) as inner:
+                with files.open_directory(name, folder) as inner:
                     self._walk(inner, f"{prefix}{name}/", depth + 1)
             elif stat.S_ISREG(mode):
                 self.has_wal = self.has_wal or unpacker.is_wal(name)
-                with files.opened(name, folder) as descriptor:
+                with files.open_file(name, folder) as descriptor:
                     if unpacker.detect_format(os.pread(descriptor, unpacker.HEAD_BYTES, 0)):
                         self._add(prefix + name, os.dup(descriptor))
             if len(self.files) > _MAX_CANDIDATES:

@@ -34,19 +34,19 @@ def with_changes(
         recorded: the segments of its cluster.
         keys: the application's signing keys.
     """
-    found = recovery_points.chain(recorded, detail.revision, sys.maxsize)
-    segments = tuple(itertools.takewhile(lambda segment: segment.authentic(keys), found))
+    found = recovery_points.segment_chain(recorded, detail.revision, sys.maxsize)
+    segments = tuple(itertools.takewhile(lambda segment: segment.is_authentic(keys), found))
     if not segments:
         return detail
     last = segments[-1].last
     return detail.to_point_in_time(
         revision=last,
-        segments=archive.digest(segments),
+        segments=archive.chain_digest(segments),
         high=max(detail.high, last),
     )
 
 
-def restored(
+def last_restore_source(
     record: Generation | None,
     listing: Listing,
     verified: Manifest,
@@ -80,8 +80,8 @@ def restored(
             f"the source of the last restore ({name}) is gone, and {verified.id} "
             "holds the data that the restore undid",
         )
-    refuse_older(listing, detail.high)
-    high = max(detail.high, listing.high)
+    check_no_newer_backup(listing, detail.high)
+    high = max(detail.high, listing.highest_revision)
     return dataclasses.replace(detail, high=high, previous_token="", previous_number=0)
 
 
@@ -104,7 +104,7 @@ def auth_last_enabled(listing: Listing, recorded: archive.Archive, since: int) -
     if not ours:
         return False
     cluster_id = ours[0].cluster_id
-    newest = sorted(recorded.read(cluster_id), key=lambda s: (s.last, s.ended))[-2:]
+    newest = sorted(recorded.list_segments(cluster_id), key=lambda s: (s.last, s.ended))[-2:]
     with tempfile.TemporaryDirectory() as folder:
         headers = auth_history.read_headers(recorded, newest, pathlib.Path(folder))
     return auth_history.last_enabled((m for m in ours if m.cluster_id == cluster_id), headers)
@@ -118,13 +118,13 @@ def with_authentication(detail: RemoteBackup) -> RemoteBackup:
     return detail.to_point_in_time(carries=carries)
 
 
-def refuse_older(listing: Listing, revision: int) -> None:
+def check_no_newer_backup(listing: Listing, revision: int) -> None:
     """Reject recovery from `revision` if a backup with an unreadable manifest is newer.
 
     Raises:
         RemoteError: there is such a backup.
     """
-    newer = [each for each in listing.unread if int(each.split("-")[2][1:]) > revision]
+    newer = [each for each in listing.unreadable if int(each.split("-")[2][1:]) > revision]
     if newer:
         raise RemoteError(
             error_map.Kind.OTHER, f"the manifest of the newer backup {max(newer)} cannot be read"

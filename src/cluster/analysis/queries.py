@@ -10,10 +10,10 @@ from cluster.model import steps
 from cluster.model.generation import Founder, Generation
 from cluster.model.view import Disk, DiskFacts, KnownVoters, Member, Policy, Service, Unit, View
 
-READ = 20e6
+DISK_READ_RATE = 20e6
 """Bytes per second that etcd reads from a slow disk. It reads the whole database at start-up."""
 
-SENT = 1e6
+TRANSFER_RATE = 1e6
 """Bytes per second at which a database reaches a new member over a slow network."""
 
 CATCH_UP = 5000
@@ -26,29 +26,29 @@ def quorum(voters: int) -> int:
 
 
 @functools.lru_cache(maxsize=1024)
-def number(unit: str) -> int:
+def unit_number(unit: str) -> int:
     """Return the number in a unit name: 3 for `etcd/3`."""
     return int(unit.rpartition("/")[2])
 
 
-def me(view: View) -> Unit:
+def own_unit(view: View) -> Unit:
     """Return this unit's record."""
     return view.unit(view.me) or Unit(view.me)
 
 
-def alive(view: View) -> tuple[Unit, ...]:
+def alive_units(view: View) -> tuple[Unit, ...]:
     """Return the units that Juju is not removing, sorted by unit number."""
-    return tuple(sorted([u for u in view.units if u.alive], key=lambda u: number(u.name)))
+    return tuple(sorted([u for u in view.units if u.alive], key=lambda u: unit_number(u.name)))
 
 
-def untold(view: View) -> tuple[Unit, ...]:
+def unreported_units(view: View) -> tuple[Unit, ...]:
     """Return the other live units that have published nothing yet.
 
     Any of them may have been given the storage of a removed unit.
     """
     return tuple(
         u
-        for u in alive(view)
+        for u in alive_units(view)
         if u.name != view.me and u.peer_url is None and u.token is None and not u.heard
     )
 
@@ -58,7 +58,7 @@ def token_of(view: View, unit: Unit) -> str | None:
     return view.disk.token if unit.name == view.me else unit.token
 
 
-def committed(view: View, unit: Unit) -> bool:
+def has_committed_data(view: View, unit: Unit) -> bool:
     """Return whether the unit has data of the committed generation."""
     return view.generation is not None and token_of(view, unit) == view.generation.token
 
@@ -83,7 +83,7 @@ def member_of(view: View, unit: Unit) -> Member | None:
     return None
 
 
-def mine(view: View) -> Member | None:
+def own_member(view: View) -> Member | None:
     """Return this unit's member, matched by the running etcd, the stamp or the unit name."""
     members = view.etcd.members
     if members is None:
@@ -94,7 +94,7 @@ def mine(view: View) -> Member | None:
     for member in members:
         if member.id == view.etcd.local_id or (data and member.name == data):
             return member
-    own = me(view)
+    own = own_unit(view)
     named = own if own.member_id is None else dataclasses.replace(own, member_id=None)
     return member_of(view, named)
 
@@ -104,21 +104,21 @@ def unit_of(view: View, member: Member) -> Unit | None:
     for unit in view.units:
         if is_member_of(member, unit):
             return unit
-    return heir(view, member)
+    return storage_heir(view, member)
 
 
-def heir(view: View, member: Member) -> Unit | None:
+def storage_heir(view: View, member: Member) -> Unit | None:
     """Return the unit that received the member's data with another unit's storage, if any."""
     name = generation_model.unit_name(member.name)
-    return next((u for u in view.units if stands_for(view, u) == name != u.name), None)
+    return next((u for u in view.units if data_owner(view, u) == name != u.name), None)
 
 
 def is_gone(view: View, member: Member) -> bool:
     """Return whether no unit has the member's data, and no new unit may still report it."""
-    return unit_of(view, member) is None and not untold(view)
+    return unit_of(view, member) is None and not unreported_units(view)
 
 
-def ours(view: View, member: Member) -> bool:
+def is_named_after_unit(view: View, member: Member) -> bool:
     """Return whether the member is named after a unit of this application, not added by hand."""
     application = view.me.rpartition("/")[0]
     head, _, tail = generation_model.unit_name(member.name).rpartition("/")
@@ -140,7 +140,7 @@ def counts_for_quorum(member: Member) -> bool:
     return member.healthy and not (member.corrupt or member.diverged or member.learner)
 
 
-def keeps_up(view: View, member: Member) -> bool:
+def is_caught_up(view: View, member: Member) -> bool:
     """Return whether the member counts towards quorum and its raft log is current.
 
     A member that is still receiving the database acknowledges no writes.
@@ -164,14 +164,14 @@ def learner(view: View) -> Member | None:
     return None
 
 
-def database(view: View) -> int:
+def largest_database(view: View) -> int:
     """Return the largest database size among the responding members, in bytes."""
     return max((m.size for m in view.etcd.members or ()), default=0)
 
 
 def may_stop(view: View, member: Member) -> bool:
     """Return whether the cluster keeps quorum while the member is down."""
-    others = sum(keeps_up(view, m) for m in voters(view) if m.id != member.id)
+    others = sum(is_caught_up(view, m) for m in voters(view) if m.id != member.id)
     return member.learner or others >= quorum(len(voters(view)))
 
 
@@ -183,7 +183,7 @@ def may_restart(view: View, member: Member) -> bool:
     """
     alone = len(voters(view)) == 1
     pair = len(voters(view)) == 2 and all(
-        keeps_up(view, m) for m in voters(view) if m.id != member.id
+        is_caught_up(view, m) for m in voters(view) if m.id != member.id
     )
     return alone or pair or may_stop(view, member)
 
@@ -196,10 +196,10 @@ def may_remove(view: View, member: Member) -> bool:
     if member.learner:
         return True
     others = [m for m in voters(view) if m.id != member.id]
-    return bool(others) and sum(keeps_up(view, m) for m in others) >= quorum(len(others))
+    return bool(others) and sum(is_caught_up(view, m) for m in others) >= quorum(len(others))
 
 
-def is_needed(view: View) -> bool:
+def is_data_needed(view: View) -> bool:
     """Return whether this unit's data may be needed to regain quorum.
 
     That applies to data of the committed generation, and to the data that an unconfirmed
@@ -222,8 +222,8 @@ def keeps_quorum(view: View, planned: tuple[steps.Step, ...]) -> bool:
     """
     if view.etcd.members is None:
         return True
-    own = mine(view)
-    nobody_stays = view.dying and not alive(view)
+    own = own_member(view)
+    nobody_stays = view.dying and not alive_units(view)
     outdated = view.generation is None or view.disk.token != view.generation.token
     removed = {s.member_id for s in planned if isinstance(s, steps.RemoveMember)}
     for member in view.etcd.members:
@@ -237,7 +237,7 @@ def keeps_quorum(view: View, planned: tuple[steps.Step, ...]) -> bool:
     return not restarts or may_restart(view, own)
 
 
-def known_voters(
+def voters_to_publish(
     told: KnownVoters, seen: KnownVoters, unit: str, *, answered: bool
 ) -> KnownVoters:
     """Return the voter list that a unit should publish.
@@ -260,12 +260,12 @@ def known_voters(
     return told if answered and told.voters and stays and known else seen
 
 
-def accounts(view: View, token: str) -> tuple[tuple[str, ...], ...]:
+def reported_voter_lists(view: View, token: str) -> tuple[tuple[str, ...], ...]:
     """Return each distinct voter list that units have published for the cluster `token`."""
     return tuple(sorted({u.voters for u in view.units if u.voters and u.voters_of == token}))
 
 
-def restoring(view: View) -> bool:
+def is_preparing_restore(view: View) -> bool:
     """Return whether a restore is being prepared.
 
     No voter may be added meanwhile. The published voter lists decide whether the old cluster could
@@ -275,39 +275,41 @@ def restoring(view: View) -> bool:
     return proposal is not None and proposal.source is generation_model.Source.BACKUP
 
 
-def stands_for(view: View, unit: Unit) -> str:
+def data_owner(view: View, unit: Unit) -> str:
     """Return the name of the unit whose member data this unit has.
 
     That is the unit's own name, unless it was given another unit's storage.
     """
     data = view.disk.member if unit.name == view.me else unit.member
-    return generation_model.unit_name(data) if data and committed(view, unit) else unit.name
+    return (
+        generation_model.unit_name(data) if data and has_committed_data(view, unit) else unit.name
+    )
 
 
-def told(view: View, token: str) -> tuple[tuple[str, ...], ...]:
+def voter_lists(view: View, token: str) -> tuple[tuple[str, ...], ...]:
     """Return the published voter lists of the cluster `token`.
 
     If there are none and it is the committed generation, return its founders as the only list.
     """
-    told, generation = accounts(view, token), view.generation
+    told, generation = reported_voter_lists(view, token), view.generation
     if told or generation is None or generation.token != token:
         return told
     return (tuple(f.unit for f in generation.founders),)
 
 
-def silent_key(generation: Generation) -> str:
+def no_quorum_timer_key(generation: Generation) -> str:
     """Return the key of the timer that runs while no quorum of the generation responds."""
     return f"silent:{generation.number}"
 
 
-def unanswered(view: View) -> bool:
+def quorum_timed_out(view: View) -> bool:
     """Return whether quorum has been missing for longer than an election or a restart takes."""
     if view.generation is None or view.etcd.members is not None:
         return False
-    return view.waited(silent_key(view.generation)) > view.policy.answer_wait
+    return view.elapsed(no_quorum_timer_key(view.generation)) > view.policy.quorum_wait
 
 
-def answered_others(view: View) -> bool:
+def others_saw_quorum(view: View) -> bool:
     """Return whether another running unit has seen a quorum of the committed generation."""
     generation = view.generation
     return generation is not None and any(
@@ -328,9 +330,9 @@ def next_number(view: View) -> int:
     return (view.generation.number if view.generation else 0) + 1
 
 
-def published(view: View) -> tuple[Founder, ...]:
+def ready_founders(view: View) -> tuple[Founder, ...]:
     """Return a `Founder` for each live unit that has published its peer URL."""
-    return tuple(Founder(u.name, u.peer_url) for u in alive(view) if u.peer_url is not None)
+    return tuple(Founder(u.name, u.peer_url) for u in alive_units(view) if u.peer_url is not None)
 
 
 def _is_founder(generation: Generation, unit: Unit) -> bool:
@@ -339,7 +341,7 @@ def _is_founder(generation: Generation, unit: Unit) -> bool:
     return founder is not None and founder.peer_url == unit.peer_url
 
 
-def may_hold(view: View, unit: Unit) -> bool:
+def may_have_data(view: View, unit: Unit) -> bool:
     """Return whether the unit has data of the committed generation, or has not ruled that out."""
     generation = view.generation
     if generation is None:
@@ -361,7 +363,7 @@ def may_start(view: View, unit: Unit) -> bool:
         return False
     own = unit.name == view.me
     # A unit publishes only one prepared token, so it may have this one as well as a proposal's.
-    ready = ready_for(view.disk, generation) if own else unit.prepared is not None
+    ready = is_ready_for(view.disk, generation) if own else unit.prepared is not None
     if generation.source is generation_model.Source.PREVIOUS:
         return ready
     fetches = generation.source is generation_model.Source.BACKUP and not generation.confirmed
@@ -370,49 +372,51 @@ def may_start(view: View, unit: Unit) -> bool:
     return _is_founder(generation, unit) and (ready or new or fetches)
 
 
-def ready_for(disk: Disk, record: Generation) -> bool:
+def is_ready_for(disk: Disk, record: Generation) -> bool:
     """Return whether the disk has the prepared or retained data that the generation needs."""
     back = record.source is generation_model.Source.PREVIOUS
     return record.token in (disk.kept if back else disk.prepared)
 
 
-def confirm_key(generation: Generation) -> str:
+def confirm_timer_key(generation: Generation) -> str:
     """Return the key of the timer that runs while the generation is unconfirmed."""
     return f"confirm:{generation.number}"
 
 
-def confirm_bound(generation: Generation, policy: Policy) -> float:
+def confirm_timeout(generation: Generation, policy: Policy) -> float:
     """Return the seconds that a committed generation may take to become healthy."""
-    return policy.confirm_deadline + generation.detail.size / READ
+    return policy.confirm_deadline + generation.detail.size / DISK_READ_RATE
 
 
-def overdue(view: View) -> bool:
+def is_confirm_overdue(view: View) -> bool:
     """Return whether the committed generation is still unconfirmed after `confirm_timeout`."""
     if view.generation is None or view.generation.confirmed:
         return False
-    bound = confirm_bound(view.generation, view.policy)
-    return view.waited(confirm_key(view.generation)) > bound
+    bound = confirm_timeout(view.generation, view.policy)
+    return view.elapsed(confirm_timer_key(view.generation)) > bound
 
 
-def moved(member: Member, unit: Unit) -> bool:
+def has_moved(member: Member, unit: Unit) -> bool:
     """Return whether the unit's peer URL differs from the one registered in etcd."""
     return unit.peer_url is not None and unit.peer_url not in member.peer_urls
 
 
-def wants_turn(view: View, unit: Unit) -> bool:
+def needs_config_restart(view: View, unit: Unit) -> bool:
     """Return whether the unit's voter must restart for a new address or configuration."""
     member = member_of(view, unit)
     if member is None or member.learner:
         return False
-    return (unit.stale or moved(member, unit)) and committed(view, unit)
+    return (unit.stale or has_moved(member, unit)) and has_committed_data(view, unit)
 
 
-def has_turn(view: View) -> bool:
+def holds_lock(view: View) -> bool:
     """Return whether this unit holds the restart lock and has not used it yet."""
-    return view.turn.unit == view.me and me(view).turn_done < view.turn.number
+    return (
+        view.restart_lock.unit == view.me and own_unit(view).turn_done < view.restart_lock.number
+    )
 
 
-def turn_of_another(view: View) -> bool:
+def another_may_be_restarting(view: View) -> bool:
     """Return whether another unit may be restarting now, so that no voter may be removed.
 
     A leaving unit checks the restart lock, and the lock holder checks for leaving units. Whichever
@@ -420,7 +424,7 @@ def turn_of_another(view: View) -> bool:
     leader revokes an unused lock after a timeout. A holder whose member is already down blocks no
     one, because the quorum checks already count it as down.
     """
-    turn = view.turn
+    turn = view.restart_lock
     unit = view.unit(turn.unit)
     member = member_of(view, unit) if unit is not None else None
     if unit is None or member is None or turn.unit == view.me or not unit.alive:
@@ -428,29 +432,32 @@ def turn_of_another(view: View) -> bool:
     return unit.turn_done < turn.number and member.healthy and may_restart(view, member)
 
 
-def turn_key(view: View) -> str:
+def lock_timer_key(view: View) -> str:
     """Return the key of the timer that runs while the restart lock is held."""
-    return f"turn:{view.turn.number}"
+    return f"turn:{view.restart_lock.number}"
 
 
-def waits_for_turn(view: View) -> bool:
+def waits_for_lock_holder(view: View) -> bool:
     """Return whether a promotion or a data replacement should wait for another unit's restart.
 
     The wait is limited to `Policy.quorum_wait`. During an upgrade the holder restarts only when
     all members are healthy, which needs this change first, and a holder that runs no hooks never
     releases the lock. Adding a voter or removing a broken one cannot cost quorum during a restart.
     """
-    return turn_of_another(view) and view.waited(turn_key(view)) <= view.policy.answer_wait
+    return (
+        another_may_be_restarting(view)
+        and view.elapsed(lock_timer_key(view)) <= view.policy.quorum_wait
+    )
 
 
-def somebody_leaves(view: View) -> bool:
+def any_unit_leaving(view: View) -> bool:
     """Return whether a unit is being removed, and so may remove its voter at any time."""
     return any(not u.alive for u in view.units)
 
 
-def gave_up(view: View) -> bool:
+def reported_failure(view: View) -> bool:
     """Return whether this unit has reported a failure of the committed, unconfirmed generation."""
-    generation, failure = view.generation, me(view).failure
+    generation, failure = view.generation, own_unit(view).failure
     return (
         generation is not None
         and not generation.confirmed

@@ -8,7 +8,7 @@ from cluster.model.generation import Founder
 from cluster.model.view import Unit, View
 
 
-def may_serve_beside(view: View, token: str, founders: tuple[Founder, ...]) -> bool:
+def old_cluster_may_serve(view: View, token: str, founders: tuple[Founder, ...]) -> bool:
     """Return whether the cluster `token` could keep a quorum while `founders` start a new one.
 
     A founder stops its old member before it starts the new data. So if enough founders were voters
@@ -22,9 +22,9 @@ def may_serve_beside(view: View, token: str, founders: tuple[Founder, ...]) -> b
     on_old_data = {u.name for u in others} | {
         generation_model.unit_name(u.member) for u in others if u.member
     }
-    unknown = len(queries.untold(view))
+    unknown = len(queries.unreported_units(view))
     names = {f.unit for f in founders}
-    told = queries.told(view, token) if token else ()
+    told = queries.voter_lists(view, token) if token else ()
     on_old_data |= {u.name for u in view.units if may_have_joined(view, u, token)}
     if token and not told and (unknown or any(u.name not in names for u in others)):
         return True  # The voters are unknown, so a single disk may be a quorum.
@@ -70,7 +70,7 @@ def _may_have_started(view: View, unit: Unit, token: str) -> bool:
     )
 
 
-def lost_by_juju(view: View) -> bool:
+def majority_removed(view: View) -> bool:
     """Return whether a majority of the voters' units was removed from Juju.
 
     A network partition does not change Juju's list of units, so this is never true for a minority
@@ -79,23 +79,25 @@ def lost_by_juju(view: View) -> bool:
     """
     if view.generation is None or view.etcd.members is not None:
         return False
-    present = {u.name for u in view.units} | {queries.stands_for(view, u) for u in view.units}
+    present = {u.name for u in view.units} | {queries.data_owner(view, u) for u in view.units}
     return all(
         len(present & set(a)) < queries.quorum(len(a))
-        for a in queries.told(view, view.generation.token)
+        for a in queries.voter_lists(view, view.generation.token)
     )
 
 
-def hopeless(view: View) -> bool:
+def no_unit_sees_quorum(view: View) -> bool:
     """Return whether every unit reports that it cannot reach a quorum.
 
     A unit that reports nothing does not count: its machine may be healthy and serving elsewhere.
     Nor does a report of missing or broken data, because that unit may have joined since.
     """
-    return queries.unanswered(view) and all(u.unanswered for u in view.units if u.name != view.me)
+    return queries.quorum_timed_out(view) and all(
+        u.unanswered for u in view.units if u.name != view.me
+    )
 
 
-def scattered(view: View) -> bool:
+def disks_form_quorum(view: View) -> bool:
     """Return whether the units with usable data would have quorum if they could reach each other.
 
     If so, fixing the network loses nothing, whereas a recovery may lose writes.
@@ -103,15 +105,16 @@ def scattered(view: View) -> bool:
     if view.generation is None:
         return False
     there = {
-        queries.stands_for(view, u)
+        queries.data_owner(view, u)
         for u in view.units
-        if queries.committed(view, u) and not (view.disk.broken if u.name == view.me else u.broken)
+        if queries.has_committed_data(view, u)
+        and not (view.disk.broken if u.name == view.me else u.broken)
     }
-    told = queries.told(view, view.generation.token)
+    told = queries.voter_lists(view, view.generation.token)
     return all(len(there & set(a)) >= queries.quorum(len(a)) for a in told)
 
 
-def stranded(view: View) -> tuple[Unit, ...]:
+def units_with_new_addresses(view: View) -> tuple[Unit, ...]:
     """Return the units with data if they are enough for quorum but all have new addresses.
 
     No member can then find another. One member at its old address would be enough: the others dial
@@ -120,10 +123,12 @@ def stranded(view: View) -> tuple[Unit, ...]:
     if view.generation is None or view.etcd.members is not None:
         return ()
     left = {
-        queries.stands_for(view, u): u for u in queries.alive(view) if queries.committed(view, u)
+        queries.data_owner(view, u): u
+        for u in queries.alive_units(view)
+        if queries.has_committed_data(view, u)
     }
     away = all(_has_new_address(unit, member) for member, unit in left.items())
-    accounted = queries.told(view, view.generation.token)
+    accounted = queries.voter_lists(view, view.generation.token)
     enough = all(len(set(a) & left.keys()) >= queries.quorum(len(a)) for a in accounted)
     return tuple(left.values()) if away and enough else ()
 
@@ -137,12 +142,12 @@ def _has_new_address(unit: Unit, member: str) -> bool:
     )
 
 
-def may_recover(view: View) -> bool:
+def may_auto_recover(view: View) -> bool:
     """Return whether the charm may recover from a surviving disk without an operator."""
-    return view.policy.recover_quorum_loss or unseen(view)
+    return view.policy.recover_quorum_loss or never_served(view)
 
 
-def unseen(view: View) -> bool:
+def never_served(view: View) -> bool:
     """Return whether the cluster is new and was never confirmed, so no client knows of it."""
     generation = view.generation
     return (
@@ -152,18 +157,21 @@ def unseen(view: View) -> bool:
     )
 
 
-def frozen(view: View) -> bool:
+def is_choosing_survivor(view: View) -> bool:
     """Return whether an automatic recovery is comparing disks, so etcd must stay stopped.
 
     This starts only after `Policy.quorum_wait`. A member that returns before then may complete a
     quorum that is not in any published voter list yet.
     """
     return (
-        queries.unanswered(view) and may_recover(view) and not view.proposal and lost_by_juju(view)
+        queries.quorum_timed_out(view)
+        and may_auto_recover(view)
+        and not view.proposal
+        and majority_removed(view)
     )
 
 
-def all_lost(view: View) -> bool:
+def all_data_lost(view: View) -> bool:
     """Return whether a cluster existed and no unit has its data any more.
 
     Every unit must have reported this itself, for the current generation. A unit that has
@@ -172,7 +180,7 @@ def all_lost(view: View) -> bool:
     publishes its data only when its hook ends.
     """
     generation = view.generation
-    if generation is None or view.proposal is not None or not hopeless(view):
+    if generation is None or view.proposal is not None or not no_unit_sees_quorum(view):
         return False
-    settled = generation.confirmed or queries.overdue(view)
-    return settled and not any(queries.may_hold(view, u) for u in view.units)
+    settled = generation.confirmed or queries.is_confirm_overdue(view)
+    return settled and not any(queries.may_have_data(view, u) for u in view.units)

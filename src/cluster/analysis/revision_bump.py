@@ -26,7 +26,7 @@ LIMIT = 2**53
 """Revisions stay below this, so JSON readers that use doubles keep them exact (RFC 8259, 6)."""
 
 
-def begin(
+def first_revision(
     *,
     snapshot: int = 0,
     live: int = 0,
@@ -44,16 +44,16 @@ def begin(
         backups: the highest revision in the backups' manifests.
     """
     on_disk = (facts.revision for facts in disks if facts is not None)
-    return max(snapshot, live, high(record), backups, *on_disk, 0) + MARGIN
+    return max(snapshot, live, highest_known(record), backups, *on_disk, 0) + MARGIN
 
 
-def of_view(view: View, *, backups: int = 0) -> int:
+def first_revision_from_view(view: View, *, backups: int = 0) -> int:
     """Return `first_revision` from the units' disks, for use when the cluster does not respond."""
     disks = (view.disk.facts, *(unit.facts for unit in view.units))
-    return begin(disks=disks, record=view.generation, backups=backups)
+    return first_revision(disks=disks, record=view.generation, backups=backups)
 
 
-def high(record: Generation | None) -> int:
+def highest_known(record: Generation | None) -> int:
     """Return the highest revision at which this generation's store, or an earlier one, started.
 
     Earlier charm revisions wrote `revision` and `bump` instead of `high`.

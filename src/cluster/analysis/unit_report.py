@@ -18,7 +18,7 @@ _NO_RELEASES = Releases()
 
 
 @dataclasses.dataclass(frozen=True)
-class Known:
+class LocalFacts:
     """What a unit knows about itself, apart from its `Etcd` and `Disk`.
 
     Attributes:
@@ -43,8 +43,8 @@ class Known:
     cut_off: bool = False
     waited: float = 0.0
     releases: Releases = _NO_RELEASES
-    believes: tuple[str, ...] = ()
-    shows: tuple[str, ...] = ()
+    trusted_cas: tuple[str, ...] = ()
+    presented_cas: tuple[str, ...] = ()
     hung_restarts: int = 0
 
 
@@ -52,7 +52,7 @@ def describe_unit(
     me: Unit,
     etcd: Etcd,
     disk: Disk,
-    known: Known,
+    known: LocalFacts,
     *,
     committed: Generation | None,
     proposal: Generation | None,
@@ -73,7 +73,7 @@ def describe_unit(
         patience: seconds without quorum before that is reported (`Policy.quorum_wait`).
     """
     answered = etcd.members is not None and committed is not None
-    told = queries.known_voters(
+    told = queries.voters_to_publish(
         KnownVoters(me.voters, me.voters_of), known.voters, me.name, answered=answered
     )
     replaced = committed.detail.previous_token if committed else ""
@@ -88,9 +88,9 @@ def describe_unit(
         "release": here.active,
         "staged": here.offered if here.offered != here.active else "",
         "before": here.before,
-        "shows": known.shows,
+        "shows": known.presented_cas,
         "borrows": me.borrows if disk.token is None else "",
-        "lends": me.lends if known.releases.lent else None,
+        "lends": me.lends if known.releases.served else None,
     }
     failure = me.failure and _relevant_failure(me.failure, etcd, proposal, committed)
     of_etcd = {
@@ -111,14 +111,14 @@ def describe_unit(
         "cut_off": known.cut_off,
         "fault": etcd.fault,
         "hung_restarts": known.hung_restarts,
-        "believes": me.believes if etcd.stale else known.believes,
+        "believes": me.believes if etcd.stale else known.trusted_cas,
     }
     now: dict[str, Any] = {**vars(me), **of_disk, **of_etcd}
     return me if now == vars(me) else Unit(*now.values())
 
 
 def _prepared_token(disk: Disk, record: Generation | None) -> str | None:
-    return record.token if record is not None and queries.ready_for(disk, record) else None
+    return record.token if record is not None and queries.is_ready_for(disk, record) else None
 
 
 def _relevant_failure(failure: Failure, etcd: Etcd, *records: Generation | None) -> Failure | None:
@@ -134,7 +134,7 @@ def _registered_peer_url(etcd: Etcd) -> str:
     return ""
 
 
-def seen(
+def observed_voters(
     etcd: Etcd,
     committed: Generation | None,
     units: Sequence[Unit],

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from cluster.model.view import Member, View
 
 
-def run(view: View, action: str) -> str:
+def action_command(view: View, action: str) -> str:
     """Return the command that runs an action on the Juju leader, in backticks."""
     return f"`juju run {view.me.rpartition('/')[0]}/leader {action}`"
 
@@ -17,11 +17,11 @@ def force_remove(units: Iterable[str]) -> str:
     return f"`juju remove-unit --force {' '.join(units)}`"
 
 
-def listed(names: list[str]) -> str:
+def join_names(names: list[str]) -> str:
     """Join names as `a`, `a and b`, or `a, b and c`."""
     return " and ".join(filter(None, (", ".join(names[:-1]), names[-1])))
 
 
-def name_of(member: Member) -> str:
+def member_label(member: Member) -> str:
     """Return the member's name, or its ID if it has not started and so has no name yet."""
     return member.name or f"the new member {member.id:x}"

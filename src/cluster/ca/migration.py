@@ -28,17 +28,17 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
 
 
-LEARN = 60.0
+RELATION_DELAY = 60.0
 """Seconds that related applications have to read a CA once every unit has published it."""
-SILENT = 300.0
+PUBLISH_TIMEOUT = 300.0
 """Seconds after which `finish-rotation` may skip a unit that has not published a CA."""
-MARGIN = 3600.0
+EXPIRY_MARGIN = 3600.0
 """A certificate is replaced this many seconds before it expires, or a tenth of its life."""
-MOST = 32
+MAX_TRACKED = 32
 """The largest number of CAs that the leader tracks."""
 
 
-class Dated(Protocol):
+class Validity(Protocol):
     """A certificate's validity period, in Unix seconds."""
 
     @property
@@ -53,7 +53,7 @@ class Dated(Protocol):
 
 
 @dataclasses.dataclass(frozen=True)
-class Authority:
+class TrackedCA:
     """The leader's stored record of one external CA. Times are Unix seconds by the leader's clock.
 
     Attributes:
@@ -87,7 +87,7 @@ class Unit:
 
 
 @dataclasses.dataclass(frozen=True)
-class Scene:
+class Context:
     """The inputs that decide how fast a migration may proceed.
 
     Attributes:
@@ -100,14 +100,14 @@ class Scene:
 
     units: tuple[Unit, ...]
     applications: bool
-    people: tuple[float, ...]
+    issued_at: tuple[float, ...]
     overlap: Overlap
     now: float
 
 
-def review(
-    known: Mapping[str, Authority], needed: Mapping[str, str], scene: Scene
-) -> dict[str, Authority]:
+def update_tracked(
+    known: Mapping[str, TrackedCA], needed: Mapping[str, str], scene: Context
+) -> dict[str, TrackedCA]:
     """Leader: return the updated record of each CA, keyed by SHA-256.
 
     Args:
@@ -115,18 +115,18 @@ def review(
         needed: the PEM of each CA that signed a certificate that a unit presents or has received.
         scene: the current state of units and clients.
     """
-    found: dict[str, Authority] = {}
+    found: dict[str, TrackedCA] = {}
     for fingerprint in (*needed, *(each for each in known if each not in needed)):
-        begun = known.get(fingerprint) or Authority(needed[fingerprint], int(scene.now))
+        begun = known.get(fingerprint) or TrackedCA(needed[fingerprint], int(scene.now))
         now = _update_ca(fingerprint, begun, needed, scene)
-        if now is not None and len(found) < MOST:
+        if now is not None and len(found) < MAX_TRACKED:
             found[fingerprint] = now
     return found
 
 
 def _update_ca(
-    fingerprint: str, before: Authority, needed: Collection[str], scene: Scene
-) -> Authority | None:
+    fingerprint: str, before: TrackedCA, needed: Collection[str], scene: Context
+) -> TrackedCA | None:
     """Return the CA's updated record, or None if it can be dropped."""
     now = int(scene.now)
     # A CA that members already present needs no wait: they have presented it since the bootstrap.
@@ -135,35 +135,35 @@ def _update_ca(
     if idle and (not known or scene.overlap.is_over(idle, now)):
         return None
     everywhere = min(before.everywhere, now)  # another leader's clock may be ahead
-    if not everywhere and not silent(fingerprint, scene):
+    if not everywhere and not unpublished_units(fingerprint, scene):
         everywhere = now
-    elif not everywhere and scene.overlap.ended >= before.begun + SILENT:
+    elif not everywhere and scene.overlap.ended >= before.begun + PUBLISH_TIMEOUT:
         everywhere = min(int(scene.overlap.ended), now)
     learnt = known or bool(everywhere and now >= _trusted_at(everywhere, scene))
     return dataclasses.replace(before, everywhere=everywhere, learnt=learnt, idle=idle)
 
 
-def silent(fingerprint: str, scene: Scene) -> list[str]:
+def unpublished_units(fingerprint: str, scene: Context) -> list[str]:
     """Return the units that do not publish this CA yet."""
     return [unit.name for unit in scene.units if fingerprint not in unit.believes]
 
 
-def _count_issued_before(everywhere: float, scene: Scene) -> int:
+def _count_issued_before(everywhere: float, scene: Context) -> int:
     """Return how many client certificates were issued before all units published the CA."""
-    return sum(made <= everywhere for made in scene.people)
+    return sum(made <= everywhere for made in scene.issued_at)
 
 
-def _trusted_at(everywhere: int, scene: Scene) -> float:
+def _trusted_at(everywhere: int, scene: Context) -> float:
     """Return when clients will trust a CA published since `everywhere`, in Unix seconds."""
     if everywhere <= scene.overlap.ended:
         return everywhere
-    delay = LEARN if scene.applications else 0.0
+    delay = RELATION_DELAY if scene.applications else 0.0
     if _count_issued_before(everywhere, scene):
         delay = max(delay, scene.overlap.lasts)
     return everywhere + delay
 
 
-def next_look(known: Mapping[str, Authority], scene: Scene) -> float | None:
+def next_change_in(known: Mapping[str, TrackedCA], scene: Context) -> float | None:
     """Return the seconds until a CA's stage ends by time alone, or None if none will."""
     due = [
         _trusted_at(a.everywhere, scene) for a in known.values() if a.everywhere and not a.learnt
@@ -172,10 +172,10 @@ def next_look(known: Mapping[str, Authority], scene: Scene) -> float | None:
     return max(min(due) - scene.now, 0.0) + 1.0 if due else None
 
 
-def may_show(
+def may_present(
     root: str,
     shown: Collection[str] | None,
-    known: Mapping[str, Authority],
+    known: Mapping[str, TrackedCA],
     units: Collection[Unit],
     *,
     founded: bool,
@@ -196,7 +196,7 @@ def may_show(
     return root in shown
 
 
-def resting(names: Collection[str], until: float, leader: str) -> str:
+def describe_unused(names: Collection[str], until: float, leader: str) -> str:
     """Return the status note about CAs that are still published but no longer used.
 
     Args:
@@ -211,18 +211,18 @@ def resting(names: Collection[str], until: float, leader: str) -> str:
     )
 
 
-def ends(facts: Dated, now: float) -> bool:
+def is_expiring(facts: Validity, now: float) -> bool:
     """Return whether a certificate must be replaced now by any that clients trust."""
-    return now >= ends_at(facts)
+    return now >= replace_at(facts)
 
 
-def ends_at(facts: Dated) -> float:
+def replace_at(facts: Validity) -> float:
     """Return the time from which `is_expiring` is true, in Unix seconds."""
-    margin = min(MARGIN, (facts.usable_until - facts.not_before) / 10)
+    margin = min(EXPIRY_MARGIN, (facts.usable_until - facts.not_before) / 10)
     return facts.usable_until - margin
 
 
-def sentence(root: str, known: Mapping[str, Authority], scene: Scene, leader: str) -> str:
+def describe_wait(root: str, known: Mapping[str, TrackedCA], scene: Context, leader: str) -> str:
     """Return the status note that says why a new certificate is held back.
 
     Args:
@@ -237,9 +237,9 @@ def sentence(root: str, known: Mapping[str, Authority], scene: Scene, leader: st
     if record is None:
         return f"{waiting} the leader to record its CA"
     if not record.everywhere:
-        units = silent(root, scene)
+        units = unpublished_units(root, scene)
         message = f"{waiting} {', '.join(units) or 'the leader'} to publish its CA"
-        late = units and scene.now >= record.begun + SILENT
+        late = units and scene.now >= record.begun + PUBLISH_TIMEOUT
         return f"{message}. To skip lost units, run {finish}" if late else message
     count = _count_issued_before(record.everywhere, scene)
     if not count or record.everywhere <= scene.overlap.ended:

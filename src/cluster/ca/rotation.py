@@ -28,22 +28,22 @@ if TYPE_CHECKING:
     Steps = tuple[steps.Step, ...]
 
 Stage = rotation_record.Stage
-FOLLOWS = 30.0
+RELATION_DELAY = 30.0
 """The least time in seconds that related applications get to read a stage's changes."""
-AHEAD = 60.0
+MAX_CLOCK_SKEW = 60.0
 """The largest difference in seconds between correctly set clocks."""
-SOON = 60.0
+POLL_HORIZON = 60.0
 """The leader polls if a stage ends within this many seconds. Otherwise `update-status` does."""
 
 
-def under_way(view: View) -> bool:
+def needs_restarts(view: View) -> bool:
     """Return whether a rotation is restarting members or soon will. Upgrades must wait for it."""
     return any(record.stage is not Stage.LEARN for record in view.rotations)
 
 
-def in_order(view: View, units: list[Unit]) -> list[Unit]:
+def restart_order(view: View, units: list[Unit]) -> list[Unit]:
     """Sort units so that the raft leader restarts last during a rotation."""
-    if not under_way(view):
+    if not needs_restarts(view):
         return units
     return sorted(units, key=lambda unit: unit.member_id == view.etcd.leader)
 
@@ -53,8 +53,8 @@ def in_order(view: View, units: list[Unit]) -> list[Unit]:
 
 def begin(view: View) -> Steps | None:
     """Start rotating a CA that is approaching its expiry."""
-    for domain in view.ending:
-        if all(record.domain != domain for record in view.rotations) and is_calm(view):
+    for domain in view.expiring_cas:
+        if all(record.domain != domain for record in view.rotations) and is_stable(view):
             return (steps.Rotate(domain),)
     return None
 
@@ -65,36 +65,36 @@ def advance(view: View) -> Steps | None:
     If a stage's start time is in the future, because an earlier leader's clock was ahead, reset
     it.
     """
-    for record in view.rotations if view.rotations and is_calm(view) else ():
-        if record.since > view.now + AHEAD:
+    for record in view.rotations if view.rotations and is_stable(view) else ():
+        if record.since > view.now + MAX_CLOCK_SKEW:
             return (steps.Rotate(record.domain, record.stage, again=True),)
-        if not late(view, record) and view.now >= _earliest_end(view, record):
+        if not pending_units(view, record) and view.now >= _earliest_end(view, record):
             return (steps.Rotate(record.domain, record.stage),)
     return None
 
 
-def is_calm(view: View) -> bool:
+def is_stable(view: View) -> bool:
     """Return whether there is quorum, every member has a unit, and no restore or upgrade runs."""
     generation, members = view.generation, view.etcd.members
     return (
         generation is not None
         and generation.confirmed
         and view.proposal is None
-        and not (view.upgrade is not None and view.upgrade.phase.open)
+        and not (view.upgrade is not None and view.upgrade.phase.in_progress)
         and members is not None
         and all(queries.unit_of(view, member) is not None for member in members)
     )
 
 
-def awaited(view: View) -> bool:
+def needs_polling(view: View) -> bool:
     """Return whether the leader must poll because a stage is about to end by time alone."""
     return view.leader and any(
-        not late(view, record) and _earliest_end(view, record) < view.now + SOON
+        not pending_units(view, record) and _earliest_end(view, record) < view.now + POLL_HORIZON
         for record in view.rotations
     )
 
 
-def late(view: View, record: Rotation) -> list[str]:
+def pending_units(view: View, record: Rotation) -> list[str]:
     """Return the units that have not finished the current stage, including departing units."""
     return [unit.name for unit in view.units if not _is_done(unit, record)]
 
@@ -115,7 +115,7 @@ def _earliest_end(view: View, record: Rotation) -> float:
     """Return the earliest time at which the stage may end, in Unix seconds."""
     if record.domain == rotation_record.PEER or record.stage not in (Stage.LEARN, Stage.SHOW):
         return record.since
-    least = record.since + FOLLOWS
+    least = record.since + RELATION_DELAY
     if record.stage is Stage.SHOW or view.overlap.is_over(record.since, view.now):
         return least
     return max(least, record.since + view.overlap.lasts)
@@ -124,7 +124,7 @@ def _earliest_end(view: View, record: Rotation) -> float:
 # Status messages.
 
 
-def doing(view: View) -> list[str]:
+def describe_progress(view: View) -> list[str]:
     """Return an addition to the healthy status for each rotation in progress."""
     return [f"rotating the {r.domain} CA: {_describe_stage(view, r)}" for r in view.rotations]
 
@@ -132,15 +132,15 @@ def doing(view: View) -> list[str]:
 def _describe_stage(view: View, record: Rotation) -> str:
     if record.stage is Stage.LEARN:
         until = _earliest_end(view, record)
-        if until <= record.since + FOLLOWS:
+        if until <= record.since + RELATION_DELAY:
             return "issuing new certificates to related applications"
         at = datetime.datetime.fromtimestamp(until, datetime.timezone.utc)
         return (
             f"clients need new certificates by {at:%Y-%m-%d %H:%M} UTC. "
-            f"To finish earlier, run {wording.run(view, 'finish-rotation')}"
+            f"To finish earlier, run {wording.action_command(view, 'finish-rotation')}"
         )
     total = len(view.units)
-    done = total - len(late(view, record))
+    done = total - len(pending_units(view, record))
     progress = {
         Stage.TRUST: "trust the new CA",
         Stage.SHOW: "present new certificates",

@@ -53,7 +53,7 @@ class Founder:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class Detail:
+class SourceDetail:
     """What is recorded about any generation's data. Each kind of source has a subclass.
 
     A value that is unknown or does not apply is 0 or "".
@@ -78,7 +78,7 @@ class Detail:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class Snapshot(Detail):
+class Snapshot(SourceDetail):
     """A snapshot that every founder restores.
 
     Attributes:
@@ -145,7 +145,7 @@ class PointInTime(RemoteBackup):
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class Survivor(Detail):
+class Survivor(SourceDetail):
     """The data on the disk of one surviving unit.
 
     Attributes:
@@ -159,7 +159,7 @@ class Survivor(Detail):
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class Rollback(Detail):
+class Rollback(SourceDetail):
     """The retained data of an earlier generation.
 
     Attributes:
@@ -191,7 +191,7 @@ class Generation:
     token: str
     source: Source
     founders: tuple[Founder, ...]
-    detail: Detail = Detail()
+    detail: SourceDetail = SourceDetail()
     keep: str = ""
     skip_backup: bool = False
     confirmed: bool = False
@@ -216,13 +216,13 @@ class Generation:
         return ",".join(f"{f.member}={f.peer_url}" for f in self.founders)
 
 
-def detail_to_json(detail: Detail) -> dict[str, str]:
+def detail_to_json(detail: SourceDetail) -> dict[str, str]:
     """Return the stored form of a detail: only the fields that are set, all as strings."""
     fields = {"source": detail.source, **vars(detail)}
     return {name: str(value) for name, value in fields.items() if value}
 
 
-def detail_from_json(source: Source, raw: Mapping[str, str]) -> Detail:
+def detail_from_json(source: Source, raw: Mapping[str, str]) -> SourceDetail:
     """Parse the stored form of a detail. Unknown keys are ignored.
 
     Raises:
@@ -237,10 +237,10 @@ def detail_from_json(source: Source, raw: Mapping[str, str]) -> Detail:
 
 
 _NUMBERS = {"size", "revision", "high", "bump", "previous_number", "number"}
-_D = TypeVar("_D", bound=Detail)
+_D = TypeVar("_D", bound=SourceDetail)
 
 
-def _detail_type(source: Source, raw: Mapping[str, str]) -> type[Detail]:
+def _detail_type(source: Source, raw: Mapping[str, str]) -> type[SourceDetail]:
     if source is Source.SURVIVOR:
         return Survivor
     if source is Source.PREVIOUS:
@@ -248,7 +248,7 @@ def _detail_type(source: Source, raw: Mapping[str, str]) -> type[Detail]:
     for kind in (SharedFile, RemoteBackup, PointInTime):
         if raw.get("source") == kind.source:
             return kind
-    return LocalFile if "path" in raw else Detail
+    return LocalFile if "path" in raw else SourceDetail
 
 
 def _build(kind: type[_D], values: Mapping[str, Any]) -> _D:

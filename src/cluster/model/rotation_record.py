@@ -48,13 +48,13 @@ class Rotation:
     stage: Stage = Stage.TRUST
     since: float = 0.0
 
-    def followed(self, now: float) -> Rotation | None:
+    def next_stage(self, now: float) -> Rotation | None:
         """Return this rotation in its next stage, or None after the last stage."""
         order = ORDER[self.domain]
         after = order[order.index(self.stage) + 1 :]
         return dataclasses.replace(self, stage=after[0], since=now) if after else None
 
 
-def mark(fingerprint: str) -> str:
+def short_fingerprint(fingerprint: str) -> str:
     """Return the identifier of a CA, given the SHA-256 of its certificate."""
     return fingerprint[:_MARK]

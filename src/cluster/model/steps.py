@@ -13,7 +13,7 @@ from typing import ClassVar
 from cluster.model.generation import Generation
 from cluster.model.rotation_record import Stage
 from cluster.model.upgrade_record import Upgrade
-from cluster.model.view import Alarm, Loan
+from cluster.model.view import Alarm, ReleaseOffer
 
 
 @dataclasses.dataclass(frozen=True)
@@ -33,7 +33,7 @@ class Step:
     ends_hook: ClassVar[bool] = False
     needs_etcd: ClassVar[bool] = True
     final: ClassVar[bool] = False
-    by_record: ClassVar[bool] = False
+    starts_data: ClassVar[bool] = False
 
 
 @dataclasses.dataclass(frozen=True)
@@ -241,7 +241,7 @@ class Finish(Step):
 
 
 @dataclasses.dataclass(frozen=True)
-class Wake(Step):
+class ScheduleReconcile(Step):
     """Run the charm again without waiting for `update-status`.
 
     Attributes:
@@ -354,7 +354,7 @@ class RequestRelease(Step):
 class FetchRelease(Step):
     """Download a release from any of these offers, and select it for etcd's next start."""
 
-    loans: tuple[Loan, ...]
+    loans: tuple[ReleaseOffer, ...]
 
 
 @dataclasses.dataclass(frozen=True)

@@ -22,7 +22,7 @@ class Phase(enum.Enum):
     FAILED = "rolled-back"  # all units run their previous release
 
     @property
-    def open(self) -> bool:
+    def in_progress(self) -> bool:
         """Whether the upgrade still has work to do."""
         return self not in (Phase.FINISHED, Phase.FAILED)
 
@@ -50,16 +50,16 @@ class Upgrade:
     generation: int = 0
 
     @property
-    def down(self) -> bool:
+    def is_downgrade(self) -> bool:
         """Whether the target is an earlier minor version."""
         return versions.minor_of(self.to) < versions.minor_of(self.before)
 
     @property
-    def verb(self) -> str:
+    def action(self) -> str:
         """The name of the action that starts it."""
-        return "downgrade" if self.down else "upgrade"
+        return "downgrade" if self.is_downgrade else "upgrade"
 
 
-def shown(release: str) -> str:
+def version_of(release: str) -> str:
     """Return the version in a release name, such as `3.5.16`."""
     return release.partition("-")[0]

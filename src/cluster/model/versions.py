@@ -33,8 +33,8 @@ class Minor:
 
     safe: Version
     fault: str
-    leaves: Version
-    ended: str = ""
+    upgrade_from: Version
+    end_of_life: str = ""
 
 
 _POWER_LOSS_BUG = "a member that caught up from the leader may fail to start after a power loss"
@@ -43,7 +43,7 @@ MINORS: Mapping[MinorVersion, Minor] = {
     # Before 3.4.38, defragmenting while a member catches up can corrupt that member's copy. etcd
     # asks for the newest patch before a minor upgrade, and 3.4.45 is the last one.
     (3, 4): Minor((3, 4, 38), "a member that catches up may receive corrupt data", (3, 4, 45),
-                  ended="2026-05-15"),
+                  end_of_life="2026-05-15"),
     # Before 3.5.20 a promoted learner stays a learner in the database, and 3.6 then fails to start
     # (etcd#19557). Before 3.5.26 removed members can reappear. `check v2store` needs 3.5.32.
     (3, 5): Minor((3, 5, 34), _POWER_LOSS_BUG, (3, 5, 32)),
@@ -68,7 +68,7 @@ def minor_of(text: str) -> MinorVersion:
     return (int(found[1]), int(found[2])) if found else (0, 0)
 
 
-def patches(new: str, old: str) -> bool:
+def is_later_patch(new: str, old: str) -> bool:
     """Return whether `new` is a later patch release of the same minor version as `old`."""
     to, runs = parse(new), parse(old)
     return to is not None and runs is not None and to[:2] == runs[:2] and to > runs
@@ -80,7 +80,7 @@ def dotted(version: tuple[int, ...]) -> str:
     return ".".join(map(str, version))
 
 
-def outdated(text: str) -> str:
+def outdated_warning(text: str) -> str:
     """Return a short status warning if this version is unsupported or unsafe, otherwise ""."""
     version = parse(text)
     if version is None:
@@ -90,25 +90,25 @@ def outdated(text: str) -> str:
     minor = MINORS.get(version[:2])
     if minor is None:
         return ""
-    if minor.ended:
-        return f"etcd {text} is out of support since {minor.ended}"
+    if minor.end_of_life:
+        return f"etcd {text} is out of support since {minor.end_of_life}"
     return f"etcd {text} lacks fixes that {dotted(minor.safe)} has" if version < minor.safe else ""
 
 
-def advice(text: str) -> str:
+def upgrade_advice(text: str) -> str:
     """Return `outdated_warning` with the risk and the remedy added, for `health`."""
-    warning = outdated(text)
+    warning = outdated_warning(text)
     version = parse(text)
     if not warning or version is None:
         return ""
     minor = MINORS.get(version[:2])
     fault = f" ({minor.fault})" if minor and version < minor.safe else ""
-    supported = min(key for key, each in MINORS.items() if not each.ended)
+    supported = min(key for key, each in MINORS.items() if not each.end_of_life)
     target = max(supported, version[:2])
-    return f"{warning}{fault}: {road(version, target)}"
+    return f"{warning}{fault}: {upgrade_instructions(version, target)}"
 
 
-def stops(installed: Version, wanted: MinorVersion) -> list[Version | MinorVersion]:
+def upgrade_path(installed: Version, wanted: MinorVersion) -> list[Version | MinorVersion]:
     """Return the releases to run in order to reach a minor version, at the lowest patch of each.
 
     Args:
@@ -118,17 +118,17 @@ def stops(installed: Version, wanted: MinorVersion) -> list[Version | MinorVersi
     """
     found: list[Version | MinorVersion] = []
     own = MINORS.get(installed[:2])
-    if own is not None and installed < (own.safe if installed[:2] == wanted else own.leaves):
-        found.append(max(own.safe, own.leaves))
+    if own is not None and installed < (own.safe if installed[:2] == wanted else own.upgrade_from):
+        found.append(max(own.safe, own.upgrade_from))
     for number in range(installed[1] + 1, wanted[1] + 1):
         minor = MINORS.get((installed[0], number))
-        found.append(max(minor.safe, minor.leaves) if minor else (installed[0], number))
+        found.append(max(minor.safe, minor.upgrade_from) if minor else (installed[0], number))
     return found
 
 
-def road(installed: Version, wanted: MinorVersion) -> str:
+def upgrade_instructions(installed: Version, wanted: MinorVersion) -> str:
     """Return instructions for reaching a minor version, without a final full stop."""
-    releases = [_describe_version(stop) for stop in stops(installed, wanted)]
+    releases = [_describe_version(stop) for stop in upgrade_path(installed, wanted)]
     if len(releases) == 1:
         return f"attach etcd {releases[0]} as the etcd resource"
     return (
@@ -137,7 +137,7 @@ def road(installed: Version, wanted: MinorVersion) -> str:
     )
 
 
-def road_to_restore(installed: Version, wanted: MinorVersion, *, empty: bool) -> str:
+def restore_instructions(installed: Version, wanted: MinorVersion, *, empty: bool) -> str:
     """Return the upgrade instructions to follow before restoring a backup from a newer version.
 
     Args:
@@ -145,11 +145,11 @@ def road_to_restore(installed: Version, wanted: MinorVersion, *, empty: bool) ->
         wanted: the backup's minor version.
         empty: no unit has data, so an attached release runs at once and needs no upgrade path.
     """
-    *between, last = map(_describe_version, stops(installed, wanted))
+    *between, last = map(_describe_version, upgrade_path(installed, wanted))
     if empty:
         return f"attach etcd {last} as the etcd resource"
     shortcut = f". Or deploy a new application with etcd {last} and restore the backup there"
-    return road(installed, wanted) + (shortcut if between else "")
+    return upgrade_instructions(installed, wanted) + (shortcut if between else "")
 
 
 def _describe_version(stop: Version | MinorVersion) -> str:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from cluster.model.overlap import Overlap
 
 if TYPE_CHECKING:
-    from cluster.model.generation import Detail, Generation
+    from cluster.model.generation import Generation, SourceDetail
     from cluster.model.rotation_record import Rotation
     from cluster.model.upgrade_record import Upgrade
 
@@ -62,7 +62,7 @@ class Failure:
 
 
 @dataclasses.dataclass(frozen=True)
-class Turn:
+class RestartLock:
     """The restart lock. The Juju leader grants it to one unit at a time.
 
     Attributes:
@@ -88,7 +88,7 @@ class Fenced:
 
 
 @dataclasses.dataclass(frozen=True)
-class Loan:
+class ReleaseOffer:
     """An etcd release that a unit serves as a tarball to joining units.
 
     Attributes:
@@ -194,7 +194,7 @@ class Unit:
     fit: int = 0
     unfit: Failure | None = None
     borrows: str = ""
-    lends: Loan | None = None
+    lends: ReleaseOffer | None = None
     believes: tuple[str, ...] = ()
     shows: tuple[str, ...] = ()
     fault: Fault = Fault.NONE
@@ -210,7 +210,7 @@ class Alarm:
     kind: str
 
 
-UNNAMED = Alarm(0, "CORRUPT")
+UNATTRIBUTED_CORRUPT = Alarm(0, "CORRUPT")
 """The alarm that etcd raises when members' data differs and it cannot tell which is wrong.
 
 Before 3.6 that applies to every follower, because the hash responses carry no member ID.
@@ -356,13 +356,13 @@ class Policy:
         upgrades: which upgrades start automatically: `patch`, `minor` (and patch) or `none`.
     """
 
-    founding_wait: float = 90.0
+    bootstrap_wait: float = 90.0
     learner_deadline: float = 900.0
     prepare_deadline: float = 3600.0
     prepare_lag: float = 300.0
     confirm_deadline: float = 300.0
-    turn_wait: float = 30.0
-    answer_wait: float = 60.0
+    queue_wait: float = 30.0
+    quorum_wait: float = 60.0
     join_limit: int = 3
     recover_quorum_loss: bool = False
     recover_total_loss: bool = False
@@ -387,7 +387,7 @@ class Releases:
     before: str = ""
     data: str = ""
     size: int = 0
-    lent: bool = False
+    served: bool = False
 
 
 @dataclasses.dataclass(frozen=True)
@@ -440,18 +440,18 @@ class View:
     disk: Disk
     etcd: Etcd
     fresh_token: str
-    since: tuple[tuple[str, float], ...] = ()
+    timers: tuple[tuple[str, float], ...] = ()
     recover: str | None = None
     policy: Policy = Policy()
-    turn: Turn = Turn()
-    newest_backup: Detail | None = None
-    held: str = ""
-    beside: tuple[str, ...] = ()
-    said_unanswered: bool = False
+    restart_lock: RestartLock = RestartLock()
+    newest_backup: SourceDetail | None = None
+    bootstrap_blocker: str = ""
+    old_members_serving: tuple[str, ...] = ()
+    published_no_quorum: bool = False
     upgrade: Upgrade | None = None
     releases: Releases = Releases()
     rotations: tuple[Rotation, ...] = ()
-    ending: tuple[str, ...] = ()
+    expiring_cas: tuple[str, ...] = ()
     overlap: Overlap = dataclasses.field(default_factory=Overlap)
 
     def unit(self, name: str) -> Unit | None:
@@ -461,9 +461,9 @@ class View:
                 return unit
         return None
 
-    def waited(self, key: str) -> float:
+    def elapsed(self, key: str) -> float:
         """Return the seconds since the timer `key` started, or 0 if it is not running."""
-        for situation, began in self.since:
+        for situation, began in self.timers:
             if situation == key:
                 return max(0.0, self.now - began)
         return 0.0

@@ -36,16 +36,16 @@ def is_disputed(view: View) -> bool:
     return len(voters) > 1 and (view.etcd.disputed or any(reported))
 
 
-def compare(view: View) -> Steps | None:
+def compare_members(view: View) -> Steps | None:
     """Leader: find the member behind an unattributed CORRUPT alarm, if a majority is healthy."""
-    if view_model.UNNAMED not in view.etcd.alarms:
+    if view_model.UNATTRIBUTED_CORRUPT not in view.etcd.alarms:
         return None
     voters = queries.voters(view)
     able = sum(member.healthy for member in voters)
     return (steps.Compare(),) if able >= queries.quorum(len(voters)) else None
 
 
-def disarm(view: View) -> Steps | None:
+def disarm_leftovers(view: View) -> Steps | None:
     """Disarm the alarms of removed members. etcd keeps them, and they block writes.
 
     Data restored by an earlier charm revision has such an alarm on purpose until it is confirmed.
@@ -54,21 +54,24 @@ def disarm(view: View) -> Steps | None:
         return None
     if view.generation is not None and view.generation.closed:
         return None
-    there = {view_model.UNNAMED.member_id, *(member.id for member in view.etcd.members)}
+    there = {
+        view_model.UNATTRIBUTED_CORRUPT.member_id,
+        *(member.id for member in view.etcd.members),
+    }
     gone = (alarm for alarm in view.etcd.alarms if alarm.member_id not in there)
     return tuple(steps.Disarm(alarm) for alarm in gone) or None
 
 
-def tell(view: View) -> Steps:
+def start_and_arm(view: View) -> Steps:
     """Start an etcd that failed its initial corruption check, and have all members compared.
 
     This member may be the correct one. The alarm blocks writes until the comparison is done.
     """
-    arm, start = steps.Arm(view_model.UNNAMED), steps.Start(compare=False)
+    arm, start = steps.Arm(view_model.UNATTRIBUTED_CORRUPT), steps.Start(compare=False)
     return (start, arm) if view.etcd.members is None else (arm, start)
 
 
-def proven(view: View, member: Member) -> str:
+def corruption_reason(view: View, member: Member) -> str:
     """Return why this unit's data is known to be wrong, or "" if it is not.
 
     A CORRUPT alarm counts only if a majority of voters has none. A difference counts only if it is

@@ -8,16 +8,16 @@ from typing import TYPE_CHECKING
 from cluster.analysis import queries, quorum_loss, revision_bump
 from cluster.model import generation as generation_model
 from cluster.model import steps
-from cluster.model.generation import Detail, Founder, Generation, Survivor
+from cluster.model.generation import Founder, Generation, SourceDetail, Survivor
 from cluster.model.view import Unit, View
 
 if TYPE_CHECKING:
     Steps = tuple[steps.Step, ...]
 
 
-RETRY = "retry"
+RETRY_TIMER = "retry"
 """Key of the timer that delays the next automatic attempt after a failure."""
-FETCH_AGAIN = 300.0
+REFETCH_DELAY = 300.0
 """Seconds before the units download a backup again after one of them failed to restore it."""
 
 
@@ -25,14 +25,14 @@ def bootstrap(view: View) -> Steps | None:
     """Commit the first generation when all planned units are ready or the wait has timed out."""
     if view.generation is not None or view.proposal is not None or data_without_record(view):
         return None
-    founders = queries.published(view)
-    complete = len(founders) >= max(view.planned, len(queries.alive(view)))
-    within_wait = view.waited("founding") <= view.policy.founding_wait
+    founders = queries.ready_founders(view)
+    complete = len(founders) >= max(view.planned, len(queries.alive_units(view)))
+    within_wait = view.elapsed("founding") <= view.policy.bootstrap_wait
     if not founders or (not complete and within_wait):
         return None
     if view.policy.recover_total_loss and view.newest_backup is not None:
         return _propose_backup(view, view.newest_backup)
-    if view.held:
+    if view.bootstrap_blocker:
         return None
     return (steps.Commit(_empty_generation(view, founders)),)
 
@@ -43,13 +43,13 @@ def bootstrap_again(view: View) -> Steps | None:
     It was never healthy, so nothing is lost. The rule waits for units that have published nothing
     yet, because one of them may have its data.
     """
-    if not never_starts(view) or queries.untold(view):
+    if not can_never_start(view) or queries.unreported_units(view):
         return None
-    founders = queries.published(view)
+    founders = queries.ready_founders(view)
     return (steps.Commit(_empty_generation(view, founders)),) if founders else None
 
 
-def never_starts(view: View) -> bool:
+def can_never_start(view: View) -> bool:
     """Return whether the first generation has too few founders left and no data on any unit."""
     generation = view.generation
     if (
@@ -58,19 +58,19 @@ def never_starts(view: View) -> bool:
         or generation.source is not generation_model.Source.NEW
         or generation.confirmed
         or view.etcd.members is not None
-        or any(queries.committed(view, u) for u in view.units)
+        or any(queries.has_committed_data(view, u) for u in view.units)
     ):
         return False
     able = [
         u
-        for u in queries.alive(view)
+        for u in queries.alive_units(view)
         if u.last_started < generation.number
         and Founder(u.name, u.peer_url or "") in generation.founders
     ]
     return len(able) < queries.quorum(len(generation.founders))
 
 
-def survive(view: View) -> Steps | None:
+def recover_from_survivor(view: View) -> Steps | None:
     """Propose a new generation from the data of one surviving unit.
 
     The operator can name the unit (`View.recover`). Otherwise the unit with the newest data is
@@ -86,16 +86,16 @@ def survive(view: View) -> Steps | None:
         return _propose_survivor(view, chosen)
     if view.generation is None:
         return _from_attached_storage(view)
-    if not quorum_loss.frozen(view) or awaited(view):
+    if not quorum_loss.is_choosing_survivor(view) or pending_conditions(view):
         return None
     return _from_best(view)
 
 
-def recover_all(view: View) -> Steps | None:
+def recover_from_backup(view: View) -> Steps | None:
     """Propose the newest verified backup if all data is lost and `recover-total-loss` is on."""
     if not view.policy.recover_total_loss or view.newest_backup is None:
         return None
-    if not quorum_loss.all_lost(view) or not queries.published(view):
+    if not quorum_loss.all_data_lost(view) or not queries.ready_founders(view):
         return None
     return _propose_backup(view, view.newest_backup)
 
@@ -107,19 +107,19 @@ def data_without_record(view: View) -> bool:
     )
 
 
-def awaited(view: View) -> tuple[str, ...]:
+def pending_conditions(view: View) -> tuple[str, ...]:
     """Return what must happen before a survivor is chosen, as phrases to follow "waiting for".
 
     A new unit may bring a disk with data, and a leaving unit may still serve the current
     generation.
     """
-    coming = [f"{u.name} to be installed" for u in queries.alive(view) if u.peer_url is None]
+    coming = [f"{u.name} to be installed" for u in queries.alive_units(view) if u.peer_url is None]
     leaving = [f"{u.name} to leave" for u in view.units if not u.alive and view.generation]
     silent = [f"{u.name} to report its data" for u in _units_with_unknown_data(view)]
     return (*coming, *leaving, *silent)
 
 
-def best(view: View) -> Unit | None:
+def best_survivor(view: View) -> Unit | None:
     """Return the unit with the newest data, or None until every unit with data has reported."""
     facts = {u: queries.facts_of(view, u) for u in _units_with_data(view)}
     known = {u: held for u, held in facts.items() if held is not None}
@@ -130,8 +130,9 @@ def _units_with_data(view: View) -> list[Unit]:
     """Return the live units with data: of the committed generation, if there is one."""
     return [
         u
-        for u in queries.alive(view)
-        if queries.token_of(view, u) and (view.generation is None or queries.committed(view, u))
+        for u in queries.alive_units(view)
+        if queries.token_of(view, u)
+        and (view.generation is None or queries.has_committed_data(view, u))
     ]
 
 
@@ -140,7 +141,7 @@ def _units_with_unknown_data(view: View) -> list[Unit]:
     token = view.generation.token if view.generation is not None else ""
     return [
         u
-        for u in queries.alive(view)
+        for u in queries.alive_units(view)
         if (token and u.peer_url and quorum_loss.may_have_joined(view, u, token))
         or (u in _units_with_data(view) and queries.facts_of(view, u) is None)
     ]
@@ -149,16 +150,20 @@ def _units_with_unknown_data(view: View) -> list[Unit]:
 def _from_attached_storage(view: View) -> Steps | None:
     """Recover from the storage of an earlier deployment, if all of it belongs to one cluster."""
     tokens = {queries.token_of(view, u) for u in view.units} - {None}
-    complete = len(queries.published(view)) >= max(view.planned, len(queries.alive(view)))
-    if len(tokens) != 1 or (not complete and view.waited("founding") <= view.policy.founding_wait):
+    complete = len(queries.ready_founders(view)) >= max(
+        view.planned, len(queries.alive_units(view))
+    )
+    if len(tokens) != 1 or (
+        not complete and view.elapsed("founding") <= view.policy.bootstrap_wait
+    ):
         return None
     return _from_best(view)
 
 
 def _from_best(view: View) -> Steps | None:
     """Propose the newest disk. An older one lacks writes, so only an operator may choose it."""
-    chosen = best(view)
-    if chosen is None or (chosen.failure and view.waited(RETRY) <= view.policy.answer_wait):
+    chosen = best_survivor(view)
+    if chosen is None or (chosen.failure and view.elapsed(RETRY_TIMER) <= view.policy.quorum_wait):
         return None
     return _propose_survivor(view, chosen)
 
@@ -171,7 +176,7 @@ def _propose_survivor(view: View, unit: Unit) -> Steps | None:
     detail = Survivor(
         unit=unit.name,
         size=reported.size if reported is not None else 0,
-        high=revision_bump.of_view(view),
+        high=revision_bump.first_revision_from_view(view),
         revision=facts.revision if facts is not None else 0,
         ordered="yes" if view.recover is not None else "",
     )
@@ -194,21 +199,25 @@ def _empty_generation(view: View, founders: tuple[Founder, ...]) -> Generation:
     )
 
 
-def _propose_backup(view: View, detail: Detail) -> Steps | None:
+def _propose_backup(view: View, detail: SourceDetail) -> Steps | None:
     """Propose a backup automatically. After a failure, wait: a full disk can last for days."""
-    if any(u.failure for u in view.units) and view.waited(RETRY) <= FETCH_AGAIN:
+    if any(u.failure for u in view.units) and view.elapsed(RETRY_TIMER) <= REFETCH_DELAY:
         return None
     return (steps.Propose(_from_backup(view, detail)),)
 
 
-def _from_backup(view: View, detail: Detail) -> Generation:
+def _from_backup(view: View, detail: SourceDetail) -> Generation:
     proposal = Generation(
         queries.next_number(view),
         view.fresh_token,
         generation_model.Source.BACKUP,
-        queries.published(view),
+        queries.ready_founders(view),
         detail,
     )
-    known = revision_bump.high(proposal)  # covers this backup and all others on the remote
-    detail = dataclasses.replace(detail, high=revision_bump.of_view(view, backups=known))
+    known = revision_bump.highest_known(
+        proposal
+    )  # covers this backup and all others on the remote
+    detail = dataclasses.replace(
+        detail, high=revision_bump.first_revision_from_view(view, backups=known)
+    )
     return dataclasses.replace(proposal, detail=detail)

@@ -22,8 +22,8 @@ def may_join(view: View) -> bool:
     """Return whether this unit needs to join and its release allows it to join now."""
     return (
         _needs_to_join(view)
-        and not rollout.admits_nobody(view)
-        and release_transfer.fits(view, view.releases.active)
+        and not rollout.blocks_joining(view)
+        and release_transfer.is_compatible(view, view.releases.active)
         and direct_switch.may_join(view, view.releases.active)
     )
 
@@ -41,34 +41,42 @@ def _needs_to_join(view: View) -> bool:
         and view.ready
         and view.etcd.members is not None
         and view.disk.token is None
-        and not view.said_unanswered
-        and queries.me(view).peer_url is not None
-        and not queries.restoring(view)
-        and not local_member.founds(view, generation)
+        and not view.published_no_quorum
+        and queries.own_unit(view).peer_url is not None
+        and not queries.is_preparing_restore(view)
+        and not local_member.may_bootstrap(view, generation)
     )
 
 
-def held_up(view: View) -> str:
+def describe_release_wait(view: View) -> str:
     """Return a status message if a release problem keeps this unit from joining, otherwise ""."""
-    if rollout.admits_nobody(view):
+    if rollout.blocks_joining(view):
         return "Waiting for the downgrade to finish before joining"
     own = view.releases.active
-    if release_transfer.fits(view, own):
-        return "" if direct_switch.may_join(view, own) else direct_switch.cannot_join(view)
-    theirs = upgrade_record.shown(release_transfer.wanted(view))
+    if release_transfer.is_compatible(view, own):
+        return (
+            "" if direct_switch.may_join(view, own) else direct_switch.describe_incompatible(view)
+        )
+    theirs = upgrade_record.version_of(release_transfer.members_release(view))
     return (
-        f"Fetching etcd {theirs} from the members" if theirs else direct_switch.cannot_join(view)
+        f"Fetching etcd {theirs} from the members"
+        if theirs
+        else direct_switch.describe_incompatible(view)
     )
 
 
-def borrow(view: View) -> Steps | None:
+def obtain_release(view: View) -> Steps | None:
     """Get the members' release, unless this unit has data that needs its current release."""
-    if not _needs_to_join(view) or rollout.admits_nobody(view) or direct_switch.has_aside(view):
+    if (
+        not _needs_to_join(view)
+        or rollout.blocks_joining(view)
+        or direct_switch.has_startable_data(view)
+    ):
         return None
-    return release_transfer.borrow(view)
+    return release_transfer.fetch_release(view)
 
 
-def make_room(view: View) -> Steps | None:
+def remove_previous_member(view: View) -> Steps | None:
     """Remove the member that this unit ran before it lost its data.
 
     This also runs during a downgrade. The downgrade waits for all members while this unit waits
@@ -76,13 +84,13 @@ def make_room(view: View) -> Steps | None:
     """
     if not _needs_to_join(view):
         return None
-    waits = rollout.admits_nobody(view)
-    member = queries.mine(view) if waits or may_join(view) else None
+    waits = rollout.blocks_joining(view)
+    member = queries.own_member(view) if waits or may_join(view) else None
     if member is None or (member.learner and not queries.has_started(member) and not waits):
         return None
-    if exhausted(view) or not queries.may_remove(view, member):
+    if join_limit_reached(view) or not queries.may_remove(view, member):
         return None
-    if queries.heir(view, member) is not None:
+    if queries.storage_heir(view, member) is not None:
         return None  # Another unit has its storage and now runs this member.
     return (steps.RemoveMember(member.id),)
 
@@ -95,22 +103,22 @@ def join(view: View) -> Steps | None:
     """
     if not may_join(view) or view.generation is None:
         return None
-    own, member = queries.me(view), queries.mine(view)
+    own, member = queries.own_unit(view), queries.own_member(view)
     if member is not None:
         if queries.has_started(member) or not member.learner:
             return None
         return _start(view, view.generation, own)
-    if queries.learner(view) is not None or exhausted(view) or own.peer_url is None:
+    if queries.learner(view) is not None or join_limit_reached(view) or own.peer_url is None:
         return None
-    ahead = queue(view).index(own.name)
-    if view.waited(queue_key(view)) < ahead * view.policy.turn_wait:
+    ahead = join_queue(view).index(own.name)
+    if view.elapsed(queue_timer_key(view)) < ahead * view.policy.queue_wait:
         return None
     return (steps.AddLearner(own.peer_url), *_start(view, view.generation, own))
 
 
 def _start(view: View, generation: Generation, own: Unit) -> Steps:
     join = steps.Join(generation, initial_cluster(view, own))
-    if own.peer_url is None or queries.turn_of_another(view):
+    if own.peer_url is None or queries.another_may_be_restarting(view):
         return (join,)
     return (join, steps.CatchUp(own.peer_url))
 
@@ -123,37 +131,39 @@ def initial_cluster(view: View, own: Unit) -> str:
     return ",".join(f"{name}={url}" for name, url in sorted(pairs))
 
 
-def queue(view: View) -> tuple[str, ...]:
+def join_queue(view: View) -> tuple[str, ...]:
     """Return the units waiting to join, by unit number. This unit is always included."""
     waiting = {
         u.name
-        for u in queries.alive(view)
-        if u.peer_url and not queries.committed(view, u) and queries.member_of(view, u) is None
+        for u in queries.alive_units(view)
+        if u.peer_url
+        and not queries.has_committed_data(view, u)
+        and queries.member_of(view, u) is None
     }
-    return tuple(sorted(waiting | {view.me}, key=queries.number))
+    return tuple(sorted(waiting | {view.me}, key=queries.unit_number))
 
 
-def queue_key(view: View) -> str:
+def queue_timer_key(view: View) -> str:
     """Return the key of the queue timer, which restarts whenever a new unit reaches the front."""
-    return f"queue:{queue(view)[0]}"
+    return f"queue:{join_queue(view)[0]}"
 
 
-def exhausted(view: View) -> bool:
+def join_limit_reached(view: View) -> bool:
     """Return whether this unit has joined so often within an hour that it may harm the cluster."""
-    return queries.me(view).joins >= view.policy.join_limit
+    return queries.own_unit(view).joins >= view.policy.join_limit
 
 
 def promote(view: View) -> Steps | None:
     """Promote this unit's learner once it is in sync. The leader does it if the unit does not."""
     member = queries.learner(view)
-    if member is None or not in_sync(view, member) or queries.waits_for_turn(view):
+    if member is None or not in_sync(view, member) or queries.waits_for_lock_holder(view):
         return None
-    if queries.restoring(view):
+    if queries.is_preparing_restore(view):
         return None
     unit = queries.unit_of(view, member)
     if unit is None:
         return None
-    helping = view.leader and view.waited(sync_key(member)) > view.policy.turn_wait
+    helping = view.leader and view.elapsed(sync_timer_key(member)) > view.policy.queue_wait
     if unit.name != view.me and not helping:
         return None
     return (steps.Promote(member.id),)
@@ -167,17 +177,17 @@ def in_sync(view: View, member: Member) -> bool:
     return member.learner and member.raft_index >= IN_SYNC * leader.raft_index
 
 
-def sync_key(member: Member) -> str:
+def sync_timer_key(member: Member) -> str:
     """Return the key of the timer that runs while a learner could be promoted."""
     return f"sync:{member.id}"
 
 
-def stuck_key(member: Member) -> str:
+def stuck_timer_key(member: Member) -> str:
     """Return the key of the timer that runs while a learner's raft index does not change."""
     return f"learner:{member.id}:{member.raft_index}"
 
 
-def remove_stuck(view: View) -> Steps | None:
+def remove_stuck_learner(view: View) -> Steps | None:
     """Leader: remove a learner that makes no progress, because it blocks all other joins.
 
     A learner does not respond while it receives the database, so the transfer time is added.
@@ -186,7 +196,7 @@ def remove_stuck(view: View) -> Steps | None:
     if member is None:
         return None
     receives = queries.unit_of(view, member) is not None
-    sent = queries.database(view) / queries.SENT if receives else 0.0
-    if view.waited(stuck_key(member)) <= view.policy.learner_deadline + sent:
+    sent = queries.largest_database(view) / queries.TRANSFER_RATE if receives else 0.0
+    if view.elapsed(stuck_timer_key(member)) <= view.policy.learner_deadline + sent:
         return None
     return (steps.RemoveMember(member.id),)

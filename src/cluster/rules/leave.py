@@ -12,7 +12,7 @@ from cluster.rules import join, local_member, restore
 if TYPE_CHECKING:
     Steps = tuple[steps.Step, ...]
 
-_WAIT = steps.Wake(1.0)
+_WAIT = steps.ScheduleReconcile(1.0)
 
 
 def leave(view: View) -> Steps | None:
@@ -24,44 +24,44 @@ def leave(view: View) -> Steps | None:
     be reused.
     """
     stop: Steps = (steps.Stop(last=True),) if view.etcd.service is Service.RUNNING else ()
-    if not queries.alive(view):
+    if not queries.alive_units(view):
         return stop
-    if opened := restore.open_(view):
+    if opened := restore.open_to_clients(view):
         return opened
     if view.etcd.members is None:
-        if not queries.is_needed(view) or _recovery_can_spare(view):
+        if not queries.is_data_needed(view) or _recovery_can_spare(view):
             return stop
-        if not queries.unanswered(view):
+        if not queries.quorum_timed_out(view):
             return (_WAIT,)
         return (
-            local_member.freeze(view)
+            local_member.stop_for_recovery(view)
             or local_member.start(view)
-            or local_member.start_again(view)
+            or local_member.retry_start(view)
             or (_WAIT,)
         )
-    member = queries.mine(view)
+    member = queries.own_member(view)
     if member is None:
         return stop
-    if queries.turn_of_another(view):
+    if queries.another_may_be_restarting(view):
         return (_WAIT,)
     if not queries.may_remove(view, member):
         # This unit may stay the Juju leader while it waits, so it must clear the way for joins.
-        return remove_gone(view) or join.remove_stuck(view) or (_WAIT,)
-    return (*local_member.hand_over(view, member), steps.RemoveMember(member.id))
+        return remove_orphaned_member(view) or join.remove_stuck_learner(view) or (_WAIT,)
+    return (*local_member.transfer_leadership(view, member), steps.RemoveMember(member.id))
 
 
-def waits_for(view: View) -> str:
+def describe_wait(view: View) -> str:
     """Return why this departing unit cannot leave yet and what to do, or "" if it can."""
-    member = queries.mine(view)
-    if not queries.alive(view):
+    member = queries.own_member(view)
+    if not queries.alive_units(view):
         return ""
     if view.etcd.members is None:
-        if not queries.is_needed(view):
+        if not queries.is_data_needed(view):
             return ""
-        if quorum_loss.lost_by_juju(view) or quorum_loss.hopeless(view):
+        if quorum_loss.majority_removed(view) or quorum_loss.no_unit_sees_quorum(view):
             return (
                 "quorum is lost and this unit may have the newest data. "
-                f"To use another unit's, run {wording.run(view, 'recover')}"
+                f"To use another unit's, run {wording.action_command(view, 'recover')}"
             )
         stopped = ", ".join(u.name for u in view.units if u.name != view.me and not u.started)
         return (
@@ -71,10 +71,10 @@ def waits_for(view: View) -> str:
     if member is None or queries.may_remove(view, member):
         return ""
     others = [m for m in queries.voters(view) if m.id != member.id]
-    behind = [m.name for m in others if not queries.keeps_up(view, m)]
+    behind = [m.name for m in others if not queries.is_caught_up(view, m)]
     unhealthy = sorted(m.name for m in others if not queries.counts_for_quorum(m))
     if behind and not unhealthy:
-        late = wording.listed(sorted(behind))
+        late = wording.join_names(sorted(behind))
         return f"quorum needs this member until {late} has caught up"
     if not unhealthy:
         application = view.me.rpartition("/")[0]
@@ -92,19 +92,23 @@ def _recovery_can_spare(view: View) -> bool:
     That is so if a remaining unit has data at least as new, or if the cluster never served
     clients.
     """
-    if not quorum_loss.frozen(view):
+    if not quorum_loss.is_choosing_survivor(view):
         return False
-    own = queries.facts_of(view, queries.me(view))
-    others = (queries.facts_of(view, u) for u in queries.alive(view) if queries.committed(view, u))
+    own = queries.facts_of(view, queries.own_unit(view))
+    others = (
+        queries.facts_of(view, u)
+        for u in queries.alive_units(view)
+        if queries.has_committed_data(view, u)
+    )
     held = own is not None and any(facts is not None and facts >= own for facts in others)
-    return held or quorum_loss.unseen(view)
+    return held or quorum_loss.never_served(view)
 
 
-def remove_gone(view: View) -> Steps | None:
+def remove_orphaned_member(view: View) -> Steps | None:
     """Leader: remove a member whose unit no longer exists in Juju."""
     for member in view.etcd.members or ():
         if not member.name or not queries.is_gone(view, member):
             continue
-        if queries.ours(view, member) and queries.may_remove(view, member):
+        if queries.is_named_after_unit(view, member) and queries.may_remove(view, member):
             return (steps.RemoveMember(member.id),)
     return None

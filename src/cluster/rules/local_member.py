@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     Steps = tuple[steps.Step, ...]
 
 
-def replace(view: View) -> Steps | None:
+def set_aside_old_data(view: View) -> Steps | None:
     """Stop etcd and move its data aside if that is not of the committed generation."""
     generation = view.generation
     if generation is None or view.disk.token in (None, generation.token):
@@ -29,7 +29,7 @@ def replace(view: View) -> Steps | None:
     )
 
 
-def begin(view: View) -> Steps | None:
+def start_generation(view: View) -> Steps | None:
     """Start the committed generation on this unit for the first time, if the record allows it.
 
     A unit that has started this generation before and now has an empty disk has lost its raft
@@ -39,28 +39,32 @@ def begin(view: View) -> Steps | None:
     generation = view.generation
     if generation is None or not view.ready or view.disk.token is not None:
         return None
-    if queries.me(view).last_started >= generation.number:
+    if queries.own_unit(view).last_started >= generation.number:
         return None
     if generation.source is generation_model.Source.PREVIOUS:
         if generation.token not in view.disk.kept:
             return None  # The failed generation may still run elsewhere, closed to clients.
         return (steps.PutBack(generation.token), steps.Start())
-    if not founds(view, generation) or _old_may_serve(view, generation):
+    if not may_bootstrap(view, generation) or _old_may_serve(view, generation):
         return None
     if generation.source is generation_model.Source.NEW:
-        return None if direct_switch.is_left_out(view) else (steps.Bootstrap(generation),)
+        return (
+            None
+            if direct_switch.has_incompatible_release(view)
+            else (steps.Bootstrap(generation),)
+        )
     if generation.token in view.disk.prepared:
         return (steps.Adopt(generation.token), steps.Start(compare=False))
-    if _must_prepare_again(view, generation) and not direct_switch.is_left_out(view):
+    if _must_prepare_again(view, generation) and not direct_switch.has_incompatible_release(view):
         return (steps.Prepare(generation),)
     if generation.confirmed or _failed(view, generation):
         return None
     return (steps.Fail(generation.token, "the prepared data is missing from its disk"),)
 
 
-def founds(view: View, generation: Generation) -> bool:
+def may_bootstrap(view: View, generation: Generation) -> bool:
     """Return whether the record names this unit as a founder and etcd's member list agrees."""
-    own = queries.me(view)
+    own = queries.own_unit(view)
     founder = generation.founder(view.me)
     if (
         founder is None
@@ -75,7 +79,7 @@ def founds(view: View, generation: Generation) -> bool:
         return False
     if view.etcd.members is None:
         return True
-    member = queries.mine(view)
+    member = queries.own_member(view)
     urls = {url for m in view.etcd.members for url in m.peer_urls}
     return (
         member is not None
@@ -87,7 +91,7 @@ def founds(view: View, generation: Generation) -> bool:
 
 def _old_may_serve(view: View, generation: Generation) -> bool:
     token = generation.detail.previous_token
-    return quorum_loss.may_serve_beside(view, token, generation.founders)
+    return quorum_loss.old_cluster_may_serve(view, token, generation.founders)
 
 
 def start(view: View) -> Steps | None:
@@ -97,13 +101,13 @@ def start(view: View) -> Steps | None:
     return (steps.Start(),)
 
 
-def start_again(view: View) -> Steps | None:
+def retry_start(view: View) -> Steps | None:
     """Start a failed etcd again. This rule runs late, so that other repairs come first."""
     if view.etcd.service is not Service.FAILED or not _startable(view):
         return None
     if view.disk.differs:
-        return alarms.tell(view)
-    return (steps.Start(), steps.Wake(10.0))
+        return alarms.start_and_arm(view)
+    return (steps.Start(), steps.ScheduleReconcile(10.0))
 
 
 def _startable(view: View) -> bool:
@@ -114,50 +118,54 @@ def _startable(view: View) -> bool:
         and not view.disk.broken
         and view.disk.token == generation.token
         and view.disk.fenced.number < generation.number
-        and not quorum_loss.frozen(view)
+        and not quorum_loss.is_choosing_survivor(view)
         and not _is_held_for_recovery(view)
     )
 
 
-def freeze(view: View) -> Steps | None:
+def stop_for_recovery(view: View) -> Steps | None:
     """Stop etcd after a permanent loss of quorum, so that the units' disks can be compared."""
-    if not quorum_loss.frozen(view) or not queries.committed(view, queries.me(view)):
+    if not quorum_loss.is_choosing_survivor(view) or not queries.has_committed_data(
+        view, queries.own_unit(view)
+    ):
         return None
     if view.etcd.service is Service.RUNNING:
-        return (steps.Stop(last=True), steps.Wake(1.0))
+        return (steps.Stop(last=True), steps.ScheduleReconcile(1.0))
     return None
 
 
-def halt(view: View) -> Steps | None:
+def stop_without_data(view: View) -> Steps | None:
     """Stop an etcd whose data directory has disappeared."""
     if view.disk.token is None and view.etcd.service is Service.RUNNING:
         return (steps.Stop(),)
     return None
 
 
-def mend(view: View) -> Steps | None:
+def replace_bad_data(view: View) -> Steps | None:
     """Move unusable data aside if the others have quorum. The unit then rejoins as a learner."""
-    if view.etcd.members is None or not queries.committed(view, queries.me(view)):
+    if view.etcd.members is None or not queries.has_committed_data(view, queries.own_unit(view)):
         return None
-    if queries.gave_up(view):
+    if queries.reported_failure(view):
         return None
-    member = queries.mine(view)
+    member = queries.own_member(view)
     if member is None:
         return (steps.Stop(), steps.SetAside("its member was removed from the cluster"))
-    reason = view.disk.broken or alarms.proven(view, member)
+    reason = view.disk.broken or alarms.corruption_reason(view, member)
     if not reason or not queries.may_remove(view, member):
         return None
-    if queries.me(view).joins >= view.policy.join_limit or queries.waits_for_turn(view):
+    if queries.own_unit(view).joins >= view.policy.join_limit or queries.waits_for_lock_holder(
+        view
+    ):
         return None
     return (
-        *hand_over(view, member),
+        *transfer_leadership(view, member),
         steps.RemoveMember(member.id),
         steps.Stop(),
         steps.SetAside(reason),
     )
 
 
-def hand_over(view: View, member: Member) -> Steps:
+def transfer_leadership(view: View, member: Member) -> Steps:
     """Return a step to transfer raft leadership, if the member has it and another can lead."""
     others = [
         m for m in queries.voters(view) if m.id != member.id and queries.counts_for_quorum(m)
@@ -174,7 +182,7 @@ def _must_prepare_again(view: View, generation: Generation) -> bool:
         and not generation.confirmed
         and view.ready
         and generation.token not in view.disk.prepared
-        and founds(view, generation)
+        and may_bootstrap(view, generation)
         and not _failed(view, generation)
     )
 
@@ -193,5 +201,5 @@ def _is_held_for_recovery(view: View) -> bool:
 
 
 def _failed(view: View, generation: Generation) -> bool:
-    failure = queries.me(view).failure
+    failure = queries.own_unit(view).failure
     return failure is not None and failure.of == generation.token

@@ -35,21 +35,24 @@ _REPLACING = (generation_model.Source.BACKUP, generation_model.Source.SURVIVOR)
 _SLOWEST_DOWNLOAD = 500e3  # bytes per second
 
 
-def proposal_key(proposal: Generation) -> str:
+def proposal_timer_key(proposal: Generation) -> str:
     """Return the key of the timer that runs while the proposal is being prepared."""
     return f"proposal:{proposal.token}"
 
 
-def patience(proposal: Generation, policy: Policy) -> float:
+def prepare_timeout(proposal: Generation, policy: Policy) -> float:
     """Return the seconds that units have to prepare. `backup-bandwidth` limits restores too."""
     return policy.prepare_deadline + proposal.detail.size / _SLOWEST_DOWNLOAD
 
 
 def _prepare_timed_out(view: View, proposal: Generation) -> bool:
     """Return whether preparation timed out, judging by how long the first founder took."""
-    waited, limit = view.waited(proposal_key(proposal)), patience(proposal, view.policy)
-    if some_ready(view):
-        took = waited - view.waited(ready_key(proposal))
+    waited, limit = (
+        view.elapsed(proposal_timer_key(proposal)),
+        prepare_timeout(proposal, view.policy),
+    )
+    if any_prepared(view):
+        took = waited - view.elapsed(ready_timer_key(proposal))
         limit = min(limit, max(view.policy.prepare_deadline, 2 * took + view.policy.prepare_lag))
     return waited > limit
 
@@ -68,14 +71,16 @@ def withdraw(view: View) -> Steps | None:
         unit = view.unit(founder.unit)
         if unit and unit.failure and unit.failure.of == proposal.token:
             return (steps.Propose(None, f"{unit.name}: {unit.failure.reason}"),)
-    if apart := direct_switch.too_far_apart(u for u in view.units if u.prepared == proposal.token):
+    if apart := direct_switch.version_conflict(
+        u for u in view.units if u.prepared == proposal.token
+    ):
         return (steps.Propose(None, apart),)
     left = tuple(f for f in proposal.founders if _is_still_available(view, f))
     if left != proposal.founders:
-        gone = wording.listed([f.unit for f in proposal.founders if f not in left])
+        gone = wording.join_names([f.unit for f in proposal.founders if f not in left])
         reason = f"{gone} left or changed address. Try again"
         return (_drop_founders(view, proposal, left, reason),)
-    silent = lagging(view)
+    silent = lagging_founders(view)
     if silent:
         left = tuple(f for f in proposal.founders if f.unit not in silent)
         names = ", ".join(silent)
@@ -85,7 +90,7 @@ def withdraw(view: View) -> Steps | None:
         )
         return (_drop_founders(view, proposal, left, reason),)
     if _prepare_timed_out(view, proposal):
-        late = ", ".join(f.unit for f in proposal.founders if not prepared(view, f.unit))
+        late = ", ".join(f.unit for f in proposal.founders if not is_prepared(view, f.unit))
         return (steps.Propose(None, f"{late} did not prepare the data in time"),)
     return None
 
@@ -93,7 +98,7 @@ def withdraw(view: View) -> Steps | None:
 def commit(view: View) -> Steps | None:
     """Leader: commit the proposal once every founder has prepared its data."""
     proposal = view.proposal
-    if proposal is None or not all(prepared(view, f.unit) for f in proposal.founders):
+    if proposal is None or not all(is_prepared(view, f.unit) for f in proposal.founders):
         return None
     if view.generation is not None:
         token, number = _rollback_target(view.generation)
@@ -114,7 +119,7 @@ def _rollback_target(old: Generation) -> tuple[str, int]:
     return old.token, old.number
 
 
-def replaced(view: View) -> str:
+def rollback_token(view: View) -> str:
     """Return the token of the data that the committed generation replaced, if a unit still has it.
 
     Otherwise return "". No rollback is possible then: either the new generation starts, or the
@@ -135,10 +140,10 @@ def roll_back(view: View) -> Steps | None:
     generation = view.generation
     if generation is None or generation.confirmed or generation.source not in _REPLACING:
         return None
-    token = replaced(view)
+    token = rollback_token(view)
     failed = [u for u in view.units if u.failure and u.failure.of == generation.token]
-    silent = view.etcd.members is None and not queries.answered_others(view)
-    late = queries.overdue(view) and silent
+    silent = view.etcd.members is None and not queries.others_saw_quorum(view)
+    late = queries.is_confirm_overdue(view) and silent
     if not token or not (failed or late):
         return None
     reason = (
@@ -151,14 +156,14 @@ def roll_back(view: View) -> Steps | None:
         generation.founders,
         Rollback(
             number=generation.detail.previous_number,
-            high=revision_bump.high(generation),
+            high=revision_bump.highest_known(generation),
             reason=reason or _timeout_reason(view),
         ),
     )
     return (steps.Commit(previous),)
 
 
-def may_serve_on(view: View) -> list[str]:
+def units_on_old_data(view: View) -> list[str]:
     """Return the other units that still report the data that the committed generation replaces."""
     token = view.generation.detail.previous_token if view.generation else ""
     return [u.name for u in view.units if u.name != view.me and token and u.token == token]
@@ -166,8 +171,8 @@ def may_serve_on(view: View) -> list[str]:
 
 def _timeout_reason(view: View) -> str:
     """Return the reason for a rollback after a timeout, naming any units that caused it."""
-    unreported = [u.name for u in queries.untold(view)]
-    staying = may_serve_on(view)
+    unreported = [u.name for u in queries.unreported_units(view)]
+    staying = units_on_old_data(view)
     if not unreported and not staying:
         return "the new cluster did not become healthy in time"
     names = unreported or staying
@@ -192,14 +197,16 @@ def confirm(view: View) -> Steps | None:
     generation = view.generation
     if generation is None or generation.confirmed:
         return None
-    if view.beside and not queries.overdue(view):
+    if view.old_members_serving and not queries.is_confirm_overdue(view):
         return None
-    if replaced(view) and any(u.failure and u.failure.of == generation.token for u in view.units):
+    if rollback_token(view) and any(
+        u.failure and u.failure.of == generation.token for u in view.units
+    ):
         return None
-    healthy = queries.overdue(view) or _founders_healthy(view, generation)
+    healthy = queries.is_confirm_overdue(view) or _founders_healthy(view, generation)
     seen = view.etcd.members is not None and healthy
     alone = generation.source is generation_model.Source.SURVIVOR
-    reported = queries.answered_others(view) and (alone or queries.overdue(view))
+    reported = queries.others_saw_quorum(view) and (alone or queries.is_confirm_overdue(view))
     if not (seen or reported):
         return None
     return (steps.Commit(dataclasses.replace(generation, confirmed=True)),)
@@ -216,19 +223,19 @@ def prepare(view: View) -> Steps | None:
         return None
     if proposal.number != queries.next_number(view) or proposal.token in view.disk.prepared:
         return None
-    failure = queries.me(view).failure
+    failure = queries.own_unit(view).failure
     if failure is not None and failure.of == proposal.token:
         return None
     if proposal.source is generation_model.Source.SURVIVOR:
         if view.etcd.members is not None:
             return (steps.Fail(proposal.token, "the cluster has quorum as seen from this unit"),)
         return (steps.Stop(last=True), steps.Prepare(proposal))
-    if direct_switch.is_left_out(view):
-        return (steps.Fail(proposal.token, direct_switch.cannot_join(view)),)
+    if direct_switch.has_incompatible_release(view):
+        return (steps.Fail(proposal.token, direct_switch.describe_incompatible(view)),)
     return (steps.Prepare(proposal),)
 
 
-def give_up(view: View) -> Steps | None:
+def report_unusable_data(view: View) -> Steps | None:
     """Founder: report unusable restored data, so that the leader rolls back at once."""
     generation = view.generation
     if (
@@ -238,14 +245,14 @@ def give_up(view: View) -> Steps | None:
         or not generation.founder(view.me)
         or view.disk.token != generation.token
         or not view.disk.broken
-        or not replaced(view)
-        or queries.gave_up(view)
+        or not rollback_token(view)
+        or queries.reported_failure(view)
     ):
         return None
     return (steps.Fail(generation.token, view.disk.broken),)
 
 
-def discard(view: View) -> Steps | None:
+def discard_prepared(view: View) -> Steps | None:
     """Delete the data that was prepared for withdrawn proposals."""
     if not view.disk.prepared:
         return None
@@ -254,7 +261,7 @@ def discard(view: View) -> Steps | None:
     return tuple(steps.Discard(t) for t in view.disk.prepared if t not in wanted) or None
 
 
-def open_(view: View) -> Steps | None:
+def open_to_clients(view: View) -> Steps | None:
     """Allow client access to this unit's restored data once it can no longer be rolled back.
 
     All units do this at once, without the restart lock, because the cluster has no clients yet.
@@ -284,7 +291,7 @@ def _is_still_available(view: View, founder: Founder) -> bool:
     return unit is not None and unit.alive and unit.peer_url in (None, founder.peer_url)
 
 
-def prepared(view: View, name: str) -> bool:
+def is_prepared(view: View, name: str) -> bool:
     """Return whether the named unit has prepared the proposal's data."""
     if view.proposal is None:
         return False
@@ -306,41 +313,41 @@ def _drop_founders(
     serving it out of this unit's sight.
     """
     old = view.generation.token if view.generation is not None else ""
-    alone = view.etcd.members is None and not quorum_loss.may_serve_beside(view, old, left)
+    alone = view.etcd.members is None and not quorum_loss.old_cluster_may_serve(view, old, left)
     if left and alone and proposal.source is generation_model.Source.BACKUP:
         again = dataclasses.replace(proposal, token=view.fresh_token, founders=left)
         return steps.Propose(again, reason)
     return steps.Propose(None, reason)
 
 
-def some_ready(view: View) -> bool:
+def any_prepared(view: View) -> bool:
     """Return whether any founder has prepared the proposal's data."""
     return view.proposal is not None and any(
-        prepared(view, f.unit) for f in view.proposal.founders
+        is_prepared(view, f.unit) for f in view.proposal.founders
     )
 
 
-def ready_key(proposal: Generation) -> str:
+def ready_timer_key(proposal: Generation) -> str:
     """Return the key of the timer that starts when the first founder is prepared."""
     return f"ready:{proposal.token}"
 
 
-def lagging(view: View) -> tuple[str, ...]:
+def lagging_founders(view: View) -> tuple[str, ...]:
     """Return the founders presumed dead: unprepared long after the first, with no healthy member.
 
     A founder with a healthy member is only downloading slowly, and gets the full timeout.
     """
     proposal = view.proposal
-    if proposal is None or not some_ready(view):
+    if proposal is None or not any_prepared(view):
         return ()
-    lag = view.waited(ready_key(proposal))
-    took = view.waited(proposal_key(proposal)) - lag
+    lag = view.elapsed(ready_timer_key(proposal))
+    took = view.elapsed(proposal_timer_key(proposal)) - lag
     if lag <= max(view.policy.prepare_lag, took):
         return ()
     return tuple(
         f.unit
         for f in proposal.founders
-        if not prepared(view, f.unit) and not queries.is_healthy(view, f.unit)
+        if not is_prepared(view, f.unit) and not queries.is_healthy(view, f.unit)
     )
 
 

@@ -15,33 +15,35 @@ if TYPE_CHECKING:
     Steps = tuple[steps.Step, ...]
 
 
-def grant(view: View) -> Steps | None:
+def grant_lock(view: View) -> Steps | None:
     """Leader: grant the restart lock to the next unit, if the last is done and quorum will hold.
 
     The units cannot agree on this among themselves, because each sees the others' databags late.
     """
     if len(view.etcd.members or ()) < 2:
         return None
-    number = view.turn.number
-    holder = view.unit(view.turn.unit)
-    waiting = rollout.in_order(view, [u for u in queries.alive(view) if _wants_lock(view, u)])
-    unused = is_unused(view)
+    number = view.restart_lock.number
+    holder = view.unit(view.restart_lock.unit)
+    waiting = rollout.restart_order(
+        view, [u for u in queries.alive_units(view) if _wants_lock(view, u)]
+    )
+    unused = is_lock_pending(view)
     if not waiting and not unused:
         return None
     member = queries.member_of(view, holder) if holder is not None else None
     hung = [u for u in waiting if stalls.needs_restart(view, u)]
     able = holder in waiting and member is not None and member.healthy and not hung
-    bound = view.policy.learner_deadline if able else view.policy.answer_wait
-    if unused and view.waited(queries.turn_key(view)) <= bound:
+    bound = view.policy.learner_deadline if able else view.policy.quorum_wait
+    if unused and view.elapsed(queries.lock_timer_key(view)) <= bound:
         return None
-    if queries.somebody_leaves(view):
+    if queries.any_unit_leaving(view):
         waiting = [u for u in waiting if u in hung or _moved_out_of_reach(view, u)]
-    cut_off = [u for u in queries.alive(view) if u.cut_off]
+    cut_off = [u for u in queries.alive_units(view) if u.cut_off]
     # A hung member goes first: every other change waits for it to be healthy.
-    for candidate in sorted(rotation.in_order(view, waiting), key=lambda u: u not in hung):
+    for candidate in sorted(rotation.restart_order(view, waiting), key=lambda u: u not in hung):
         if candidate not in hung and any(u is not candidate for u in cut_off):
             continue  # A cut-off member would lose its only connections if another restarted.
-        if candidate not in hung and not rollout.may_have_turn(view, candidate):
+        if candidate not in hung and not rollout.may_get_lock(view, candidate):
             continue
         member = queries.member_of(view, candidate)
         if unused and candidate is holder and len(waiting) > 1:
@@ -57,57 +59,57 @@ def _moved_out_of_reach(view: View, unit: Unit) -> bool:
     member = queries.member_of(view, unit)
     if member is None or (member.healthy and unit.name != view.me):
         return False
-    return queries.moved(member, unit)
+    return queries.has_moved(member, unit)
 
 
 def _wants_lock(view: View, unit: Unit) -> bool:
     return (
-        queries.wants_turn(view, unit)
-        or rollout.wants_turn(view, unit)
+        queries.needs_config_restart(view, unit)
+        or rollout.needs_restart(view, unit)
         or stalls.needs_restart(view, unit)
     )
 
 
-def awaited(view: View) -> bool:
+def needs_polling(view: View) -> bool:
     """Return whether the leader must poll because a unit wants the lock, which may time out."""
-    return view.leader and any(_wants_lock(view, u) for u in queries.alive(view))
+    return view.leader and any(_wants_lock(view, u) for u in queries.alive_units(view))
 
 
-def is_unused(view: View) -> bool:
+def is_lock_pending(view: View) -> bool:
     """Return whether a live unit holds the restart lock and has not released it yet."""
-    holder = view.unit(view.turn.unit)
-    return holder is not None and holder.alive and holder.turn_done < view.turn.number
+    holder = view.unit(view.restart_lock.unit)
+    return holder is not None and holder.alive and holder.turn_done < view.restart_lock.number
 
 
-def is_anothers(view: View) -> bool:
+def another_holds_lock(view: View) -> bool:
     """Return whether another unit holds the restart lock and has not released it yet."""
-    return is_unused(view) and view.turn.unit != view.me
+    return is_lock_pending(view) and view.restart_lock.unit != view.me
 
 
 def restart(view: View) -> Steps | None:
     """Restart this unit's etcd if it needs to and may. A changed peer URL is registered first."""
     if view.disk.token is None or view.disk.broken or not view.ready:
         return None
-    own, member = queries.me(view), queries.mine(view)
+    own, member = queries.own_unit(view), queries.own_member(view)
     if member is None:
         return _restart_without_quorum(view)
-    moved = queries.moved(member, own) and not member.learner
-    if queries.has_turn(view) and not moved and queries.somebody_leaves(view):
+    moved = queries.has_moved(member, own) and not member.learner
+    if queries.holds_lock(view) and not moved and queries.any_unit_leaving(view):
         return (steps.ReleaseLock(),)  # Avoid a deadlock with the leaving unit; retry later.
-    release = rollout.due(view)
+    release = rollout.due_release(view)
     if not (moved or view.etcd.stale or release):
         return (
             (steps.ReleaseLock(),)
-            if queries.has_turn(view) and _should_release_lock(view)
+            if queries.holds_lock(view) and _should_release_lock(view)
             else None
         )
     if moved and own.peer_url and _is_isolated_by_move(view, member):
         return (steps.UpdateMember(member.id, own.peer_url),)
-    if not member.learner and not queries.has_turn(view) and len(view.etcd.members or ()) > 1:
+    if not member.learner and not queries.holds_lock(view) and len(view.etcd.members or ()) > 1:
         return None
-    if not queries.may_restart(view, member) or (not moved and queries.somebody_leaves(view)):
+    if not queries.may_restart(view, member) or (not moved and queries.any_unit_leaving(view)):
         return None
-    if transfer := local_member.hand_over(view, member):
+    if transfer := local_member.transfer_leadership(view, member):
         return transfer  # The transfer takes seconds, so check the others' health again after it.
     update = (steps.UpdateMember(member.id, own.peer_url),) if moved and own.peer_url else ()
     return (*update, steps.Restart(release))
@@ -115,8 +117,8 @@ def restart(view: View) -> Steps | None:
 
 def _should_release_lock(view: View) -> bool:
     """Return whether this unit does not need the lock, or has waited too long to use it."""
-    late = view.waited(queries.turn_key(view)) > view.policy.answer_wait
-    return late or not _wants_lock(view, queries.me(view))
+    late = view.elapsed(queries.lock_timer_key(view)) > view.policy.quorum_wait
+    return late or not _wants_lock(view, queries.own_unit(view))
 
 
 def _is_isolated_by_move(view: View, member: Member) -> bool:
@@ -137,6 +139,6 @@ def _restart_without_quorum(view: View) -> Steps | None:
         return None
     if view.etcd.service is not Service.RUNNING:
         return None
-    if not queries.unanswered(view):
+    if not queries.quorum_timed_out(view):
         return None
-    return (steps.Restart(), steps.Wake(10.0))
+    return (steps.Restart(), steps.ScheduleReconcile(10.0))

@@ -31,7 +31,7 @@ def needs_restart(view: View, unit: Unit) -> bool:
     if unit.fault is not Fault.HUNG or unit.hung_restarts >= RESTART_LIMIT:
         return False
     member = queries.member_of(view, unit)
-    return queries.committed(view, unit) and (member is None or not member.healthy)
+    return queries.has_committed_data(view, unit) and (member is None or not member.healthy)
 
 
 def can_spare(view: View, member: Member) -> bool:
@@ -43,7 +43,7 @@ def can_spare(view: View, member: Member) -> bool:
     others = [m for m in queries.voters(view) if m.id != member.id]
     newest = max((m.raft_index for m in others), default=0)
     in_raft = sum(
-        queries.keeps_up(view, m) or (m.stalled and newest - m.raft_index <= queries.CATCH_UP)
+        queries.is_caught_up(view, m) or (m.stalled and newest - m.raft_index <= queries.CATCH_UP)
         for m in others
     )
     return queries.may_restart(view, member) or in_raft >= queries.quorum(len(others) + 1)
@@ -56,31 +56,33 @@ def restart_hung(view: View) -> Steps | None:
     Without a quorum there is no restart lock. The restart then waits until the cluster has served
     no reads for `Policy.answer_wait`.
     """
-    own = queries.me(view)
+    own = queries.own_unit(view)
     if not view.ready or not needs_restart(view, own):
         return None
     restart = steps.Restart(hung=True)
     if view.etcd.members is None:
-        return (restart, steps.Wake(_RETRY)) if queries.unanswered(view) else None
-    member = queries.mine(view)
+        return (
+            (restart, steps.ScheduleReconcile(_RETRY)) if queries.quorum_timed_out(view) else None
+        )
+    member = queries.own_member(view)
     if member is None or not can_spare(view, member):
         return None
-    if not member.learner and not queries.has_turn(view):
+    if not member.learner and not queries.holds_lock(view):
         return None
     return (*_transfer(view, member), restart)
 
 
 def yield_leadership(view: View) -> Steps | None:
     """Move raft leadership away from this unit's stalled member."""
-    member = queries.mine(view)
+    member = queries.own_member(view)
     if view.etcd.fault not in _CAUSES or member is None:
         return None
     transfer = _transfer(view, member)
-    return (*transfer, steps.Wake(_RETRY)) if transfer else None
+    return (*transfer, steps.ScheduleReconcile(_RETRY)) if transfer else None
 
 
 def _transfer(view: View, member: Member) -> Steps:
-    moves = local_member.hand_over(view, member)
+    moves = local_member.transfer_leadership(view, member)
     return tuple(steps.YieldLeadership(m.to) for m in moves if isinstance(m, steps.MoveLeader))
 
 
@@ -97,7 +99,7 @@ def describe_member(view: View, member: Member) -> str:
     unit = queries.unit_of(view, member)
     if unit is not None and (message := describe_unit(view, unit)):
         return message
-    return f"{wording.name_of(member)} responds but serves no reads" if member.stalled else ""
+    return f"{wording.member_label(member)} responds but serves no reads" if member.stalled else ""
 
 
 def describe_unit(view: View, unit: Unit) -> str:

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 
-def found(view: View) -> list[str]:
+def list_problems(view: View) -> list[str]:
     """Return a message for each problem. The list is empty if the cluster is healthy."""
     return [*_member_problems(view), *_unit_problems(view), *_cluster_problems(view)]
 
@@ -27,23 +27,23 @@ def _member_problems(view: View) -> Iterator[str]:
             yield stalls.describe_member(view, member) or _describe_unreachable(view, member)
     for member in members:
         if member.diverged:
-            name = wording.name_of(member)
+            name = wording.member_label(member)
             yield f"{name} has different data from the majority. Its unit will replace it"
         elif member.corrupt:
-            yield f"{wording.name_of(member)} has a CORRUPT alarm"
+            yield f"{wording.member_label(member)} has a CORRUPT alarm"
     for member in members:
         if member.learner:
-            yield f"{wording.name_of(member)} is catching up as a learner"
+            yield f"{wording.member_label(member)} is catching up as a learner"
 
 
 def _describe_orphan(view: View, member: Member) -> str:
-    if not queries.ours(view, member):
-        command = wording.run(view, f"member-remove member={member.id:x}")
+    if not queries.is_named_after_unit(view, member):
+        command = wording.action_command(view, f"member-remove member={member.id:x}")
         return f"{member.name} belongs to no unit. To remove it, run {command}"
     headline = f"{member.name} has lost its unit"
-    if names := [u.name for u in queries.untold(view)]:
+    if names := [u.name for u in queries.unreported_units(view)]:
         return (
-            f"{headline}. Waiting for {wording.listed(names)}, which may have its disk. "
+            f"{headline}. Waiting for {wording.join_names(names)}, which may have its disk. "
             f"See `juju show-status-log {names[0]}`"
         )
     if queries.may_remove(view, member):
@@ -53,7 +53,7 @@ def _describe_orphan(view: View, member: Member) -> str:
 
 def _describe_unreachable(view: View, member: Member) -> str:
     unit = queries.unit_of(view, member)
-    headline = f"{wording.name_of(member)} is not responding"
+    headline = f"{wording.member_label(member)} is not responding"
     if unit is None or unit.name == view.me:
         return headline
     if not unit.alive:
@@ -84,27 +84,28 @@ def _moved_without_restart(view: View) -> list[Unit]:
         for member, unit in pairs
         if unit is not None
         and unit.alive
-        and queries.moved(member, unit)
+        and queries.has_moved(member, unit)
         and not queries.may_restart(view, member)
     ]
 
 
 def _unit_problems(view: View) -> Iterator[str]:
-    units = queries.alive(view)
+    units = queries.alive_units(view)
     if cut_off := [u.name for u in units if u.cut_off]:
         yield (
-            f"{wording.listed(cut_off)} cannot dial other members, which blocks restarts. "
+            f"{wording.join_names(cut_off)} cannot dial other members, which blocks restarts. "
             "Check for a proxy or a firewall on the peer port"
         )
     if missing := [u.name for u in units if queries.member_of(view, u) is None]:
-        yield f"{wording.listed(missing)} {'has' if len(missing) == 1 else 'have'} not joined yet"
+        verb = "has" if len(missing) == 1 else "have"
+        yield f"{wording.join_names(missing)} {verb} not joined yet"
     unreported, other = _on_other_generation(view, [u for u in units if u.name not in missing])
     if unreported:
         verb = "has" if len(unreported) == 1 else "have"
-        yield f"{wording.listed(unreported)} {verb} not reported the current generation yet"
+        yield f"{wording.join_names(unreported)} {verb} not reported the current generation yet"
     if other:
         verb = "is" if len(other) == 1 else "are"
-        yield f"{wording.listed(other)} {verb} not running the current generation"
+        yield f"{wording.join_names(other)} {verb} not running the current generation"
 
 
 def _on_other_generation(view: View, members: list[Unit]) -> tuple[list[str], list[str]]:
@@ -113,11 +114,11 @@ def _on_other_generation(view: View, members: list[Unit]) -> tuple[list[str], li
     Returns:
         Those whose member is healthy, so only their databag is out of date; and the rest.
     """
-    here = queries.committed(view, queries.me(view))
+    here = queries.has_committed_data(view, queries.own_unit(view))
     unreported: list[str] = []
     other: list[str] = []
     for unit in members:
-        if queries.committed(view, unit):
+        if queries.has_committed_data(view, unit):
             continue
         healthy = queries.is_healthy(view, unit.name)
         if not healthy or queries.token_of(view, unit) is not None:  # otherwise it has just joined
@@ -130,7 +131,9 @@ def _cluster_problems(view: View) -> Iterator[str]:
         yield "The cluster has no raft leader"
     names = {m.id: m.name for m in view.etcd.members or ()}
     if full := [names.get(a.member_id, "") for a in view.etcd.alarms if a.kind == "NOSPACE"]:
-        first, second, last = (wording.run(view, a) for a in ("compact", "defrag", "alarm-disarm"))
+        first, second, last = (
+            wording.action_command(view, a) for a in ("compact", "defrag", "alarm-disarm")
+        )
         yield (
             f"NOSPACE on {', '.join(full)} blocks writes. Run {first}, then {second}, then {last}"
         )

@@ -58,7 +58,7 @@ class State(enum.Enum):
 Status = tuple[State, str]
 
 
-def aftermath(state: State, withdrawn: str, committed: Generation | None) -> str:
+def describe_last_failure(state: State, withdrawn: str, committed: Generation | None) -> str:
     """Return a status note on why the last restore or recovery failed, or "" if it did not.
 
     Args:
@@ -98,7 +98,7 @@ def describe(view: View) -> Status:
 def _check_lifecycle(view: View) -> Status | None:
     """Report a unit that is leaving or installing, or a cluster that does not exist yet."""
     if view.dying:
-        why = leave.waits_for(view)
+        why = leave.describe_wait(view)
         return State.LEAVING, f"Cannot leave yet: {why}" if why else "Leaving the cluster"
     if not view.ready:
         return State.INSTALLING, "Installing etcd"
@@ -106,14 +106,17 @@ def _check_lifecycle(view: View) -> Status | None:
         return None
     if bootstrap.data_without_record(view):
         return _describe_attached_disks(view)
-    if view.held:
-        return State.AWAITING_DECISION, f"Not bootstrapped: {view.held}"
-    ready, planned = len(queries.published(view)), max(view.planned, len(queries.alive(view)))
+    if view.bootstrap_blocker:
+        return State.AWAITING_DECISION, f"Not bootstrapped: {view.bootstrap_blocker}"
+    ready, planned = (
+        len(queries.ready_founders(view)),
+        max(view.planned, len(queries.alive_units(view))),
+    )
     return State.FOUNDING, f"Waiting to bootstrap the cluster: {ready} of {planned} units ready"
 
 
 def _check_clock(view: View) -> Status | None:
-    if not view.etcd.clock_skewed or not queries.unanswered(view):
+    if not view.etcd.clock_skewed or not queries.quorum_timed_out(view):
         return None
     now = datetime.datetime.fromtimestamp(view.now, datetime.timezone.utc)
     return State.CLOCK, (
@@ -127,23 +130,25 @@ def _describe_attached_disks(view: View) -> Status:
     if len(tokens) > 1:
         return State.CONFLICT, (
             "Not started: the disks hold data of different clusters. "
-            f"Choose one with {wording.run(view, 'recover unit=UNIT')}"
+            f"Choose one with {wording.action_command(view, 'recover unit=UNIT')}"
         )
     return _describe_survivor_choice(view, "Recovering from the attached disks")
 
 
 def _describe_survivor_choice(view: View, headline: str) -> Status:
     """Report the progress of choosing the disk to recover from."""
-    waiting, best = bootstrap.awaited(view), bootstrap.best(view)
+    waiting, best = bootstrap.pending_conditions(view), bootstrap.best_survivor(view)
     if waiting:
         return State.RECOVERING, (
             f"{headline}. Waiting for {', '.join(waiting)}. "
-            f"To stop waiting, run {wording.run(view, 'recover')}"
+            f"To stop waiting, run {wording.action_command(view, 'recover')}"
         )
     if best is not None and best.failure is not None:
-        command = f"{wording.run(view, 'recover unit=UNIT')} to use older data"
-        if not any(u.name != best.name and queries.token_of(view, u) for u in queries.alive(view)):
-            command = wording.run(view, "restore backup-id=latest")
+        command = f"{wording.action_command(view, 'recover unit=UNIT')} to use older data"
+        if not any(
+            u.name != best.name and queries.token_of(view, u) for u in queries.alive_units(view)
+        ):
+            command = wording.action_command(view, "restore backup-id=latest")
         return State.NOT_RECOVERED, (
             f"Recovery from the newest data ({best.name}) failed: "
             f"{best.failure.reason}. The data is unchanged. Retrying every minute. "
@@ -154,11 +159,11 @@ def _describe_survivor_choice(view: View, headline: str) -> Status:
 
 def _check_data(view: View) -> Status | None:
     """Report that this unit's own data is corrupt or has diverged."""
-    member = queries.mine(view)
+    member = queries.own_member(view)
     reason = view.disk.broken or ("CORRUPT alarm" if member and member.corrupt else "")
     if member is not None and member.diverged:
         reason = alarms.DIVERGED
-    if not reason or not queries.committed(view, queries.me(view)):
+    if not reason or not queries.has_committed_data(view, queries.own_unit(view)):
         return None
     headline = f"Data is unusable ({reason})"
     if view.etcd.members is None:
@@ -166,33 +171,33 @@ def _check_data(view: View) -> Status | None:
         own_database = view.disk.wal_damaged and facts is not None and facts.revision > 0
         recoverable = own_database or _other_unit_has_data(view)
         action = "recover" if recoverable else "restore backup-id=latest"
-        lost = quorum_loss.hopeless(view)
-        advice = f"Run {wording.run(view, action)}" if lost else _reconnect_advice(view)
+        lost = quorum_loss.no_unit_sees_quorum(view)
+        advice = f"Run {wording.action_command(view, action)}" if lost else _reconnect_advice(view)
         return State.CORRUPT, _sentences(f"{headline} and there is no quorum", advice)
-    if join.exhausted(view) and member is not None and queries.may_remove(view, member):
+    if join.join_limit_reached(view) and member is not None and queries.may_remove(view, member):
         return _describe_stuck(view)
-    certain = member is None or view.disk.broken or alarms.proven(view, member)
+    certain = member is None or view.disk.broken or alarms.corruption_reason(view, member)
     if certain and (member is None or queries.may_remove(view, member)):
         return State.CORRUPT, f"{headline}. This unit will move it aside and rejoin"
-    down = [m for m in queries.voters(view) if m != member and not queries.keeps_up(view, m)]
-    names = ", ".join(wording.name_of(m) for m in down)
+    down = [m for m in queries.voters(view) if m != member and not queries.is_caught_up(view, m)]
+    names = ", ".join(wording.member_label(m) for m in down)
     advice = f"Bring back {names}. If that is impossible, run" if down else "Run"
     return State.CORRUPT, (
         f"{headline}, and the cluster cannot spare this member. "
-        f"{advice} {wording.run(view, 'restore backup-id=latest')}"
+        f"{advice} {wording.action_command(view, 'restore backup-id=latest')}"
     )
 
 
 def _other_unit_has_data(view: View) -> bool:
-    others = (u for u in queries.alive(view) if u.name != view.me)
-    return any(queries.committed(view, u) and not u.broken for u in others)
+    others = (u for u in queries.alive_units(view) if u.name != view.me)
+    return any(queries.has_committed_data(view, u) and not u.broken for u in others)
 
 
 def _check_fenced(view: View) -> Status | None:
     number, where = view.disk.fenced.number, view.disk.fenced.where
     if view.generation is None or number < view.generation.number:
         return None
-    if not queries.committed(view, queries.me(view)):
+    if not queries.has_committed_data(view, queries.own_unit(view)):
         return None
     return State.FENCED, (
         f"Stopped etcd: newer generation {number} is running{f' at {where}' if where else ''}. "
@@ -201,7 +206,7 @@ def _check_fenced(view: View) -> Status | None:
 
 
 def _check_down(view: View) -> Status | None:
-    if not view.etcd.failure or not queries.committed(view, queries.me(view)):
+    if not view.etcd.failure or not queries.has_committed_data(view, queries.own_unit(view)):
         return None
     return State.DOWN, (
         f"etcd cannot run: {view.etcd.failure}. The data is unchanged. "
@@ -211,7 +216,7 @@ def _check_down(view: View) -> Status | None:
 
 def _check_stalled(view: View) -> Status | None:
     """Report this unit's stalled member, so that a stall is not mistaken for a loss of quorum."""
-    own = queries.me(view)
+    own = queries.own_unit(view)
     if stalls.needs_operator(view, own):
         return State.HUNG, stalls.describe_unit(view, own)
     if view.etcd.members is None and (message := stalls.describe_unit(view, own)):
@@ -225,12 +230,12 @@ def _check_restore(view: View) -> Status | None:
     if proposal is not None and proposal.source is Source.SURVIVOR:
         return State.RECOVERING, _describe_survivor_preparation(view, proposal)
     if proposal is not None:
-        count = sum(restore.prepared(view, f.unit) for f in proposal.founders)
+        count = sum(restore.is_prepared(view, f.unit) for f in proposal.founders)
         total = len(proposal.founders)
         return State.RESTORING, f"Preparing the restore: {count} of {total} units ready"
     if generation is not None and not generation.closed and view.disk.closed:
         return State.RESTORING, "Opening the restored cluster to clients"
-    if generation is None or generation.confirmed or queries.overdue(view):
+    if generation is None or generation.confirmed or queries.is_confirm_overdue(view):
         return None
     waiting = _describe_old_members(view, generation)
     if generation.source is Source.BACKUP:
@@ -249,14 +254,14 @@ def _check_restore(view: View) -> Status | None:
 
 def _describe_old_members(view: View, generation: Generation) -> str:
     """Name the old members that must stop first. A lost machine never reports that it has."""
-    if view.beside:
-        return f"Waiting for {', '.join(view.beside)} to stop"
-    names = restore.may_serve_on(view)
-    too_early = view.waited(queries.confirm_key(generation)) <= view.policy.answer_wait
+    if view.old_members_serving:
+        return f"Waiting for {', '.join(view.old_members_serving)} to stop"
+    names = restore.units_on_old_data(view)
+    too_early = view.elapsed(queries.confirm_timer_key(generation)) <= view.policy.quorum_wait
     if not names or too_early or view.etcd.members is not None:
         return ""
     return (
-        f"Waiting for {wording.listed(names)} to stop. "
+        f"Waiting for {wording.join_names(names)} to stop. "
         f"If gone for good, run {wording.force_remove(names)}"
     )
 
@@ -264,8 +269,8 @@ def _describe_old_members(view: View, generation: Generation) -> str:
 def _describe_survivor_preparation(view: View, proposal: Generation) -> str:
     """Report a recovery being prepared. Only the operator can decide that the survivor is lost."""
     name = proposal.founders[0].unit
-    timeout = view.policy.prepare_lag + _PASSES * proposal.detail.size / queries.READ
-    if view.waited(restore.proposal_key(proposal)) <= timeout:
+    timeout = view.policy.prepare_lag + _PASSES * proposal.detail.size / queries.DISK_READ_RATE
+    if view.elapsed(restore.proposal_timer_key(proposal)) <= timeout:
         return f"Preparing the recovery from {name}"
     return (
         f"Recovery is waiting for {name}, which has the newest data. Start its machine. "
@@ -275,18 +280,18 @@ def _describe_survivor_preparation(view: View, proposal: Generation) -> str:
 
 def _check_losses(view: View) -> Status | None:
     """Report that all data, the initial members, or a majority of the units are gone."""
-    if quorum_loss.all_lost(view):
+    if quorum_loss.all_data_lost(view):
         return _describe_data_loss(view)
     unreported = _unreported_advice(view)
-    if bootstrap.never_starts(view):
+    if bootstrap.can_never_start(view):
         headline = "Too few of the initial members remain"
         return State.FOUNDING, _sentences(headline, unreported or "Bootstrapping again")
-    if not quorum_loss.lost_by_juju(view):
+    if not quorum_loss.majority_removed(view):
         return None
     headline = "A majority of members was removed"
-    if quorum_loss.may_recover(view):
+    if quorum_loss.may_auto_recover(view):
         return _describe_survivor_choice(view, headline)
-    advice = unreported or f"Run {wording.run(view, 'recover')}"
+    advice = unreported or f"Run {wording.action_command(view, 'recover')}"
     return State.QUORUM_LOST, _sentences(headline, advice)
 
 
@@ -294,25 +299,25 @@ def _describe_data_loss(view: View) -> Status:
     headline = "No unit has the cluster's data"
     if view.policy.recover_total_loss and view.newest_backup is not None:
         return State.RECOVERING, f"{headline}. Restoring the newest verified backup"
-    if view.held:
-        return State.DATA_LOST, f"{headline}, and {view.held}"
+    if view.bootstrap_blocker:
+        return State.DATA_LOST, f"{headline}, and {view.bootstrap_blocker}"
     return State.DATA_LOST, (
         f"{headline}. Attach its disk (see `juju storage`), or run "
-        f"{wording.run(view, 'restore backup-id=latest')}. With neither, redeploy"
+        f"{wording.action_command(view, 'restore backup-id=latest')}. With neither, redeploy"
     )
 
 
 def _unreported_advice(view: View) -> str:
     """Return advice about new units that may have data but have published nothing, or ""."""
-    names = [u.name for u in queries.untold(view)]
+    names = [u.name for u in queries.unreported_units(view)]
     if not names:
         return ""
-    return f"Wait for {wording.listed(names)} to come up, or run {wording.force_remove(names)}"
+    return f"Wait for {wording.join_names(names)} to come up, or run {wording.force_remove(names)}"
 
 
 def _reconnect_advice(view: View) -> str:
     """Return advice about units that this one cannot reach, which may still be healthy."""
-    unreported = {u.name for u in queries.untold(view)}
+    unreported = {u.name for u in queries.unreported_units(view)}
     others = [u for u in view.units if u.name != view.me and u.name not in unreported]
     names = ", ".join(u.name for u in others if not u.started) or ", ".join(u.name for u in others)
     advice = f"Start the machines of {names}, or fix the network" if names else ""
@@ -324,34 +329,34 @@ def _check_quorum(view: View) -> Status | None:
     generation = view.generation
     if generation is None or view.etcd.members is not None:
         return None
-    if quorum_loss.unseen(view) and direct_switch.is_left_out(view):
-        return State.JOINING, direct_switch.cannot_join(view)
-    if quorum_loss.unseen(view) and not queries.overdue(view):
+    if quorum_loss.never_served(view) and direct_switch.has_incompatible_release(view):
+        return State.JOINING, direct_switch.describe_incompatible(view)
+    if quorum_loss.never_served(view) and not queries.is_confirm_overdue(view):
         return State.FOUNDING, "Bootstrapping the cluster"
     if status := _check_overdue_restore(view, generation):
         return status
     # A new unit may not know the other members' addresses yet.
-    is_new = queries.me(view).last_started < generation.number and view.disk.token is None
-    if is_new or not queries.unanswered(view) or _may_be_loading(view, generation):
+    is_new = queries.own_unit(view).last_started < generation.number and view.disk.token is None
+    if is_new or not queries.quorum_timed_out(view) or _may_be_loading(view, generation):
         return State.JOINING if is_new else State.DEGRADED, "Waiting for quorum"
-    recover = wording.run(view, "recover")
-    if moved := quorum_loss.stranded(view):
+    recover = wording.action_command(view, "recover")
+    if moved := quorum_loss.units_with_new_addresses(view):
         known = ", ".join(u.registered_peer_url for u in moved if u.registered_peer_url)
         advice = f"Give the machines {known} back, or run" if known else "Run"
         return State.QUORUM_LOST, f"No quorum: all members have new addresses. {advice} {recover}"
     advice = _reconnect_advice(view)
-    if not quorum_loss.hopeless(view):
+    if not quorum_loss.no_unit_sees_quorum(view):
         return State.QUORUM_LOST, _sentences("No quorum", advice)
-    if quorum_loss.scattered(view) and advice:
+    if quorum_loss.disks_form_quorum(view) and advice:
         return State.QUORUM_LOST, f"No quorum. {advice}. As a last resort, run {recover}"
     return State.QUORUM_LOST, f"No quorum, and no unit can reach one. Run {recover}"
 
 
 def _check_overdue_restore(view: View, generation: Generation) -> Status | None:
     """Report a restore that has timed out but has no old data to roll back to."""
-    if generation.source is not Source.BACKUP or restore.replaced(view):
+    if generation.source is not Source.BACKUP or restore.rollback_token(view):
         return None
-    if not queries.overdue(view) or not queries.unanswered(view):
+    if not queries.is_confirm_overdue(view) or not queries.quorum_timed_out(view):
         return None
     token, advice = generation.token, _reconnect_advice(view)
     failures = [
@@ -370,36 +375,40 @@ def _may_be_loading(view: View, generation: Generation) -> bool:
     facts, etcd = view.disk.facts, view.etcd
     if facts is None or etcd.local_id is not None or etcd.service is not Service.RUNNING:
         return False
-    timeout = view.policy.answer_wait + facts.size / queries.READ
-    return view.waited(queries.silent_key(generation)) <= timeout
+    timeout = view.policy.quorum_wait + facts.size / queries.DISK_READ_RATE
+    return view.elapsed(queries.no_quorum_timer_key(generation)) <= timeout
 
 
 def _check_consistency(view: View) -> Status | None:
     """Report members with different data, while it is unknown which of them is wrong."""
     if alarms.is_disputed(view):
-        names = wording.listed([wording.name_of(m) for m in queries.voters(view) if m.healthy])
-        if down := [wording.name_of(m) for m in queries.voters(view) if not m.healthy]:
-            advice = f"Bring back {wording.listed(down)} to break the tie"
+        names = wording.join_names(
+            [wording.member_label(m) for m in queries.voters(view) if m.healthy]
+        )
+        if down := [wording.member_label(m) for m in queries.voters(view) if not m.healthy]:
+            advice = f"Bring back {wording.join_names(down)} to break the tie"
         else:
-            advice = f"Run {wording.run(view, 'health')}, then remove the unit that is wrong"
+            advice = (
+                f"Run {wording.action_command(view, 'health')}, then remove the unit that is wrong"
+            )
         return State.DIFFERENT, f"{names} hold different data, and no majority agrees. {advice}"
-    if view_model.UNNAMED not in view.etcd.alarms:
+    if view_model.UNATTRIBUTED_CORRUPT not in view.etcd.alarms:
         return None
     return State.DIFFERENT, (
         "Members hold different data, so writes are blocked. If this persists, remove the wrong "
-        f"unit or run {wording.run(view, 'restore backup-id=latest')}"
+        f"unit or run {wording.action_command(view, 'restore backup-id=latest')}"
     )
 
 
 def _check_joining(view: View) -> Status | None:
-    member = queries.mine(view)
+    member = queries.own_member(view)
     if member is not None and not member.learner and view.disk.token is not None:
         return None
     if member is not None and view.disk.token is not None:
         return State.JOINING, "Catching up as a learner"
-    if join.exhausted(view):
+    if join.join_limit_reached(view):
         return _describe_stuck(view)
-    if message := join.held_up(view):
+    if message := join.describe_release_wait(view):
         return State.JOINING, message
     learner = queries.learner(view)
     if learner is not None and learner is not member:
@@ -409,24 +418,24 @@ def _check_joining(view: View) -> Status | None:
 
 def _describe_stuck(view: View) -> Status:
     return State.STUCK, (
-        f"Failed to join {queries.me(view).joins} times within an hour. "
+        f"Failed to join {queries.own_unit(view).joins} times within an hour. "
         f"Run `juju remove-unit {view.me}` and `juju add-unit {view.me.rpartition('/')[0]}`"
     )
 
 
 def _describe_cluster(view: View) -> Status:
     """Report a cluster with quorum. It is healthy if units, members and voters all match."""
-    if problems := degraded.found(view):
+    if problems := degraded.list_problems(view):
         return State.DEGRADED, "; ".join(problems)
-    if progress := rollout.doing(view):
+    if progress := rollout.describe_progress(view):
         return State.UPGRADING, progress
-    own = queries.mine(view)
+    own = queries.own_member(view)
     parts = [
         f"Healthy with {len(view.etcd.members or ())} known peers",
-        versions.outdated(own.version) if own else "",
+        versions.outdated_warning(own.version) if own else "",
         *_version_mismatches(view),
-        *rotation.doing(view),
-        *rollout.notes(view),
+        *rotation.describe_progress(view),
+        *rollout.status_notes(view),
     ]
     return State.HEALTHY, "; ".join(filter(None, parts))
 
@@ -437,9 +446,9 @@ def _version_mismatches(view: View) -> list[str]:
     running: dict[str, list[str]] = {}
     for member in view.etcd.members or ():
         if member.version and installed and member.version != installed:
-            running.setdefault(member.version, []).append(wording.name_of(member))
+            running.setdefault(member.version, []).append(wording.member_label(member))
     return [
-        f"{wording.listed(names)} {'runs' if len(names) == 1 else 'run'} etcd {version}, but "
+        f"{wording.join_names(names)} {'runs' if len(names) == 1 else 'run'} etcd {version}, but "
         f"{view.me} has {installed} installed"
         for version, names in sorted(running.items())
     ]

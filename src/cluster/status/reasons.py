@@ -26,7 +26,7 @@ class Reason:
     """
 
     status: str
-    says: tuple[str, ...]
+    messages: tuple[str, ...]
     cause: str
     charm: str
     operator: str = ""

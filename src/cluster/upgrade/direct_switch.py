@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     Steps = tuple[steps.Step, ...]
 
 
-def follow(view: View) -> Steps | None:
+def switch_empty_unit(view: View) -> Steps | None:
     """Switch a unit without data to the attached release, if other units already run that.
 
     During an upgrade it switches only if it cannot join otherwise. If no unit has data, all
@@ -30,16 +30,20 @@ def follow(view: View) -> Steps | None:
         return None
     if view.etcd.service is Service.RUNNING or not may_join(view, here.offered):
         return None
-    if not release_transfer.fits(view, here.offered):
+    if not release_transfer.is_compatible(view, here.offered):
         return None
     common = here.offered in {unit.release for unit in view.units} or _only_backups_remain(view)
-    free = common and release_transfer.is_proven(view, here.offered) and not has_aside(view)
+    free = (
+        common
+        and release_transfer.is_known_good(view, here.offered)
+        and not has_startable_data(view)
+    )
     if free or not may_join(view, here.active):
         return (steps.Switch(here.offered),)
     return None
 
 
-def has_aside(view: View) -> bool:
+def has_startable_data(view: View) -> bool:
     """Return whether this unit may still start prepared or retained data.
 
     It must then keep its release, because no other release was tested on that data.
@@ -49,7 +53,7 @@ def has_aside(view: View) -> bool:
         return True
     if record is None:
         return False
-    starts = queries.ready_for(disk, record) and queries.may_start(view, queries.me(view))
+    starts = queries.is_ready_for(disk, record) and queries.may_start(view, queries.own_unit(view))
     return starts or (record.closed and record.detail.previous_token in disk.kept)
 
 
@@ -57,10 +61,10 @@ def _only_backups_remain(view: View) -> bool:
     """Return whether no unit has data, so the cluster can only start from a backup."""
     if any(queries.token_of(view, unit) for unit in view.units):
         return False
-    return queries.restoring(view) or quorum_loss.all_lost(view)
+    return queries.is_preparing_restore(view) or quorum_loss.all_data_lost(view)
 
 
-def patch(view: View) -> Steps | None:
+def patch_failed_member(view: View) -> Steps | None:
     """Switch a failed etcd to a later patch release, if the restart lock cannot be granted.
 
     That is the case without quorum, or when an upgrade waits for this member and it cannot roll
@@ -68,11 +72,11 @@ def patch(view: View) -> Steps | None:
     """
     if view.etcd.service is not Service.FAILED or view.disk.token is None:
         return None
-    record, here = rollout.record_of(view), view.releases
-    holds_up = record is not None and record.phase.open and record.to == here.active
-    stuck = (view.etcd.members is None or holds_up) and not has_aside(view)
-    later = versions.patches(here.offered, here.active)
-    if stuck and later and release_transfer.is_proven(view, here.offered):
+    record, here = rollout.current_record(view), view.releases
+    holds_up = record is not None and record.phase.in_progress and record.to == here.active
+    stuck = (view.etcd.members is None or holds_up) and not has_startable_data(view)
+    later = versions.is_later_patch(here.offered, here.active)
+    if stuck and later and release_transfer.is_known_good(view, here.offered):
         return (steps.Switch(here.offered), steps.Start())
     return None
 
@@ -84,27 +88,28 @@ def may_join(view: View, release: str) -> bool:
     older one before any member runs it, and for a while after the last member did. Also, a unit
     reports a rollback later than its member does.
     """
-    record = rollout.record_of(view)
+    record = rollout.current_record(view)
     answered = [member.version for member in view.etcd.members or () if member.version]
-    in_use = [preflight.lowest(view), min(answered, key=versions.minor_of, default="")]
-    if record is not None and record.phase.open:
-        in_use.append(record.to if record.down else record.before)
+    in_use = [preflight.lowest_release(view), min(answered, key=versions.minor_of, default="")]
+    if record is not None and record.phase.in_progress:
+        in_use.append(record.to if record.is_downgrade else record.before)
     return all(_is_reachable(versions.minor_of(release), versions.parse(each)) for each in in_use)
 
 
-def is_left_out(view: View) -> bool:
+def has_incompatible_release(view: View) -> bool:
     """Return whether this unit has no data and its release cannot run alongside the others'."""
     return view.disk.token is None and not may_join(view, view.releases.active)
 
 
-def too_far_apart(units: Iterable[Unit]) -> str:
+def version_conflict(units: Iterable[Unit]) -> str:
     """Return why these units' releases cannot form one cluster, or "" if they can."""
     reported = sorted((u for u in units if u.release), key=lambda u: versions.minor_of(u.release))
     minors = [versions.minor_of(unit.release) for unit in reported]
     if not reported or minors[-1] <= (minors[0][0], minors[0][1] + 1):
         return ""
     low, high = (
-        f"{u.name} has etcd {upgrade_record.shown(u.release)}" for u in (reported[0], reported[-1])
+        f"{u.name} has etcd {upgrade_record.version_of(u.release)}"
+        for u in (reported[0], reported[-1])
     )
     return f"{low} and {high}, which cannot run together. Attach a release for all, and try again"
 
@@ -113,14 +118,14 @@ def _is_reachable(to: versions.MinorVersion, runs: versions.Version | None) -> b
     """Return whether `to` is the running minor version or a direct upgrade from it."""
     if runs is None or to in ((0, 0), runs[:2]):
         return True
-    return runs[:2] < to and len(versions.stops(runs, to)) == 1
+    return runs[:2] < to and len(versions.upgrade_path(runs, to)) == 1
 
 
-def cannot_join(view: View) -> str:
+def describe_incompatible(view: View) -> str:
     """Return the message for a unit whose release cannot join the members."""
     here, others = (
-        upgrade_record.shown(view.releases.active),
-        upgrade_record.shown(preflight.lowest(view)),
+        upgrade_record.version_of(view.releases.active),
+        upgrade_record.version_of(preflight.lowest_release(view)),
     )
     return (
         f"etcd {here} cannot join members that run {others}. "

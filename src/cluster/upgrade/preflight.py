@@ -19,12 +19,12 @@ from cluster.ca import rotation
 from cluster.model import upgrade_record, versions
 from cluster.model.view import Member, Unit, View
 
-FIRST_DOWN = (3, 6)
+FIRST_DOWNGRADABLE = (3, 6)
 """The first minor version that can convert its data for the previous one."""
 
 
 @dataclasses.dataclass(frozen=True)
-class Gate:
+class Check:
     """The result of one pre-upgrade check.
 
     Attributes:
@@ -36,34 +36,34 @@ class Gate:
     problem: str = ""
 
 
-def offered(view: View) -> str:
+def staged_release(view: View) -> str:
     """Return the new release that every unit has staged or runs, or "" if there is none."""
     if not any(unit.staged for unit in view.units):
         return ""
-    units = units_of(view)
+    units = upgrade_units(view)
     found = {unit.staged or unit.release for unit in units}
     return found.pop() if len(found) == 1 and any(unit.staged for unit in units) else ""
 
 
-def of(view: View) -> tuple[Gate, ...]:
+def run_checks(view: View) -> tuple[Check, ...]:
     """Return the results of all pre-upgrade checks."""
     return (
-        Gate("every unit has staged the same release", _staging_problem(view)),
-        Gate("etcd supports the step from the running version", _path_problem(view)),
-        Gate("all members are healthy voters, and no alarm is armed", _health_problem(view)),
-        Gate("no other change to the cluster is in progress", busy(view)),
+        Check("every unit has staged the same release", _staging_problem(view)),
+        Check("etcd supports the step from the running version", _path_problem(view)),
+        Check("all members are healthy voters, and no alarm is armed", _health_problem(view)),
+        Check("no other change to the cluster is in progress", conflicting_change(view)),
     )
 
 
-def units_of(view: View) -> list[Unit]:
+def upgrade_units(view: View) -> list[Unit]:
     """Return the units in an upgrade: those with data of the committed generation."""
-    return [unit for unit in queries.alive(view) if queries.committed(view, unit)]
+    return [unit for unit in queries.alive_units(view) if queries.has_committed_data(view, unit)]
 
 
 def _staging_problem(view: View) -> str:
-    if offered(view):
+    if staged_release(view):
         return ""
-    staged = {unit.name: upgrade_record.shown(unit.staged) for unit in units_of(view)}
+    staged = {unit.name: upgrade_record.version_of(unit.staged) for unit in upgrade_units(view)}
     if not any(staged.values()):
         return "no new release is staged. Attach one with `juju attach-resource`"
     releases = ", ".join(f"{name} {release or 'none'}" for name, release in staged.items())
@@ -72,23 +72,24 @@ def _staging_problem(view: View) -> str:
 
 def _path_problem(view: View) -> str:
     """Return why the staged release cannot follow the running one, and what to attach instead."""
-    to, before = versions.parse(offered(view)), versions.parse(lowest(view))
+    to, before = versions.parse(staged_release(view)), versions.parse(lowest_release(view))
     if to is None or before is None or to[:2] == before[:2]:
         return ""
     name, now = versions.dotted(to), versions.dotted(before)
     if to < before:
-        highest = max((unit.release for unit in units_of(view)), key=versions.minor_of)
-        return _downgrade_problem(name, upgrade_record.shown(highest) or now)
+        highest = max((unit.release for unit in upgrade_units(view)), key=versions.minor_of)
+        return _downgrade_problem(name, upgrade_record.version_of(highest) or now)
     if to[:2] not in versions.MINORS:
         return f"this charm cannot upgrade etcd {now} to {name}. Refresh the charm"
-    if len(versions.stops(before, to[:2])) == 1:
+    if len(versions.upgrade_path(before, to[:2])) == 1:
         return ""
-    return f"etcd {now} cannot be upgraded directly to {name}: {versions.road(before, to[:2])}"
+    instructions = versions.upgrade_instructions(before, to[:2])
+    return f"etcd {now} cannot be upgraded directly to {name}: {instructions}"
 
 
 def _downgrade_problem(to: str, runs: str) -> str:
     minor, now = versions.minor_of(to), versions.minor_of(runs)
-    if now < FIRST_DOWN:
+    if now < FIRST_DOWNGRADABLE:
         return (
             f"etcd {to} cannot read the data of {runs}. Attach a release of "
             f"{versions.dotted(now)}, or restore a backup from before the upgrade"
@@ -101,17 +102,17 @@ def _downgrade_problem(to: str, runs: str) -> str:
 
 
 def _health_problem(view: View) -> str:
-    if all_well(view):
+    if all_healthy(view):
         return ""
     names = [
-        member.name for member in view.etcd.members or () if not queries.keeps_up(view, member)
+        member.name for member in view.etcd.members or () if not queries.is_caught_up(view, member)
     ]
     if names:
         return f"unhealthy or catching up: {', '.join(names)}"
     return "the cluster is not healthy. See `juju status`"
 
 
-def busy(view: View, *, newcomers: bool = True) -> str:
+def conflicting_change(view: View, *, newcomers: bool = True) -> str:
     """Return a description of another change to the cluster that is in progress, or "".
 
     Args:
@@ -121,27 +122,27 @@ def busy(view: View, *, newcomers: bool = True) -> str:
     """
     if view.proposal is not None or (view.generation and not view.generation.confirmed):
         return "a restore or recovery is in progress. Wait for it to finish"
-    if queries.somebody_leaves(view):
+    if queries.any_unit_leaving(view):
         return "a unit is being removed. Wait for it to leave"
-    if newcomers and len(units_of(view)) < len(queries.alive(view)):
+    if newcomers and len(upgrade_units(view)) < len(queries.alive_units(view)):
         return "a unit is joining. Wait for it to finish"
-    if rotation.under_way(view):
+    if rotation.needs_restarts(view):
         return "a CA rotation is in progress. Wait for it to finish"
-    if any(queries.wants_turn(view, unit) for unit in queries.alive(view)):
+    if any(queries.needs_config_restart(view, unit) for unit in queries.alive_units(view)):
         return "a rolling restart is in progress. Wait for it to finish"
     return ""
 
 
-def lowest(view: View) -> str:
+def lowest_release(view: View) -> str:
     """Return the lowest running release, or "". It is a bare version if only etcd reports it."""
-    releases = [u.release for u in view.units if u.release and queries.committed(view, u)]
+    releases = [u.release for u in view.units if u.release and queries.has_committed_data(view, u)]
     releases += [m.version for m in view.etcd.members or () if m.version]
     return min(
         releases, key=lambda each: (versions.parse(each) or (), "-" not in each), default=""
     )
 
 
-def all_well(view: View) -> bool:
+def all_healthy(view: View) -> bool:
     """Return whether all members are healthy voters that run the release their units report."""
     members, generation = view.etcd.members or (), view.generation
     units = [(member, queries.unit_of(view, member)) for member in members]
@@ -152,11 +153,11 @@ def all_well(view: View) -> bool:
         and view.proposal is None
         and view.etcd.leader is not None
         and not view.etcd.alarms
-        and all(queries.keeps_up(view, member) for member in members)
-        and all(unit is not None and runs(member, unit) for member, unit in units)
+        and all(queries.is_caught_up(view, member) for member in members)
+        and all(unit is not None and runs_reported_release(member, unit) for member, unit in units)
     )
 
 
-def runs(member: Member, unit: Unit) -> bool:
+def runs_reported_release(member: Member, unit: Unit) -> bool:
     """Return whether the member's version matches its unit's release, if the unit reports one."""
     return not unit.release or versions.parse(member.version) == versions.parse(unit.release)

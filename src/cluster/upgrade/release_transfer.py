@@ -18,29 +18,33 @@ if TYPE_CHECKING:
     Steps = tuple[steps.Step, ...]
 
 
-def is_proven(view: View, release: str) -> bool:
+def is_known_good(view: View, release: str) -> bool:
     """Return whether the release is not the target of an unfinished or failed upgrade."""
-    record = rollout.record_of(view)
+    record = rollout.current_record(view)
     return record is None or record.phase is upgrade_record.Phase.FINISHED or record.to != release
 
 
-def wanted(view: View) -> str:
+def members_release(view: View) -> str:
     """Return the members' release to join with: the lowest, preferring a known good one, or ""."""
     lowest = _lowest_minor(view)
     members = [m for m in view.etcd.members or () if versions.minor_of(m.version) == lowest]
     pairs = [(member, queries.unit_of(view, member)) for member in members]
-    found = {u.release for m, u in pairs if u is not None and u.release and preflight.runs(m, u)}
-    return min(found, key=lambda r: (not is_proven(view, r), versions.parse(r), r), default="")
+    found = {
+        u.release
+        for m, u in pairs
+        if u is not None and u.release and preflight.runs_reported_release(m, u)
+    }
+    return min(found, key=lambda r: (not is_known_good(view, r), versions.parse(r), r), default="")
 
 
-def fits(view: View, release: str) -> bool:
+def is_compatible(view: View, release: str) -> bool:
     """Return whether a new unit may start with this release alongside the responding members."""
     lowest = _lowest_minor(view)
     if not release or lowest is None:
         return True
     if versions.minor_of(release) != lowest:
         return False
-    return is_proven(view, release) or wanted(view) in ("", release)
+    return is_known_good(view, release) or members_release(view) in ("", release)
 
 
 def _lowest_minor(view: View) -> versions.MinorVersion | None:
@@ -48,22 +52,22 @@ def _lowest_minor(view: View) -> versions.MinorVersion | None:
     return min(answered, default=None)
 
 
-def borrow(view: View) -> Steps | None:
+def fetch_release(view: View) -> Steps | None:
     """Get the members' release for this joining unit, if its own is not compatible."""
     here = view.releases
-    release = "" if fits(view, here.active) else wanted(view)
+    release = "" if is_compatible(view, here.active) else members_release(view)
     if not release:
         return None
     if release in (here.offered, here.before):
         return (steps.Switch(release),)
-    if queries.me(view).borrows != release:
+    if queries.own_unit(view).borrows != release:
         return (steps.RequestRelease(release),)
-    healthy = (u for u in queries.alive(view) if queries.is_healthy(view, u.name))
+    healthy = (u for u in queries.alive_units(view) if queries.is_healthy(view, u.name))
     offers = tuple(u.lends for u in healthy if u.lends and u.lends.release == release)
     return (steps.FetchRelease(offers),) if offers else None
 
 
-def lend(view: View) -> Steps | None:
+def serve_release(view: View) -> Steps | None:
     """Serve this unit's release while another unit requests it.
 
     Every unit with that release serves it, because the requester cannot know which are reachable
@@ -72,6 +76,6 @@ def lend(view: View) -> Steps | None:
     here = view.releases
     requested = any(u.borrows == here.active and u.alive for u in view.units if u.borrows)
     if not requested or view.disk.token is None:
-        return (steps.StopServingRelease(),) if here.lent else None
-    offer = queries.me(view).lends
+        return (steps.StopServingRelease(),) if here.served else None
+    offer = queries.own_unit(view).lends
     return None if offer and offer.release == here.active else (steps.ServeRelease(here.active),)

@@ -25,20 +25,20 @@ if TYPE_CHECKING:
     Steps = tuple[steps.Step, ...]
 
 Phase = upgrade_record.Phase
-STAYS = 10.0
+SETTLE_TIME = 10.0
 """Seconds for which all members must be healthy before the next one switches."""
-COMES_UP = 60.0
+START_TIMEOUT = 60.0
 """Seconds that a member has to start with a new release, plus the time to read its database."""
-TRIED = 1800.0
+DRY_RUN_TIMEOUT = 1800.0
 """Seconds that units have for the dry run before the upgrade fails; see `_preparation_timeout`."""
 _REPLACED = "the cluster was replaced"  # stored in the record and compared: do not reword
 _PASSES = 8  # how many times a dry run reads or writes the database
 
 
-def record_of(view: View) -> Upgrade | None:
+def current_record(view: View) -> Upgrade | None:
     """Return the last upgrade's record, marked as failed if a restore interrupted it."""
     record, generation = view.upgrade, view.generation
-    if record is None or not record.phase.open:
+    if record is None or not record.phase.in_progress:
         return record
     if generation is not None and generation.number == record.generation:
         return record
@@ -53,9 +53,9 @@ def _was_tried(record: Upgrade | None, release: str) -> bool:
 # Which release each unit should run.
 
 
-def target(view: View, unit: Unit) -> str:
+def target_release(view: View, unit: Unit) -> str:
     """Return the release that the unit should switch to, or "" if it keeps its current one."""
-    record = record_of(view)
+    record = current_record(view)
     if record is None or not unit.release or _failed_on(record, unit):
         return ""
     if record.phase is Phase.ROLLING and unit.fit == record.number and unit.release != record.to:
@@ -67,7 +67,9 @@ def target(view: View, unit: Unit) -> str:
 
 def _runs_later_patch(record: Upgrade, unit: Unit) -> bool:
     """Return whether the unit has already moved from the target release to a later patch."""
-    return unit.staged != record.to == unit.before and versions.patches(unit.release, record.to)
+    return unit.staged != record.to == unit.before and versions.is_later_patch(
+        unit.release, record.to
+    )
 
 
 def _can_roll_back(view: View) -> bool:
@@ -75,35 +77,39 @@ def _can_roll_back(view: View) -> bool:
 
     If the cluster version is unknown, assume that it is the version of the running release.
     """
-    own = queries.me(view)
+    own = queries.own_unit(view)
     data = versions.minor_of(view.releases.data or own.release)
     return bool(own.before) and data <= versions.minor_of(own.before)
 
 
-def wants_turn(view: View, unit: Unit) -> bool:
+def needs_restart(view: View, unit: Unit) -> bool:
     """Return whether the unit's voter must restart with another release.
 
     This is false while the upgrade is paused: a held lock would block units that join or leave.
     """
-    record = record_of(view)
+    record = current_record(view)
     if record is None or record.paused:
         return False
     member = queries.member_of(view, unit)
     voter = member is not None and not member.learner
-    return voter and queries.committed(view, unit) and bool(target(view, unit))
+    return voter and queries.has_committed_data(view, unit) and bool(target_release(view, unit))
 
 
-def due(view: View) -> str:
+def due_release(view: View) -> str:
     """Return the release to switch to if this unit restarts now, or "".
 
     A restart for options never switches the release, because the lock may have been granted while
     the cluster was unhealthy.
     """
-    record = record_of(view)
-    if record is None or not record.phase.open or record.paused:
+    record = current_record(view)
+    if record is None or not record.phase.in_progress or record.paused:
         return ""
-    own = queries.me(view)
-    if view.etcd.stale or queries.wants_turn(view, own) or not preflight.all_well(view):
+    own = queries.own_unit(view)
+    if (
+        view.etcd.stale
+        or queries.needs_config_restart(view, own)
+        or not preflight.all_healthy(view)
+    ):
         return ""
     if _has_begun(view, record) and not _settled(view):
         return ""
@@ -111,12 +117,12 @@ def due(view: View) -> str:
         return ""
     if record.phase is Phase.RETURNING and not _can_roll_back(view):
         return ""
-    return target(view, own)
+    return target_release(view, own)
 
 
-def may_have_turn(view: View, unit: Unit) -> bool:
+def may_get_lock(view: View, unit: Unit) -> bool:
     """Return whether the unit may get the restart lock. For an upgrade, all must be healthy."""
-    return queries.wants_turn(view, unit) or preflight.all_well(view)
+    return queries.needs_config_restart(view, unit) or preflight.all_healthy(view)
 
 
 def _has_begun(view: View, record: Upgrade) -> bool:
@@ -124,78 +130,87 @@ def _has_begun(view: View, record: Upgrade) -> bool:
     return record.phase is Phase.RETURNING or any(u.release == record.to for u in view.units)
 
 
-def in_order(view: View, units: list[Unit]) -> list[Unit]:
+def restart_order(view: View, units: list[Unit]) -> list[Unit]:
     """Sort units for restarts: the raft leader last, and in a rollback the latest to switch first.
 
     Restarts for a new address or options come first, because the cluster may be unhealthy until
     then.
     """
-    record, lead = record_of(view), view.etcd.leader
-    if record is None or not record.phase.open:
+    record, lead = current_record(view), view.etcd.leader
+    if record is None or not record.phase.in_progress:
         return units
     units = sorted(units, key=lambda u: lead is not None and u.member_id == lead)
     if record.phase is Phase.RETURNING:
         units = sorted(units, key=lambda u: -u.turn_done)
-    return sorted(units, key=lambda u: not queries.wants_turn(view, u))
+    return sorted(units, key=lambda u: not queries.needs_config_restart(view, u))
 
 
 def _settled(view: View) -> bool:
     """Return whether all members have been healthy for `SETTLE_TIME` since the last restart."""
-    return preflight.all_well(view) and view.waited(well_key(view)) >= STAYS
+    return preflight.all_healthy(view) and view.elapsed(healthy_timer_key(view)) >= SETTLE_TIME
 
 
 def settles_in(view: View) -> float:
     """Return the seconds until the next unit may restart, or infinity if waiting is not enough."""
-    record = record_of(view)
-    if record is None or not record.phase.open or not preflight.all_well(view):
+    record = current_record(view)
+    if record is None or not record.phase.in_progress or not preflight.all_healthy(view):
         return math.inf
-    left = STAYS - view.waited(well_key(view))
+    left = SETTLE_TIME - view.elapsed(healthy_timer_key(view))
     return left if left > 0 else math.inf
 
 
-def well_key(view: View) -> str:
+def healthy_timer_key(view: View) -> str:
     """Return the key of the timer that runs while all members are healthy between two restarts."""
-    record = record_of(view)
+    record = current_record(view)
     if record is None:
         return ""
     done = sum(unit.release == record.to for unit in view.units)
     return f"upgrade:{record.number}:{max(unit.turn_done for unit in view.units)}:{done}"
 
 
-def down_key(record: Upgrade) -> str:
+def start_timer_key(record: Upgrade) -> str:
     """Return the key of the timer that runs while this member is not up with the new release."""
     return f"upgrade-down:{record.number}"
 
 
-def tried_key(record: Upgrade) -> str:
+def preparation_timer_key(record: Upgrade) -> str:
     """Return the key of the timer that limits the CHECKING or LOWERING phase."""
     return f"upgrade-{record.phase.value}:{record.number}"
 
 
-def clocks(view: View) -> tuple[str, ...]:
+def timer_keys(view: View) -> tuple[str, ...]:
     """Return the keys of the upgrade's timers that should be running; see `Plan.timers`."""
-    record = record_of(view)
-    if record is None or not record.phase.open:
+    record = current_record(view)
+    if record is None or not record.phase.in_progress:
         return ()
-    keys = [well_key(view)] if preflight.all_well(view) else []
+    keys = [healthy_timer_key(view)] if preflight.all_healthy(view) else []
     if record.phase in (Phase.CHECKING, Phase.LOWERING):
-        keys += [] if record.paused else [tried_key(record)]
-    elif view.etcd.local_id is None and queries.me(view).release == record.to:
-        keys.append(down_key(record))
+        keys += [] if record.paused else [preparation_timer_key(record)]
+    elif view.etcd.local_id is None and queries.own_unit(view).release == record.to:
+        keys.append(start_timer_key(record))
     return tuple(keys)
 
 
-def awaited(view: View) -> bool:
+def needs_polling(view: View) -> bool:
     """Return whether this unit must poll during an upgrade, as the leader or the lock holder."""
-    record = record_of(view)
-    return record is not None and record.phase.open and (view.leader or view.turn.unit == view.me)
+    record = current_record(view)
+    return (
+        record is not None
+        and record.phase.in_progress
+        and (view.leader or view.restart_lock.unit == view.me)
+    )
 
 
-def asked(view: View) -> Upgrade:
+def new_record(view: View) -> Upgrade:
     """Return the record for an upgrade to the release that all units have staged."""
     number = view.upgrade.number + 1 if view.upgrade else 1
     generation = view.generation.number if view.generation else 0
-    return Upgrade(number, preflight.lowest(view), preflight.offered(view), generation=generation)
+    return Upgrade(
+        number,
+        preflight.lowest_release(view),
+        preflight.staged_release(view),
+        generation=generation,
+    )
 
 
 # Rules of the Juju leader.
@@ -203,22 +218,28 @@ def asked(view: View) -> Upgrade:
 
 def begin(view: View) -> Steps | None:
     """Start an upgrade that the policy allows automatically. Never retry one or downgrade."""
-    record, release = record_of(view), preflight.offered(view)
-    if not release or (record is not None and record.phase.open) or _was_tried(record, release):
+    record, release = current_record(view), preflight.staged_release(view)
+    if (
+        not release
+        or (record is not None and record.phase.in_progress)
+        or _was_tried(record, release)
+    ):
         return None
-    to, runs = (versions.parse(each) or (0, 0, 0) for each in (release, preflight.lowest(view)))
+    to, runs = (
+        versions.parse(each) or (0, 0, 0) for each in (release, preflight.lowest_release(view))
+    )
     allowed = {"patch": to[:2] == runs[:2], "minor": True}.get(view.policy.upgrades, False)
-    if not allowed or to < runs or any(gate.problem for gate in preflight.of(view)):
+    if not allowed or to < runs or any(gate.problem for gate in preflight.run_checks(view)):
         return None
-    return (steps.RecordUpgrade(asked(view)),)
+    return (steps.RecordUpgrade(new_record(view)),)
 
 
 def advance(view: View) -> Steps | None:
     """Move the upgrade to its next phase once the units' reports allow it."""
-    record = record_of(view)
+    record = current_record(view)
     if record != view.upgrade and record is not None:
         return (steps.RecordUpgrade(record),)
-    if record is None or not record.phase.open:
+    if record is None or not record.phase.in_progress:
         return None
     phase, reason = _next_phase(view, record)
     if phase is record.phase:
@@ -228,22 +249,22 @@ def advance(view: View) -> Steps | None:
     return (steps.RecordUpgrade(after),)
 
 
-def lower(view: View) -> Steps | None:
+def enable_downgrade(view: View) -> Steps | None:
     """Have etcd convert every member's data for the older release, before any unit starts that.
 
     This waits for all members: a missing member's data would not be converted, and this unit may
     have to repair that member first. It also waits for any other change, because this step ends
     the hook and would keep the rules after it from running.
     """
-    record = record_of(view)
+    record = current_record(view)
     if record is None or record.phase is not Phase.LOWERING or record.paused:
         return None
-    if not preflight.all_well(view) or preflight.busy(view, newcomers=False):
+    if not preflight.all_healthy(view) or preflight.conflicting_change(view, newcomers=False):
         return None
     return (steps.EnableDowngrade(f"{versions.dotted(versions.minor_of(record.to))}.0"),)
 
 
-def cancel(view: View) -> Steps | None:
+def cancel_downgrade(view: View) -> Steps | None:
     """Cancel a downgrade in etcd that has failed or that came with restored data.
 
     Snapshots carry the downgrade state, and etcd clears it only when all members have downgraded.
@@ -257,13 +278,13 @@ def cancel(view: View) -> Steps | None:
 
 def _wants_downgrade_mode(view: View) -> bool:
     """Return whether the upgrade record requires etcd's downgrade mode."""
-    record = record_of(view)
-    if record is None or not record.phase.open:
+    record = current_record(view)
+    if record is None or not record.phase.in_progress:
         return False
-    return record.down and record.phase is not Phase.CHECKING
+    return record.is_downgrade and record.phase is not Phase.CHECKING
 
 
-def admits_nobody(view: View) -> bool:
+def blocks_joining(view: View) -> bool:
     """Return whether a downgrade is enabled. A new member of either version would then exit."""
     return _wants_downgrade_mode(view) or any(
         member.downgrading for member in view.etcd.members or ()
@@ -271,7 +292,7 @@ def admits_nobody(view: View) -> bool:
 
 
 def _next_phase(view: View, record: Upgrade) -> tuple[Phase, str]:
-    units = preflight.units_of(view)
+    units = preflight.upgrade_units(view)
     failures = [(u.name, u.unfit.reason) for u in units if u.unfit and _failed_on(record, u)]
     failure = ": ".join(failures[0]) if failures else ""
     if record.phase in (Phase.CHECKING, Phase.LOWERING):
@@ -282,13 +303,13 @@ def _next_phase(view: View, record: Upgrade) -> tuple[Phase, str]:
     if record.phase is Phase.ROLLING:
         if failure:
             return Phase.RETURNING, failure
-        if preflight.all_well(view) and _is_storage_upgraded_again(view, record):
+        if preflight.all_healthy(view) and _is_storage_upgraded_again(view, record):
             return Phase.RETURNING, "etcd has converted its data back to the newer format"
-        left = any(target(view, u) or _needs_dry_run(record, u) for u in units)
+        left = any(target_release(view, u) or _needs_dry_run(record, u) for u in units)
         # A member that has just joined runs the previous release, but its unit reports that later.
         if _settled(view) and not left and len(units) >= len(view.etcd.members or ()):
             return Phase.FINISHED, ""
-    elif _settled(view) and not any(target(view, u) for u in units):
+    elif _settled(view) and not any(target_release(view, u) for u in units):
         return Phase.FAILED, record.reason
     return record.phase, record.reason
 
@@ -298,20 +319,22 @@ def _next_after_preparation(view: View, record: Upgrade, units: list[Unit]) -> t
     if any(record.to not in (u.staged, u.release) for u in units):
         return Phase.FAILED, "another release was attached meanwhile"
     checks = record.phase is Phase.CHECKING
-    healthy = preflight.all_well(view) and not preflight.busy(view, newcomers=checks)
+    healthy = preflight.all_healthy(view) and not preflight.conflicting_change(
+        view, newcomers=checks
+    )
     late = [u.name for u in units if u.fit != record.number and u.release != record.to]
     if checks and healthy and not late:
-        return (Phase.LOWERING if record.down else Phase.ROLLING), ""
+        return (Phase.LOWERING if record.is_downgrade else Phase.ROLLING), ""
     if not checks and healthy and _is_storage_downgraded(view, record):
         return Phase.ROLLING, ""
-    if view.waited(tried_key(record)) <= _preparation_timeout(view):
+    if view.elapsed(preparation_timer_key(record)) <= _preparation_timeout(view):
         return record.phase, ""
     return Phase.FAILED, f"timed out waiting for {', '.join(late) or 'the cluster'}"
 
 
 def _preparation_timeout(view: View) -> float:
     """Return the seconds that units have for the dry run, scaled by this unit's database size."""
-    return TRIED + _PASSES * view.releases.size / queries.READ
+    return DRY_RUN_TIMEOUT + _PASSES * view.releases.size / queries.DISK_READ_RATE
 
 
 def _is_storage_downgraded(view: View, record: Upgrade) -> bool:
@@ -328,7 +351,7 @@ def _is_storage_upgraded_again(view: View, record: Upgrade) -> bool:
     downgrade, because all members had completed it.
     """
     stores = [versions.minor_of(m.storage_version) for m in view.etcd.members or ()]
-    return record.down and max(stores, default=(0, 0)) > versions.minor_of(record.to)
+    return record.is_downgrade and max(stores, default=(0, 0)) > versions.minor_of(record.to)
 
 
 def _needs_dry_run(record: Upgrade, unit: Unit) -> bool:
@@ -343,32 +366,34 @@ def _failed_on(record: Upgrade, unit: Unit) -> bool:
 # Rules of each unit.
 
 
-def try_(view: View) -> Steps | None:
+def dry_run(view: View) -> Steps | None:
     """Dry-run the release on a copy of this unit's data."""
-    record = record_of(view)
+    record = current_record(view)
     if record is None or record.phase not in (Phase.CHECKING, Phase.ROLLING):
         return None
-    own = queries.me(view)
+    own = queries.own_unit(view)
     if not _needs_dry_run(record, own) or _failed_on(record, own) or view.etcd.local_id is None:
         return None
     return (steps.DryRun(record),)
 
 
-def go_back(view: View) -> Steps | None:
+def switch_back(view: View) -> Steps | None:
     """Return to the previous release on the same data if the new one does not start.
 
     This needs no lock, even during a rollback. The lock is granted only when all members are
     healthy, which this member is not until it has switched back.
     """
-    record = record_of(view)
+    record = current_record(view)
     if record is None or record.phase not in (Phase.ROLLING, Phase.RETURNING):
         return None
-    own = queries.me(view)
+    own = queries.own_unit(view)
     if own.release != record.to or not _can_roll_back(view):
         return None
     if view.etcd.service is Service.FAILED:
         reason = view.etcd.failure or view.disk.broken or "etcd exits at start-up"
-    elif _is_not_up(view) and view.waited(down_key(record)) > (bound := _start_timeout(view)):
+    elif _is_not_up(view) and view.elapsed(start_timer_key(record)) > (
+        bound := _start_timeout(view)
+    ):
         reason = f"etcd was not ready within {bound:.0f} s"
     else:
         return None
@@ -377,24 +402,26 @@ def go_back(view: View) -> Steps | None:
 
 def _start_timeout(view: View) -> float:
     """Return the seconds that this member has to start with a new release and find a leader."""
-    return max(COMES_UP, view.policy.answer_wait) + view.releases.size / queries.READ
+    return (
+        max(START_TIMEOUT, view.policy.quorum_wait) + view.releases.size / queries.DISK_READ_RATE
+    )
 
 
 def _is_not_up(view: View) -> bool:
     """Return whether this member is the one that is not up: the others respond, or need it to."""
     running = view.etcd.service is Service.RUNNING and view.etcd.local_id is None
-    return running and (view.etcd.members is not None or len(queries.me(view).voters) <= 2)
+    return running and (view.etcd.members is not None or len(queries.own_unit(view).voters) <= 2)
 
 
 # Status messages.
 
 
-def doing(view: View) -> str:
+def describe_progress(view: View) -> str:
     """Return the status message of an upgrade in progress, or "" if there is none."""
-    record = record_of(view)
-    if record is None or not record.phase.open:
+    record = current_record(view)
+    if record is None or not record.phase.in_progress:
         return ""
-    units, to = preflight.units_of(view), upgrade_record.shown(record.to)
+    units, to = preflight.upgrade_units(view), upgrade_record.version_of(record.to)
     paused = ", paused until resume-upgrade" if record.paused else ""
     if record.phase is Phase.CHECKING:
         done = sum(u.fit == record.number for u in units)
@@ -403,21 +430,25 @@ def doing(view: View) -> str:
         return f"Converting the data for etcd {to}"
     if record.phase is Phase.ROLLING:
         done = sum(u.release == record.to for u in units)
-        verb = "Downgrading" if record.down else "Upgrading"
+        verb = "Downgrading" if record.is_downgrade else "Upgrading"
         return f"{verb} etcd to {to}: {done} of {len(units)} units done{paused}"
-    return f"Rolling back to etcd {upgrade_record.shown(record.before)}{paused}: {record.reason}"
+    return (
+        f"Rolling back to etcd {upgrade_record.version_of(record.before)}{paused}: {record.reason}"
+    )
 
 
-def notes(view: View) -> list[str]:
+def status_notes(view: View) -> list[str]:
     """Return additions to a healthy status: a staged release, or why the last upgrade failed."""
-    record, release = record_of(view), preflight.offered(view)
+    record, release = current_record(view), preflight.staged_release(view)
     tried = _was_tried(record, release)
     left = record is not None and any(unit.release == record.to for unit in view.units)
     if record is not None and tried and record.phase is Phase.FAILED and not left:
-        return [f"etcd {upgrade_record.shown(record.to)} was rolled back: {record.reason}"]
+        return [f"etcd {upgrade_record.version_of(record.to)} was rolled back: {record.reason}"]
     if record is not None and tried and record.reason:
-        return [f"etcd {upgrade_record.shown(record.to)} runs on only some units: {record.reason}"]
-    if release and not (record is not None and record.to == release and record.phase.open):
-        command = wording.run(view, asked(view).verb)
-        return [f"etcd {upgrade_record.shown(release)} is staged. For details, run {command}"]
+        return [
+            f"etcd {upgrade_record.version_of(record.to)} runs on only some units: {record.reason}"
+        ]
+    if release and not (record is not None and record.to == release and record.phase.in_progress):
+        command = wording.action_command(view, new_record(view).action)
+        return [f"etcd {upgrade_record.version_of(release)} is staged. For details, run {command}"]
     return []

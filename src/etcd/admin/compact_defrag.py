@@ -36,7 +36,7 @@ _QUOTA = re.compile(
 
 
 @dataclasses.dataclass(frozen=True)
-class Defragmented:
+class DefragResult:
     """The size in bytes of a member's database before and after, and the seconds it took."""
 
     member: Member
@@ -110,7 +110,7 @@ def defragment(
     alone: Callable[[Member], contextlib.AbstractContextManager[bool]] | None = None,
     say: Callable[[str], None] = lambda _: None,
     free: Mapping[str, int] = types.MappingProxyType({}),
-) -> tuple[Defragmented, ...]:
+) -> tuple[DefragResult, ...]:
     """Defragment the members one at a time, the raft leader last.
 
     A member serves no requests while it is defragmented. The cluster is therefore checked before
@@ -134,7 +134,7 @@ def defragment(
     for member in chosen:
         if member.name in free:
             _check_free_space(client, member, free[member.name])
-    done: list[Defragmented] = []
+    done: list[DefragResult] = []
     for member in sorted(chosen, key=lambda m: (m.id == leader, m.name)):
         if done:
             _require_healthy_members(client, done)
@@ -162,8 +162,8 @@ def _check_free_space(client: Client, member: Member, free: int) -> None:
 
 
 def _defragment_member(
-    client: Client, member: Member, done: Sequence[Defragmented]
-) -> Defragmented:
+    client: Client, member: Member, done: Sequence[DefragResult]
+) -> DefragResult:
     url = member.client_urls[0]
     if _is_sending_snapshot(client.metrics(url)):
         # Defragmenting during a snapshot would block the member until the snapshot ends.
@@ -175,14 +175,14 @@ def _defragment_member(
     while True:
         try:
             client.health(url)
-            return Defragmented(member, before, client.status(url).db_size, seconds)
+            return DefragResult(member, before, client.status(url).db_size, seconds)
         except errors.EtcdError:  # noqa: PERF203 - retry until the deadline
             if time.monotonic() > until:
                 raise
             time.sleep(0.2)
 
 
-def _require_healthy_members(client: Client, done: Sequence[Defragmented]) -> tuple[Member, ...]:
+def _require_healthy_members(client: Client, done: Sequence[DefragResult]) -> tuple[Member, ...]:
     """Return the members. Raise unless all are healthy, up-to-date voters. Alarms are allowed."""
     members = client.observe().members
     for member in members:
@@ -201,7 +201,7 @@ def _require_healthy_members(client: Client, done: Sequence[Defragmented]) -> tu
     return members
 
 
-def _abort(reason: str, done: Sequence[Defragmented]) -> None:
+def _abort(reason: str, done: Sequence[DefragResult]) -> None:
     names = ", ".join(each.member.name for each in done)
     outcome = f"Stopped after defragmenting {names}" if done else "Nothing was defragmented"
     raise membership.OperatorError(f"{outcome}, because {reason}. Try again later")

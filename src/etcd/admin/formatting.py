@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import errors
 from cluster.model.view import Alarm, Member
-from etcd.admin.compact_defrag import Defragmented
+from etcd.admin.compact_defrag import DefragResult
 from etcd.client import responses
 from etcd.client.api import Client
 from machine import untrusted
@@ -23,7 +23,7 @@ _KEY = re.compile(r"[a-z]([a-z0-9-]*[a-z0-9])?")
 """What Juju accepts as one part of an action's result key."""
 
 
-def labels(names: Sequence[str]) -> list[str]:
+def result_key_labels(names: Sequence[str]) -> list[str]:
     """Return a unique label for each name that is valid in an action's result key.
 
     Members that were added by hand can have any name. An invalid or repeated name is replaced by
@@ -52,7 +52,7 @@ class Endpoints:
 
     def table(self) -> str:
         """Return a table like that of `etcdctl endpoint status`."""
-        drawn = table(_STATUS_COLUMNS, [_status_row(probe) for probe in self.probes])
+        drawn = format_table(_STATUS_COLUMNS, [_status_row(probe) for probe in self.probes])
         version = self.cluster_version
         return f"{drawn}\ncluster version {version}" if version else drawn
 
@@ -71,7 +71,7 @@ class Endpoints:
         return records
 
 
-def endpoints(client: Client) -> Endpoints:
+def query_endpoints(client: Client) -> Endpoints:
     """Request the status of every member.
 
     Raises:
@@ -97,7 +97,7 @@ def member_table(members: Sequence[Member]) -> str:
         )
         for m in members
     ]
-    return table(_MEMBER_COLUMNS, rows)
+    return format_table(_MEMBER_COLUMNS, rows)
 
 
 def member_records(members: Sequence[Member]) -> list[dict[str, Any]]:
@@ -117,7 +117,7 @@ def member_records(members: Sequence[Member]) -> list[dict[str, Any]]:
     ]
 
 
-def alarm_words(alarms: Sequence[Alarm]) -> str:
+def format_alarms(alarms: Sequence[Alarm]) -> str:
     """Return one line for each alarm."""
     words = [f"{alarm.kind} on {alarm.member_id:x}" for alarm in alarms]
     return "\n".join(words) or "no active alarms"
@@ -126,23 +126,23 @@ def alarm_words(alarms: Sequence[Alarm]) -> str:
 _DEFRAG_COLUMNS = ("MEMBER", "ID", "DB SIZE BEFORE", "AFTER", "RECLAIMED", "SECONDS")
 
 
-def defrag_table(done: Sequence[Defragmented]) -> str:
+def defrag_table(done: Sequence[DefragResult]) -> str:
     """Return a table of the space that defragmentation reclaimed on each member."""
     rows = [
         (
             each.member.name,
             f"{each.member.id:x}",
-            size(each.before),
-            size(each.after),
-            size(each.reclaimed),
+            format_size(each.before),
+            format_size(each.after),
+            format_size(each.reclaimed),
             f"{each.seconds:.1f}",
         )
         for each in done
     ]
-    return table(_DEFRAG_COLUMNS, rows)
+    return format_table(_DEFRAG_COLUMNS, rows)
 
 
-def defrag_records(done: Sequence[Defragmented]) -> list[dict[str, Any]]:
+def defrag_records(done: Sequence[DefragResult]) -> list[dict[str, Any]]:
     """Return defragmentation results as JSON records, with sizes in bytes."""
     return [
         {
@@ -157,7 +157,7 @@ def defrag_records(done: Sequence[Defragmented]) -> list[dict[str, Any]]:
     ]
 
 
-def table(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
+def format_table(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
     """Return a table in etcdctl's style.
 
     Cells may hold untrusted text. Control characters are replaced, so each row is one line.
@@ -181,7 +181,7 @@ def to_json(value: Any) -> str:
     return json.dumps(value, indent=2, sort_keys=True)
 
 
-def size(count: int) -> str:
+def format_size(count: int) -> str:
     """Format a number of bytes in decimal units, as etcdctl does: `20 kB`, `1.3 GB`."""
     amount = float(count)
     for unit in ("B", "kB", "MB", "GB"):
@@ -202,8 +202,8 @@ def _status_row(probe: responses.Probe) -> tuple[str, ...]:
         f"{status.member_id:x}",
         status.version,
         status.storage_version,
-        size(status.db_size),
-        size(status.db_in_use),
+        format_size(status.db_size),
+        format_size(status.db_in_use),
         str(status.leader == status.member_id).lower(),
         str(status.learner).lower(),
         str(status.raft_term),

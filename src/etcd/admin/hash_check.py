@@ -20,7 +20,7 @@ class UndecidedError(errors.EtcdError):
     """The corrupt members could not be identified. No alarm was changed."""
 
 
-def compare(client: Client) -> tuple[Member, ...]:
+def identify_corrupt_members(client: Client) -> tuple[Member, ...]:
     """Raise a CORRUPT alarm for each member that differs from the majority, and return them.
 
     Call this while the alarm `view.UNNAMED` is active. That alarm blocks writes, so all members
@@ -41,7 +41,7 @@ def compare(client: Client) -> tuple[Member, ...]:
         with contextlib.suppress(errors.EtcdError):
             hashes[member_id] = _hash(client, urls[member_id])
     unresponsive = [m.name or f"{m.id:x}" for m in voters if m.id not in hashes]
-    if view.UNNAMED not in client.alarms():
+    if view.UNATTRIBUTED_CORRUPT not in client.alarms():
         return ()  # It was disarmed meanwhile, so writes may explain a difference.
     counted = collections.Counter(hashes.values())
     right, agree = counted.most_common(1)[0] if counted else (None, 0)
@@ -54,8 +54,8 @@ def compare(client: Client) -> tuple[Member, ...]:
     if unresponsive and not wrong:
         raise UndecidedError(f"{', '.join(unresponsive)} did not report the hash of its keys")
     for member in wrong:
-        client.arm(Alarm(member.id, view.UNNAMED.kind))
-    client.disarm(view.UNNAMED)
+        client.arm(Alarm(member.id, view.UNATTRIBUTED_CORRUPT.kind))
+    client.disarm(view.UNATTRIBUTED_CORRUPT)
     return wrong
 
 

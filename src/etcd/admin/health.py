@@ -100,14 +100,14 @@ class Health:
 
     def _causes(self) -> Iterator[str]:
         if (compared := self.comparison) and compared.conflicts:
-            names = wording.listed(sorted(self.name(id_) for id_ in compared.diverged))
+            names = wording.join_names(sorted(self.member_name(id_) for id_ in compared.diverged))
             yield (
                 f"the data of {names} differs from the majority's: {compared.describe()}"
                 if names
                 else f"members hold different data, and no majority agrees: {compared.describe()}"
             )
         for alarm in self.alarms or ():
-            yield f"alarm {alarm.kind} on {self.name(alarm.member_id)}"
+            yield f"alarm {alarm.kind} on {self.member_name(alarm.member_id)}"
         for endpoint, label in zip(self.endpoints, self._labels(), strict=True):
             if not endpoint.healthy:
                 yield f"{label}: {endpoint.reason}"
@@ -115,7 +115,9 @@ class Health:
             yield "no members are known"
         if self.leader is None:
             yield "the members do not agree on a leader"
-        yield from (f"{self.name(m.id)} is still a learner" for m in self.members if m.learner)
+        yield from (
+            f"{self.member_name(m.id)} is still a learner" for m in self.members if m.learner
+        )
         if len(self.endpoints) != len(self.members):
             yield "a member has not started yet"
         if self.alarms is None:
@@ -135,7 +137,11 @@ class Health:
         if not self.quorum:
             return "quorum-lost"
         disputed = self.comparison is not None and self.comparison.disputed
-        return "different" if disputed or view.UNNAMED in (self.alarms or ()) else "degraded"
+        return (
+            "different"
+            if disputed or view.UNATTRIBUTED_CORRUPT in (self.alarms or ())
+            else "degraded"
+        )
 
     @property
     def consistency(self) -> str:
@@ -171,7 +177,7 @@ class Health:
         versions = [s.storage_version for s in self.statuses if s.storage_version]
         return min(versions, key=_version_key) if versions else ""
 
-    def name(self, member_id: int | None) -> str:
+    def member_name(self, member_id: int | None) -> str:
         """Return a member's name, or its hexadecimal ID if it has no name yet."""
         if member_id is None:
             return "none"
@@ -181,13 +187,15 @@ class Health:
     def _labels(self) -> list[str]:
         """Return the label that identifies each endpoint in result keys."""
         names = {url: m.name for m in self.members for url in m.client_urls}
-        return formatting.labels([names.get(endpoint.endpoint, "") for endpoint in self.endpoints])
+        return formatting.result_key_labels(
+            [names.get(endpoint.endpoint, "") for endpoint in self.endpoints]
+        )
 
     def _version_lines(self) -> list[str]:
         """Return the lines about mixed etcd versions and the cluster version."""
         running: dict[str, list[str]] = {}
         for status in self.statuses:
-            running.setdefault(status.version, []).append(self.name(status.member_id))
+            running.setdefault(status.version, []).append(self.member_name(status.member_id))
         found: list[str] = []
         if len(running) > 1:
             each = sorted(running.items(), key=lambda item: _version_key(item[0]))
@@ -208,7 +216,7 @@ class Health:
         largest = max((s.db_size for s in self.statuses), default=0)
         disk_too_small = largest + self.free < self.quota
         return [
-            f"this unit's data disk has {formatting.size(self.free)} free"
+            f"this unit's data disk has {formatting.format_size(self.free)} free"
             + (
                 ", so it will fill up before the database reaches its quota"
                 if disk_too_small
@@ -216,7 +224,7 @@ class Health:
             )
         ]
 
-    def words(self) -> str:
+    def to_text(self) -> str:
         """Return the report as text, with the verdict in the first line."""
         voters = [m for m in self.members if not m.learner]
         lines = [
@@ -233,20 +241,24 @@ class Health:
         lines.append(
             f"{len(voters)} voters"
             + (f", {learners} learners" if learners else "")
-            + f", leader {self.name(self.leader)}, raft term {self.raft_term}, "
+            + f", leader {self.member_name(self.leader)}, raft term {self.raft_term}, "
             f"raft index {self.raft_index}"
         )
         if self.statuses:
             largest = max(self.statuses, key=lambda s: s.db_size)
-            used = f", {formatting.size(largest.db_in_use)} in use" if largest.db_in_use else ""
-            quota = f", quota {formatting.size(self.quota)}" if self.quota else ""
+            used = (
+                f", {formatting.format_size(largest.db_in_use)} in use"
+                if largest.db_in_use
+                else ""
+            )
+            quota = f", quota {formatting.format_size(self.quota)}" if self.quota else ""
             lines.append(
                 f"etcd {self.version}, largest database "
-                f"{formatting.size(largest.db_size)}{used}{quota}"
+                f"{formatting.format_size(largest.db_size)}{used}{quota}"
             )
         lines += self._disk_lines()
-        lines += filter(None, [versions.advice(self.version), *self._version_lines()])
-        lines += [f"alarm {a.kind} on {self.name(a.member_id)}" for a in self.alarms or ()]
+        lines += filter(None, [versions.upgrade_advice(self.version), *self._version_lines()])
+        lines += [f"alarm {a.kind} on {self.member_name(a.member_id)}" for a in self.alarms or ()]
         lines += [
             f"the {_describe_certificate(name)} "
             + (f"expires in {days} days" if days >= 0 else "has expired")
@@ -255,14 +267,14 @@ class Health:
         lines += [f"{key}: {value}" for key, value in self.extra.items()]
         return "\n".join(lines)
 
-    def keys(self) -> dict[str, str]:
+    def to_results(self) -> dict[str, str]:
         """Return the report as action results: lower-case keys with dashes and dots."""
         found = {
             "healthy": str(self.healthy).lower(),
             "cluster-id": "" if self.cluster_id is None else f"{self.cluster_id:x}",
             "members": str(len(self.members)),
             "voters": str(sum(not m.learner for m in self.members)),
-            "leader": self.name(self.leader),
+            "leader": self.member_name(self.leader),
             "raft-term": str(self.raft_term),
             "raft-index": str(self.raft_index),
             "version": self.version,
@@ -287,7 +299,7 @@ class Health:
                     found[f"endpoint.{label}.storage-version"] = status.storage_version
         for name, days in self.certificate_days.items():
             found[f"certificate-days.{name}"] = str(days)
-        if advice := versions.advice(self.version):
+        if advice := versions.upgrade_advice(self.version):
             found["version-advice"] = advice
         if self.cause:
             found["problem"] = self.cause
@@ -296,10 +308,10 @@ class Health:
     def _alarm_list(self) -> str:
         if self.alarms is None:
             return "unknown"
-        return ",".join(f"{a.kind}:{self.name(a.member_id)}" for a in self.alarms) or "none"
+        return ",".join(f"{a.kind}:{self.member_name(a.member_id)}" for a in self.alarms) or "none"
 
 
-def look(
+def check_health(
     client: Client,
     quota: int = 0,
     certificate_days: Mapping[str, int] | None = None,

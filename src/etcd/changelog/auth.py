@@ -57,7 +57,7 @@ def differs(client: Client, state: AuthState) -> bool:
         return True
     if not state.enabled:
         return False
-    return (client.auth_revision() or client.auth_revision_of_metrics()) > state.revision
+    return (client.auth_revision() or client.auth_revision_from_metrics()) > state.revision
 
 
 def enable(path: pathlib.Path) -> None:
@@ -76,23 +76,23 @@ def enable(path: pathlib.Path) -> None:
     with bbolt.File(path) as file:
         if read_state(file).enabled:
             return
-    with bbolt_writer.opened(path) as change:
+    with bbolt_writer.edit(path) as change:
         settings = dict(change.file.items(change.file.bucket(b"auth")))
         users = dict(change.file.items(change.file.bucket(b"authUsers")))
         root = users.get(_ROOT) or bytes_field(_NAME, _ROOT) + bytes_field(_OPTIONS, _NO_PASSWORD)
         change.replace(b"auth", sorted({**settings, b"authEnabled": b"\x01"}.items()))
         change.replace(b"authUsers", sorted({**users, _ROOT: _with_root_role(root)}.items()))
-    bbolt_writer.check(path)
-    bbolt_writer.seal(path)
+    bbolt_writer.check_branches(path)
+    bbolt_writer.append_hash(path)
 
 
 def _with_root_role(user: bytes) -> bytes:
     """Return a serialized user with the role `root`. etcd needs the roles in sorted order."""
-    roles = {*protowire.chunks(user, _ROLES), _ROOT}
+    roles = {*protowire.get_repeated_bytes(user, _ROLES), _ROOT}
     fields = [(_ROLES, role) for role in sorted(roles)]
     fields += [
         (number, bytes(value))
-        for number, value in protowire.walk(user)
+        for number, value in protowire.iter_fields(user)
         if number != _ROLES and not isinstance(value, int)
     ]
     return b"".join(bytes_field(*field) for field in sorted(fields, key=lambda field: field[0]))

@@ -18,9 +18,9 @@ from etcd import protowire
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-PART = 4 << 20
+SPLIT_SIZE = 4 << 20
 """Bytes at which a watch response is split, at the next boundary between two revisions."""
-LARGEST_REVISION = 64 << 20
+MAX_REVISION_SIZE = 64 << 20
 """Bytes of events in one revision that the archiver accepts: about a million deleted keys."""
 _TAG_AND_LENGTH = 20  # bytes of two variable-length integers, at most
 _HEADER, _CANCELED, _FRAGMENT, _EVENTS = 1, 4, 7, 11  # fields of WatchResponse
@@ -59,7 +59,7 @@ class Change(NamedTuple):
         return lease_of(self.row)
 
 
-class Chain:
+class ContinuityChecker:
     """Decodes consecutive watch responses, and raises if a revision is missing.
 
     Attributes:
@@ -71,9 +71,9 @@ class Chain:
         """Expect responses of the given cluster, beginning with revision `after + 1`."""
         self.cluster_id = cluster_id
         self.last = after
-        self._cluster = protowire.fields(cluster_id)  # the first field of a response header
+        self._cluster = protowire.encode_ints(cluster_id)  # the first field of a response header
 
-    def follow(self, message: bytes) -> list[Change]:
+    def decode_next(self, message: bytes) -> list[Change]:
         """Return the changes in the next `WatchResponse`. A progress report has none.
 
         Raises:
@@ -87,13 +87,13 @@ class Chain:
 
     def _decode(self, message: bytes) -> list[Change]:
         events: list[bytes] = []
-        for field, value in protowire.walk(message):
+        for field, value in protowire.iter_fields(message):
             if field == _EVENTS and isinstance(value, bytes):
                 events.append(value)
             elif field == _HEADER and isinstance(value, bytes):
                 if not value.startswith(self._cluster):
                     raise errors.ArchiveError(
-                        f"a recorded change belongs to cluster {protowire.number(value, 1):x}, "
+                        f"a recorded change belongs to cluster {protowire.get_int(value, 1):x}, "
                         f"not to {self.cluster_id:x}"
                     )
             elif field == _FRAGMENT and value:
@@ -141,14 +141,14 @@ class Packer:
         complete = None
         if revision != self._revision:
             self._revision, self._revision_size = revision, 0
-            if len(self._events) >= PART:
+            if len(self._events) >= SPLIT_SIZE:
                 complete = self.flush()
         field = protowire.bytes_field(_EVENTS, event)
         self._revision_size += len(field)
-        if self._revision_size > LARGEST_REVISION:
+        if self._revision_size > MAX_REVISION_SIZE:
             raise OversizedError(
                 f"revision {revision} is too large for the archive: it changes more than "
-                f"{LARGEST_REVISION >> 20} MiB of keys"
+                f"{MAX_REVISION_SIZE >> 20} MiB of keys"
             )
         self._events += field
         return complete
@@ -183,7 +183,7 @@ class Splitter:
                 if not field.startswith(_EVENT):  # etcd writes the events after all other fields
                     self._packer.head += field
                     continue
-                event = protowire.chunk(field, _EVENTS)
+                event = protowire.get_bytes(field, _EVENTS)
                 if complete := self._packer.add(_decode_event(event).revision, event):
                     yield complete
         except (ValueError, IndexError) as error:
@@ -196,8 +196,8 @@ class Splitter:
         start = bytes(self._buffer[:_TAG_AND_LENGTH])
         if not start or (len(start) < _TAG_AND_LENGTH and not last):
             return b""
-        tag, at = protowire.varint(start, 0)
-        value, end = protowire.varint(start, at)
+        tag, at = protowire.decode_varint(start, 0)
+        value, end = protowire.decode_varint(start, at)
         if tag & 7 == 2:  # length-delimited; all other fields of the response are integers
             end += value
         if end > len(self._buffer):
@@ -212,9 +212,9 @@ class Splitter:
 def event_of(revision: int, row: bytes, *, deleted: bool) -> bytes:
     """Return the `mvccpb.Event` that a watch sends for a row of the database's `key` bucket."""
     if deleted:  # a tombstone row holds only the key
-        row += bytes([_MODIFIED]) + protowire.encoded(revision)
+        row += bytes([_MODIFIED]) + protowire.encode_varint(revision)
     kind = bytes([_TYPE, 1]) if deleted else b""
-    return kind + bytes([_KV]) + protowire.encoded(len(row)) + row
+    return kind + bytes([_KV]) + protowire.encode_varint(len(row)) + row
 
 
 def _decode_event(event: bytes) -> Change:
@@ -225,22 +225,22 @@ def _decode_event(event: bytes) -> Change:
         deleted, at = event[1] == 1, 2
     if event[at] != _KV:
         raise ValueError("an event has no key")
-    size, at = protowire.varint(event, at + 1)
+    size, at = protowire.decode_varint(event, at + 1)
     row = event[at : at + size]
     if len(row) != size or row[0] != _KEY:
         raise ValueError("an event has no key")
     size = row[1]
     at = 2
     if size >= 0x80:
-        size, at = protowire.varint(row, 1)
+        size, at = protowire.decode_varint(row, 1)
     end = at + size
     key = row[at:end]
     at = end
     if row[at] == _CREATED:  # absent in a deletion
-        _, at = protowire.varint(row, at + 1)
+        _, at = protowire.decode_varint(row, at + 1)
     if row[at] != _MODIFIED:
         raise ValueError("an event has no revision")
-    revision, _ = protowire.varint(row, at + 1)
+    revision, _ = protowire.decode_varint(row, at + 1)
     return Change(revision, deleted, key, row[:end] if deleted else row)
 
 
@@ -256,7 +256,7 @@ def key_of(row: bytes) -> bytes:
         return b""
     if row[1] < 0x80:
         return row[2 : 2 + row[1]]
-    size, at = protowire.varint(row, 1)
+    size, at = protowire.decode_varint(row, 1)
     return row[at : at + size]
 
 
@@ -270,4 +270,4 @@ def lease_of(row: bytes) -> int:
     """
     if row[-11:-1].rstrip(_CONTINUATION_BYTES)[-1:] != _LEASE:
         return 0
-    return protowire.number(row, _LEASE_FIELD)
+    return protowire.get_int(row, _LEASE_FIELD)

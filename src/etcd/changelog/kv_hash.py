@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     import pathlib
 
 
-def agrees(path: pathlib.Path, revision: int, compact_revision: int, expected: int) -> bool:
+def matches_hash(path: pathlib.Path, revision: int, compact_revision: int, expected: int) -> bool:
     """Return whether a member with this database could have reported the given hash.
 
     This takes about a second per GiB. After a compaction, it needs memory for one number per key.

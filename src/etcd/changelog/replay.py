@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     Leases = Callable[[Mapping[int, int]], Mapping[int, int]]
     Leased = dict[bytes, tuple[int, bytes]]
 
-ROW = struct.Struct(">QcQ")
+ROW_KEY = struct.Struct(">QcQ")
 """A row's key: the revision, `_`, and the index of the change within that revision."""
 UNKNOWN_TTL = 60
 """The TTL in seconds for a key's lease if the real TTL is unknown, so that the key expires."""
@@ -55,7 +55,7 @@ _META = {
 _STORAGE = re.compile(rb"3\.[67]\.\d+")  # the storage versions that this module supports
 
 
-def cut(path: pathlib.Path, revision: int, *, leases: Leases = lambda _: {}) -> None:
+def truncate(path: pathlib.Path, revision: int, *, leases: Leases = lambda _: {}) -> None:
     """Remove all changes after a revision from a snapshot, in place.
 
     Args:
@@ -69,13 +69,13 @@ def cut(path: pathlib.Path, revision: int, *, leases: Leases = lambda _: {}) -> 
         OSError: the file cannot be read or written.
     """
     with _translate_errors(path):
-        with bbolt_writer.opened(path) as change:
+        with bbolt_writer.edit(path) as change:
             newest = _check(change.file, revision)
             if revision > newest:
                 raise errors.ArchiveError(
                     f"the snapshot ends at revision {newest}, before revision {revision}"
                 )
-            change.edge(b"key", before=ROW.pack(revision + 1, b"_", 0))
+            change.open_right_edge(b"key", before=ROW_KEY.pack(revision + 1, b"_", 0))
         with bbolt.File(path) as file:
             leased = _find_leased_keys(file)
         _finalize(path, leased, leases)
@@ -106,18 +106,18 @@ def roll_forward(
         OSError: a file cannot be read or written.
     """
     with _translate_errors(path):
-        with bbolt_writer.opened(path) as change:
+        with bbolt_writer.edit(path) as change:
             newest = _check(change.file, revision)
             if revision < newest:
                 raise errors.ArchiveError(
                     f"the snapshot is already at revision {newest}, after revision {revision}"
                 )
-            leased, rows = _find_leased_keys(change.file), change.edge(b"key")
+            leased, rows = _find_leased_keys(change.file), change.open_right_edge(b"key")
             last, number = 0, 0
-            for archived in segment.follow(segments, cluster_id, newest, revision):
+            for archived in segment.iter_changes(segments, cluster_id, newest, revision):
                 number = number + 1 if archived.revision == last else 0
                 last = archived.revision
-                key = ROW.pack(last, b"_", number)
+                key = ROW_KEY.pack(last, b"_", number)
                 rows.append(key + b"t" if archived.deleted else key, archived.row)
                 _track_lease(leased, key, archived.row)
         _finalize(path, leased, leases)
@@ -135,7 +135,7 @@ def _check(file: bbolt.File, revision: int) -> int:
             f"the snapshot is from an unsupported etcd version (found {what}). "
             "Restore the backup itself instead of a point in time"
         )
-    if revision < (compacted := bbolt.compacted(file)):
+    if revision < (compacted := bbolt.compacted_revision(file)):
         raise errors.ArchiveError(
             f"revision {revision} is not in the snapshot, which was compacted at {compacted}"
         )
@@ -147,9 +147,9 @@ def _finalize(path: pathlib.Path, leased: Leased, leases: Leases) -> None:
 
     A key whose lease has no record would never expire.
     """
-    with bbolt_writer.opened(path) as change:
+    with bbolt_writer.edit(path) as change:
         granted = {
-            int.from_bytes(key, "big"): protowire.number(value, 2)
+            int.from_bytes(key, "big"): protowire.get_int(value, 2)
             for key, value in change.file.items(change.file.bucket(b"lease"))
         }
         missing = {
@@ -161,12 +161,12 @@ def _finalize(path: pathlib.Path, leased: Leased, leases: Leases) -> None:
             known = leases(missing)
             granted |= {lease: known.get(lease, UNKNOWN_TTL) for lease in missing}
         records = (
-            (i.to_bytes(8, "big"), protowire.fields(i, granted[i])) for i in sorted(granted)
+            (i.to_bytes(8, "big"), protowire.encode_ints(i, granted[i])) for i in sorted(granted)
         )
         change.replace(b"lease", records)
         change.replace(b"alarm", ())
-    bbolt_writer.check(path)
-    bbolt_writer.seal(path)
+    bbolt_writer.check_branches(path)
+    bbolt_writer.append_hash(path)
 
 
 def _find_leased_keys(file: bbolt.File) -> Leased:

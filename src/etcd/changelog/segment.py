@@ -25,10 +25,10 @@ import zlib
 from typing import TYPE_CHECKING, NamedTuple
 
 import errors
-from etcd.changelog.events import Chain, Change
+from etcd.changelog.events import Change, ContinuityChecker
 from etcd.client import responses
 from machine import codec, untrusted
-from machine.untrusted import OutsideError
+from machine.untrusted import InputError
 
 if TYPE_CHECKING:
     import pathlib
@@ -36,10 +36,10 @@ if TYPE_CHECKING:
     from typing import BinaryIO
 
 FORMAT = 1
-LARGEST_HEADER = 4 << 20  # bytes
-LARGEST_MESSAGE = 256 << 20
+MAX_HEADER_SIZE = 4 << 20  # bytes
+MAX_MESSAGE_SIZE = 256 << 20
 """Maximum bytes of a `WatchResponse`. Deleting millions of keys can be a single revision."""
-MOST_LEASES = 100_000  # in a header
+MAX_LEASES = 100_000  # in a header
 _BLOCK = 1 << 20
 _RECORD = struct.Struct(">IQ")
 _LEVEL = 1  # halves the size at 100 MB/s; level 6 is three times slower and saves a tenth more
@@ -47,7 +47,7 @@ _BUFFER = 64 << 10  # bytes that are compressed at once
 
 
 @dataclasses.dataclass(frozen=True)
-class Moment:
+class RevisionReading:
     """A timed linearizable read, which relates a revision to the clock.
 
     `revision` includes every write acknowledged before `asked`, and none begun after `answered`.
@@ -117,7 +117,7 @@ class Header:
     token: str
     previous: str = ""
     leases: dict[str, int] = dataclasses.field(default_factory=dict[str, int])
-    moments: tuple[Moment, ...] = ()
+    moments: tuple[RevisionReading, ...] = ()
     hashes: tuple[responses.HashKV, ...] = ()
     auth_revision: int = 0
     auth: tuple[AuthReading, ...] = ()
@@ -134,16 +134,16 @@ _HEADER = codec.Codec(
     {
         "cluster_id": codec.Form(hexadecimal=True),
         "member_id": codec.Form(hexadecimal=True),
-        "previous": codec.Form(re.compile(r"[0-9a-f]{64}"), empty=True),
-        "etcd_version": codec.Form(longest=64),
-        "token": codec.Form(longest=64),
-        "leases": codec.Form(most=9_000_000_000, count=MOST_LEASES),  # etcd's longest TTL
-        "moments": codec.Form(listed=True, count=10_000),
-        "auth": codec.Form(listed=True, count=10_000),
-        "hashes": codec.Form(listed=True, count=1000),
-        "compact_revision": codec.Form(least=-1),
+        "previous": codec.Form(re.compile(r"[0-9a-f]{64}"), allow_empty=True),
+        "etcd_version": codec.Form(max_length=64),
+        "token": codec.Form(max_length=64),
+        "leases": codec.Form(maximum=9_000_000_000, max_items=MAX_LEASES),  # etcd's longest TTL
+        "moments": codec.Form(as_list=True, max_items=10_000),
+        "auth": codec.Form(as_list=True, max_items=10_000),
+        "hashes": codec.Form(as_list=True, max_items=1000),
+        "compact_revision": codec.Form(minimum=-1),
     },
-    otherwise=codec.Form(most=(1 << 63) - 1),
+    otherwise=codec.Form(maximum=(1 << 63) - 1),
 )
 
 
@@ -176,7 +176,7 @@ class Writer:
         """
         self._path = path
         self._body = path.with_name(path.name + ".records")
-        self._chain = Chain(cluster_id, after)
+        self._chain = ContinuityChecker(cluster_id, after)
         self._first = after + 1
         self._began = self._ended = 0
         self._raw = self._body.open("wb")
@@ -202,12 +202,12 @@ class Writer:
             errors.ArchiveError: the response is malformed, too large, or from another cluster.
             OSError: the file cannot be written.
         """
-        if len(message) > LARGEST_MESSAGE:
+        if len(message) > MAX_MESSAGE_SIZE:
             raise errors.ArchiveError(
                 f"a write after revision {self.last} is too large for the archive: it changes "
                 f"{len(message) >> 20} MiB of keys"
             )
-        found = self._chain.follow(message)
+        found = self._chain.decode_next(message)
         if found:
             self._ended = max(at, self._ended)  # the clock may have been set back
             self._began = self._began or self._ended
@@ -248,7 +248,7 @@ class Writer:
         self._body.unlink()
         return header, sha256
 
-    def drop(self) -> None:
+    def discard(self) -> None:
         """Discard the records of an unfinished segment."""
         self._close()
         self._body.unlink(missing_ok=True)
@@ -286,14 +286,14 @@ def read(path: pathlib.Path, sha256: str = "") -> Iterator[Record]:
         file.seek(0)
         with _decompress(file) as unpacked:
             header = _read_header(unpacked)
-            chain = Chain(header.cluster_id, header.first - 1)
+            chain = ContinuityChecker(header.cluster_id, header.first - 1)
             left = header.size
             while left:
                 length, at = _RECORD.unpack(_read_exactly(unpacked, _RECORD.size))
                 left -= _RECORD.size + length
-                if length > LARGEST_MESSAGE or left < 0:
+                if length > MAX_MESSAGE_SIZE or left < 0:
                     raise errors.ArchiveError("a record is longer than the segment")
-                yield Record(at, chain.follow(_read_exactly(unpacked, length)))
+                yield Record(at, chain.decode_next(_read_exactly(unpacked, length)))
             if unpacked.read(1):  # this also verifies gzip's checksum
                 raise errors.ArchiveError("the segment is longer than its header says")
             if chain.last != header.last:
@@ -302,7 +302,7 @@ def read(path: pathlib.Path, sha256: str = "") -> Iterator[Record]:
                 )
 
 
-def follow(
+def iter_changes(
     segments: Iterable[pathlib.Path], cluster_id: int, after: int, until: int
 ) -> Iterator[Change]:
     """Yield each change from revision `after + 1` to `until` once, in order.
@@ -339,13 +339,13 @@ def follow(
 
 
 def _read_header(file: BinaryIO) -> Header:
-    line = file.readline(LARGEST_HEADER)
-    raw = untrusted.json_object(line, LARGEST_HEADER, depth=4)
+    line = file.readline(MAX_HEADER_SIZE)
+    raw = untrusted.json_object(line, MAX_HEADER_SIZE, depth=4)
     if raw.get("format") != FORMAT:
-        raise OutsideError(f"only format {FORMAT} is supported")
+        raise InputError(f"only format {FORMAT} is supported")
     header = _HEADER.read(raw)
     if not 0 < header.first <= header.last + 1:
-        raise OutsideError("its revision range is invalid")
+        raise InputError("its revision range is invalid")
     return header
 
 
@@ -363,7 +363,7 @@ def _decompress(file: BinaryIO) -> Generator[BinaryIO]:
         # Without the extra buffer, small reads from gzip would take half of the total time.
         with gzip.GzipFile(fileobj=file) as raw, io.BufferedReader(raw, _BLOCK) as unpacked:  # type: ignore[arg-type]
             yield unpacked
-    except OutsideError as error:
+    except InputError as error:
         raise errors.ArchiveError(f"cannot read a segment: {error}") from error
     except (EOFError, zlib.error, gzip.BadGzipFile) as error:
         raise errors.ArchiveError("a segment is damaged or truncated") from error

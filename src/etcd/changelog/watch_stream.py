@@ -56,7 +56,7 @@ _WATCH_EMPTY_RANGE = bytes_field(
 )
 
 
-class Stream:
+class WatchStream:
     """A watch of all keys on one member. Iterate over it once, in one thread.
 
     The watch fails if the member loses its leader or stops responding. A hung member still answers
@@ -95,7 +95,7 @@ class Stream:
             events.OversizedError: a single revision is too large to hold in memory.
             errors.ArchiveError: the member sent a malformed response.
         """
-        responses = Responses()
+        responses = ResponseReader()
         try:
             for part in self._receive(self._connect()):
                 for response in responses.feed(part):
@@ -107,7 +107,7 @@ class Stream:
         except (OSError, h2.exceptions.H2Error) as error:
             raise self._error("UNAVAILABLE", str(error)) from error
 
-    def answer_by(self, then: float) -> None:
+    def request_response_at(self, then: float) -> None:
         """Ask for a response at monotonic time `then`, even if nothing is written."""
         self._response_wanted_at = then
 
@@ -124,11 +124,11 @@ class Stream:
         if not self._before_start and self._creates_answered == self._creates_sent:
             return response
         try:
-            header = protowire.chunk(response, _HEADER)
+            header = protowire.get_bytes(response, _HEADER)
             self._before_start = (
-                self._before_start and protowire.number(header, _REVISION) < self._start
+                self._before_start and protowire.get_int(header, _REVISION) < self._start
             )
-            created = protowire.number(response, _CREATED)
+            created = protowire.get_int(response, _CREATED)
         except (ValueError, IndexError) as error:
             raise errors.ArchiveError(f"{self._source} sent a malformed watch response") from error
         self._creates_answered += bool(created)
@@ -201,7 +201,7 @@ class Stream:
             silent += waited
             frames += received
             taken = 0
-            for event in self._http.receive_data(b"".join(joined(frames))):
+            for event in self._http.receive_data(b"".join(merge_data_frames(frames))):
                 if isinstance(event, h2.events.DataReceived):
                     silent, taken = 0.0, taken + event.flow_controlled_length
                     yield event.data
@@ -263,7 +263,7 @@ def _read_record(sock: ssl.SSLSocket) -> bytes:
     return record
 
 
-def joined(received: bytearray) -> Iterator[bytes]:
+def merge_data_frames(received: bytearray) -> Iterator[bytes]:
     """Remove the complete frames from the start of a buffer, and yield them with DATA merged.
 
     etcd sends each response in its own frame, and h2 takes longer to handle a frame than the
@@ -291,7 +291,7 @@ def joined(received: bytearray) -> Iterator[bytes]:
         yield _FRAME.pack(len(data) << 8, 0, _STREAM_ID) + data
 
 
-class Responses:
+class ResponseReader:
     """Extracts watch responses from the bytes of a gRPC stream, in bounded memory.
 
     etcd sends a watcher that is behind up to 1000 revisions in one response, whatever their size.
@@ -323,7 +323,7 @@ class Responses:
             if len(buffer) < _PREFIX.size:
                 return
             size = _PREFIX.unpack_from(buffer)[1]  # compression was not requested
-            if size > events.PART:
+            if size > events.SPLIT_SIZE:
                 del buffer[: _PREFIX.size]
                 self._splitter, self._missing = Splitter(), size
                 continue

@@ -18,7 +18,7 @@ from etcd.client.comparison import compare_revisions
 from etcd.client.grpc_channel import messages
 from etcd.client.transport import Transport, normalize_url, time_left
 from machine import files, untrusted
-from machine.untrusted import OutsideError
+from machine.untrusted import InputError
 from tls.pem_files import TLSFiles
 
 if TYPE_CHECKING:
@@ -101,7 +101,7 @@ class Client:
         response = self._range(key=start or b"\0", range_end=_prefix_end(start), limit=limit)
         return tuple(map(responses.parse_key_value, response.kvs))
 
-    def each(self, prefix: str | bytes, revision: int = 0) -> Iterator[responses.KeyValue]:
+    def iter_prefix(self, prefix: str | bytes, revision: int = 0) -> Iterator[responses.KeyValue]:
         """Yield all keys with a prefix, in order, reading one page at a time.
 
         For every page, etcd counts all keys up to the end of the range. A range with many keys is
@@ -132,7 +132,7 @@ class Client:
         """Return the number of keys at a revision (0 for now). etcd scans its whole index."""
         return self._range(key=b"\0", range_end=b"\0", count_only=True, revision=revision).count
 
-    def holds(self, revision: int) -> bool:
+    def has_revision(self, revision: int) -> bool:
         """Return whether a revision can still be read, that is, it has not been compacted."""
         try:
             self._range(key=b"\0", limit=1, keys_only=True, revision=revision)
@@ -167,9 +167,9 @@ class Client:
 
     def create(self, key: str | bytes, value: str | bytes, lease: int = 0) -> int:
         """Write a key unless it exists. Return the new revision, or 0 if it exists."""
-        return self.replace(key, value, 0, lease)
+        return self.put_if_unchanged(key, value, 0, lease)
 
-    def replace(
+    def put_if_unchanged(
         self, key: str | bytes, value: str | bytes, mod_revision: int, lease: int = 0
     ) -> int:
         """Write a key if it was last modified at `mod_revision` (0: if it does not exist).
@@ -179,7 +179,7 @@ class Client:
         put = messages().PutRequest(key=_bytes(key), value=_bytes(value), lease=lease)
         return self._apply_if_unchanged(key, mod_revision, request_put=put)
 
-    def withdraw(self, key: str | bytes, mod_revision: int) -> int:
+    def delete_if_unchanged(self, key: str | bytes, mod_revision: int) -> int:
         """Delete a key if it was last modified at `mod_revision`.
 
         Return the new revision, or 0 if the condition is not met.
@@ -205,7 +205,7 @@ class Client:
         """Create a lease of `ttl` seconds and return its ID."""
         return self.transport.call("Lease/LeaseGrant", messages().LeaseGrantRequest(TTL=ttl)).ID
 
-    def granted(self, lease: int) -> int:
+    def granted_ttl(self, lease: int) -> int:
         """Return the TTL in seconds that a lease was granted with, or 0 if it no longer exists.
 
         Clients may choose negative lease IDs. The unsigned form, as `protowire` decodes it from a
@@ -339,7 +339,7 @@ class Client:
         def attempt(url: str, timeout: float) -> str:
             try:
                 page = untrusted.json_object(self.transport.get_page(url, "/version", timeout))
-            except OutsideError as error:
+            except InputError as error:
                 raise errors.UnreachableError(f"{url}/version returned invalid JSON") from error
             return str(page.get("etcdcluster", ""))
 
@@ -473,7 +473,7 @@ class Client:
 
         return _retry_while_unstable(attempt, deadline)
 
-    def update(
+    def update_peer_urls(
         self,
         member_id: int,
         peer_urls: Sequence[str],
@@ -718,7 +718,7 @@ class Client:
         """
         status = self._auth_status() if Client._auth_was_enabled else None
         if status is not None:
-            Client._auth_was_enabled = bool(protowire.number(status, _AUTH_STATUS_ENABLED))
+            Client._auth_was_enabled = bool(protowire.get_int(status, _AUTH_STATUS_ENABLED))
             return Client._auth_was_enabled
         try:
             self.transport.call("Auth/Authenticate", b"")
@@ -732,9 +732,9 @@ class Client:
 
     def auth_revision(self) -> int:
         """Return the counter of changes to users and roles, or 0 before etcd 3.5."""
-        return protowire.number(self._auth_status() or b"", _AUTH_STATUS_REVISION)
+        return protowire.get_int(self._auth_status() or b"", _AUTH_STATUS_REVISION)
 
-    def auth_revision_of_metrics(self) -> int:
+    def auth_revision_from_metrics(self) -> int:
         """Return the auth revision from the metrics, which costs etcd more, or 0 if absent."""
         page = self.transport.failover(
             lambda url, timeout: self.transport.get_page(url, "/metrics", timeout)

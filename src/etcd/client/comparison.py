@@ -86,7 +86,7 @@ class Comparison:
         """Return each voter's hash, or its revision if it was not hashed."""
         parts: list[str] = []
         for member in self.voters:
-            name = wording.name_of(member)
+            name = wording.member_label(member)
             if found := self.hashes.get(member.id):
                 parts.append(f"{name} has hash {found.hash:08x} at revision {found.revision}")
             elif member.id in self.revisions:

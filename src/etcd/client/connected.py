@@ -19,7 +19,7 @@ _ACTIVE = re.compile(
 )
 
 
-def dialled(endpoint: str, tls: TLSFiles, timeout: float = 2.0) -> frozenset[int]:
+def connected_peers(endpoint: str, tls: TLSFiles, timeout: float = 2.0) -> frozenset[int]:
     """Return the IDs of the members to which the member at `endpoint` has opened a connection.
 
     Raises:

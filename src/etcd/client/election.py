@@ -44,7 +44,7 @@ class Election:
         self._candidates: frozenset[str] = frozenset({name})
         self.usurper = ""
 
-    def among(self, candidates: Collection[str]) -> None:
+    def set_candidates(self, candidates: Collection[str]) -> None:
         """Set the names that may hold the key. This candidate is always included."""
         self._candidates = frozenset({*candidates, self._name})
 
@@ -58,18 +58,18 @@ class Election:
         if not self._lease:
             self._lease = self._client.grant(self._ttl)
         before = found.mod_revision if found is not None else 0
-        if self._client.replace(self._key, self._name, before, self._lease):
+        if self._client.put_if_unchanged(self._key, self._name, before, self._lease):
             self._record_forgery(found)
             return True
         self.resign()
         return False
 
-    def disown(self) -> None:
+    def remove_forged_key(self) -> None:
         """Delete the key if it names this candidate but lacks this candidate's lease."""
         found = self._client.get(self._key)
         if found is None or _name(found) != self._name or self._is_valid(found):
             return
-        if self._client.withdraw(self._key, found.mod_revision):
+        if self._client.delete_if_unchanged(self._key, found.mod_revision):
             self._record_forgery(found)
 
     def _is_valid(self, found: responses.KeyValue) -> bool:
@@ -84,7 +84,7 @@ class Election:
         self.usurper = repr(_name(found)[:40])
         log.warning("Another etcd client wrote %s to the election key %s", self.usurper, self._key)
 
-    def go_through(self, client: Client) -> None:
+    def set_client(self, client: Client) -> None:
         """Use another client from now on, without giving up the key."""
         self._client = client
 

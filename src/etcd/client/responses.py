@@ -158,7 +158,7 @@ def parse_member(message: Any) -> Member:
         name=message.name,
         peer_urls=tuple(sorted(message.peerURLs)),
         client_urls=tuple(sorted(message.clientURLs)),
-        learner=bool(protowire.number(message.SerializeToString(), _MEMBER_IS_LEARNER)),
+        learner=bool(protowire.get_int(message.SerializeToString(), _MEMBER_IS_LEARNER)),
     )
 
 
@@ -171,23 +171,25 @@ def parse_membership(response: Any) -> Membership:
 def parse_status(endpoint: str, response: Any, latency: float) -> EndpointStatus:
     """Convert a `StatusResponse` that took `latency` seconds."""
     raw = response.SerializeToString()
-    downgrade = protowire.chunk(raw, _STATUS_DOWNGRADE_INFO)
+    downgrade = protowire.get_bytes(raw, _STATUS_DOWNGRADE_INFO)
     return EndpointStatus(
         endpoint=endpoint,
         member_id=response.header.member_id,
         cluster_id=response.header.cluster_id,
         version=response.version,
         db_size=response.dbSize,
-        db_in_use=protowire.number(raw, _STATUS_SIZE_IN_USE),
+        db_in_use=protowire.get_int(raw, _STATUS_SIZE_IN_USE),
         leader=response.leader,
-        learner=bool(protowire.number(raw, _STATUS_IS_LEARNER)),
+        learner=bool(protowire.get_int(raw, _STATUS_IS_LEARNER)),
         raft_term=response.raftTerm,
         raft_index=response.raftIndex,
-        raft_applied=protowire.number(raw, _STATUS_APPLIED_INDEX) or response.raftIndex,
-        errors=tuple(e.decode(errors="replace") for e in protowire.chunks(raw, _STATUS_ERRORS)),
+        raft_applied=protowire.get_int(raw, _STATUS_APPLIED_INDEX) or response.raftIndex,
+        errors=tuple(
+            e.decode(errors="replace") for e in protowire.get_repeated_bytes(raw, _STATUS_ERRORS)
+        ),
         latency=latency,
-        storage_version=protowire.chunk(raw, _STATUS_STORAGE_VERSION).decode(errors="replace"),
-        downgrading=bool(protowire.number(downgrade, _DOWNGRADE_ENABLED)),
+        storage_version=protowire.get_bytes(raw, _STATUS_STORAGE_VERSION).decode(errors="replace"),
+        downgrading=bool(protowire.get_int(downgrade, _DOWNGRADE_ENABLED)),
     )
 
 

@@ -42,7 +42,7 @@ def download(
         os.chmod(file.fileno(), 0o600)
         with channel.stream("Maintenance/Snapshot", b"", timeout) as responses:
             for response in responses:
-                for field, value in protowire.walk(memoryview(response)):
+                for field, value in protowire.iter_fields(memoryview(response)):
                     if field == _BLOB and not isinstance(value, int):
                         file.write(value)
                         size += len(value)

@@ -15,16 +15,16 @@ from etcd.storage import bbolt, wal
 from etcd.storage.bbolt import FormatError
 from machine import files
 
-CLOSED = "closed"
+CLOSED_MARKER = "closed"
 """A file next to `etcd/` that makes the systemd unit start etcd with client access blocked."""
-ETCD = "etcd"
+ETCD_DIR = "etcd"
 _TRANSIENT_ERRNOS = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN, errno.EINTR)
 """Errors that come from a temporary shortage on the machine, not from damaged data."""
 
 
 def has_data(data_dir: pathlib.Path) -> bool:
     """Return whether there is a WAL. If so, etcd ignores its `initial-*` options."""
-    return bool(wal.logs(data_dir))
+    return bool(wal.log_files(data_dir))
 
 
 def is_untouched(data_dir: pathlib.Path) -> bool:
@@ -75,7 +75,7 @@ def is_empty(database: pathlib.Path) -> bool:
         return database.lstat().st_size == 0
 
 
-def disk_facts(data_dir: pathlib.Path) -> DiskFacts | None:
+def read_facts(data_dir: pathlib.Path) -> DiskFacts | None:
     """Return the last raft term and index, the revision and the database size of a data directory.
 
     If etcd is running, the result may be slightly out of date. Like etcd, this ignores a partly
@@ -93,7 +93,7 @@ def disk_facts(data_dir: pathlib.Path) -> DiskFacts | None:
     """
     database = _database(data_dir)
     try:
-        if not wal.logs(data_dir) and not database.exists():
+        if not wal.log_files(data_dir) and not database.exists():
             return None
         term, index = wal.last_entry(data_dir)
     except (ValueError, OSError) as error:
@@ -101,7 +101,7 @@ def disk_facts(data_dir: pathlib.Path) -> DiskFacts | None:
     return DiskFacts(term, index, _revision(database), database_size(data_dir))
 
 
-def database_facts(data_dir: pathlib.Path) -> DiskFacts:
+def read_database_facts(data_dir: pathlib.Path) -> DiskFacts:
     """Return what the database file alone holds; all zeros if it cannot be read.
 
     Raises:
@@ -132,15 +132,15 @@ def _revision(database: pathlib.Path) -> int:
 def _read_error(what: str, error: Exception) -> errors.EtcdError:
     """Return the error for a failed read. It blames the data unless resources were short."""
     transient = isinstance(error, OSError) and error.errno in _TRANSIENT_ERRNOS
-    return (errors.UnreadError if transient else errors.DataError)(
+    return (errors.UnreadableError if transient else errors.DataError)(
         f"{what} cannot be read: {error}"
     )
 
 
-def opened(folder: pathlib.Path) -> bool:
+def remove_closed_marker(folder: pathlib.Path) -> bool:
     """Unblock client access to the data in `folder`; return whether it was blocked."""
     try:
-        (folder / CLOSED).unlink()
+        (folder / CLOSED_MARKER).unlink()
     except FileNotFoundError:
         return False
     files.fsync(folder)

@@ -16,44 +16,44 @@ from machine import files
 if TYPE_CHECKING:
     import pathlib
 
-PASSED = 0o710
+GROUP_TRAVERSE = 0o710
 """The mode of a root-owned directory that the etcd group may traverse."""
-OURS = 0o700
+OWNER_ONLY = 0o700
 """The mode of a directory that only root may enter."""
 
 
-def take_all(folder: pathlib.Path, root: int, owner: str | None) -> bool:
+def reclaim_all(folder: pathlib.Path, root: int, owner: str | None) -> bool:
     """Reclaim `prepared/` or `kept/` and the data in it; return whether anything changed."""
     details = lstat(folder.name, root)
     if details is None:
         return False
     if not stat.S_ISDIR(details.st_mode):
         return files.remove(folder)
-    with files.folder(folder.name, root) as descriptor:
-        if not seize(descriptor, OURS, owner):
+    with files.open_directory(folder.name, root) as descriptor:
+        if not set_owner_and_mode(descriptor, OWNER_ONLY, owner):
             return False
         for name in os.listdir(descriptor):
             entry = lstat(name, descriptor)
             if entry and stat.S_ISDIR(entry.st_mode):
-                take(folder / name, descriptor, owner)
+                reclaim(folder / name, descriptor, owner)
             else:
                 files.remove(folder / name)
     return True
 
 
-def take(path: pathlib.Path, parent: int, owner: str | None) -> bool:
+def reclaim(path: pathlib.Path, parent: int, owner: str | None) -> bool:
     """Make root the owner of stamped data, except its `etcd/`; return whether anything changed.
 
     Files are rewritten, because the previous owner may still have them open. A file that is
     temporarily unreadable only gets a new owner: it may be the stamp, and data without a stamp
     belongs to no generation.
     """
-    with files.folder(path.name, parent) as descriptor:
-        if not seize(descriptor, PASSED, owner):
+    with files.open_directory(path.name, parent) as descriptor:
+        if not set_owner_and_mode(descriptor, GROUP_TRAVERSE, owner):
             return False
         for name in os.listdir(descriptor):
             entry = lstat(name, descriptor)
-            if name == inspection.ETCD and entry and stat.S_ISDIR(entry.st_mode):
+            if name == inspection.ETCD_DIR and entry and stat.S_ISDIR(entry.st_mode):
                 continue
             text = None
             try:
@@ -75,13 +75,13 @@ def take(path: pathlib.Path, parent: int, owner: str | None) -> bool:
     return True
 
 
-def seize(descriptor: int, mode: int, owner: str | None) -> bool:
+def set_owner_and_mode(descriptor: int, mode: int, owner: str | None) -> bool:
     """Give an open directory this process's user and `mode`; return whether that changed it.
 
     With `GROUP_TRAVERSE`, its group becomes that of `owner`.
     """
     details = os.fstat(descriptor)
-    uid, gid = os.geteuid(), files.ids(owner)[1] if mode == PASSED else -1
+    uid, gid = os.geteuid(), files.owner_ids(owner)[1] if mode == GROUP_TRAVERSE else -1
     if details.st_uid == uid and details.st_mode & 0o7777 == mode and gid in (-1, details.st_gid):
         return False
     os.fchown(descriptor, uid, gid)
@@ -89,12 +89,12 @@ def seize(descriptor: int, mode: int, owner: str | None) -> bool:
     return True
 
 
-def give(part: pathlib.Path, owner: str | None) -> None:
+def grant_to_etcd(part: pathlib.Path, owner: str | None) -> None:
     """Let the etcd user traverse `part` and own its `etcd/`, then flush everything to disk."""
-    with files.folder(part) as descriptor:
-        seize(descriptor, PASSED, owner)
-        if lstat(inspection.ETCD, descriptor):
-            files.give_tree(inspection.ETCD, owner, descriptor)
+    with files.open_directory(part) as descriptor:
+        set_owner_and_mode(descriptor, GROUP_TRAVERSE, owner)
+        if lstat(inspection.ETCD_DIR, descriptor):
+            files.chown_tree(inspection.ETCD_DIR, owner, descriptor)
     files.fsync_tree(part)
 
 
@@ -106,6 +106,6 @@ def lstat(name: str, directory: int) -> os.stat_result | None:
         return None
 
 
-def is_ours(details: os.stat_result) -> bool:
+def is_own_directory(details: os.stat_result) -> bool:
     """Return whether the entry is a directory that this process's user owns."""
     return stat.S_ISDIR(details.st_mode) and details.st_uid == os.geteuid()

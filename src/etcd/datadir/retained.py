@@ -19,13 +19,13 @@ from machine import files, untrusted
 if TYPE_CHECKING:
     import pathlib
 
-NOTE = "kept.json"
+METADATA_FILE = "kept.json"
 """The file that records when and why the data was moved aside."""
 _SPARE = 64 << 20  # bytes that a copy leaves free, because etcd may use the same disk
 
 
 @dataclasses.dataclass(frozen=True)
-class Kept:
+class RetainedData:
     """Data that was moved aside. `at` is the time of the move, in UTC and ISO 8601."""
 
     path: pathlib.Path
@@ -34,24 +34,24 @@ class Kept:
     reason: str
 
 
-def label(folder: pathlib.Path, stamp: Stamp | None, reason: str) -> str:
+def write_metadata(folder: pathlib.Path, stamp: Stamp | None, reason: str) -> str:
     """Record when and why `folder` is moved aside; return its new directory name."""
     now = datetime.datetime.now(datetime.timezone.utc)
     note = {"at": now.isoformat(timespec="seconds"), "reason": reason}
-    files.write(folder / NOTE, json.dumps(note), 0o600)
+    files.write(folder / METADATA_FILE, json.dumps(note), 0o600)
     of = f"g{stamp.generation}-{stamp.token[:8]}" if stamp else "g0-unknown"
     return f"{now:%Y%m%dT%H%M%S}.{now.microsecond:06d}Z-{of}"
 
 
-def read(path: pathlib.Path) -> Kept:
+def read(path: pathlib.Path) -> RetainedData:
     """Return the description of retained data, omitting an unreadable stamp or metadata file."""
     note: dict[str, Any] = {}
     with contextlib.suppress(OSError, ValueError):
-        note = untrusted.json_object(files.read(path / NOTE))
+        note = untrusted.json_object(files.read(path / METADATA_FILE))
     stamp = None
-    with contextlib.suppress(errors.DataError, errors.UnreadError):
+    with contextlib.suppress(errors.DataError, errors.UnreadableError):
         stamp = data_stamp.read_stamp(path)
-    return Kept(path, stamp, str(note.get("at", "")), str(note.get("reason", "")))
+    return RetainedData(path, stamp, str(note.get("at", "")), str(note.get("reason", "")))
 
 
 def copy(source: pathlib.Path, directory_fd: int, owner: str | None) -> None:
@@ -66,19 +66,21 @@ def copy(source: pathlib.Path, directory_fd: int, owner: str | None) -> None:
         OSError: the copy could not be completed.
     """
     name, part = source.name, f"{source.name}.part"
-    if (found := ownership.lstat(name, directory_fd)) and ownership.is_ours(found):
+    if (found := ownership.lstat(name, directory_fd)) and ownership.is_own_directory(found):
         return  # an earlier hook made the copy but died before it removed the original
-    files.remove(files.through(directory_fd) / part)
-    if files.free_bytes(files.through(directory_fd)) < files.used_bytes(source) + _SPARE:
+    files.remove(files.descriptor_path(directory_fd) / part)
+    if files.free_bytes(files.descriptor_path(directory_fd)) < files.used_bytes(source) + _SPARE:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), name)
     try:
         files.copy_tree(source, part, target_fd=directory_fd)
     except (OSError, errors.DataError):
-        files.remove(files.through(directory_fd) / part)  # free the space: etcd may use this disk
+        files.remove(
+            files.descriptor_path(directory_fd) / part
+        )  # free the space: etcd may use this disk
         raise
-    with files.folder(part, directory_fd) as made:
-        files.give_tree(inspection.ETCD, owner, made)
-        files.give_tree(part, None, directory_fd)
+    with files.open_directory(part, directory_fd) as made:
+        files.chown_tree(inspection.ETCD_DIR, owner, made)
+        files.chown_tree(part, None, directory_fd)
         os.rename(part, name, src_dir_fd=directory_fd, dst_dir_fd=directory_fd)
         found = ownership.lstat(name, directory_fd)
         if found is None or found.st_ino != os.fstat(made).st_ino:

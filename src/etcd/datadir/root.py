@@ -24,7 +24,7 @@ import errors
 from cluster.model.view import Disk, Fenced
 from etcd.datadir import inspection, ownership, retained
 from etcd.datadir import stamp as data_stamp
-from etcd.datadir.retained import Kept
+from etcd.datadir.retained import RetainedData
 from etcd.datadir.stamp import Fence, Stamp
 from machine import files
 
@@ -32,11 +32,11 @@ if TYPE_CHECKING:
     import pathlib
 
 _PART = ".part"
-WORK = ("fetched", "backup", "trial")
+WORK_DIRS = ("fetched", "backup", "trial")
 """Directories for temporary files in the data root. Their contents can always be recreated."""
 
 
-def place(
+def locate_data(
     machine: pathlib.Path, storage: pathlib.Path | None
 ) -> tuple[pathlib.Path, pathlib.Path | None]:
     """Return the data root in use, and the storage that the data must still move to, if any.
@@ -50,7 +50,7 @@ def place(
     return storage, None
 
 
-class Root:
+class DataRoot:
     """The data root of a unit."""
 
     def __init__(self, path: pathlib.Path, owner: str | None = "etcd") -> None:
@@ -63,7 +63,7 @@ class Root:
         self.path = path
         self.owner = owner
         self.current = path / "current"
-        self.etcd_dir = self.current / inspection.ETCD
+        self.etcd_dir = self.current / inspection.ETCD_DIR
         self._current_part = path / f"current{_PART}"
         self.prepared_dir = path / "prepared"
         self.kept_dir = path / "kept"
@@ -74,13 +74,13 @@ class Root:
         This also removes unfinished `.part` directories. Only one is built at a time, so any that
         exists was left by a crash.
         """
-        changed = self.guard()
+        changed = self.reclaim_ownership()
         for folder in (self.path, self.prepared_dir, self.kept_dir):
             if not folder.is_dir():
-                folder.mkdir(mode=ownership.OURS, parents=True)
+                folder.mkdir(mode=ownership.OWNER_ONLY, parents=True)
                 files.fsync(folder.parent)
                 changed = True
-        changed = self.guard() or changed
+        changed = self.reclaim_ownership() or changed
         self._remove_unfinished()
         return changed
 
@@ -89,14 +89,14 @@ class Root:
             if leftover.suffix == _PART:
                 files.remove(leftover)
 
-    def sweep(self) -> None:
+    def remove_leftovers(self) -> None:
         """Remove files left by killed hooks. No restore or configuration check may be running."""
         with contextlib.suppress(OSError):
             self._remove_unfinished()
             for name in ("fetched", "trial"):
                 files.remove(self.path / name)
 
-    def guard(self) -> bool:
+    def reclaim_ownership(self) -> bool:
         """Make root the owner of all but the `etcd/` directories; return whether that changed any.
 
         Earlier charm revisions gave the whole data root to the etcd user, and the distribution's
@@ -111,19 +111,21 @@ class Root:
         except FileNotFoundError:
             return False
         try:
-            changed = ownership.seize(descriptor, ownership.PASSED, self.owner)
+            changed = ownership.set_owner_and_mode(
+                descriptor, ownership.GROUP_TRAVERSE, self.owner
+            )
             data = (self.current, self.prepared_dir, self.kept_dir)
             known = any(ownership.lstat(folder.name, descriptor) for folder in data)
-            for name in (*WORK, self._current_part.name):
+            for name in (*WORK_DIRS, self._current_part.name):
                 details = ownership.lstat(name, descriptor)
-                if details and not ownership.is_ours(details):
+                if details and not ownership.is_own_directory(details):
                     changed = True
                     if known:
                         files.remove(self.path / name)
                     else:  # it came with the storage and may be someone's only copy
                         files.rename(self.path / name, self.path / f"{name}.found")
             for folder in (self.prepared_dir, self.kept_dir):
-                changed = ownership.take_all(folder, descriptor, self.owner) or changed
+                changed = ownership.reclaim_all(folder, descriptor, self.owner) or changed
             details = ownership.lstat(self.current.name, descriptor)
             if details and not stat.S_ISDIR(details.st_mode):
                 raise errors.DataError(
@@ -131,7 +133,7 @@ class Root:
                     "Find out who created it, then remove it"
                 )
             return (
-                bool(details) and ownership.take(self.current, descriptor, self.owner)
+                bool(details) and ownership.reclaim(self.current, descriptor, self.owner)
             ) or changed
         finally:
             os.close(descriptor)
@@ -161,12 +163,12 @@ class Root:
         folder = os.open(self.current, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
         try:
             with os.fdopen(
-                os.open(data_stamp.STAMP, os.O_RDONLY | os.O_NOFOLLOW, dir_fd=folder)
+                os.open(data_stamp.STAMP_FILE, os.O_RDONLY | os.O_NOFOLLOW, dir_fd=folder)
             ) as file:
                 if Stamp.from_json(file.read()).token != token:
                     return False
             flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW
-            marker = os.open(data_stamp.FENCED, flags, 0o644, dir_fd=folder)
+            marker = os.open(data_stamp.FENCE_FILE, flags, 0o644, dir_fd=folder)
             with contextlib.suppress(OSError):  # on a full disk, an empty file is enough
                 os.write(marker, fence.to_json().encode())
                 os.fsync(marker)
@@ -176,9 +178,9 @@ class Root:
         finally:
             os.close(folder)
 
-    def fenced(self) -> Fence | None:
+    def read_fence(self) -> Fence | None:
         """Return the fence on the current data, or None if it is not fenced."""
-        path = self.current / data_stamp.FENCED
+        path = self.current / data_stamp.FENCE_FILE
         try:
             return Fence.from_json(path.read_text())
         except FileNotFoundError:
@@ -189,9 +191,9 @@ class Root:
 
     def unfence(self) -> None:
         """Remove the fence. Only a newer generation record may allow the data to run again."""
-        (self.current / data_stamp.FENCED).unlink(missing_ok=True)
+        (self.current / data_stamp.FENCE_FILE).unlink(missing_ok=True)
 
-    def new_current(self, stamp: Stamp, *, closed: bool = False) -> pathlib.Path:
+    def create_current(self, stamp: Stamp, *, closed: bool = False) -> pathlib.Path:
         """Create an empty, stamped `current/` and return etcd's directory in it.
 
         An existing `current/` is replaced only if etcd never wrote data there.
@@ -210,28 +212,28 @@ class Root:
         files.rename(part, self.current)
         return self.etcd_dir
 
-    def give(self) -> bool:
+    def chown_to_etcd(self) -> bool:
         """Make the etcd user the owner of `current/etcd`; return whether the owner changed.
 
         Reattached storage has the etcd user ID of its previous machine, which may belong to
         another user here.
         """
-        self.guard()
-        uid = files.ids(self.owner)[0]
+        self.reclaim_ownership()
+        uid = files.owner_ids(self.owner)[0]
         if uid in (-1, self.etcd_dir.lstat().st_uid):
             return False
-        ownership.give(self.current, self.owner)
+        ownership.grant_to_etcd(self.current, self.owner)
         return True
 
-    def is_closed(self) -> bool:
+    def blocks_clients(self) -> bool:
         """Return whether client access to the current data is blocked."""
-        return (self.current / inspection.CLOSED).exists()
+        return (self.current / inspection.CLOSED_MARKER).exists()
 
-    def open(self) -> bool:
+    def unblock_clients(self) -> bool:
         """Allow client access from etcd's next start; return whether it was blocked."""
-        return inspection.opened(self.current)
+        return inspection.remove_closed_marker(self.current)
 
-    def copy_to(self, other: Root) -> None:
+    def copy_to(self, other: DataRoot) -> None:
         """Copy the current data to another root atomically, moving that root's data aside first.
 
         Raises:
@@ -240,14 +242,14 @@ class Root:
         other.ensure()
         if not files.is_folder(self.current):
             return
-        self.refuse_small(other)
-        other.set_aside("replaced by this unit's data when the storage was attached")
+        self.check_fits_in(other)
+        other.move_aside("replaced by this unit's data when the storage was attached")
         part = other._current_part
         files.copy_tree(self.current, part)
-        ownership.give(part, other.owner)
+        ownership.grant_to_etcd(part, other.owner)
         files.rename(part, other.current)
 
-    def refuse_small(self, other: Root) -> None:
+    def check_fits_in(self, other: DataRoot) -> None:
         """Check that another root has enough free space for the current data.
 
         Raises:
@@ -262,7 +264,7 @@ class Root:
                 f"{needed // 2**20 + 1} MiB. It stays in {self.path}. Attach a larger storage"
             )
 
-    def forget(self) -> None:
+    def delete_current(self) -> None:
         """Delete the current data after it was copied to another root.
 
         The directory is renamed first, so that partly deleted data is never taken as current.
@@ -272,18 +274,18 @@ class Root:
             files.rename(self.current, self._current_part)
             files.remove(self._current_part)
 
-    def prepared(self) -> tuple[str, ...]:
+    def prepared_tokens(self) -> tuple[str, ...]:
         """Return the generation tokens of all completely prepared data."""
         return tuple(sorted(p.name for p in _folders(self.prepared_dir) if p.suffix != _PART))
 
-    def preparing(self, stamp: Stamp) -> pathlib.Path:
+    def begin_prepare(self, stamp: Stamp) -> pathlib.Path:
         """Create and return a stamped directory to restore into, with client access blocked.
 
         Its `etcd/` does not exist yet, as the restore tool requires. Follow with `finish_prepare`
         or `discard_prepared`.
         """
         part = self._create_stamped(self._part(stamp.token), stamp, closed=True)
-        (part / inspection.ETCD).rmdir()
+        (part / inspection.ETCD_DIR).rmdir()
         return part
 
     def is_preparing(self, within: float) -> bool:
@@ -299,22 +301,22 @@ class Root:
                     return True
         return False
 
-    def prepare_done(self, token: str) -> None:
+    def finish_prepare(self, token: str) -> None:
         """Set the owner of prepared data, flush it, and rename it to its final name."""
         part, final = self._part(token), self.prepared_dir / token
         files.remove(final)
-        ownership.give(part, self.owner)
+        ownership.grant_to_etcd(part, self.owner)
         files.rename(part, final)
 
-    def discard(self, token: str) -> bool:
+    def discard_prepared(self, token: str) -> bool:
         """Remove prepared data, complete or not; return whether there was any."""
-        self.guard()
+        self.reclaim_ownership()
         found = [files.remove(path) for path in (self.prepared_dir / token, self._part(token))]
         if any(found):
             files.fsync(self.prepared_dir)
         return any(found)
 
-    def set_aside(self, reason: str) -> pathlib.Path | None:
+    def move_aside(self, reason: str) -> pathlib.Path | None:
         """Move `current/` into `kept/`; return its new path, or None if there is no current data.
 
         Args:
@@ -327,11 +329,11 @@ class Root:
             stamp = self.stamp()
         except errors.DataError:
             stamp = None
-        path = self.kept_dir / retained.label(self.current, stamp, reason)
+        path = self.kept_dir / retained.write_metadata(self.current, stamp, reason)
         files.rename(self.current, path)
         return path
 
-    def adopt(self, token: str) -> bool:
+    def adopt_prepared(self, token: str) -> bool:
         """Rename `prepared/<token>/` to `current/`; return False if it is already current.
 
         Raises:
@@ -339,7 +341,7 @@ class Root:
         """
         return self._make_current(self.prepared_dir / token, token)
 
-    def put_back(self, token: str) -> bool:
+    def reinstate_retained(self, token: str) -> bool:
         """Make the newest retained data of `token` current; return False if it already is.
 
         Client access is unblocked, because a rollback is never rolled back itself.
@@ -347,24 +349,24 @@ class Root:
         Raises:
             errors.DataError: other data is current, or no such data was retained.
         """
-        kept = next((k for k in self.kept() if k.stamp and k.stamp.token == token), None)
+        kept = next((k for k in self.list_retained() if k.stamp and k.stamp.token == token), None)
         if kept is not None:
-            inspection.opened(kept.path)
+            inspection.remove_closed_marker(kept.path)
         return self._make_current(kept.path if kept else None, token)
 
-    def kept(self) -> tuple[Kept, ...]:
+    def list_retained(self) -> tuple[RetainedData, ...]:
         """Return all retained data, newest first."""
         return tuple(map(retained.read, sorted(_folders(self.kept_dir), reverse=True)))
 
-    def drop(self, kept: Kept) -> None:
+    def delete_retained(self, kept: RetainedData) -> None:
         """Delete retained data permanently."""
         if kept.path.parent != self.kept_dir:
             raise errors.DataError(f"{kept.path} is not retained data of {self.path}")
-        self.guard()
+        self.reclaim_ownership()
         files.remove(kept.path)
         files.fsync(self.kept_dir)
 
-    def move(self, kept: Kept, directory: pathlib.Path) -> pathlib.Path:
+    def move_retained(self, kept: RetainedData, directory: pathlib.Path) -> pathlib.Path:
         """Move retained data into a directory, possibly on another file system; return its path.
 
         The original is deleted only after the copy is complete and flushed. The other contents of
@@ -373,9 +375,9 @@ class Root:
         Raises:
             errors.DataError: the directory cannot be written to.
         """
-        self.guard()
+        self.reclaim_ownership()
         try:
-            with files.reached(directory, create=True) as target:
+            with files.open_directory_safely(directory, create=True) as target:
                 if os.path.samestat(os.fstat(target), self.kept_dir.stat()):
                     return kept.path
                 retained.copy(kept.path, target, self.owner)
@@ -384,7 +386,7 @@ class Root:
                 f"Cannot move the replaced data to {directory}: {error.strerror}. "
                 f"It stays in {kept.path}"
             ) from error
-        self.drop(kept)
+        self.delete_retained(kept)
         return directory / kept.path.name
 
     def free_bytes(self) -> int:
@@ -396,7 +398,7 @@ class Root:
         """Return the disk space that the current data uses, in bytes."""
         return files.used_bytes(self.current) if files.is_folder(self.current) else 0
 
-    def disk(self, broken: str = "", facts: bool = False) -> Disk:
+    def inspect_disk(self, broken: str = "", facts: bool = False) -> Disk:
         """Return the planner's view of this root.
 
         Args:
@@ -414,21 +416,21 @@ class Root:
         read = None
         if facts and token is not None:
             try:
-                read = inspection.disk_facts(self.etcd_dir)
+                read = inspection.read_facts(self.etcd_dir)
             except errors.DataError as error:
                 broken = broken or str(error)
-                read = inspection.database_facts(self.etcd_dir)
-        kept = tuple(dict.fromkeys(k.stamp.token for k in self.kept() if k.stamp))
-        fence = self.fenced() if token else None
+                read = inspection.read_database_facts(self.etcd_dir)
+        kept = tuple(dict.fromkeys(k.stamp.token for k in self.list_retained() if k.stamp))
+        fence = self.read_fence() if token else None
         return Disk(
             token,
-            self.prepared(),
+            self.prepared_tokens(),
             kept,
             read,
             broken,
             member=member,
             fenced=Fenced(fence.number, fence.where) if fence else Fenced(),
-            closed=self.is_closed(),
+            closed=self.blocks_clients(),
         )
 
     def _part(self, token: str) -> pathlib.Path:
@@ -439,7 +441,7 @@ class Root:
             raise errors.DataError(f"{self.current} already holds data. It was left unchanged")
 
     def _make_current(self, source: pathlib.Path | None, token: str) -> bool:
-        self.guard()
+        self.reclaim_ownership()
         stamp = self.stamp()
         if stamp is not None and stamp.token == token:
             return False
@@ -447,18 +449,18 @@ class Root:
         if source is None or not source.is_dir():
             raise errors.DataError(f"There is no data for generation token {token[:8]}")
         files.rename(source, self.current)
-        (self.current / retained.NOTE).unlink(missing_ok=True)
+        (self.current / retained.METADATA_FILE).unlink(missing_ok=True)
         return True
 
     def _create_stamped(
         self, part: pathlib.Path, stamp: Stamp, closed: bool = False
     ) -> pathlib.Path:
         self.ensure()
-        (part / inspection.ETCD).mkdir(mode=ownership.OURS, parents=True)
+        (part / inspection.ETCD_DIR).mkdir(mode=ownership.OWNER_ONLY, parents=True)
         if closed:
-            files.write(part / inspection.CLOSED, "open: etcd-admin open\n", 0o600)
-        files.write(part / data_stamp.STAMP, stamp.to_json(), 0o600)
-        ownership.give(part, self.owner)
+            files.write(part / inspection.CLOSED_MARKER, "open: etcd-admin open\n", 0o600)
+        files.write(part / data_stamp.STAMP_FILE, stamp.to_json(), 0o600)
+        ownership.grant_to_etcd(part, self.owner)
         return part
 
 

@@ -11,8 +11,8 @@ from machine import codec, files
 if TYPE_CHECKING:
     import pathlib
 
-STAMP = "stamp.json"
-FENCED = "fenced"
+STAMP_FILE = "stamp.json"
+FENCE_FILE = "fenced"
 """While this file exists, systemd does not start etcd on the data; see `keeper.fencing`."""
 
 
@@ -78,10 +78,10 @@ def read_stamp(folder: pathlib.Path) -> Stamp:
         errors.UnreadError: the stamp is temporarily unreadable, so the data must stay in place.
     """
     try:
-        return Stamp.from_json(files.read(folder / STAMP))
+        return Stamp.from_json(files.read(folder / STAMP_FILE))
     except (OSError, ValueError) as error:
         if isinstance(error, OSError) and error.errno not in files.NO_FILE:
-            raise errors.UnreadError(
-                f"Cannot read {folder / STAMP}: {error.strerror}. The data is unchanged"
+            raise errors.UnreadableError(
+                f"Cannot read {folder / STAMP_FILE}: {error.strerror}. The data is unchanged"
             ) from error
         raise errors.DataError(f"the data in {folder} has no readable stamp") from error

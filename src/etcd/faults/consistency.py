@@ -99,7 +99,7 @@ def _hash_one_by_one(
 
 def hash_timeout(size: int) -> float:
     """Return the seconds that a member on a slow disk may need to hash `size` bytes."""
-    return _HASH_TIMEOUT + size / queries.READ
+    return _HASH_TIMEOUT + size / queries.DISK_READ_RATE
 
 
 def majority_hash(

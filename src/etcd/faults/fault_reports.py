@@ -60,7 +60,7 @@ def ready_pid() -> int:
     """Return the PID of etcd if systemd knows that it has finished starting, otherwise 0."""
     command = ["systemctl", "show", service.UNIT, "--property=ActiveState,MainPID"]
     with contextlib.suppress(errors.ToolError, KeyError, ValueError):
-        shown = dict(line.split("=", 1) for line in processes.checked(command).split())
+        shown = dict(line.split("=", 1) for line in processes.check_output(command).split())
         return int(shown["MainPID"]) if shown["ActiveState"] == "active" else 0
     return 0
 

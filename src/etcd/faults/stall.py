@@ -84,7 +84,7 @@ def diagnose(older: Sample, newer: Sample, stalled_for: float) -> Fault:
     """
     if newer.receiving:
         return Fault.BUSY
-    if newer.working and stalled_for < _TASK_TIMEOUT + newer.size / queries.READ:
+    if newer.working and stalled_for < _TASK_TIMEOUT + newer.size / queries.DISK_READ_RATE:
         return Fault.BUSY
     for (seconds_before, count_before), (seconds, count) in zip(
         older.syncs, newer.syncs, strict=False

@@ -41,7 +41,7 @@ def run(
     Raises:
         errors.ToolError: the tool failed. `output` is empty if it was killed or never ran.
     """
-    timeout = 120 + _PASSES * size / queries.READ
+    timeout = 120 + _PASSES * size / queries.DISK_READ_RATE
     try:
         completed = processes.run(
             command,
@@ -58,11 +58,11 @@ def run(
         )
     if completed.returncode:
         output = (completed.stdout + completed.stderr).strip()
-        raise errors.ToolError(f"{failure}: {told(output)}", output)
+        raise errors.ToolError(f"{failure}: {error_line(output)}", output)
     return completed
 
 
-def told(output: str) -> str:
+def error_line(output: str) -> str:
     """Return the error or panic line of a failed tool's output, or else its last line."""
     lines = output.splitlines()
     for line in lines:

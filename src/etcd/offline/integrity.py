@@ -31,7 +31,9 @@ _WAL_FILE = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")
 _RAFT_SNAPSHOT = re.compile(r"[0-9a-f]{16}-([0-9a-f]{16})\.snap")
 
 
-def confirms(failure: Failure, data_dir: pathlib.Path, listed: Collection[int] | None) -> bool:
+def confirm_failure(
+    failure: Failure, data_dir: pathlib.Path, listed: Collection[int] | None
+) -> bool:
     """Return whether the member list or the data on disk confirms the failure.
 
     Args:
@@ -55,16 +57,16 @@ def confirms(failure: Failure, data_dir: pathlib.Path, listed: Collection[int] |
             return False
         if failure.kind is FailureKind.CORRUPT:
             try:
-                return database_broken(data_dir) or log_broken(data_dir)
+                return is_database_damaged(data_dir) or is_wal_damaged(data_dir)
             except errors.ToolError:
-                if log_broken(data_dir):
+                if is_wal_damaged(data_dir):
                     return True
                 raise
-        return log_broken(data_dir, failure.last_index) or database_broken(data_dir)
+        return is_wal_damaged(data_dir, failure.last_index) or is_database_damaged(data_dir)
     return False
 
 
-def unconfirmed(failure: Failure, check_error: str = "") -> Failure:
+def as_unconfirmed(failure: Failure, check_error: str = "") -> Failure:
     """Return a copy of the failure that no longer blames the data.
 
     Args:
@@ -74,16 +76,16 @@ def unconfirmed(failure: Failure, check_error: str = "") -> Failure:
     other = check_error or "the member list does not confirm that"
     if failure.kind is not FailureKind.REMOVED and not check_error:
         other = "a check of its data found nothing wrong"
-    sentence = f"etcd reports that {failure.sentence}, but {other}"
-    return dataclasses.replace(failure, kind=FailureKind.OTHER, sentence=sentence)
+    sentence = f"etcd reports that {failure.message}, but {other}"
+    return dataclasses.replace(failure, kind=FailureKind.OTHER, message=sentence)
 
 
-def mark(data_dir: pathlib.Path) -> str:
+def data_fingerprint(data_dir: pathlib.Path) -> str:
     """Return a value that changes whenever the database or the WAL does, for caching checks."""
     member = data_dir / "member"
     paths = [member / "snap" / "db"]
     with contextlib.suppress(OSError):
-        paths += wal.logs(data_dir)[-1:]
+        paths += wal.log_files(data_dir)[-1:]
     found: list[str] = []
     for path in paths:
         with contextlib.suppress(OSError):
@@ -92,7 +94,7 @@ def mark(data_dir: pathlib.Path) -> str:
     return "; ".join(found)
 
 
-def database_broken(data_dir: pathlib.Path) -> bool:
+def is_database_damaged(data_dir: pathlib.Path) -> bool:
     """Return whether the database is missing, has a bad page, or predates raft's snapshot.
 
     Raises:
@@ -104,7 +106,7 @@ def database_broken(data_dir: pathlib.Path) -> bool:
             if len(file) < file.meta.size:
                 return True
             applied = file.get(file.bucket(b"meta"), b"consistent_index") or b""
-        snapshot.examine(path)
+        snapshot.check_pages(path)
     except (FileNotFoundError, FormatError, errors.SnapshotError):
         return True
     newest = _newest_snapshot(path.parent)
@@ -114,11 +116,11 @@ def database_broken(data_dir: pathlib.Path) -> bool:
 
 def _newest_snapshot(folder: pathlib.Path) -> int:
     """Return the index of the newest raft snapshot, or 0 if there is none."""
-    found = (_RAFT_SNAPSHOT.fullmatch(path.name) for path in files.listed(folder, ".snap"))
+    found = (_RAFT_SNAPSHOT.fullmatch(path.name) for path in files.list_directory(folder, ".snap"))
     return max((int(match[1], 16) for match in found if match), default=0)
 
 
-def log_broken(data_dir: pathlib.Path, reported_last_index: int | None = None) -> bool:
+def is_wal_damaged(data_dir: pathlib.Path, reported_last_index: int | None = None) -> bool:
     """Return whether the WAL is damaged.
 
     It is damaged if a file is missing, a checksum is wrong, it has no member ID, or it has lost
@@ -128,7 +130,7 @@ def log_broken(data_dir: pathlib.Path, reported_last_index: int | None = None) -
         data_dir: etcd's `--data-dir`.
         reported_last_index: the index at which etcd said that its WAL ends too early, if it did.
     """
-    logs = wal.logs(data_dir)
+    logs = wal.log_files(data_dir)
     first = _first_needed_file(logs, _newest_snapshot(data_dir / "member" / "snap"))
     if first is None:
         return True
@@ -179,7 +181,7 @@ def _checksums_match(path: pathlib.Path, until: float) -> bool:
             if crc != record.crc:
                 return _is_torn(path, end + 8, record.end)  # like etcd, skip the length field
         end = record.end
-    with open(path, "rb", opener=files.regular) as file:
+    with open(path, "rb", opener=files.regular_file_opener) as file:
         file.seek(end)
         head = file.read(8)
     size = int.from_bytes(head, "little") & ((1 << 56) - 1)
@@ -189,7 +191,7 @@ def _checksums_match(path: pathlib.Path, until: float) -> bool:
 
 def _is_torn(path: pathlib.Path, begin: int, end: int) -> bool:
     """Return whether a sector in this byte range is all zeros, so it was never written."""
-    with open(path, "rb", opener=files.regular) as file:
+    with open(path, "rb", opener=files.regular_file_opener) as file:
         file.seek(begin)
         while begin < end:
             size = min(_SECTOR - begin % _SECTOR, end - begin)
@@ -204,5 +206,5 @@ def _commit_index(logs: list[pathlib.Path]) -> int:
     for path in reversed(logs):
         states = [record.data for record in wal.records(path) if record.kind == wal.STATE]
         if states:
-            return protowire.number(states[-1], 3)
+            return protowire.get_int(states[-1], 3)
     return 0

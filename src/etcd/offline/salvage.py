@@ -13,7 +13,7 @@ from etcd.datadir import inspection
 from etcd.offline import integrity, snapshot
 from etcd.offline.snapshot import SnapshotInfo
 from etcd.server import temporary
-from etcd.server.temporary import ScratchError
+from etcd.server.temporary import TemporaryEtcdError
 from etcd.storage import wal
 from machine import files
 
@@ -46,7 +46,11 @@ def salvage(
     Raises:
         errors.EtcdError: no snapshot can be made from the data.
     """
-    if allow_damaged_log and inspection.database_size(data_dir) and integrity.log_broken(data_dir):
+    if (
+        allow_damaged_log
+        and inspection.database_size(data_dir)
+        and integrity.is_wal_damaged(data_dir)
+    ):
         return _copy_database(data_dir, workdir)
     if not inspection.has_data(data_dir):
         raise errors.DataError(f"There is no etcd data to recover in {data_dir}")
@@ -81,7 +85,7 @@ def _copy_database(data_dir: pathlib.Path, workdir: pathlib.Path) -> SnapshotInf
     files.remove(folder)
     try:
         # The etcd user controls everything below data_dir, so no link there is followed.
-        with files.folder(data_dir) as top, files.folder("member", top) as member:
+        with files.open_directory(data_dir) as top, files.open_directory("member", top) as member:
             files.copy_tree("snap", folder, source_fd=member)
         (folder / "db").replace(target)
         return snapshot.verify(target, allow_missing_hash=True)
@@ -105,10 +109,10 @@ def _single_member_cluster(folder: pathlib.Path, timeout: float) -> Generator[Cl
         if time.monotonic() > until:
             raise errors.DataError(f"etcd did not start on a copy of the data in {timeout:.0f} s")
 
-    config = temporary.config("salvage", folder)
+    config = temporary.make_config("salvage", folder)
     try:
-        with temporary.on_copy(config) as member, member.client() as online:
+        with temporary.run_on_copy(config) as member, member.client() as online:
             member.await_healthy(online, check_deadline)
             yield online
-    except ScratchError as error:
+    except TemporaryEtcdError as error:
         raise errors.DataError(f"etcd cannot start on a copy of the data: {error}") from error

@@ -21,14 +21,14 @@ from etcd.server import service, temporary
 from etcd.storage import bbolt, bbolt_writer
 from etcd.storage.bbolt import FormatError
 from machine import files, untrusted
-from machine.untrusted import OutsideError
+from machine.untrusted import InputError
 
 if TYPE_CHECKING:
     import pathlib
     from collections.abc import Generator
 
 _CHUNK = 1024 * 1024
-SLOW_DISK = queries.READ  # the disk speed that timeouts assume, in bytes per second
+SLOW_DISK = queries.DISK_READ_RATE  # the disk speed that timeouts assume, in bytes per second
 _INCOMPLETE_DATABASE = (
     "{path} has no trailing hash and is not a complete etcd database. It is damaged, or was "
     "copied while etcd was writing. Nothing was changed. Restore a snapshot (`juju run "
@@ -65,12 +65,12 @@ class SnapshotInfo:
     auth_enabled: bool
 
     @property
-    def carries(self) -> str:
+    def extra_state(self) -> str:
         """The state that a restore brings back in addition to keys; see `read_extra_state`."""
         return _format_extra_state(self.auth_enabled, self.alarms)
 
 
-def carries(file: bbolt.File) -> str:
+def read_extra_state(file: bbolt.File) -> str:
     """Return `authentication`, `alarms`, both joined by a comma, or "" if it has neither."""
     facts = _facts(file)
     return _format_extra_state(facts.auth_enabled, facts.alarms) if facts else ""
@@ -141,7 +141,7 @@ def verify(
     )
 
 
-def examine(path: pathlib.Path) -> int:
+def check_pages(path: pathlib.Path) -> int:
     """Check every page of a database with `etcdutl`. A trailing hash is optional.
 
     Returns:
@@ -174,7 +174,7 @@ def database_size(path: pathlib.Path) -> int:
         return file.meta.size
 
 
-def refuse_newer(path: pathlib.Path, *, empty: bool = False) -> None:
+def check_version(path: pathlib.Path, *, empty: bool = False) -> None:
     """Check that the installed etcd is new enough to restore an already verified snapshot.
 
     Args:
@@ -238,7 +238,7 @@ def restore(
     try:
         etcdutl.run(command, f"{snapshot} cannot be restored", size)
         if bump and not etcdutl.can_bump():
-            bbolt_writer.bump(database, bump)
+            bbolt_writer.bump_revision(database, bump)
         files.fsync_tree(part)
         if directory.exists():
             directory.rmdir()
@@ -252,7 +252,7 @@ def restore(
     return directory
 
 
-def restore_outside(
+def restore_untrusted(
     snapshot: pathlib.Path, folder: int, name: str, token: str, peer_url: str
 ) -> None:
     """Restore an untrusted snapshot into `data` within an open directory, for inspection.
@@ -272,7 +272,7 @@ def restore_outside(
         errors.ToolError: `etcdutl` failed.
     """
     size = _stat(snapshot).st_size
-    refuse_full(files.through(folder), size)
+    refuse_full(files.descriptor_path(folder), size)
     with snapshot.open("rb") as file:
         os.fchmod(file.fileno(), 0o644)  # safe: only root can enter its directory
         command = [
@@ -337,7 +337,7 @@ def _check_version(
         raise errors.SnapshotError(
             f"{path} was taken from etcd {versions.dotted(written_by)}, but etcd "
             f"{versions.dotted(installed)} is installed. Before you restore it, "
-            f"{versions.road_to_restore(installed, written_by, empty=empty)}"
+            f"{versions.restore_instructions(installed, written_by, empty=empty)}"
         )
 
 
@@ -390,12 +390,14 @@ def _status(path: pathlib.Path) -> dict[str, Any]:
     try:
         completed = etcdutl.run(command, f"Cannot check {path}", path.stat().st_size)
     except errors.ToolError as error:
-        if not error.output or temporary.lacks(error.output):  # not the file's fault
+        if not error.output or temporary.is_resource_error(error.output):  # not the file's fault
             raise
-        raise errors.BadHashError(f"{path} is damaged: {etcdutl.told(error.output)}") from error
+        raise errors.BadHashError(
+            f"{path} is damaged: {etcdutl.error_line(error.output)}"
+        ) from error
     try:
         return untrusted.json_object(completed.stdout)
-    except OutsideError as error:
+    except InputError as error:
         raise errors.ToolError(f"Cannot check {path}", completed.stdout) from error
 
 

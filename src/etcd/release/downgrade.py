@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     Connect = Callable[[], contextlib.AbstractContextManager[Client]]
 
 
-def lower(connect: Connect, version: str, wait: float) -> bool:
+def downgrade_storage(connect: Connect, version: str, wait: float) -> bool:
     """Start or continue the downgrade; return whether every member has finished it.
 
     Args:

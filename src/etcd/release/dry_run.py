@@ -26,7 +26,7 @@ from etcd.offline import snapshot
 from etcd.release import downgrade
 from etcd.server import config as etcd_config
 from etcd.server import service, temporary
-from etcd.server.temporary import ScratchError
+from etcd.server.temporary import TemporaryEtcdError
 from etcd.storage import bbolt, wal
 from machine import files
 
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 
-WAIT = 120.0  # seconds for etcd to start, in addition to the time to read its database
+READY_TIMEOUT = 120.0  # seconds for etcd to start, in addition to the time to read its database
 _WRITES = 3
 _KEY = b"\0etcd-charm/rehearsal"
 _RAFT_SNAPSHOT_NAME = re.compile(r"[0-9a-f]{16}-[0-9a-f]{16}\.snap")  # term and index
@@ -43,7 +43,7 @@ _ZEROS = bytes(64 << 10)
 _LARGEST_SNAPSHOT = 64 << 20  # bytes; a raft snapshot holds the membership but no keys
 
 
-def why_not(
+def find_problem(
     program: pathlib.Path,
     config: etcd_config.Config,
     snapshot_file: pathlib.Path,
@@ -88,7 +88,7 @@ def why_not(
         shutil.rmtree(folder, ignore_errors=True)
 
 
-def rewrites_log(runs: tuple[int, ...], to: tuple[int, ...]) -> bool:
+def needs_raft_snapshot(runs: tuple[int, ...], to: tuple[int, ...]) -> bool:
     """Return whether an upgrade needs a new raft snapshot first, so that it skips old WAL entries.
 
     etcd 3.7 crashes on entries that 3.5 wrote (seen with 3.7.3). They are replayed until the next
@@ -104,7 +104,7 @@ def newest_snapshot(data_dir: pathlib.Path) -> str:
 
 def _raft_snapshots(data_dir: pathlib.Path) -> list[pathlib.Path]:
     """Return the raft snapshot files. Like etcd, ignore files with other names."""
-    found = files.listed(data_dir / "member" / "snap", ".snap")
+    found = files.list_directory(data_dir / "member" / "snap", ".snap")
     return [path for path in found if _RAFT_SNAPSHOT_NAME.fullmatch(path.name)]
 
 
@@ -120,13 +120,13 @@ def raft_snapshot(data_dir: pathlib.Path) -> tuple[str, bytes]:
     if not (name := newest_snapshot(data_dir)):
         return "", b""
     path = data_dir / "member" / "snap" / name
-    with files.opened(path) as descriptor:
+    with files.open_file(path) as descriptor:
         if (size := os.fstat(descriptor).st_size) > _LARGEST_SNAPSHOT:
             raise errors.DataError(f"{path} is too large for a raft snapshot ({size} bytes)")
         return name, os.read(descriptor, size)
 
 
-def misread(snapshot_file: pathlib.Path, members: Iterable[Member]) -> list[str]:
+def membership_mismatches(snapshot_file: pathlib.Path, members: Iterable[Member]) -> list[str]:
     """Describe each difference between the members in a snapshot and etcd's member list.
 
     etcd 3.6 trusts the database, so after an upgrade it would fail to start or dial removed
@@ -146,14 +146,14 @@ def misread(snapshot_file: pathlib.Path, members: Iterable[Member]) -> list[str]
     return sorted(found)
 
 
-def room(data_dir: pathlib.Path, database: int) -> int:
+def required_bytes(data_dir: pathlib.Path, database: int) -> int:
     """Return the disk space that a dry run needs, in bytes, including the snapshot.
 
     Args:
         data_dir: the member's data directory.
         database: the size of its database in bytes.
     """
-    copied = (*wal.logs(data_dir), *_raft_snapshots(data_dir))
+    copied = (*wal.log_files(data_dir), *_raft_snapshots(data_dir))
     return 2 * database + sum(path.lstat().st_size for path in copied) + (256 << 20)
 
 
@@ -193,10 +193,10 @@ def _copy(
     with (member / "snap" / "db").open("r+b") as database:
         database.truncate(snapshot_file.stat().st_size - snapshot_stream.SNAPSHOT_HASH)
     (member / "wal").mkdir()
-    for path in wal.logs(data_dir):
+    for path in wal.log_files(data_dir):
         with contextlib.suppress(FileNotFoundError):
             _copy_sparse(path, member / "wal" / path.name)
-    logs = wal.logs(target)
+    logs = wal.log_files(target)
     since = int(newest_snapshot(target)[17:33] or "0", 16)
     if (names and not older) or (logs and int(logs[0].name[17:33], 16) > since):
         raise errors.DataError("The member took too many writes while its database was copied")
@@ -208,7 +208,7 @@ def _truncate_wal(logs: list[pathlib.Path], applied: int) -> None:
     for number, log in enumerate(logs):
         end = 0
         for record in wal.records(log):
-            if record.kind == wal.SNAPSHOT and protowire.number(record.data, 1) > applied:
+            if record.kind == wal.SNAPSHOT and protowire.get_int(record.data, 1) > applied:
                 os.truncate(log, end)
                 for later in logs[number + 1 :]:
                     later.unlink()
@@ -222,7 +222,7 @@ def _copy_sparse(source: pathlib.Path, target: pathlib.Path) -> None:
     Writing 64 MiB of zeros for each file would slow the running member's disk.
     """
     with (
-        files.opened(source) as descriptor,
+        files.open_file(source) as descriptor,
         open(descriptor, "rb", closefd=False) as snapshot_file,
         target.open("xb") as made,
     ):
@@ -238,7 +238,7 @@ def _run_release(
     program: pathlib.Path, config: etcd_config.Config, folder: pathlib.Path, downgrade_to: str = ""
 ) -> str:
     """Return why a release fails on the copy, or "". Also downgrade the storage if requested."""
-    loopback = temporary.config(config.name, folder)
+    loopback = temporary.make_config(config.name, folder)
     isolated = dataclasses.replace(
         config,
         data_dir=loopback.data_dir,
@@ -254,7 +254,7 @@ def _run_release(
         revoked=None,
         compare=False,
     )
-    wait = WAIT + inspection.database_size(loopback.data_dir) / snapshot.SLOW_DISK
+    wait = READY_TIMEOUT + inspection.database_size(loopback.data_dir) / snapshot.SLOW_DISK
     until = time.monotonic() + wait
 
     def check_deadline() -> None:
@@ -262,12 +262,16 @@ def _run_release(
             raise errors.ToolError(f"etcd did not become ready within {wait:.0f} s")
 
     try:
-        with temporary.on_copy(isolated, program) as member, member.client() as online:
+        with temporary.run_on_copy(isolated, program) as member, member.client() as online:
             member.await_healthy(online, check_deadline)
             _exercise(online)
-            if downgrade_to and not downgrade.lower(member.client, downgrade_to, WAIT):
-                return f"the storage downgrade to {downgrade_to} took more than {WAIT:.0f} s"
-    except ScratchError as error:
+            if downgrade_to and not downgrade.downgrade_storage(
+                member.client, downgrade_to, READY_TIMEOUT
+            ):
+                return (
+                    f"the storage downgrade to {downgrade_to} took more than {READY_TIMEOUT:.0f} s"
+                )
+    except TemporaryEtcdError as error:
         if error.machine:
             raise errors.ToolError(f"Cannot dry-run the new etcd: {error}") from error
         return str(error)

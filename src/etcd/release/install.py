@@ -31,7 +31,7 @@ _TOOLS = ("rclone", "zstd")
 _NO_HOME = pathlib.Path("/nonexistent")
 
 
-def install(release: pathlib.Path | None, waits: int = apt.LOCKED) -> bool:
+def install(release: pathlib.Path | None, waits: int = apt.LOCK_TIMEOUT) -> bool:
     """Install etcd and the backup tools; return whether that succeeded.
 
     After a failure, `install_problem` returns the reason.
@@ -47,17 +47,17 @@ def install(release: pathlib.Path | None, waits: int = apt.LOCKED) -> bool:
         install_etcd(release, waits)
         _install_packages(*_TOOLS, waits=waits)
     except errors.EtcdError as error:
-        put_off(str(error))
+        record_failure(str(error))
         return False
     _PROBLEM.unlink(missing_ok=True)
     _BEGUN.unlink(missing_ok=True)
     return True
 
 
-def put_off(why: str) -> None:
+def record_failure(why: str) -> None:
     """Record why etcd cannot be installed. The charm retries on `update-status` and at boot."""
     users.ensure_user(service.USER, service.DATA_ROOT)  # hooks create its TLS keys meanwhile
-    owe_install()
+    mark_pending()
     files.ensure_dir(_PROBLEM.parent)
     files.write(_PROBLEM, why)
 
@@ -70,9 +70,9 @@ def begin_install(release: pathlib.Path | None, charm_dir: pathlib.Path) -> None
         charm_dir: the charm's directory.
     """
     users.ensure_user(service.USER, service.DATA_ROOT)  # hooks create its TLS keys meanwhile
-    owe_install()
+    mark_pending()
     try:
-        processes.checked(
+        processes.check_output(
             [
                 "systemd-run",
                 "--quiet",
@@ -88,20 +88,20 @@ def begin_install(release: pathlib.Path | None, charm_dir: pathlib.Path) -> None
         install(release)
 
 
-def failed_lately() -> bool:
+def failed_recently() -> bool:
     """Return whether the last attempt failed too recently to retry in this hook."""
     with contextlib.suppress(OSError):
         return 0 <= time.time() - _PROBLEM.stat().st_mtime < _RETRY_SECONDS
     return False
 
 
-def owe_install() -> None:
+def mark_pending() -> None:
     """Record that etcd still has to be installed on this machine."""
     files.ensure_dir(_BEGUN.parent)
     files.write(_BEGUN, "")
 
 
-def installing() -> bool:
+def is_installing() -> bool:
     """Return whether the background installation is running."""
     return _BEGUN.exists() and systemd.service_active(INSTALL_UNIT)
 
@@ -109,7 +109,7 @@ def installing() -> bool:
 def await_packages() -> bool:
     """Wait until the packages are downloaded; return False if they could not be."""
     _await_install(_fetched)
-    return (_fetched() and installing()) or service.installed()
+    return (_fetched() and is_installing()) or service.installed()
 
 
 def await_install() -> None:
@@ -143,12 +143,12 @@ def install_problem() -> str:
     return ""
 
 
-def _install_packages(*names: str, waits: int = apt.LOCKED) -> bool:
+def _install_packages(*names: str, waits: int = apt.LOCK_TIMEOUT) -> bool:
     on_download = f"test ! -e {_BEGUN} || echo fetched > {_BEGUN}"
     return apt.install(*names, fetched=on_download, waits=waits)
 
 
-def install_etcd(resource: pathlib.Path | None = None, waits: int = apt.LOCKED) -> None:
+def install_etcd(resource: pathlib.Path | None = None, waits: int = apt.LOCK_TIMEOUT) -> None:
     """Install an etcd release from the resource or from the distribution.
 
     The charm's systemd unit is written first, so that a package cannot start etcd with a default
@@ -162,9 +162,9 @@ def install_etcd(resource: pathlib.Path | None = None, waits: int = apt.LOCKED) 
     Raises:
         errors.InstallError: the installation failed. The previous release is still installed.
     """
-    data_root = service.unit_root() or service.DATA_ROOT
+    data_root = service.configured_data_root() or service.DATA_ROOT
     if in_use := _may_hold_data(data_root):
-        staging.keep_active()
+        staging.preserve_active()
     service.ensure_unit(data_root)
     if resource is not None and resource.is_file() and resource.stat().st_size > 0:
         release = staging.stage(resource)
@@ -172,7 +172,7 @@ def install_etcd(resource: pathlib.Path | None = None, waits: int = apt.LOCKED) 
         # A restore needs etcdctl, which is missing if apt was interrupted or installed only etcd.
         if not all((staging.PACKAGED / name).exists() for name in ("etcd", "etcdctl")):
             # Add the backup tools to this apt run if apt has them. etcd can run without them.
-            _install_packages(*_etcd_packages(), *filter(apt.known, _TOOLS), waits=waits)
+            _install_packages(*_etcd_packages(), *filter(apt.is_available, _TOOLS), waits=waits)
         release = staging.stage_packaged()
     if not in_use or not staging.active():
         staging.switch(release)
@@ -189,7 +189,7 @@ def _may_hold_data(data_root: pathlib.Path) -> bool:
         errors.InstallError: the root cannot be read.
     """
     try:
-        other_data = (files.listed(data_root / name, "") for name in ("prepared", "kept"))
+        other_data = (files.list_directory(data_root / name, "") for name in ("prepared", "kept"))
         if etcd_config.CONFIG.exists() and not files.is_folder(data_root / "kept"):
             return True
         return files.is_folder(data_root / "current") or any(other_data)
@@ -200,9 +200,9 @@ def _may_hold_data(data_root: pathlib.Path) -> bool:
 def _etcd_packages() -> tuple[str, ...]:
     """Return the distribution's package names for etcd. Older distributions have one package."""
     two = ("etcd-server", "etcd-client")
-    if not all(apt.known(name) for name in two) and not apt.known("etcd"):
+    if not all(apt.is_available(name) for name in two) and not apt.is_available("etcd"):
         apt.update()
-    return two if all(apt.known(name) for name in two) else ("etcd",)
+    return two if all(apt.is_available(name) for name in two) else ("etcd",)
 
 
 def main() -> int:

@@ -44,17 +44,17 @@ def active() -> str:
     return _linked_release(service.INSTALLED)
 
 
-def offered() -> str:
+def staged() -> str:
     """Return the release last staged from the resource or the package, or "" if none."""
     return _linked_release(_staged_link())
 
 
-def before() -> str:
+def previous() -> str:
     """Return the release that was active before this one, or "" if it is no longer retained."""
     return _linked_release(_previous_link())
 
 
-def age() -> float:
+def seconds_since_switch() -> float:
     """Return the seconds since the last release switch, or 0 without a previous release."""
     with contextlib.suppress(OSError):
         return max(0.0, time.time() - _previous_link().lstat().st_mtime)
@@ -66,7 +66,7 @@ def folder(release: str) -> pathlib.Path:
     return service.INSTALLED.parent / f"etcd-{release}"
 
 
-def keep_active() -> None:
+def preserve_active() -> None:
     """Give the running release its own directory, if a package or an earlier charm installed it.
 
     After that, a package upgrade no longer changes the binary that etcd runs. etcd keeps running.
@@ -78,7 +78,7 @@ def keep_active() -> None:
     if old is None and not (PACKAGED / "etcd").exists():
         return
     release = _preserve_binaries(old or PACKAGED)
-    files.switch(link, folder(release))
+    files.replace_symlink(link, folder(release))
     link_commands()
     # Without the digest file, an operator created the link and owns its target.
     if old is not None and (old / _RESOURCE_DIGEST).exists():
@@ -88,18 +88,18 @@ def keep_active() -> None:
 def stage_packaged() -> str:
     """Stage the binaries of the distribution's package; return the release name."""
     if not _is_packaged(_staged_link()):
-        files.switch(_staged_link(), folder(_preserve_binaries(PACKAGED)))
-    return offered()
+        files.replace_symlink(_staged_link(), folder(_preserve_binaries(PACKAGED)))
+    return staged()
 
 
-def packaged_moved() -> bool:
+def package_changed() -> bool:
     """Return whether the package's binaries changed since they were staged and dpkg has finished.
 
     The server and the tools are separate packages, which dpkg unpacks one after the other.
     """
     by_resource = (_staged_link() / _RESOURCE_DIGEST).exists()
     changed = not by_resource and (PACKAGED / "etcd").exists() and not _is_packaged(_staged_link())
-    return changed and not apt.unpacks()
+    return changed and not apt.dpkg_in_progress()
 
 
 def stage(tarball: pathlib.Path) -> str:
@@ -112,10 +112,10 @@ def stage(tarball: pathlib.Path) -> str:
     for known in _folders():
         with contextlib.suppress(OSError):
             if (known / _RESOURCE_DIGEST).read_text().strip() == digest:
-                files.switch(_staged_link(), known)
+                files.replace_symlink(_staged_link(), known)
                 return _linked_release(_staged_link())
     release = unpack(tarball, digest)
-    files.switch(_staged_link(), folder(release))
+    files.replace_symlink(_staged_link(), folder(release))
     return release
 
 
@@ -131,14 +131,14 @@ def unpack(tarball: pathlib.Path, digest: str = "") -> str:
     """
     with _working_directory() as working:
         release_tarball.unpack(tarball, working)
-        version = release_tarball.check(working)
+        version = release_tarball.check_binaries(working)
         if digest:
             (working / _RESOURCE_DIGEST).write_text(f"{digest}\n")
         files.fsync_tree(working)
         return _finish_release(working, version)
 
 
-def lent() -> pathlib.Path:
+def transfer_tarball() -> pathlib.Path:
     """Return the path of the release tarball that this unit serves to other units."""
     return service.INSTALLED.with_name("etcd.lent")
 
@@ -154,12 +154,12 @@ def switch(release: str) -> None:
     if not (folder(release) / "etcd").exists():
         raise errors.DataError(f"etcd {release} is no longer on this machine")
     if active():
-        files.switch(_previous_link(), folder(active()))
-    files.switch(service.INSTALLED, folder(release))
+        files.replace_symlink(_previous_link(), folder(active()))
+    files.replace_symlink(service.INSTALLED, folder(release))
     link_commands()
 
 
-def tidy(*, forget: bool) -> None:
+def remove_unused(*, forget: bool) -> None:
     """Remove releases that no link points to, and partial ones left by killed processes.
 
     Args:
@@ -167,7 +167,7 @@ def tidy(*, forget: bool) -> None:
     """
     if forget:
         _previous_link().unlink(missing_ok=True)
-    wanted = {folder(name) for name in (active(), offered(), before()) if name}
+    wanted = {folder(name) for name in (active(), staged(), previous()) if name}
     for each in _folders():
         if each not in wanted:
             shutil.rmtree(each, ignore_errors=True)
@@ -187,7 +187,7 @@ def link_commands() -> None:
         with contextlib.suppress(OSError):
             packaged = target.samefile(PACKAGED / name)
         if target.exists() and not packaged and (ours or not os.path.lexists(link)):
-            files.switch(link, target)
+            files.replace_symlink(link, target)
         elif ours and (packaged or not target.exists()):
             link.unlink()
 
@@ -225,7 +225,7 @@ def _linked_release(link: pathlib.Path) -> str:
     except OSError as error:
         if error.errno in (errno.ENOENT, errno.ENOTDIR, errno.EINVAL):
             return ""
-        raise errors.UnreadError(f"Cannot read {link}: {error.strerror}") from error
+        raise errors.UnreadableError(f"Cannot read {link}: {error.strerror}") from error
 
 
 def _folders() -> Iterator[pathlib.Path]:
@@ -278,7 +278,7 @@ def _update_tools(working: pathlib.Path, target: pathlib.Path) -> None:
     The `etcd` file is left alone, because a new mtime would trigger a restart.
     """
     with contextlib.suppress(errors.InstallError):  # the tools are newer than the etcd package
-        release_tarball.check(working)
+        release_tarball.check_binaries(working)
         for name in _PROGRAMS[1:]:
             if (working / name).exists():
                 files.rename(working / name, target / name)

@@ -114,7 +114,7 @@ def pack(folder: pathlib.Path, tarball: pathlib.Path) -> None:
         archive.addfile(entry, io.BytesIO(sums))
 
 
-def check(folder: pathlib.Path) -> tuple[int, int, int]:
+def check_binaries(folder: pathlib.Path) -> tuple[int, int, int]:
     """Check that the binaries in `folder` run here and share one version; return that version.
 
     Raises:

@@ -17,7 +17,7 @@ _MESSAGES = {
 }
 
 
-def problem(host: str, port: int) -> str:
+def bind_error(host: str, port: int) -> str:
     """Return why this process cannot listen on the address, or "" if it can."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     with socket.socket(family) as probe:
@@ -35,7 +35,7 @@ def main() -> None:
     """Print the first problem."""
     arguments = sys.argv[1:]
     found = (
-        problem(host, int(port))
+        bind_error(host, int(port))
         for host, port in zip(arguments[::2], arguments[1::2], strict=True)
     )
     print(next(filter(None, found), ""))

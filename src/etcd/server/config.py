@@ -20,12 +20,12 @@ CONFIG = pathlib.Path("/etc/etcd/etcd.conf.yaml")
 CLOSED_CONFIG = pathlib.Path("/etc/etcd/etcd-closed.conf.yaml")
 GATEWAY = "gateway"
 """Directory of the JSON gateway's client certificate. Its `ca.pem` holds the client CAs."""
-OWN_GATEWAY = (3, 5, 0)
+GATEWAY_CERT_SINCE = (3, 5, 0)
 """The first version whose gateway can have its own certificate instead of the server's."""
 CLOSED_TLS = "founder"
 """Directory of the admin certificate that etcd trusts while client access is blocked."""
 TLS = pathlib.Path("/etc/etcd/tls")
-REVOKED = TLS / "revoked.crl"
+CRL = TLS / "revoked.crl"
 """The CRL. etcd reads it at every handshake, so it must exist once it is configured."""
 LISTENING = pathlib.Path("/run/etcd/listening")
 TEMPLATES = pathlib.Path(__file__).resolve().parents[2] / "templates"
@@ -43,7 +43,7 @@ TLS_1_3_FROM = {(3, 4): (3, 4, 25), (3, 5): (3, 5, 8)}
 GiB = 1024**3
 
 
-class Initial(enum.Enum):
+class InitialClusterState(enum.Enum):
     """`initial-cluster-state`: whether a member without data bootstraps or joins."""
 
     NEW = "new"
@@ -56,7 +56,7 @@ def tls_files(name: str, root: pathlib.Path | None = None) -> pem_files.TLSFiles
     return pem_files.TLSFiles(folder / "ca.pem", folder / "cert.pem", folder / "key.pem")
 
 
-def served_tls(root: pathlib.Path | None = None) -> pem_files.TLSFiles:
+def server_tls_files(root: pathlib.Path | None = None) -> pem_files.TLSFiles:
     """Return the server certificate and key, with the CAs that clients are verified against.
 
     The CA that signed the server certificate is not necessarily trusted for clients.
@@ -96,12 +96,12 @@ class Config(EtcdOptions):
     advertise_client_urls: tuple[str, ...]
     listen_peer_urls: tuple[str, ...]
     advertise_peer_urls: tuple[str, ...]
-    server_tls: pem_files.TLSFiles = dataclasses.field(default_factory=served_tls)
+    server_tls: pem_files.TLSFiles = dataclasses.field(default_factory=server_tls_files)
     gateway_tls: pem_files.TLSFiles | None = None
     peer_tls: pem_files.TLSFiles = dataclasses.field(default_factory=lambda: tls_files("peer"))
     token: str = ""
     initial_cluster: str = ""
-    initial: Initial = Initial.EXISTING
+    initial: InitialClusterState = InitialClusterState.EXISTING
     gateway: bool = True
     metrics_urls: tuple[str, ...] = ()
     compare: bool = True
@@ -143,14 +143,14 @@ def render(config: Config, force_new_cluster: bool = False) -> str:
             "StopGRPCServiceOnDefrag=true",
         ],
         "ciphers": CIPHERS,
-        "own_gateway": OWN_GATEWAY,
+        "own_gateway": GATEWAY_CERT_SINCE,
         "force_new_cluster": force_new_cluster,
         "revoked": config.revoked and str(config.revoked),
     }
     return template("etcd.conf.yaml.j2").render(values)
 
 
-def unknown(config: Config) -> str:
+def unsupported_reason(config: Config) -> str:
     """Return why this etcd version cannot apply the configuration, or "" if it can.
 
     A test start would not show this, because old versions ignore unknown options in the file.
@@ -177,23 +177,25 @@ def ensure_config(config: Config) -> bool:
 
 def digest(config: Config) -> str:
     """Return a hash of the configuration, ignoring the options that `lasting` removes."""
-    return hashlib.sha256(lasting(render(config)).encode()).hexdigest()
+    return hashlib.sha256(strip_startup_options(render(config)).encode()).hexdigest()
 
 
-def in_place(config: Config) -> bool:
+def matches_file(config: Config) -> bool:
     """Return whether the file on disk matches, ignoring the options that `lasting` removes."""
     with contextlib.suppress(OSError):
-        return lasting(CONFIG.read_text()) == lasting(render(config))
+        return strip_startup_options(CONFIG.read_text()) == strip_startup_options(render(config))
     return False
 
 
-def lasting(text: str) -> str:
+def strip_startup_options(text: str) -> str:
     """Return the text without the options that matter only at start-up.
 
     These are the `initial-*` options and the initial corruption check.
     """
-    lines = (x for x in text.splitlines(keepends=True) if not re.match(FOUNDING, x))
-    return "".join(re.sub(COMPARING, "", line) for line in lines)
+    lines = (
+        x for x in text.splitlines(keepends=True) if not re.match(BOOTSTRAP_OPTION_PATTERN, x)
+    )
+    return "".join(re.sub(CORRUPT_CHECK_PATTERN, "", line) for line in lines)
 
 
 def closed_to_clients(config: Config) -> Config:
@@ -208,7 +210,7 @@ _LISTEN = re.compile(r'^listen-(client|peer)-urls: "([^"\n]{1,2000})"$', re.MULT
 _PLACE = re.compile(r"https://[0-9A-Za-z.:\[\]-]{1,260}:([0-9]{1,5})")
 
 
-def listening() -> frozenset[str]:
+def listening_urls() -> frozenset[str]:
     """Return the URLs that the running etcd was started with. Empty if etcd is not running."""
     return frozenset(url for urls in _places(LISTENING).values() for url in urls)
 
@@ -256,5 +258,5 @@ def template(name: str) -> Any:
     return environment.get_template(name)
 
 
-FOUNDING = "^initial-"
-COMPARING = "(initial-corrupt-check: |InitialCorruptCheck=)(true|false)"
+BOOTSTRAP_OPTION_PATTERN = "^initial-"
+CORRUPT_CHECK_PATTERN = "(initial-corrupt-check: |InitialCorruptCheck=)(true|false)"

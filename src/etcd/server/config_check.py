@@ -25,14 +25,14 @@ import errors
 from etcd.server import config as etcd_config
 from etcd.server import exit_reason, listeners, service, temporary
 from etcd.server.bind_check import NO_ADDRESS
-from etcd.server.config import Initial
+from etcd.server.config import InitialClusterState
 from etcd.server.exit_reason import FailureKind
 from machine import files, processes
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable, Sequence
 
-WAIT = 60.0  # seconds; a busy machine can be slow to start etcd
+READY_TIMEOUT = 60.0  # seconds; a busy machine can be slow to start etcd
 _BIND_TIMEOUT = 20.0  # seconds
 _POLL = 0.1  # seconds
 _MAX_LOG_BYTES = 1 << 20  # bytes
@@ -50,7 +50,7 @@ _SKIPPED_DIRECTIVES = (
 )
 
 
-def why_not(config: etcd_config.Config, folder: pathlib.Path) -> str:
+def find_problem(config: etcd_config.Config, folder: pathlib.Path) -> str:
     """Return why etcd cannot start with this configuration, or "" if it can.
 
     Args:
@@ -115,7 +115,9 @@ def _test_start(config: etcd_config.Config, folder: pathlib.Path) -> str:
     files.write(text, etcd_config.render(trial), 0o644)
     name = f"etcd-trial-{secrets.token_hex(8)}"
     own = {**service.environment(), "NOTIFY_SOCKET": f"@{name}"}
-    command = processes.alone([str(service.binary("etcd")), "--config-file", str(text)], **own)
+    command = processes.with_clean_environment(
+        [str(service.binary("etcd")), "--config-file", str(text)], **own
+    )
     by_systemd = not os.geteuid() and _SYSTEMD.is_dir() and service.UNIT_FILE.exists()
     with (
         _notify_socket(name) as notify,
@@ -133,7 +135,7 @@ def _test_start(config: etcd_config.Config, folder: pathlib.Path) -> str:
                     processes.run(["systemctl", "stop", f"{name}.service"], 60)
             _terminate(process)
         log.seek(0)
-        lines = exit_reason.lines(log.read(_MAX_LOG_BYTES).decode(errors="replace"))
+        lines = exit_reason.split_lines(log.read(_MAX_LOG_BYTES).decode(errors="replace"))
         return "" if ready else _rejection_reason(lines, process.returncode)
 
 
@@ -150,7 +152,7 @@ def _on_loopback(config: etcd_config.Config, folder: pathlib.Path) -> etcd_confi
         advertise_peer_urls=(peer_url,),
         metrics_urls=(),
         token="trial",  # noqa: S106 - a cluster token, not a password
-        initial=Initial.NEW,
+        initial=InitialClusterState.NEW,
         initial_cluster=f"{config.name}={peer_url}",
         heartbeat_ms=min(config.heartbeat_ms, election // 5),
         election_ms=election,
@@ -167,7 +169,7 @@ def _systemd_run_prefix(name: str, folder: pathlib.Path) -> list[str]:
         if "=" in line and not line.startswith(("#", *_SKIPPED_DIRECTIVES))
     ]
     # systemd owns the process, so without a time limit it would outlive a killed hook.
-    time_limit = f"RuntimeMaxSec={WAIT + _BIND_TIMEOUT:.0f}"
+    time_limit = f"RuntimeMaxSec={READY_TIMEOUT + _BIND_TIMEOUT:.0f}"
     limits += [f"ReadWritePaths={folder}", "TimeoutStopSec=10", time_limit]
     return [
         *("systemd-run", "--quiet", "--collect", "--wait", "--pipe", f"--unit={name}"),
@@ -197,7 +199,7 @@ def _await_ready(notify: socket.socket, process: subprocess.Popen[bytes], user: 
     Raises:
         errors.ToolError: neither happened within `READY_TIMEOUT`.
     """
-    until = time.monotonic() + WAIT
+    until = time.monotonic() + READY_TIMEOUT
     while time.monotonic() < until:
         if select.select([notify], [], [], _POLL)[0]:
             if _receive_ready(notify, user):
@@ -205,7 +207,8 @@ def _await_ready(notify: socket.socket, process: subprocess.Popen[bytes], user: 
         elif process.poll() is not None:
             return False
     raise errors.ToolError(
-        f"etcd did not become ready within {WAIT:.0f} s in a check of its new configuration. "
+        f"etcd did not become ready within {READY_TIMEOUT:.0f} s in a check of its new "
+        "configuration. "
         "The previous configuration stays in use. The charm will retry"
     )
 
@@ -235,12 +238,12 @@ def _rejection_reason(lines: Sequence[str], code: int) -> str:
     Raises:
         errors.ToolError: etcd logged no cause, or one unrelated to the configuration.
     """
-    failure = exit_reason.reason(lines) or exit_reason.last_complaint(lines)
+    failure = exit_reason.parse_failure(lines) or exit_reason.parse_last_error(lines)
     if failure is None or failure.kind in _UNRELATED_FAILURES:
-        why = failure.sentence if failure else f"etcd exited with code {code}"
+        why = failure.message if failure else f"etcd exited with code {code}"
         raise errors.ToolError(
             f"Cannot check etcd's new configuration: {why}. The previous configuration stays in "
             "use. The charm will retry",
             "\n".join(lines[-20:]),
         )
-    return failure.sentence
+    return failure.message

@@ -47,20 +47,20 @@ class Failure:
     """
 
     kind: FailureKind
-    sentence: str
-    differs: int = 0
+    message: str
+    differing_members: int = 0
     last_index: int | None = None
     retrying: bool = False
 
     @property
-    def data_broken(self) -> bool:
+    def blames_data(self) -> bool:
         """Whether etcd says that its data is unusable.
 
         Confirm this with `integrity.confirm_failure` before acting on it.
         """
         # A log that lost acknowledged entries stays unsafe, even if a later start succeeds.
         undecided = self.retrying and self.last_index is None
-        return not (self.differs or undecided) and self.kind in (
+        return not (self.differing_members or undecided) and self.kind in (
             FailureKind.REMOVED,
             FailureKind.CORRUPT,
             FailureKind.BAD_WAL,
@@ -69,7 +69,7 @@ class Failure:
     @property
     def wal_damaged(self) -> bool:
         """Whether etcd blames its write-ahead log, so that the database file may be intact."""
-        return self.data_broken and self.kind is FailureKind.BAD_WAL
+        return self.blames_data and self.kind is FailureKind.BAD_WAL
 
 
 _REASONS: tuple[tuple[str, FailureKind, str], ...] = (
@@ -123,7 +123,7 @@ _STARTING = ("Starting etcd", f"Starting {service.UNIT}")
 _EXITED = (f"{service.UNIT}: Main process exited", f"{service.UNIT}: Failed with result")
 
 
-def lines(log: str) -> list[str]:
+def split_lines(log: str) -> list[str]:
     """Split etcd's log at newlines only.
 
     `str.splitlines` also splits at other characters, which a client could use to forge a line.
@@ -131,7 +131,7 @@ def lines(log: str) -> list[str]:
     return log.split("\n")
 
 
-def reason(lines: Sequence[str]) -> Failure | None:
+def parse_failure(lines: Sequence[str]) -> Failure | None:
     """Return the cause of an exit from etcd's JSON log lines, or None if they show none.
 
     Only fatal messages count, because other lines can contain text that clients sent.
@@ -152,7 +152,7 @@ _PLAIN_ERROR = re.compile(r"[0-9-]{10} [0-9:.]+ [CE] \| (?:[a-z/]+: )?(.+)")
 """The format that etcd 3.4 uses before its JSON logger is set up."""
 
 
-def last_complaint(lines: Sequence[str]) -> Failure | None:
+def parse_last_error(lines: Sequence[str]) -> Failure | None:
     """Return the last error that etcd logged at any level.
 
     If etcd cannot read a file, it logs only a warning before it exits. Use this only for an etcd
@@ -217,7 +217,7 @@ def _printable(text: str) -> str:
     return "".join(c if c.isprintable() else "?" for c in text[:200])
 
 
-def why_failed() -> Failure | None:
+def read_last_failure() -> Failure | None:
     """Return why etcd last exited, or None if the journal does not show it.
 
     Reading a large journal on a slow disk can time out. The result is then None too, and the charm
@@ -228,9 +228,9 @@ def why_failed() -> Failure | None:
     etcd, so without the wait every hook could find an attempt in progress and decide nothing.
     """
     found = _read_journal()
-    if found is None or found.data_broken or not found.retrying:
+    if found is None or found.blames_data or not found.retrying:
         return found
-    if not dataclasses.replace(found, retrying=False).data_broken:
+    if not dataclasses.replace(found, retrying=False).blames_data:
         return found
     return _read_journal() if service.await_exit(_ATTEMPT_TIMEOUT) else found
 
@@ -239,15 +239,15 @@ def _read_journal() -> Failure | None:
     """Return why etcd last exited, according to the end of its journal."""
     command = ["journalctl", "--unit", service.UNIT, "--output", "cat", "--no-pager"]
     try:
-        completed = processes.completed([*command, "--lines", "300"], timeout=20)
+        completed = processes.run_tool([*command, "--lines", "300"], timeout=20)
     except errors.ToolError:
         return None
-    before, last = _split_at_last_start(lines(completed.stdout))
-    found = reason(last)
+    before, last = _split_at_last_start(split_lines(completed.stdout))
+    found = parse_failure(last)
     if found is not None or any(line.startswith(_EXITED) for line in last):
         return found
-    found = reason(_split_at_last_start(before)[1])  # the last attempt is still in progress
-    return found and dataclasses.replace(found, differs=0, retrying=True)
+    found = parse_failure(_split_at_last_start(before)[1])  # the last attempt is still in progress
+    return found and dataclasses.replace(found, differing_members=0, retrying=True)
 
 
 def _split_at_last_start(journal: Sequence[str]) -> tuple[Sequence[str], Sequence[str]]:

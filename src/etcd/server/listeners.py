@@ -15,7 +15,7 @@ _LOOPBACK = "127.0.0.1"
 
 def urls() -> frozenset[str]:
     """Return the client and peer URLs of the running etcd; empty if it is not running."""
-    return etcd_config.listening() or frozenset(
+    return etcd_config.listening_urls() or frozenset(
         etcd_config.url(host, port) for host, port in _unrecorded_sockets()
     )
 

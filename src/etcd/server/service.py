@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 import errors
 from cluster.model.view import Service
 from etcd.datadir import inspection, stamp
-from etcd.datadir.root import Root
+from etcd.datadir.root import DataRoot
 from etcd.server import config as etcd_config
 from machine import files, libraries, processes, systemd
 
@@ -27,23 +27,25 @@ USER = "etcd"
 UNIT_FILE = pathlib.Path("/etc/systemd/system/etcd.service")
 STARTED = pathlib.Path("/run/etcd/started")
 INSTALLED = pathlib.Path("/usr/local/lib/etcd")  # a link to the active release; see `staging`
-HOME = pathlib.Path(__file__).resolve().parents[4]
+UNIT_DIR = pathlib.Path(__file__).resolve().parents[4]
 """The Juju unit's directory. It disappears when the unit is removed, even by force."""
 DATA_ROOT = pathlib.Path("/var/lib/etcd")
-GRACE = 1.0  # seconds that etcd gets to exit before it is killed, when the whole cluster stops
+KILL_GRACE_SECONDS = (
+    1.0  # seconds that etcd gets to exit before it is killed, when the whole cluster stops
+)
 STOP_SECONDS = 120  # above etcd's longest request timeout: 5 s plus two elections of 50 s
 _STARTING = ("condition", "start-pre", "start")  # systemd's substates before etcd is ready
 
 
-def is_closed() -> bool:
+def blocks_clients() -> bool:
     """Return whether client access to this unit's current data is blocked."""
-    root = unit_root()
+    root = configured_data_root()
     with contextlib.suppress(OSError):
-        return root is not None and Root(root).is_closed()
+        return root is not None and DataRoot(root).blocks_clients()
     return False
 
 
-def open_to_clients(root: Root, wait: float = 0.0) -> bool:
+def open_to_clients(root: DataRoot, wait: float = 0.0) -> bool:
     """Unblock client access and restart etcd if it was running; return whether it was blocked.
 
     If the charm later rolls the restore back, the writes of those clients are lost.
@@ -52,11 +54,11 @@ def open_to_clients(root: Root, wait: float = 0.0) -> bool:
         root: this unit's data root.
         wait: seconds to wait for etcd to become ready.
     """
-    if not root.is_closed():
+    if not root.blocks_clients():
         return False
     # Stop first: if this process dies midway, the charm finds etcd stopped and starts it.
     ran = stop(last=True)
-    root.open()
+    root.unblock_clients()
     if ran:
         start(wait)
     return True
@@ -70,9 +72,9 @@ def ensure_unit(data_root: pathlib.Path) -> bool:
     """
     text = etcd_config.template("etcd.service.j2").render(
         data_root=data_root,
-        home=HOME,
-        fenced=stamp.FENCED,
-        closed=data_root / "current" / inspection.CLOSED,
+        home=UNIT_DIR,
+        fenced=stamp.FENCE_FILE,
+        closed=data_root / "current" / inspection.CLOSED_MARKER,
         config=etcd_config.CONFIG,
         closed_config=etcd_config.CLOSED_CONFIG,
         user=USER,
@@ -90,7 +92,7 @@ def ensure_unit(data_root: pathlib.Path) -> bool:
 def _command() -> list[str]:
     """Return the command that runs etcd in a clean environment, with systemd's notify socket."""
     own = {**environment(), "NOTIFY_SOCKET": "$$NOTIFY_SOCKET"}
-    return processes.alone([str(binary("etcd", must_exist=False))], **own)
+    return processes.with_clean_environment([str(binary("etcd", must_exist=False))], **own)
 
 
 def environment() -> dict[str, str]:
@@ -100,7 +102,7 @@ def environment() -> dict[str, str]:
     return {"ETCD_UNSUPPORTED_ARCH": name} if name else {}
 
 
-def unit_root() -> pathlib.Path | None:
+def configured_data_root() -> pathlib.Path | None:
     """Return the data root named in the systemd unit, or None if the charm has written no unit."""
     with contextlib.suppress(OSError):
         for line in UNIT_FILE.read_text().splitlines():
@@ -141,7 +143,7 @@ def stop(*, last: bool = False) -> bool:
     changed = state() in (Service.RUNNING, Service.FAILED)
     if changed and last:
         try:
-            _systemctl("stop", UNIT, timeout=GRACE)
+            _systemctl("stop", UNIT, timeout=KILL_GRACE_SECONDS)
         except errors.ToolError:  # timed out
             _systemctl("kill", "--signal=KILL", UNIT, check=False)
     _systemctl("stop", UNIT, timeout=STOP_SECONDS + 30, check=changed)
@@ -149,7 +151,7 @@ def stop(*, last: bool = False) -> bool:
     return changed
 
 
-def end() -> None:
+def force_stop() -> None:
     """Stop etcd at once, and kill it directly if `systemctl` fails.
 
     Older versions of systemd require more privileges than the caller may have. The conditions in
@@ -191,7 +193,7 @@ def state() -> Service:
     return Service.STOPPED
 
 
-def stale() -> bool:
+def needs_restart() -> bool:
     """Return whether the running etcd needs a restart to use what is on disk now.
 
     That covers its configuration, its trusted CAs, its binary and the system libraries.
@@ -251,7 +253,7 @@ def version(program: pathlib.Path | None = None) -> tuple[int, int, int]:
 @functools.lru_cache(maxsize=8)
 def _version(path: str, changed_ns: int, size: int) -> tuple[int, int, int]:
     del changed_ns, size  # only part of the cache key, so that a replaced binary is run again
-    completed = processes.completed([path, "--version"], environment=environment())
+    completed = processes.run_tool([path, "--version"], environment=environment())
     match = re.search(r"etcd Version: (\d{1,9})\.(\d{1,9})\.(\d{1,9})", completed.stdout)
     if completed.returncode or not match:
         raise errors.ToolError(
@@ -270,7 +272,8 @@ def _fingerprint_command() -> str:
     trust = " ".join(str(path) for path in _trusted_ca_files())
     program = binary("etcd", must_exist=False)
     return (
-        f'( sed -E "/{etcd_config.FOUNDING}/d; s/{etcd_config.COMPARING}//" $$c; cat {trust}; '
+        f'( sed -E "/{etcd_config.BOOTSTRAP_OPTION_PATTERN}/d; '
+        f's/{etcd_config.CORRUPT_CHECK_PATTERN}//" $$c; cat {trust}; '
         f'stat -L -c "%%s %%Y" {program} ) 2>/dev/null | sha256sum'
     )
 
@@ -281,9 +284,9 @@ def _fingerprint() -> str:
     The `initial-*` options and the start-up hash check are excluded: they affect one start only.
     """
     digest = hashlib.sha256()
-    config = etcd_config.CLOSED_CONFIG if is_closed() else etcd_config.CONFIG
+    config = etcd_config.CLOSED_CONFIG if blocks_clients() else etcd_config.CONFIG
     with contextlib.suppress(OSError):
-        digest.update(etcd_config.lasting(config.read_text()).encode())
+        digest.update(etcd_config.strip_startup_options(config.read_text()).encode())
     for path in _trusted_ca_files():
         with contextlib.suppress(OSError):
             digest.update(path.read_bytes())
@@ -321,7 +324,7 @@ def await_exit(wait: float) -> bool:
 def _systemctl(
     *arguments: str, timeout: float = 30.0, check: bool = True
 ) -> subprocess.CompletedProcess[str]:
-    completed = processes.completed(["systemctl", *arguments], timeout)
+    completed = processes.run_tool(["systemctl", *arguments], timeout)
     if check and completed.returncode:
         raise errors.ToolError(
             f"systemctl {' '.join(arguments)} failed", completed.stdout + completed.stderr

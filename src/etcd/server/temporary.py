@@ -40,7 +40,7 @@ _RESOURCE_ERROR = re.compile(
 )
 
 
-class ScratchError(errors.EtcdError):
+class TemporaryEtcdError(errors.EtcdError):
     """The temporary etcd exited. The message gives the cause.
 
     Attributes:
@@ -90,7 +90,7 @@ class Member:
             else:
                 return
 
-    def refuse_ended(self, error: errors.UnfinishedError) -> None:
+    def raise_if_exited(self, error: errors.UnfinishedError) -> None:
         """After a failed request, raise the cause of etcd's exit if it has exited or is exiting.
 
         Raises:
@@ -109,20 +109,24 @@ class Member:
             self.process.kill()
             self.process.wait()
 
-    def _failure(self) -> ScratchError:
+    def _failure(self) -> TemporaryEtcdError:
         code = self.process.returncode
-        found = exit_reason.reason(exit_reason.lines(self.log.read_text(errors="replace")))
-        sentence = found.sentence if found else f"etcd exited with code {code}"
+        found = exit_reason.parse_failure(
+            exit_reason.split_lines(self.log.read_text(errors="replace"))
+        )
+        sentence = found.message if found else f"etcd exited with code {code}"
         machine = found is not None and found.kind in _MACHINE_FAULTS
-        return ScratchError(sentence, machine or code == -signal.SIGKILL or lacks(sentence))
+        return TemporaryEtcdError(
+            sentence, machine or code == -signal.SIGKILL or is_resource_error(sentence)
+        )
 
 
-def lacks(output: str) -> bool:
+def is_resource_error(output: str) -> bool:
     """Return whether a program's output shows a lack of disk space, memory or other resources."""
     return bool(_RESOURCE_ERROR.search(output))
 
 
-def config(
+def make_config(
     name: str,
     folder: pathlib.Path,
     tls: pem_files.TLSFiles | None = None,
@@ -139,7 +143,7 @@ def config(
         options: other fields of `Config`.
     """
     client_url, peer_url = urls or (etcd_config.url("127.0.0.1", port) for port in free_ports(2))
-    tls = tls or certificate(folder)
+    tls = tls or create_certificate(folder)
     values: dict[str, Any] = {"quota_bytes": 64 * etcd_config.GiB, "log_level": "warn"}
     values |= {"gateway": False, **options}
     return etcd_config.Config(
@@ -207,7 +211,9 @@ def start(
 
 
 @contextlib.contextmanager
-def on_copy(config: etcd_config.Config, program: pathlib.Path | None = None) -> Generator[Member]:
+def run_on_copy(
+    config: etcd_config.Config, program: pathlib.Path | None = None
+) -> Generator[Member]:
     """Run etcd as a one-member cluster on a copy of a member's data, and stop it afterwards.
 
     The etcd user wrote that data, so it is untrusted and etcd runs as an unprivileged user.
@@ -220,17 +226,17 @@ def on_copy(config: etcd_config.Config, program: pathlib.Path | None = None) -> 
     Raises:
         TemporaryEtcdError: etcd exited while it was in use.
     """
-    worker = processes.worker()
-    files.give_tree(config.data_dir, worker.pw_name if worker else None)
+    worker = processes.worker_user()
+    files.chown_tree(config.data_dir, worker.pw_name if worker else None)
     for path in dataclasses.astuple(config.server_tls):
         path.chmod(0o644)
-    with files.folder(config.data_dir.parent) as folder:
+    with files.open_directory(config.data_dir.parent) as folder:
         os.fchmod(folder, 0o755)
         member = start(config, force_new_cluster=True, folder=folder, program=program)
         try:
             yield member
         except errors.UnfinishedError as error:
-            member.refuse_ended(error)
+            member.raise_if_exited(error)
             raise
         finally:
             member.stop()
@@ -258,7 +264,7 @@ def free_ports(count: int) -> list[int]:
         return [each.getsockname()[1] for each in sockets]
 
 
-def certificate(folder: pathlib.Path) -> pem_files.TLSFiles:
+def create_certificate(folder: pathlib.Path) -> pem_files.TLSFiles:
     """Create a CA and a certificate for CN=root on loopback, both valid for two days."""
     signer = Authority.create("scratch", days=2)
     pair = signer.sign("root", ["127.0.0.1"], days=2)

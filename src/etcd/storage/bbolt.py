@@ -99,7 +99,7 @@ class File:
             FormatError: it is not a bbolt file.
             OSError: it cannot be opened.
         """
-        with open(path, "rb", opener=files.regular) as file:
+        with open(path, "rb", opener=files.regular_file_opener) as file:
             try:
                 self._map = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
             except ValueError as error:
@@ -235,7 +235,7 @@ def revision(file: File) -> int:
     This is the higher of the last row's revision and the compacted revision, because a compaction
     may have removed the last row.
     """
-    newest = compacted(file)
+    newest = compacted_revision(file)
     last = file.last(file.bucket(b"key"))
     if last is not None and len(last[0]) >= 8:
         newest = max(newest, int.from_bytes(last[0][:8], "big"))
@@ -247,7 +247,7 @@ def auth_revision(file: File) -> int:
     return int.from_bytes(file.get(file.bucket(b"auth"), b"authRevision") or b"", "big")
 
 
-def compacted(file: File) -> int:
+def compacted_revision(file: File) -> int:
     """Return the oldest revision that can still be read; 1 if the store was never compacted."""
     newest = 1
     meta = file.bucket(b"meta")

@@ -23,7 +23,7 @@ _MAX_DEPTH = 40
 _BLOCK = 1 << 20
 
 
-def copy(source: pathlib.Path, target: pathlib.Path) -> tuple[int, str]:
+def copy_live_pages(source: pathlib.Path, target: pathlib.Path) -> tuple[int, str]:
     """Copy only the live pages of a snapshot; return the copy's size in bytes and its SHA-256.
 
     Args:
@@ -43,7 +43,7 @@ def copy(source: pathlib.Path, target: pathlib.Path) -> tuple[int, str]:
                 copying.finish(copying.root())
             except struct.error as error:
                 raise FormatError("a page ends before one of its elements") from error
-    return bbolt_writer.seal(target)
+    return bbolt_writer.append_hash(target)
 
 
 class _Copy:

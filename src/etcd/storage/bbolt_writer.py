@@ -31,7 +31,7 @@ _BLOCK = 1 << 20
 
 
 @contextlib.contextmanager
-def opened(path: pathlib.Path) -> Generator[Splice]:
+def edit(path: pathlib.Path) -> Generator[Editor]:
     """Yield an editor for a file, and commit its changes if the block succeeds.
 
     After an exception, the caller must discard the file.
@@ -43,12 +43,12 @@ def opened(path: pathlib.Path) -> Generator[Splice]:
     with bbolt.File(path) as file, path.open("r+b", buffering=_BLOCK) as raw:
         if len(file) < file.meta.size:
             raise FormatError("the file is shorter than its meta page says")
-        editor = Splice(file, raw)
+        editor = Editor(file, raw)
         yield editor
         editor.finish()
 
 
-class Splice:
+class Editor:
     """An edit in progress; see `edit`.
 
     Attributes:
@@ -62,7 +62,7 @@ class Splice:
         self._next = file.meta.pages
         self._trees: dict[bytes, Tree] = {}
 
-    def edge(self, name: bytes, before: bytes = _LAST) -> Tree:
+    def open_right_edge(self, name: bytes, before: bytes = _LAST) -> Tree:
         """Remove the keys from `before` onwards from a bucket, and return it for appending.
 
         Raises:
@@ -80,7 +80,7 @@ class Splice:
         for key, value in items:
             tree.append(key, value)
 
-    def write(self, kind: int, table: bytes, data: bytes, count: int) -> int:
+    def write_page(self, kind: int, table: bytes, data: bytes, count: int) -> int:
         """Append a page to the file; return its page number."""
         size = self.file.meta.page_size
         number, pages = self._next, -(-(bbolt.PAGE.size + len(table) + len(data)) // size)
@@ -126,7 +126,7 @@ class Tree:
     every branch has at least two children once the edge is written.
     """
 
-    def __init__(self, editor: Splice, root: bytes | None = None, before: bytes = _LAST) -> None:
+    def __init__(self, editor: Editor, root: bytes | None = None, before: bytes = _LAST) -> None:
         """Start an empty tree, or open the tree at `root` without its keys from `before` on."""
         self._editor = editor
         self._full = editor.file.meta.page_size - bbolt.PAGE.size
@@ -196,7 +196,7 @@ class Tree:
             table += form.pack(flags, distance, len(key), len(value))
             data += (key, value)
             distance += len(key) + len(value) - form.size
-        page = self._editor.write(bbolt.LEAF, bytes(table), b"".join(data), len(rows))
+        page = self._editor.write_page(bbolt.LEAF, bytes(table), b"".join(data), len(rows))
         return rows[0].key if rows else b"", page
 
     def _write_branch(self, children: list[tuple[bytes, int]]) -> tuple[bytes, int]:
@@ -206,14 +206,16 @@ class Tree:
             table += form.pack(distance, len(key), page)
             distance += len(key) - form.size
         data = b"".join(key for key, _ in children)
-        return children[0][0], self._editor.write(bbolt.BRANCH, bytes(table), data, len(children))
+        return children[0][0], self._editor.write_page(
+            bbolt.BRANCH, bytes(table), data, len(children)
+        )
 
 
 def _row_size(key: bytes, value: bytes) -> int:
     return bbolt.LEAF_ELEMENT.size + len(key) + len(value)
 
 
-def check(path: pathlib.Path) -> None:
+def check_branches(path: pathlib.Path) -> None:
     """Check that every branch has at least two children, in key order.
 
     Raises:
@@ -238,7 +240,7 @@ def _check_branch(file: bbolt.File, page: bytes, depth: int) -> None:
             _check_branch(file, file.page(child), depth - 1)
 
 
-def seal(path: pathlib.Path) -> tuple[int, str]:
+def append_hash(path: pathlib.Path) -> tuple[int, str]:
     """Append the file's SHA-256, as etcd does; return the new size and the new file's SHA-256."""
     digest = hashlib.sha256()
     with path.open("r+b", buffering=0) as file:
@@ -250,7 +252,7 @@ def seal(path: pathlib.Path) -> tuple[int, str]:
         return file.tell(), digest.hexdigest()
 
 
-def bump(path: pathlib.Path, amount: int) -> int:
+def bump_revision(path: pathlib.Path, amount: int) -> int:
     """Raise the revision of a restored database, and mark all earlier revisions compacted.
 
     For older tools, this does what `etcdutl snapshot restore --bump-revision --mark-compacted`
@@ -267,12 +269,12 @@ def bump(path: pathlib.Path, amount: int) -> int:
     Raises:
         FormatError: the file is not an etcd database, or the revision would overflow.
     """
-    with opened(path) as editor:
+    with edit(path) as editor:
         new = bbolt.revision(editor.file) + amount
         if new >= 1 << 63:  # revisions are signed 64-bit integers
             raise FormatError(f"revision {new} is too large")
         row = struct.pack(">QcQ", new, b"_", 0)
-        editor.edge(b"key").append(row, b"")
+        editor.open_right_edge(b"key").append(row, b"")
         marks = dict(editor.file.items(editor.file.bucket(b"meta")))
         editor.replace(b"meta", sorted({**marks, b"scheduledCompactRev": row}.items()))
     return new

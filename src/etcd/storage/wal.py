@@ -51,19 +51,19 @@ class State:
     commit: int
 
 
-def logs(data_dir: pathlib.Path) -> list[pathlib.Path]:
+def log_files(data_dir: pathlib.Path) -> list[pathlib.Path]:
     """Return the WAL files of a data directory in order; empty if etcd never ran on it.
 
     Raises:
         OSError: the directory cannot be listed.
     """
-    return files.listed(data_dir / "member" / "wal", ".wal")
+    return files.list_directory(data_dir / "member" / "wal", ".wal")
 
 
 def records(log: pathlib.Path) -> Iterator[Record]:
     """Yield the records of a WAL file up to the first incomplete one, ignoring checksums."""
     at = 0
-    with open(log, "rb", opener=files.regular) as file:
+    with open(log, "rb", opener=files.regular_file_opener) as file:
         while len(head := file.read(8)) == 8:
             (field,) = struct.unpack("<Q", head)
             size = field & ((1 << 56) - 1)
@@ -82,7 +82,7 @@ def records(log: pathlib.Path) -> Iterator[Record]:
 
 def _record(raw: memoryview, end: int) -> Record:
     kind, crc, data = 0, 0, memoryview(b"")
-    for number, value in protowire.walk(raw):
+    for number, value in protowire.iter_fields(raw):
         if isinstance(value, int):
             if number == 1:
                 kind = value
@@ -95,10 +95,10 @@ def _record(raw: memoryview, end: int) -> Record:
 
 def member_ids(data_dir: pathlib.Path) -> tuple[int, int] | None:
     """Return the member ID and cluster ID recorded in the WAL, or None if there are none."""
-    for log in logs(data_dir):
+    for log in log_files(data_dir):
         for record in records(log):
             if record.kind == METADATA:
-                return protowire.number(record.data, 1), protowire.number(record.data, 2)
+                return protowire.get_int(record.data, 1), protowire.get_int(record.data, 2)
     return None
 
 
@@ -108,15 +108,15 @@ def last_entry(data_dir: pathlib.Path) -> tuple[int, int]:
     An entry that a new leader rewrote supersedes the higher entries written before it.
     """
     snapshot_position = (0, 0)
-    for log in reversed(logs(data_dir)):  # the newest file may have only a snapshot record
+    for log in reversed(log_files(data_dir)):  # the newest file may have only a snapshot record
         entry = (0, 0)
         for record in records(log):
             if record.kind == ENTRY:
-                entry = (protowire.number(record.data, 2), protowire.number(record.data, 3))
+                entry = (protowire.get_int(record.data, 2), protowire.get_int(record.data, 3))
             elif record.kind == SNAPSHOT:
                 snapshot_position = max(
                     snapshot_position,
-                    (protowire.number(record.data, 2), protowire.number(record.data, 1)),
+                    (protowire.get_int(record.data, 2), protowire.get_int(record.data, 1)),
                 )
         if entry[1]:
             return entry if entry[1] >= snapshot_position[1] else snapshot_position
@@ -134,13 +134,13 @@ def commit_tail(data_dir: pathlib.Path) -> int:
     Raises:
         ValueError: the WAL is missing or has no hard state.
     """
-    found = logs(data_dir)
+    found = log_files(data_dir)
     state: State | None = None
     tail: Record | None = None
     for log in reversed(found):
         for record in records(log):
             if record.kind == STATE:
-                state = State(*(protowire.number(record.data, field) for field in (1, 2, 3)))
+                state = State(*(protowire.get_int(record.data, field) for field in (1, 2, 3)))
             if log == found[-1]:
                 tail = record
         if state is not None:
@@ -151,9 +151,9 @@ def commit_tail(data_dir: pathlib.Path) -> int:
     if index <= state.commit:
         return 0
     vote = state.vote if state.term >= term else 0
-    data = protowire.fields(max(state.term, term), vote, index)
+    data = protowire.encode_ints(max(state.term, term), vote, index)
     crc = crc32c(tail.crc, data)
-    raw = protowire.fields(STATE, crc) + b"\x1a" + protowire.encoded(len(data)) + data
+    raw = protowire.encode_ints(STATE, crc) + b"\x1a" + protowire.encode_varint(len(data)) + data
     padding = -len(raw) % 8
     frame = len(raw) | ((0x80 | padding) << 56 if padding else 0)
     with found[-1].open("r+b") as file:

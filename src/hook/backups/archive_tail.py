@@ -14,12 +14,12 @@ from etcd.datadir import inspection
 from keeper.archiver import outbox
 
 if TYPE_CHECKING:
-    from etcd.datadir.retained import Kept
+    from etcd.datadir.retained import RetainedData
 
 log = logging.getLogger(__name__)
 
 
-def archive_tail(kept: Kept, config_file: pathlib.Path = keeper_files.CONFIG) -> None:
+def archive_tail(kept: RetainedData, config_file: pathlib.Path = keeper_files.CONFIG) -> None:
     """Archive the revisions that only this retained data has, if the archive is enabled.
 
     If the remote is unreachable, the segments are left for the keeper to upload. Other errors are
@@ -38,11 +38,11 @@ def archive_tail(kept: Kept, config_file: pathlib.Path = keeper_files.CONFIG) ->
     if keeper_files.Status.read().foreign:  # the folder belongs to another application
         return
     try:
-        remote, keys = config.root(), config.seals()
+        remote, keys = config.root(), config.signing_keys()
         recorded = archive.Archive(remote, config.folder, keys=keys)
-        data_dir = kept.path / inspection.ETCD
-        with create.scratch(pathlib.Path(config.workdir)) as folder:
-            if not tail.store(
+        data_dir = kept.path / inspection.ETCD_DIR
+        with create.work_directory(pathlib.Path(config.workdir)) as folder:
+            if not tail.archive_missing_revisions(
                 data_dir, kept.stamp, config.catalog(remote), recorded, keys, folder
             ):
                 outbox.Outbox(outbox.FOLDER).take_all(folder / tail.SEGMENTS)

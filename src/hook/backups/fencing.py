@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 from cluster.model import generation
 from etcd.server import service
 from keeper import fencing
-from keeper.fencing import Known
+from keeper.fencing import KnownPeers
 from machine import files
 from tls import generation_uri
-from tls.generation_uri import Served
+from tls.generation_uri import GenerationId
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -25,9 +25,9 @@ log = logging.getLogger(__name__)
 _MAX_FORMER = 24  # former members to remember
 
 
-def tell(node: Node) -> bool:
+def write_fence_config(node: Node) -> bool:
     """Write the current and former members for the keeper. Return whether the file changed."""
-    before = Known.read()
+    before = KnownPeers.read()
     units = {u.peer_url: u.name for u in node.peers.units() if u.peer_url}
     members = dict(before.members) if before else {}
     if node.state.members is not None:
@@ -37,7 +37,7 @@ def tell(node: Node) -> bool:
         former |= {f.peer_url: f.unit for f in record.founders} if record else {}
     former = {u: name for u, name in former.items() if u != node.peer_url and u not in members}
     former = dict(list(former.items())[-_MAX_FORMER:])
-    known = Known(str(service.HOME), str(node.root.path), members, former)
+    known = KnownPeers(str(service.UNIT_DIR), str(node.root.path), members, former)
     return files.write(fencing.FILE, known.to_json())
 
 
@@ -53,28 +53,28 @@ def _other_members(
     }
 
 
-def beside(node: Node) -> tuple[str, ...]:
+def old_members_still_serving(node: Node) -> tuple[str, ...]:
     """Return the reachable members of an earlier generation that are still serving."""
-    known, committed = Known.read(), node.peers.generation()
+    known, committed = KnownPeers.read(), node.peers.generation()
     if known is None or committed is None:
         return ()
-    new = Served.of(committed.number, committed.token)
+    new = GenerationId.of(committed.number, committed.token)
     asked = [url for url in known.peers if url not in node.state.unreachable]
-    found = ask(node, asked)
+    found = query_generations(node, asked)
     node.state.unreachable.update(url for url in asked if url not in found)
     return tuple(
         sorted(
-            fencing.place(known.peers, url)
+            fencing.describe_peer(known.peers, url)
             for url, old in found.items()
             if old.number and new.replaces(old)
         )
     )
 
 
-def ask(node: Node, urls: Iterable[str]) -> dict[str, Served]:
+def query_generations(node: Node, urls: Iterable[str]) -> dict[str, GenerationId]:
     """Return the generation that each peer URL serves. Unreachable peers are left out."""
     try:
-        return generation_uri.ask_all(urls, node.certificates.path("peer"))
+        return generation_uri.probe_peers(urls, node.certificates.path("peer"))
     except OSError as error:
         log.warning("Cannot check the peers for other generations: %s", error)
         return {}

@@ -60,18 +60,18 @@ class Problem:
         reason: the key in `cluster.status.reasons`.
     """
 
-    sentence: str
+    message: str
     waiting: bool = False
-    passing: bool = False
+    transient: bool = False
     reason: str = "backups"
 
     @classmethod
-    def untold(cls, error: OSError) -> Problem:
+    def from_write_error(cls, error: OSError) -> Problem:
         """Return the problem that the keeper's files cannot be written."""
         return cls(
             f"Cannot update the configuration of etcd-keeper and etcd-admin: {error.strerror}. "
             "They keep their previous configuration. The charm will retry",
-            passing=True,
+            transient=True,
         )
 
 
@@ -98,7 +98,7 @@ class Backups:
         self._folder = folder
 
     @classmethod
-    def of(cls, charm: ops.CharmBase, node: Node, related: Choice) -> Backups:
+    def from_charm(cls, charm: ops.CharmBase, node: Node, related: Choice) -> Backups:
         """Build the object from the options and from `related`, the S3 relation's remote."""
         config, environment = rclone_config.read(charm.model, charm.config)
         settings = node.settings
@@ -110,29 +110,33 @@ class Backups:
         folder = repository.folder(model.name, model.uuid, charm.app.name, settings.cluster_name)
         return cls(node, chosen, folder, copy)
 
-    def ensure(self) -> Problem | None:
+    def configure_keeper(self) -> Problem | None:
         """Write the keeper's configuration, and return any problem with the backups.
 
         A new remote must pass a write, read and delete test before it is used. The keeper
         continues with the previous remote until then, and while the new settings are invalid or
         unreadable.
         """
-        fencing.tell(self._node)
+        fencing.write_fence_config(self._node)
         self.record_auth()
         settings, problem = self._choose_keeper_remote()
-        unread = self._copy.state is selection.State.UNREAD
+        unread = self._copy.state is selection.State.UNREADABLE
         systemd_unit.ensure(
             self._node.charm_dir,
             self._keeper_config(),
             settings,
             self._chosen.settings,
             self._keys,
-            systemd_unit.copy_remote() if unread else self._copy.settings,
+            systemd_unit.configured_copy_remote() if unread else self._copy.settings,
         )
         now = time.time()
-        trouble = keeper_files.Status.read().trouble(now) or keeper_files.silence(now)
-        trouble = trouble or archiver_status.Status.read().trouble(now) or self._copy.sentence
-        return Problem(trouble, passing=unread) if problem is None and trouble else problem
+        trouble = keeper_files.Status.read().problem_message(
+            now
+        ) or keeper_files.unresponsive_message(now)
+        trouble = (
+            trouble or archiver_status.Status.read().problem_message(now) or self._copy.message
+        )
+        return Problem(trouble, transient=unread) if problem is None and trouble else problem
 
     def record_auth(self) -> None:
         """On the leader, record in the peer relation whether authentication is enabled."""
@@ -159,24 +163,26 @@ class Backups:
         if state is selection.State.OFF:
             return None, None
         if settings is None:
-            before, sentence = systemd_unit.remote(), self._chosen.sentence
-            if before and state is selection.State.WRONG:
+            before, sentence = systemd_unit.configured_remote(), self._chosen.message
+            if before and state is selection.State.INVALID:
                 sentence += ". Backups still go to the previous remote"
-            waiting, unread = selection.State.WAITING, selection.State.UNREAD
-            return before, Problem(sentence, waiting=state is waiting, passing=state is unread)
+            waiting, unread = selection.State.WAITING, selection.State.UNREADABLE
+            return before, Problem(sentence, waiting=state is waiting, transient=state is unread)
         try:
             if not self._was_checked(settings):
                 rclone.Remote(settings).check()
                 files.ensure_dir(CHECKED.parent)
                 files.write(CHECKED, settings.fingerprint)
         except RemoteError as error:
-            before = systemd_unit.remote()
+            before = systemd_unit.configured_remote()
             if before is None or before == settings:
-                return before, Problem(f"Backups are not running: {error}", passing=error.passing)
+                return before, Problem(
+                    f"Backups are not running: {error}", transient=error.transient
+                )
             sentence = (
                 f"Backups still go to the previous remote, because the new one failed: {error}"
             )
-            return before, Problem(sentence, passing=error.passing)
+            return before, Problem(sentence, transient=error.transient)
         return settings, None
 
     def remote(self) -> rclone.Remote:
@@ -195,13 +201,13 @@ class Backups:
     @property
     def _refusal(self) -> str:
         """Why backup commands are unavailable, or "" if there is a remote."""
-        return "" if self._chosen.settings else self._chosen.sentence or keeper_files.NO_REMOTE
+        return "" if self._chosen.settings else self._chosen.message or keeper_files.NO_REMOTE
 
-    def copy(self) -> rclone.Remote | None:
+    def secondary_remote(self) -> rclone.Remote | None:
         """Return the secondary remote, or None if there is none."""
         return rclone.Remote(self._copy.settings) if self._copy.settings else None
 
-    def holding(self, detail: RemoteBackup) -> tuple[rclone.Remote, rclone.Remote | None]:
+    def remotes_for(self, detail: RemoteBackup) -> tuple[rclone.Remote, rclone.Remote | None]:
         """Return the remote to restore a backup from, and the other remote if there are two.
 
         The secondary remote comes first only if it alone has the backup. Otherwise the primary
@@ -210,12 +216,12 @@ class Backups:
         Raises:
             BackupError: no usable remote is configured.
         """
-        first, copy = self.remote(), self.copy()
+        first, copy = self.remote(), self.secondary_remote()
         if copy is not None and not _has_backup(first, detail) and _has_backup(copy, detail):
             return copy, first
         return first, copy
 
-    def manual(self) -> operations.Operations:
+    def build_operations(self) -> operations.Operations:
         """Return the operator's commands on these backups.
 
         Raises:
@@ -225,8 +231,11 @@ class Backups:
         return operations.Operations(
             remote=self.remote(),
             folder=self._folder,
-            about=create.About(
-                node.unit, committed.number, committed.token, revision_bump.high(committed)
+            about=create.Origin(
+                node.unit,
+                committed.number,
+                committed.token,
+                revision_bump.highest_known(committed),
             )
             if committed
             else None,
@@ -236,11 +245,13 @@ class Backups:
             claimant=self._claimant,
             compact=node.settings.backup_compact,
             archive_retention=node.settings.archive_retention,
-            copy=self.copy(),
-            cluster=worker.Cluster(tuple(node.endpoints()), node.local_url, node.tls_now()),
+            copy=self.secondary_remote(),
+            cluster=worker.Cluster(
+                tuple(node.endpoints()), node.local_url, node.current_admin_tls()
+            ),
         )
 
-    def chosen(self, wanted: str, cluster_name: str = "") -> tuple[Manifest, RemoteBackup]:
+    def select_backup(self, wanted: str, cluster_name: str = "") -> tuple[Manifest, RemoteBackup]:
         """Return a backup's manifest, and its description for the generation record.
 
         Args:
@@ -249,12 +260,18 @@ class Backups:
         """
         listing = self._listing(cluster_name)
         manifest = operations.select(listing, wanted)
-        _check_version(manifest, service.version(), empty=upgrade.is_empty(self._node))
+        _check_version(manifest, service.version(), empty=upgrade.no_unit_has_data(self._node))
         # This application's clients may have seen any revision in its own backups.
-        high = max(listing.high, self.high()) if cluster_name else listing.high
+        high = (
+            max(listing.highest_revision, self.highest_revision())
+            if cluster_name
+            else listing.highest_revision
+        )
         return manifest, self._detail(listing, manifest, high, cluster_name)
 
-    def moment(self, revision: int, named: str, cluster_name: str = "") -> tuple[PointInTime, str]:
+    def select_point_in_time(
+        self, revision: int, named: str, cluster_name: str = ""
+    ) -> tuple[PointInTime, str]:
         """Return a point in time, described for the generation record and for the operator.
 
         Args:
@@ -262,29 +279,33 @@ class Backups:
             named: the time or the pin to restore, likewise.
             cluster_name: another cluster's folder, or "" for this application's.
         """
-        found = restore_target.choose(self.manual(), revision, named, cluster_name)
+        found = restore_target.choose(self.build_operations(), revision, named, cluster_name)
         manifest, listing = found.way.base, found.found.listing
-        _check_version(manifest, service.version(), empty=upgrade.is_empty(self._node))
-        high = max(listing.high, self.high()) if cluster_name else listing.high
+        _check_version(manifest, service.version(), empty=upgrade.no_unit_has_data(self._node))
+        high = (
+            max(listing.highest_revision, self.highest_revision())
+            if cluster_name
+            else listing.highest_revision
+        )
         detail = self._detail(listing, manifest, high, cluster_name).to_point_in_time(
             revision=found.way.revision,
-            segments=archive.digest(found.way.segments),
+            segments=archive.chain_digest(found.way.segments),
             authentic="yes" if found.authentic(self._keys) else "no",
         )
         if found.auth.enabled:
             carries = auth_history.with_authentication(detail.carries)
             detail = dataclasses.replace(detail, carries=carries)
-        return detail, found.words
+        return detail, found.description
 
-    def high(self) -> int:
+    def highest_revision(self) -> int:
         """Return the highest revision recorded in the backups, or 0 if they cannot be listed."""
         try:
-            return self._listing().high
+            return self._listing().highest_revision
         except (operations.BackupError, RemoteError) as error:
             log.info("Cannot list the backups to find their highest revision: %s", error)
             return 0
 
-    def origin(self) -> tuple[RemoteBackup | None, str]:
+    def find_recovery_source(self) -> tuple[RemoteBackup | None, str]:
         """Decide how a cluster without any data starts, according to the options.
 
         Returns:
@@ -299,27 +320,30 @@ class Backups:
             return None, ""  # Nothing suggests that there ever were backups.
         try:
             listing = self._listing()
-            secondary.refuse_unseen(listing, self.remote(), self.copy())
+            secondary.check_visible(listing, self.remote(), self.secondary_remote())
         except (operations.BackupError, RemoteError) as error:
             return None, f"cannot check {self._folder} for backups: {error}"
         unread = self._copy.settings is not None and listing.copied is None
-        if listing.unseen or (unread and not listing.manifests):
-            why = listing.unseen or listing.problems[-1]
+        if listing.primary_error or (unread and not listing.manifests):
+            why = listing.primary_error or listing.problems[-1]
             return None, f"cannot check {self._folder} for backups: {why}"
         application = self._node.application
         # An empty cluster never replaces one that has existed.
         first_cluster = self._node.peers.generation() is None
-        if not listing.manifests and listing.unread:
+        if not listing.manifests and listing.unreadable:
             other = ". For an empty cluster, set a different cluster-name" if first_cluster else ""
             return None, (
-                f"cannot check {self._folder} for backups: the manifest of {max(listing.unread)} "
+                f"cannot check {self._folder} for backups: the manifest of "
+                f"{max(listing.unreadable)} "
                 f"cannot be read{other}"
             )
         if not listing.manifests:
             return None, ""
-        if settings.recover_total_loss and listing.proven is not None:
+        if settings.recover_total_loss and listing.newest_verified is not None:
             try:
-                return self._keep_auth(listing, self._latest_source(listing, listing.proven)), ""
+                return self._keep_auth(
+                    listing, self._latest_source(listing, listing.newest_verified)
+                ), ""
             except (RemoteError, errors.ArchiveError) as error:
                 return None, (
                     f"cannot determine the latest data in {self._folder}: {error}. To choose a "
@@ -335,25 +359,29 @@ class Backups:
     def _latest_source(self, listing: Listing, proven: Manifest) -> RemoteBackup:
         """Return the newest verified backup, plus the changes that were archived after it."""
         record = self._node.peers.restored() or self._node.peers.generation()
-        if again := total_loss.restored(record, listing, proven, self._folder):
+        if again := total_loss.last_restore_source(record, listing, proven, self._folder):
             return again
-        detail = self._detail(listing, proven, listing.high)
+        detail = self._detail(listing, proven, listing.highest_revision)
         # A replay that has failed would fail on every retry, so recover the backup alone.
         failed = any(unit.failure and unit.replay_failed for unit in self._node.peers.units())
         # If the newest backup is of another cluster, an operator has deliberately restored an
         # earlier state since, so the later changes must not be replayed.
         if not failed and listing.manifests[0].cluster_id == proven.cluster_id:
-            recorded = archive.Archive(self.remote(), self._folder, self.copy(), self._keys)
-            found = recorded.read(proven.cluster_id)
+            recorded = archive.Archive(
+                self.remote(), self._folder, self.secondary_remote(), self._keys
+            )
+            found = recorded.list_segments(proven.cluster_id)
             detail = total_loss.with_changes(detail, found, self._keys)
-        total_loss.refuse_older(listing, detail.revision)
+        total_loss.check_no_newer_backup(listing, detail.revision)
         return detail
 
     def _keep_auth(self, listing: Listing, detail: RemoteBackup) -> RemoteBackup:
         """Return the source of an automatic recovery, which must not disable authentication."""
         peers = self._node.peers
         restored = peers.restored()
-        recorded = archive.Archive(self.remote(), self._folder, self.copy(), self._keys)
+        recorded = archive.Archive(
+            self.remote(), self._folder, self.secondary_remote(), self._keys
+        )
         if peers.state().get(AUTH_KEY) or total_loss.auth_last_enabled(
             listing, recorded, restored.number if restored else 0
         ):
@@ -368,7 +396,7 @@ class Backups:
         cluster_name: str = "",
     ) -> RemoteBackup:
 
-        folder = operations.place(self._folder, cluster_name)
+        folder = operations.resolve_folder(self._folder, cluster_name)
         return dataclasses.replace(
             fetch.to_detail(fetch.Stored.of(folder, manifest)),
             revision=manifest.revision,
@@ -379,21 +407,21 @@ class Backups:
         )
 
     def _listing(self, cluster_name: str = "") -> Listing:
-        folder = operations.place(self._folder, cluster_name)
+        folder = operations.resolve_folder(self._folder, cluster_name)
         first = Catalog(self.remote(), folder, keys=self._keys)
-        copy = self.copy()
+        copy = self.secondary_remote()
         return secondary.read(first, copy and Catalog(copy, folder, keys=self._keys))
 
     @functools.cached_property
     def _keys(self) -> Keys:
         """The keys that sign this application's manifests, read once."""
-        return self._node.peers.ensure_backup_keys(keeper_files.keys())
+        return self._node.peers.ensure_backup_keys(keeper_files.read_keys())
 
     @property
     def _claimant(self) -> Claimant:
         """This application's identity, which decides whether it may write to the folder."""
         committed = self._node.peers.generation()
-        place = self._node.peers.place
+        place = self._node.peers.identity
         if committed is None:
             return Claimant(*place)
         detail = committed.detail
@@ -407,7 +435,7 @@ class Backups:
     def _keeper_config(self) -> keeper_files.Config:
         node, settings = self._node, self._node.settings
         committed = node.peers.generation()
-        tls, claimant = node.tls(), self._claimant
+        tls, claimant = node.admin_tls(), self._claimant
         facts, dates = dict(node.certificate_facts()), node.certificate_dates()
         return keeper_files.Config(
             unit=node.unit,
@@ -419,7 +447,7 @@ class Backups:
             key=str(tls.key),
             generation=committed.number if committed else 0,
             token=committed.token if committed else "",
-            high=revision_bump.high(committed),
+            high=revision_bump.highest_known(committed),
             folder=self._folder,
             interval=settings.backup_interval,
             retention=settings.backup_retention,
@@ -455,7 +483,7 @@ def _has_backup(remote: rclone.Remote, detail: RemoteBackup) -> bool:
     try:
         Catalog(remote, detail.folder).manifest(detail.id)
     except RemoteError as error:
-        log.warning("Cannot read backup %s from %s: %s", detail.id, remote.words, error)
+        log.warning("Cannot read backup %s from %s: %s", detail.id, remote.location, error)
         return False
     return True
 
@@ -484,5 +512,5 @@ def _check_version(
         raise operations.BackupError(
             f"backup {manifest.id} is from etcd {taken}, but {own} is installed. Nothing was "
             "changed. Before you restore it, "
-            f"{versions.road_to_restore(installed, minor, empty=empty)}"
+            f"{versions.restore_instructions(installed, minor, empty=empty)}"
         )

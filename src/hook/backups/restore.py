@@ -32,12 +32,12 @@ from backup.restore import fetch, peer_transfer, snapshot_file, unpacker
 from cluster.analysis import queries, revision_bump
 from cluster.model import generation
 from cluster.model.generation import (
-    Detail,
     Founder,
     Generation,
     LocalFile,
     RemoteBackup,
     SharedFile,
+    SourceDetail,
     Survivor,
 )
 from cluster.rules import restore
@@ -52,7 +52,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
     from etcd.client.api import Client
-    from etcd.datadir.root import Root
+    from etcd.datadir.root import DataRoot
     from etcd.offline.snapshot import SnapshotInfo
     from hook.backups.manager import Backups
     from hook.context.unit import Node
@@ -93,14 +93,14 @@ class Source:
     bump: int = 0
 
 
-def take(node: Node, target: str) -> SnapshotInfo:
+def take_snapshot(node: Node, target: str) -> SnapshotInfo:
     """Save a snapshot of the cluster in the local directory `target`. See `save_snapshot`."""
-    return save(node.client, node.root, target)
+    return save_snapshot(node.client, node.root, target)
 
 
-def save(
+def save_snapshot(
     connect: Callable[[], contextlib.AbstractContextManager[Client]],
-    root: Root,
+    root: DataRoot,
     target: str,
     file_name: str = "",
 ) -> SnapshotInfo:
@@ -121,10 +121,10 @@ def save(
     _check_outside_data(root, directory)
     now = datetime.datetime.now(datetime.timezone.utc)
     try:
-        with files.reached(directory, create=True) as parent_fd, connect() as client:
+        with files.open_directory_safely(directory, create=True) as parent_fd, connect() as client:
             name = file_name or _free_name(f"etcd-{now:%Y%m%d-%H%M%S}", parent_fd)
             need = client.status().db_size + MARGIN
-            free = files.free_bytes(files.through(parent_fd))
+            free = files.free_bytes(files.descriptor_path(parent_fd))
             if free < need:
                 raise errors.TargetError(
                     f"{directory} has {free >> 20} MiB free, but the snapshot needs "
@@ -132,8 +132,8 @@ def save(
                     "another target"
                 )
             with _private_dir(parent_fd) as own:
-                info = _take_verified(client, files.through(own) / name, directory / name)
-                files.give(name, _home_owner(parent_fd), own)
+                info = _take_verified(client, files.descriptor_path(own) / name, directory / name)
+                files.chown_file(name, _home_owner(parent_fd), own)
                 kept = _reserve_name(name, parent_fd)
                 os.rename(name, kept, src_dir_fd=own, dst_dir_fd=parent_fd)
             os.fsync(parent_fd)
@@ -165,7 +165,7 @@ def _reserve_name(name: str, parent_fd: int) -> str:
 
 def _take_verified(client: Client, path: pathlib.Path, shown: pathlib.Path) -> SnapshotInfo:
     """Take and verify a snapshot at `path`. Errors and the result refer to it as `shown`."""
-    with _display_name(shown, path), create.not_defragmented(wait=600.0):
+    with _display_name(shown, path), create.snapshot_lock(wait=600.0):
         taken = client.snapshot(path)
         info = snapshot.verify(path, sha256=taken.sha256)
     return dataclasses.replace(info, path=shown)
@@ -186,7 +186,7 @@ def _private_dir(parent_fd: int) -> Generator[int]:
     """Yield a temporary directory that the parent's owner can rename or remove, but not enter."""
     name = f".snapshot-{secrets.token_hex(8)}"
     os.mkdir(name, 0o700, dir_fd=parent_fd)
-    with processes.ending_in_order(), files.folder(name, parent_fd) as own:
+    with processes.exit_on_sigterm(), files.open_directory(name, parent_fd) as own:
         try:
             yield own
         finally:
@@ -196,13 +196,13 @@ def _private_dir(parent_fd: int) -> Generator[int]:
                 os.rmdir(name, dir_fd=parent_fd)
 
 
-def _check_outside_data(root: Root, directory: pathlib.Path) -> None:
+def _check_outside_data(root: DataRoot, directory: pathlib.Path) -> None:
     """Reject a directory whose contents etcd or the charm may move or delete.
 
     Raises:
         errors.TargetError: it is inside etcd's data or one of the charm's working folders.
     """
-    cleared = (root.path / name for name in (*data_root.WORK, upgrade.REHEARSAL))
+    cleared = (root.path / name for name in (*data_root.WORK_DIRS, upgrade.DRY_RUN_FOLDER))
     for own in (root.current, root.prepared_dir, root.kept_dir, *cleared):
         if directory.resolve().is_relative_to(own.resolve()):
             raise errors.TargetError(
@@ -248,7 +248,7 @@ def verified_file(
     Raises:
         errors.EtcdError: the file cannot be restored on this cluster.
     """
-    folder = node.fetched / "given"
+    folder = node.download_dir / "given"
     try:
         copy = _copy_database(node, pathlib.Path(path), folder)
         with _display_name(f"{copy.name} in {path}" if copy.name else path, copy.path):
@@ -256,14 +256,14 @@ def verified_file(
                 copy.path,
                 binary_version=service.version(),
                 allow_missing_hash=allow_missing_hash or copy.archived,
-                empty=upgrade.is_empty(node),
+                empty=upgrade.no_unit_has_data(node),
             )
         check_quota(node, snapshot.database_size(copy.path))
         yield VerifiedFile(copy, info)
     finally:
         shutil.rmtree(folder, ignore_errors=True)
         with contextlib.suppress(OSError):  # a restore that is under way has files there
-            node.fetched.rmdir()
+            node.download_dir.rmdir()
 
 
 def _copy_database(node: Node, path: pathlib.Path, folder: pathlib.Path) -> snapshot_file.Copy:
@@ -302,7 +302,7 @@ def file_detail(node: Node, path: str, info: SnapshotInfo) -> LocalFile:
         unit=node.unit,
         path=path,
         revision=info.revision,
-        carries=info.carries,
+        carries=info.extra_state,
         size=info.size,
         sha256=info.sha256,
     )
@@ -315,10 +315,10 @@ def file_detail(node: Node, path: str, info: SnapshotInfo) -> LocalFile:
 
 def _share(node: Node, path: pathlib.Path, port: int) -> peer_transfer.Share:
     at = node.addresses
-    return peer_transfer.Share(path, at.peer, at.peer_bind, port, *node.peer_files())
+    return peer_transfer.Share(path, at.peer, at.peer_bind, port, *node.peer_tls_paths())
 
 
-def serve(node: Node, proposal: Generation, unpacked: pathlib.Path | None = None) -> None:
+def start_share(node: Node, proposal: Generation, unpacked: pathlib.Path | None = None) -> None:
     """Serve this unit's file to the other units over mutual TLS, until `stop_share_if_unused`.
 
     Call this only after every check that can reject the proposal, because it replaces any file
@@ -335,11 +335,11 @@ def serve(node: Node, proposal: Generation, unpacked: pathlib.Path | None = None
     """
     if shared := _file_shared_by(node, proposal):
         port = urllib.parse.urlsplit(shared.url).port or 0
-        seconds = restore.patience(proposal, node.settings.policy)
+        seconds = restore.prepare_timeout(proposal, node.settings.policy)
         _share(node, unpacked or pathlib.Path(shared.path), port).start(seconds)
 
 
-def end_share(node: Node) -> None:
+def stop_share_if_unused(node: Node) -> None:
     """Stop serving the file once no pending restore needs it."""
     committed = node.peers.generation()
     now = time.time()
@@ -355,9 +355,9 @@ def _file_shared_by(node: Node, record: Generation) -> SharedFile | None:
     return detail if isinstance(detail, SharedFile) and detail.unit == node.unit else None
 
 
-def propose(
+def build_proposal(
     node: Node,
-    detail: Detail,
+    detail: SourceDetail,
     *,
     known: Callable[[], int] = lambda: 0,
     keep: str = "",
@@ -377,7 +377,7 @@ def propose(
         errors.EtcdError: no unit is ready, another restore is running, or `keep` is unusable.
     """
     if keep:
-        check_keep(node, keep)
+        check_retention_dir(node, keep)
     committed = node.peers.generation()
     founders = tuple(
         Founder(unit.name, unit.peer_url)
@@ -418,7 +418,7 @@ def propose(
 
 def _first_revision(
     node: Node,
-    detail: Detail,
+    detail: SourceDetail,
     committed: Generation | None,
     known: Callable[[], int],
 ) -> int:
@@ -429,9 +429,9 @@ def _first_revision(
         with node.client() as client:
             live = client.revision()
     except errors.EtcdError:
-        disks.append(node.root.disk(facts=True).facts)
+        disks.append(node.root.inspect_disk(facts=True).facts)
         backups = backups or known()
-    return revision_bump.begin(
+    return revision_bump.first_revision(
         snapshot=detail.revision,
         live=live,
         disks=disks,
@@ -450,11 +450,11 @@ def _is_pending(node: Node, committed: Generation, unknown: float = 0.0) -> bool
     """
     if committed.confirmed or committed.source is generation.Source.NEW:
         return False
-    began = node.notes.since().get(queries.confirm_key(committed), unknown)
-    return time.time() - began <= queries.confirm_bound(committed, node.settings.policy)
+    began = node.local_state.read_timers().get(queries.confirm_timer_key(committed), unknown)
+    return time.time() - began <= queries.confirm_timeout(committed, node.settings.policy)
 
 
-def check_keep(node: Node, keep: str) -> None:
+def check_retention_dir(node: Node, keep: str) -> None:
     """Check that the directory `keep` can hold the data that a restore replaces.
 
     Raises:
@@ -467,10 +467,10 @@ def check_keep(node: Node, keep: str) -> None:
         _check_outside_data(node.root, directory)
     try:
         with (
-            files.reached(directory, create=True) as parent_fd,
-            tempfile.TemporaryFile(dir=files.through(parent_fd)),  # leaves nothing behind
+            files.open_directory_safely(directory, create=True) as parent_fd,
+            tempfile.TemporaryFile(dir=files.descriptor_path(parent_fd)),  # leaves nothing behind
         ):
-            free = files.free_bytes(files.through(parent_fd))
+            free = files.free_bytes(files.descriptor_path(parent_fd))
     except OSError as error:
         raise errors.TargetError(
             f"cannot write to target {keep}: {error.strerror}. Nothing was changed"
@@ -484,7 +484,7 @@ def check_keep(node: Node, keep: str) -> None:
         )
 
 
-def _source(node: Node, detail: Detail) -> fetch.Source:
+def _source(node: Node, detail: SourceDetail) -> fetch.Source:
     """Return where this unit fetches the snapshot from."""
     if isinstance(detail, LocalFile) and detail.unit == node.unit:
         return fetch.File(detail.path, detail.sha256, detail.size)
@@ -509,7 +509,7 @@ def prepare(
     with _open_snapshot(node, proposal, backups) as source:
         snapshot.restore(
             source.path,
-            node.root.preparing(stamp) / "etcd",
+            node.root.begin_prepare(stamp) / "etcd",
             founder.member,
             proposal.initial_cluster,
             proposal.token,
@@ -526,8 +526,8 @@ def _check_free_space(node: Node, need: int) -> None:
         errors.TargetError: there is too little.
     """
     free = node.root.free_bytes()
-    if node.fetched.is_dir():
-        free += files.used_bytes(node.fetched)
+    if node.download_dir.is_dir():
+        free += files.used_bytes(node.download_dir)
     if free < need:
         raise errors.TargetError(
             f"the restore needs {(need >> 20) + 1} MiB on the data disk, but only {free >> 20} "
@@ -538,23 +538,26 @@ def _check_free_space(node: Node, need: int) -> None:
 @contextlib.contextmanager
 def _open_snapshot(node: Node, proposal: Generation, backups: Backups | None) -> Generator[Source]:
     """Yield the proposal's snapshot, verified and on this unit's disk. Delete it afterwards."""
-    detail, directory = proposal.detail, node.fetched
+    detail, directory = proposal.detail, node.download_dir
     node.root.ensure()  # Also deletes a half-finished restore, to free its space.
     if proposal.source is generation.Source.SURVIVOR:
         shutil.rmtree(directory, ignore_errors=True)
         try:
             ordered = isinstance(detail, Survivor) and bool(detail.ordered)
             info = salvage.salvage(node.root.etcd_dir, directory, allow_damaged_log=ordered)
-            high = max(revision_bump.high(proposal), revision_bump.begin(snapshot=info.revision))
+            high = max(
+                revision_bump.highest_known(proposal),
+                revision_bump.first_revision(snapshot=info.revision),
+            )
             yield Source(info.path, high - info.revision)
         finally:
             shutil.rmtree(directory, ignore_errors=True)
         return
-    bump = revision_bump.high(proposal) - detail.revision
+    bump = revision_bump.highest_known(proposal) - detail.revision
     try:
         _check_free_space(node, detail.size * 2 + MARGIN)
         path = _fetch(node, detail, directory, backups)
-        snapshot.refuse_newer(path, empty=upgrade.is_empty(node))
+        snapshot.check_version(path, empty=upgrade.no_unit_has_data(node))
         # The size of a point in time is known only now. After a total loss, a cluster that can
         # be read is better than none, so the quota only protects existing data.
         if _has_current_data(node):
@@ -569,7 +572,7 @@ def _open_snapshot(node: Node, proposal: Generation, backups: Backups | None) ->
 
 
 def _fetch(
-    node: Node, detail: Detail, directory: pathlib.Path, backups: Backups | None
+    node: Node, detail: SourceDetail, directory: pathlib.Path, backups: Backups | None
 ) -> pathlib.Path:
     """Fetch the snapshot that `detail` describes into `directory`, and return its path."""
     if (
@@ -582,15 +585,17 @@ def _fetch(
             raise errors.BadHashError(f"{detail.path} has changed since it was verified")
         return path
     remotes = (
-        backups.holding(detail) if isinstance(detail, RemoteBackup) and backups else (None, None)
+        backups.remotes_for(detail)
+        if isinstance(detail, RemoteBackup) and backups
+        else (None, None)
     )
     return fetch.fetch(
         _source(node, detail),
         directory,
         remote=remotes[0],
-        tls=node.peer_files(),
+        tls=node.peer_tls_paths(),
         other=remotes[1],
-        keys=node.peers.ensure_backup_keys(keeper_files.keys()),
+        keys=node.peers.ensure_backup_keys(keeper_files.read_keys()),
     ).path
 
 

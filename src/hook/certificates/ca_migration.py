@@ -7,10 +7,10 @@ import time
 from typing import TYPE_CHECKING
 
 from cluster.ca import migration
-from cluster.ca.migration import Authority, Scene, Unit
+from cluster.ca.migration import Context, TrackedCA, Unit
 from hook.certificates import operator_clients
 from machine import codec
-from machine.untrusted import OutsideError
+from machine.untrusted import InputError
 from tls import certificate, issued, revocation
 
 if TYPE_CHECKING:
@@ -30,15 +30,15 @@ _SOON = 600.0  # seconds; later deadlines are left to update-status
 class _Record:
     """The leader's record of the external CAs."""
 
-    authorities: dict[str, Authority] = dataclasses.field(default_factory=dict[str, Authority])
+    authorities: dict[str, TrackedCA] = dataclasses.field(default_factory=dict[str, TrackedCA])
 
 
 _RECORD = codec.Codec(
-    _Record, {"pem": codec.Form(free=True, longest=64 << 10), "authorities": codec.Form()}
+    _Record, {"pem": codec.Form(any_text=True, max_length=64 << 10), "authorities": codec.Form()}
 )
 
 
-class Changeover:
+class CaMigration:
     """The external CAs that the cluster uses or publishes, as seen by one hook.
 
     Args:
@@ -53,8 +53,8 @@ class Changeover:
         self._applications = applications
         self._ours: dict[str, str] = {}
         try:
-            self._known = _RECORD.read_json(cluster.noted_authorities() or "{}").authorities
-        except OutsideError:
+            self._known = _RECORD.read_json(cluster.external_cas() or "{}").authorities
+        except InputError:
             self._known = {}  # The record can be rebuilt from the units' chains.
 
     @property
@@ -70,15 +70,17 @@ class Changeover:
             answered: the external CAs that have signed a certificate for any unit, as PEM.
         """
         self._ours = _by_fingerprint(ours)
-        if not self._cluster.leads():
+        if not self._cluster.is_leader():
             return
         shown = (each.encode() for each in self._cluster.chains().values())
         needed = certificate.without(certificate.union(b"", answered, *shown), ours)
-        self._known = migration.review(self._known, _by_fingerprint(needed), self._policy_input())
+        self._known = migration.update_tracked(
+            self._known, _by_fingerprint(needed), self._policy_input()
+        )
         text = _RECORD.to_json(_Record(self._known)) if self._known else ""
-        self._cluster.note_authorities(text)
+        self._cluster.set_external_cas(text)
 
-    def may_show(self, chain: Chain, shown: bytes | None) -> bool:
+    def may_present(self, chain: Chain, shown: bytes | None) -> bool:
         """Return whether this unit may start serving a certificate with this chain.
 
         Args:
@@ -86,7 +88,7 @@ class Changeover:
             shown: the CAs above the current certificate as PEM, or None if there is no
                 certificate.
         """
-        return migration.may_show(
+        return migration.may_present(
             chain.root[:_FINGERPRINT_LENGTH],
             None if shown is None else _by_fingerprint(shown),
             self._known,
@@ -94,28 +96,30 @@ class Changeover:
             founded=self._cluster.generation() is not None,
         )
 
-    def why(self, chain: Chain) -> str:
+    def waiting_message(self, chain: Chain) -> str:
         """Return a message that says why a certificate with this chain is not served yet."""
-        return migration.sentence(
+        return migration.describe_wait(
             chain.root[:_FINGERPRINT_LENGTH], self._known, self._policy_input(), self._leader
         )
 
-    def rest(self) -> str:
+    def overlap_message(self) -> str:
         """On the leader, return a message about CAs that are unused but still published."""
         idle = [each for each in self._known.values() if each.idle]
-        if not idle or not self._cluster.leads():
+        if not idle or not self._cluster.is_leader():
             return ""
         names = {_common_name(each.pem.encode()) for each in idle}
         until = max(each.idle for each in idle) + self._lasts
-        return migration.resting(names, until, self._leader)
+        return migration.describe_unused(names, until, self._leader)
 
-    def next_look(self) -> float | None:
+    def next_check(self) -> float | None:
         """On the leader, return the seconds until a check that no Juju event will trigger."""
-        if not self._known or not self._cluster.leads():
+        if not self._known or not self._cluster.is_leader():
             return None
         scene = self._policy_input()
-        soon = migration.next_look(self._known, scene)
-        own = any(self._cluster.name in migration.silent(each, scene) for each in self._known)
+        soon = migration.next_change_in(self._known, scene)
+        own = any(
+            self._cluster.name in migration.unpublished_units(each, scene) for each in self._known
+        )
         if own:  # Juju sends the leader no event for its own databag.
             return 1.0
         return soon if soon is not None and soon < _SOON else None
@@ -124,7 +128,7 @@ class Changeover:
     def _leader(self) -> str:
         return f"{self._cluster.name.partition('/')[0]}/leader"
 
-    def _policy_input(self) -> Scene:
+    def _policy_input(self) -> Context:
         """Return the policy's input.
 
         It includes every unit that has certificates and is not being removed, because clients can
@@ -135,28 +139,28 @@ class Changeover:
         told = [
             Unit(
                 name,
-                frozenset(cluster.published_authorities(name).split()),
+                frozenset(cluster.advertised_cas(name).split()),
                 frozenset(_by_fingerprint(chains.get(name, "").encode())),
             )
             for name, stays in sorted(cluster.goals().items())
             if stays and certificates.get(name)
         ]
-        refused = revocation.of_all(cluster.revoked())
-        client_certs = issued.known(cluster.handed_out(), now)
+        refused = revocation.parse_revoked_serials(cluster.revoked())
+        client_certs = issued.unexpired(cluster.client_certificates(), now)
         believed = (each for each in client_certs if not each.signer or each.signer in self._ours)
         made = tuple(float(each.made) for each in believed if each.serial not in refused)
         overlap = cluster.overlap(self._lasts)
-        return Scene(tuple(told), self._applications, made, overlap, now)
+        return Context(tuple(told), self._applications, made, overlap, now)
 
 
-def tell(node: Node, relation: db.Db) -> None:
+def report_published_cas(node: Node, relation: db.Db) -> None:
     """Report to the peers which CAs this unit has published in every place that clients read.
 
     Juju commits this report together with the hook's other databag changes.
     """
-    bundles = [operator_clients.server_ca(node), *relation.authorities()]
+    bundles = [operator_clients.server_ca(node), *relation.published_cas()]
     common = set[str].intersection(*(set(_by_fingerprint(each)) for each in bundles))
-    node.peers.tell_published_authorities(" ".join(sorted(common)))
+    node.peers.publish_advertised_cas(" ".join(sorted(common)))
 
 
 def _by_fingerprint(pem: bytes) -> dict[str, str]:
@@ -178,7 +182,7 @@ def _parsable(pem: bytes) -> Iterable[bytes]:
 
 def _common_name(pem: bytes) -> str:
     try:
-        (found,) = certificate.loaded(pem, "the certificate authority's certificate")
+        (found,) = certificate.load_all(pem, "the certificate authority's certificate")
     except (certificate.CertificateError, ValueError):
         return "(unknown name)"
     return certificate.common_name_of(found.subject)

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 _TIMEOUT = 2.0  # seconds for a member to present its certificate
 
 
-def is_off(endpoints: Sequence[str]) -> bool:
+def is_skewed(endpoints: Sequence[str]) -> bool:
     """Return whether most of these members' certificates are invalid by the local clock."""
     if not endpoints:
         return False

@@ -19,7 +19,7 @@ from etcd.server import config as etcd_config
 from etcd.server import service
 from hook.certificates import operator_clients
 from machine import codec
-from machine.untrusted import OutsideError
+from machine.untrusted import InputError
 from relations import db
 from tls import certificate, revocation
 from tls.ca import Usage
@@ -35,7 +35,7 @@ log = logging.getLogger(__name__)
 CREDENTIALS = "db-client"  # app-owned secret
 RENEW_BELOW = 90  # days of validity left at which a certificate is renewed
 DAYS = 365
-LEARN = 86400  # seconds for applications to switch from the shared certificate to their own
+SHARED_GRACE = 86400  # seconds for applications to switch from the shared certificate to their own
 _SHARED = "shared"
 """The record's key for the one certificate that earlier revisions gave to all applications."""
 _STATE = "consumers"
@@ -61,7 +61,7 @@ class _Record:
     given: dict[str, _Issued] = dataclasses.field(default_factory=dict[str, _Issued])
 
 
-_RECORD = codec.Codec(_Record, {"given": codec.Form(listed=True)})
+_RECORD = codec.Codec(_Record, {"given": codec.Form(as_list=True)})
 
 
 def publish(node: Node, relation: db.Db, *, leader: bool) -> None:
@@ -84,9 +84,9 @@ def publish(node: Node, relation: db.Db, *, leader: bool) -> None:
     ca = operator_clients.server_ca(node).decode()
     if not urls or not ca:
         return
-    for number in relation.numbers:
+    for number in relation.relation_ids:
         cert, key = _secret_keys(number)
-        told = relation.told(number)
+        told = relation.published(number)
         version = _version(node.state.me, told, units)
         if cert not in held or not version:
             continue  # The certificate is not signed yet, or etcd has not started.
@@ -111,14 +111,14 @@ def _publish_external_addresses(node: Node, relation: db.Db) -> None:
 
     An address is published only once the server certificate covers it.
     """
-    hosts = relation.reached()
+    hosts = relation.cross_model_addresses()
     shown = node.certificates.load("server") if hosts else None
     covered = shown.sans if shown else ()
-    node.peers.tell_reached(
+    node.peers.publish_cross_model_addresses(
         {
             of: host
             for of, host in hosts.items()
-            if {*certificate.normal_sans([host])} <= {*covered}
+            if {*certificate.normalize_sans([host])} <= {*covered}
         }
     )
 
@@ -126,7 +126,10 @@ def _publish_external_addresses(node: Node, relation: db.Db) -> None:
 def _urls_for(node: Node, urls: Mapping[str, str], number: int) -> Iterable[str]:
     """Yield the units' URLs as the application on relation `number` must address them."""
     for unit, url in urls.items():
-        host, port = node.peers.reached(unit).get(str(number)), urllib.parse.urlsplit(url).port
+        host, port = (
+            node.peers.cross_model_addresses(unit).get(str(number)),
+            urllib.parse.urlsplit(url).port,
+        )
         yield etcd_config.url(host, port) if host and port else url
 
 
@@ -136,7 +139,9 @@ def _version(me: Unit, told: db.Credentials | None, units: Iterable[Unit]) -> st
         return versions.dotted(service.version())
     if told:
         return told.version
-    return next(filter(None, (upgrade_record.shown(u.release) for u in units if u.started)), "")
+    return next(
+        filter(None, (upgrade_record.version_of(u.release) for u in units if u.started)), ""
+    )
 
 
 def _is_voter(unit: Unit, members: Iterable[Member] | None, voters: Collection[str]) -> bool:
@@ -159,21 +164,21 @@ def _sync_certificates(node: Node, relation: db.Db) -> None:
     authorities = node.peers.authorities()
     if authorities is None or not (recorded or relation.related):
         return
-    present = {str(number) for number in relation.numbers}
+    present = {str(number) for number in relation.relation_ids}
     held = node.peers.secret(CREDENTIALS)
     if held is None and recorded:
         return  # Juju cannot find the secret now. The issued certificates stay valid.
-    held, refused = held or {}, operator_clients.refused(node)
+    held, refused = held or {}, operator_clients.revoked_serials(node)
     given: dict[str, _Issued] = {}
     kept: dict[str, str] = {}
-    signer = authorities.client.for_clients
+    signer = authorities.client.client_signer
     ours = authorities.client.ca
-    (above,) = certificate.loaded(signer.cert, "the client CA")
+    (above,) = certificate.load_all(signer.cert, "the client CA")
     # No certificate outlives its CA. Without this cap, every hook would renew it near the CA's
     # expiry.
     due = min(now + RENEW_BELOW * certificate.DAY, int(above.not_valid_after_utc.timestamp()))
     shared = recorded.get(_SHARED) or _describe(held.get("client-cert", ""), ours, now)
-    if shared is not None and now < shared.at + LEARN:
+    if shared is not None and now < shared.at + SHARED_GRACE:
         # Units that have not been refreshed yet still read the shared certificate.
         given[_SHARED] = shared
         kept = {key: text for key, text in held.items() if key in ("client-cert", "client-key")}
@@ -217,7 +222,7 @@ def _previous_certificates(
 def _revoke(node: Node, gone: list[_Issued]) -> None:
     """Add certificates to the list of revoked serial numbers."""
     if gone:
-        listed = revocation.of_all(node.peers.revoked())
+        listed = revocation.parse_revoked_serials(node.peers.revoked())
         listed |= {each.serial: each.until for each in gone}
         node.peers.set_revoked(revocation.to_text(revocation.latest(listed, now=time.time())))
 
@@ -243,6 +248,6 @@ def _read_record(node: Node) -> dict[str, _Issued]:
             _RECORD.read_json(state.get(key) or "{}").given for key in (_PREVIOUS, _STATE)
         )
         return had | given
-    except OutsideError as error:
+    except InputError as error:
         log.warning("Cannot read the record of certificates issued on db relations: %s", error)
         return {}

@@ -18,13 +18,13 @@ from typing import TYPE_CHECKING
 from cluster.ca import migration
 from cluster.model import generation
 from etcd.server import config as etcd_config
-from hook.certificates.ca_migration import Changeover
+from hook.certificates.ca_migration import CaMigration
 from machine import files
 from relations import certificates
 from tls import certificate, csr, renewal, revocation, store
 from tls import chain as tls_chain
 from tls.ca import Authority, KeyType, Usage
-from tls.generation_uri import Served
+from tls.generation_uri import GenerationId
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -36,12 +36,12 @@ if TYPE_CHECKING:
 LOOPBACK = ("127.0.0.1", "::1", "localhost")
 ADMIN = "root"  # etcd's administrative user
 _NAMES = ("peer", "server", "client", etcd_config.GATEWAY, etcd_config.CLOSED_TLS)
-FRESH = 6 * 3600  # seconds between full certificate checks when no event requires one
+RECHECK_INTERVAL = 6 * 3600  # seconds between full certificate checks when no event requires one
 _DEPARTURE_POLL = 30.0  # seconds between checks whether a departing unit is gone
 
 
 @dataclasses.dataclass(frozen=True)
-class Trust:
+class CertificateStatus:
     """The state of this unit's certificates.
 
     Attributes:
@@ -53,11 +53,11 @@ class Trust:
 
     ready: bool
     message: str = ""
-    wrong: bool = False
-    again: float | None = None
+    blocked: bool = False
+    recheck_in: float | None = None
 
 
-def revoke(node: Node) -> bool:
+def revoke_departed_units(node: Node) -> bool:
     """On the leader, record every unit's certificates and revoke those of removed units.
 
     A unit counts as removed once it is gone from both Juju and the member list, so revocation
@@ -74,13 +74,13 @@ def revoke(node: Node) -> bool:
         return False
     cluster = node.peers
     now, goals = time.time(), cluster.goals()
-    issued = {unit: revocation.of_unit(text) for unit, text in cluster.issued().items()}
+    issued = {unit: revocation.parse_unit_serials(text) for unit, text in cluster.issued().items()}
     for unit, text in cluster.certificates().items():
-        issued[unit] = revocation.merged(issued.get(unit, {}), revocation.of_unit(text))
+        issued[unit] = revocation.merged(issued.get(unit, {}), revocation.parse_unit_serials(text))
     names = {member.name for member in members}
     settled = "" not in names  # A member without a name could belong to any unit.
     gone = [u for u in issued if u not in goals and generation.member_name(u) not in names]
-    revoked_now = revocation.of_all(cluster.revoked())
+    revoked_now = revocation.parse_revoked_serials(cluster.revoked())
     for unit in gone if settled else ():
         revoked_now |= issued.pop(unit)
     in_use = {serial for serials in issued.values() for serial in serials}
@@ -89,7 +89,7 @@ def revoke(node: Node) -> bool:
     cluster.set_revoked(revocation.to_text(revocation.latest(revoked_now, now=now)))
     leaving = {unit for unit in issued if not goals.get(unit)}
     if leaving - cluster.joined():
-        node.wake_in(_DEPARTURE_POLL)
+        node.schedule_reconcile_exactly(_DEPARTURE_POLL)
     return bool(leaving)
 
 
@@ -137,7 +137,7 @@ class Keyring:
         self._token = token
         self._trust_clients = trust_clients
         self._extra_sans = tuple(extra_sans)
-        self._migration = Changeover(cluster, overlap, applications=applications)
+        self._migration = CaMigration(cluster, overlap, applications=applications)
         self._member = generation.member_name(unit)
         self._common_name = certificates.common_name(application, unit, model_uuid)
 
@@ -153,35 +153,35 @@ class Keyring:
             uris = self._generation_uris()
             told = uris is None or recorded["uris"] == list(uris)
             same = recorded["chains"] == self._chains_digest()
-            same = same and recorded["mark"] == self._peers.authorities_mark()
-            same = same and recorded["sources"] == list(self._peers.sources())
-            return told and same and 0 <= age < FRESH
+            same = same and recorded["mark"] == self._peers.authorities_fingerprint()
+            same = same and recorded["sources"] == list(self._peers.source_addresses())
+            return told and same and 0 <= age < RECHECK_INTERVAL
         except (OSError, ValueError, KeyError, TypeError):
             return False
 
-    def ensure(self) -> Trust:
+    def ensure(self) -> CertificateStatus:
         """Update the certificates on disk to match the current CAs and addresses."""
         trust = self._ensure()
         if trust.ready:
-            rest = "" if trust.message else self._migration.rest()
+            rest = "" if trust.message else self._migration.overlap_message()
             trust = dataclasses.replace(
-                trust, message=trust.message or rest, again=self._migration.next_look()
+                trust, message=trust.message or rest, again=self._migration.next_check()
             )
-        self.heed()
+        self.update_crl()
         if not trust.ready or trust.message:
             self._checked.unlink(missing_ok=True)
         elif not self.is_fresh():
             recorded = {
                 "at": time.time(),
-                "mark": self._peers.authorities_mark(),
+                "mark": self._peers.authorities_fingerprint(),
                 "chains": self._chains_digest(),
                 "uris": self._generation_uris(),
-                "sources": self._peers.sources(),
+                "sources": self._peers.source_addresses(),
             }
             files.write(self._checked, json.dumps(recorded))
         return trust
 
-    def announce(self) -> None:
+    def announce_generation(self) -> None:
         """Put the committed generation into the peer certificate. Call this before starting etcd.
 
         A member of an older generation stops when it sees this certificate (`keeper.fencing`).
@@ -195,26 +195,28 @@ class Keyring:
             self._sign("peer", signer, self._member, facts.sans, signer.ca, uris)
             self._publish_serials()
 
-    def heed(self) -> Trust:
+    def update_crl(self) -> CertificateStatus:
         """Write the CRL from the leader's list of revoked serial numbers.
 
         This unit's own certificates are never added to it. etcd reads the CRL at each handshake.
         """
         if not self._disk.path("peer").exists():  # The CAs may have arrived only during this hook.
-            return Trust(True)
+            return CertificateStatus(True)
         told = self._peers.revoked()
         listed, recorded = (
             self._disk.path("server").with_name(n) for n in ("revoked.crl", "heeded")
         )
         with contextlib.suppress(OSError):
             if listed.exists() and recorded.read_text() == told:
-                return Trust(True)
+                return CertificateStatus(True)
         if (authorities := self._peers.authorities()) is not None:
             own = self._own_serials()
-            refused = {k: v for k, v in revocation.of_all(told).items() if k not in own}
+            refused = {
+                k: v for k, v in revocation.parse_revoked_serials(told).items() if k not in own
+            }
             files.write(listed, revocation.render(authorities.peer, refused), 0o644)
             files.write(recorded, told, 0o644)
-        return Trust(True)
+        return CertificateStatus(True)
 
     def _own_serials(self) -> dict[str, int]:
         """Return the serial numbers and expiry times of this unit's certificates from our CAs."""
@@ -226,7 +228,7 @@ class Keyring:
 
     def _publish_serials(self) -> None:
         """Publish this unit's serial numbers, so that the leader can revoke them later."""
-        self._peers.tell_certificates(revocation.to_text(self._own_serials()))
+        self._peers.publish_certificates(revocation.to_text(self._own_serials()))
 
     def _generation_uris(self) -> tuple[str, ...] | None:
         """Return the generation URI for the peer certificate, or None to keep the current one.
@@ -236,7 +238,7 @@ class Keyring:
         record, token = self._peers.generation(), self._token()
         if record is None or token not in (None, record.token):
             return None
-        return (Served.of(record.number, record.token).uri,)
+        return (GenerationId.of(record.number, record.token).uri,)
 
     def _became_due(self, since: float) -> bool:
         """Return whether a certificate became due for renewal after the time `since`.
@@ -246,7 +248,7 @@ class Keyring:
         held = [self._disk.load(name) for name in _NAMES]
         return renewal.next_due([each for each in held if each], since) <= time.time()
 
-    def _ensure(self) -> Trust:
+    def _ensure(self) -> CertificateStatus:
         addresses = self._peers.addresses()
         known = {*addresses.client_sans, *LOOPBACK, self._member}
         server_sans = tuple(sorted({*known, *self._extra_sans}))
@@ -255,22 +257,22 @@ class Keyring:
             self._relation.request(self._common_name, server_sans, asked)
         authorities = self._peers.ensure_authorities()
         if authorities is None:
-            return Trust(
+            return CertificateStatus(
                 False, "Waiting for the leader to create the cluster's certificate authorities"
             )
         # While client access is blocked, etcd serves the other units' charms with the peer
         # certificate, so it needs the client addresses too.
-        known = {*addresses.peer_sans, *addresses.client_sans, *self._peers.sources()}
+        known = {*addresses.peer_sans, *addresses.client_sans, *self._peers.source_addresses()}
         peer_sans = tuple(sorted({*known, self._member}))
         signer = authorities.peer
         self._sign("peer", signer, self._member, peer_sans, signer.ca, self._generation_uris())
         self._sign(etcd_config.CLOSED_TLS, signer, ADMIN, (), signer.ca)
 
-        answer = self._relation.answer(self._common_name, server_sans, asked)
+        answer = self._relation.response(self._common_name, server_sans, asked)
         answered = certificate.union(b"", self._relation.client_ca(), answer.ca)
         self._migration.review(authorities.client.ca, answered)
         trust = self._server_ca_bundle(authorities.client, answer.ca)
-        clients = authorities.client.for_clients
+        clients = authorities.client.client_signer
         self._sign("client", clients, ADMIN, (), trust)
         # The gateway certificate has no common name. For an HTTP request without an Accept header,
         # etcd would take that name as the user.
@@ -282,36 +284,36 @@ class Keyring:
             self._sign("server", ours, self._member, server_sans, ours.ca)
             self._publish_serials()
             self._publish_chain(ours)
-            return Trust(True)
+            return CertificateStatus(True)
         if answer.state is certificates.State.READY:
             try:
                 held_back = self._install_external(answer, ours, server_sans)
                 self._publish_chain(ours)
-                return Trust(True, held_back)
+                return CertificateStatus(True, held_back)
             except certificate.CertificateError as error:
-                answer = self._relation.refuse(error)
+                answer = self._relation.rejection(error)
         if self._disk.load("server") is not None:
             self._ensure_fallback(ours, server_sans)
         self._publish_chain(ours)
         return self._pending_status(answer, ours)
 
     def _install_external(
-        self, answer: certificates.Answer, ours: Authority, sans: tuple[str, ...]
+        self, answer: certificates.Response, ours: Authority, sans: tuple[str, ...]
     ) -> str:
         """Install the external CA's certificate. Return why it has to wait, or "" if installed.
 
         Raises:
             CertificateError: the certificate is unusable. The current one stays in use.
         """
-        chain = tls_chain.arranged(answer.cert, answer.ca)
-        shown = self._disk.holds("server", chain.sent, answer.key)
+        chain = tls_chain.build(answer.cert, answer.ca)
+        shown = self._disk.has_pair("server", chain.presented, answer.key)
         facts = self._disk.load("server") if shown else None
         if facts is None:
             tls_chain.check(chain, time.time())
             facts = certificate.check_pair(
-                chain.sent, answer.key, answer.ca, self._common_name, sans
+                chain.presented, answer.key, answer.ca, self._common_name, sans
             )
-        if migration.ends(facts, time.time()):
+        if migration.is_expiring(facts, time.time()):
             what = "it" if facts.usable_until == facts.not_after else "its CA"
             until = time.strftime("%Y-%m-%d %H:%M", time.gmtime(facts.usable_until))
             raise certificate.CertificateError(
@@ -319,14 +321,18 @@ class Keyring:
             )
         begins = max(facts.not_before, facts.chain_begins)
         early = begins > time.time()  # Clients would reject it until then.
-        if not shown and (early or not self._migration.may_show(chain, self._external_cas(ours))):
+        if not shown and (
+            early or not self._migration.may_present(chain, self._external_cas(ours))
+        ):
             self._ensure_fallback(ours, sans)
-            if renewal.ends_soon(facts, time.time()):
+            if renewal.is_due(facts, time.time()):
                 self._signing_request(sans, spent=answer.key)  # the next hook publishes it
-            return _not_yet_valid_message(begins) if early else self._migration.why(chain)
+            return (
+                _not_yet_valid_message(begins) if early else self._migration.waiting_message(chain)
+            )
         self._disk.accept(
             "server",
-            chain.sent,
+            chain.presented,
             answer.key,
             answer.ca,
             self._common_name,
@@ -348,7 +354,7 @@ class Keyring:
         others = certificate.without(bundle, ours.ca)
         if others:
             with contextlib.suppress(certificate.CertificateError):
-                others = certificate.without(tls_chain.arranged(cert, bundle).above, ours.ca)
+                others = certificate.without(tls_chain.build(cert, bundle).issuers, ours.ca)
         return others
 
     def _ensure_fallback(self, ours: Authority, sans: tuple[str, ...]) -> None:
@@ -358,7 +364,7 @@ class Keyring:
         """
         facts = self._disk.load("server")
         own = {certificate.fingerprint(each) for each in certificate.split(ours.ca)}
-        if facts is None or facts.signer in own or migration.ends(facts, time.time()):
+        if facts is None or facts.signer in own or migration.is_expiring(facts, time.time()):
             self._sign("server", ours, self._member, sans, ours.ca)
             self._publish_serials()
 
@@ -376,28 +382,28 @@ class Keyring:
     def _publish_chain(self, ours: Authority) -> None:
         """Publish this unit's external CA chain, and stop trusting CAs that no unit uses."""
         chain, client = self._external_cas(ours) or b"", self._disk.read("client")
-        if self._peers.tell_chain(chain.decode()) and client is not None:
+        if self._peers.publish_chain(chain.decode()) and client is not None:
             believed = self._server_ca_bundle(ours, b"")
             self._disk.publish("client", client[0], client[1], believed)
 
     def _chains_digest(self) -> str:
         """Return a digest of the CAs that units use and publish, and of the migration record."""
         shown = sorted(self._peers.chains().items())
-        published = [self._peers.published_authorities(name) for name, _ in shown]
-        decided = [self._peers.noted_authorities(), self._peers.overlap(0.0).ended]
+        published = [self._peers.advertised_cas(name) for name, _ in shown]
+        decided = [self._peers.external_cas(), self._peers.overlap(0.0).ended]
         told = json.dumps([shown, published, decided])
         return hashlib.sha256(told.encode()).hexdigest()
 
     def _signing_request(self, sans: tuple[str, ...], spent: bytes = b"") -> csr.Request:
         """Return the signing request. It is replaced when the certificate is due for renewal."""
         served, facts = self._disk.read("server"), self._disk.load("server")
-        due = served and facts and renewal.ends_soon(facts, time.time())
+        due = served and facts and renewal.is_due(facts, time.time())
         spent = served[1] if due and served and not spent else spent
         requests = csr.Requests(self._disk.path("server").with_name("request.json"))
         is_signed = self._relation.has_signed
         return requests.ensure(self._common_name, sans, spent, self._key_type, is_signed)
 
-    def _pending_status(self, answer: certificates.Answer, ours: Authority) -> Trust:
+    def _pending_status(self, answer: certificates.Response, ours: Authority) -> CertificateStatus:
         """Return the status for an external CA that has not provided a usable certificate.
 
         The current certificate stays in use. Removing the relation is suggested only if there is
@@ -408,11 +414,13 @@ class Keyring:
         if facts is not None and serves and facts.signer != ours.fingerprint:
             until = time.strftime("%Y-%m-%d %H:%M", time.gmtime(facts.usable_until))
             message = f"{message}; the current certificate is valid until {until} UTC"
-        ways = ", or ".join(filter(None, (answer.mend, "" if serves else answer.leave)))
-        wrong = answer.state is certificates.State.WRONG
+        ways = ", or ".join(filter(None, (answer.remedy, "" if serves else answer.remove_command)))
+        wrong = answer.state is certificates.State.FAILED
         if facts is not None and not wrong:
             message = message[:1].lower() + message[1:]  # It is appended to the healthy status.
-        return Trust(facts is not None, f"{message}: {ways}" if ways else message, wrong)
+        return CertificateStatus(
+            facts is not None, f"{message}: {ways}" if ways else message, wrong
+        )
 
     def _sign(
         self,

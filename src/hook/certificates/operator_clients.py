@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from cluster.model import rotation_record
 from tls import ca, certificate, client_archive, inventory, issued, revocation
 from tls.ca import Authority, KeyType, Usage
-from tls.issued import Handed
+from tls.issued import IssuedCertificate
 
 if TYPE_CHECKING:
     import pathlib
@@ -17,14 +17,14 @@ if TYPE_CHECKING:
     from hook.context.unit import Node
 
 
-def hand_out(
+def issue_certificate(
     node: Node,
     common_name: object,
     days: object,
     key_type: str = "ec",
     *,
     classic: bool = False,
-) -> tuple[pathlib.Path, Handed]:
+) -> tuple[pathlib.Path, IssuedCertificate]:
     """Issue a client certificate and pack it; return the tarball's path and the certificate.
 
     Args:
@@ -60,47 +60,51 @@ def hand_out(
     target = client_archive.CLASSIC_PATH if classic else client_archive.PATH
     path = client_archive.write(pair, ca, urls, target, classic=classic)
     facts = certificate.parse(pair.cert, signer.ca)
-    made = Handed(
+    made = IssuedCertificate(
         facts.serial,
         name,
         int(time.time()),
         int(facts.not_after),
         node.unit,
-        rotation_record.mark(signer.fingerprint),
+        rotation_record.short_fingerprint(signer.fingerprint),
     )
-    known = [each for each in handed(node) if each.unit == node.unit]
-    node.peers.tell_handed_out(issued.to_text(issued.added(known, made)))
+    known = [each for each in issued_certificates(node) if each.unit == node.unit]
+    node.peers.publish_client_certificates(issued.to_text(issued.with_entry(known, made)))
     return path, made
 
 
-def handed(node: Node) -> tuple[Handed, ...]:
+def issued_certificates(node: Node) -> tuple[IssuedCertificate, ...]:
     """Return the issued client certificates that have not expired, newest first."""
-    return issued.known(node.peers.handed_out(), time.time())
+    return issued.unexpired(node.peers.client_certificates(), time.time())
 
 
-def remember(node: Node) -> None:
+def record_issued(node: Node) -> None:
     """On the leader, copy each unit's record of issued certificates, to outlive that unit."""
-    node.peers.remember_handed_out(issued.to_text(handed(node)))
+    node.peers.record_client_certificates(issued.to_text(issued_certificates(node)))
 
 
-def refused(node: Node) -> dict[str, int]:
+def revoked_serials(node: Node) -> dict[str, int]:
     """Map each revoked serial number to the expiry time of its certificate."""
-    return revocation.of_all(node.peers.revoked())
+    return revocation.parse_revoked_serials(node.peers.revoked())
 
 
-def states(node: Node) -> list[tuple[Handed, str]]:
+def certificate_states(node: Node) -> list[tuple[IssuedCertificate, str]]:
     """Return each issued client certificate with its state.
 
     The state is `believed` (trusted), `revoked`, or `replaced` if its CA has been rotated out.
     """
-    known, revoked_now, authorities = handed(node), refused(node), node.peers.authorities()
+    known, revoked_now, authorities = (
+        issued_certificates(node),
+        revoked_serials(node),
+        node.peers.authorities(),
+    )
     if authorities is None:
         return []
     ours = inventory.details(authorities.client.ca)
-    marks = {rotation_record.mark(each.fingerprint) for each in ours}
+    marks = {rotation_record.short_fingerprint(each.fingerprint) for each in ours}
     first = min(each.not_before for each in ours) + ca.SKEW.total_seconds()
 
-    def state(one: Handed) -> str:
+    def state(one: IssuedCertificate) -> str:
         if one.serial in revoked_now:
             return "revoked"
         # A record without a signer is older than any CA rotation.
@@ -110,7 +114,7 @@ def states(node: Node) -> list[tuple[Handed, str]]:
     return [(one, state(one)) for one in known]
 
 
-def take_back(node: Node, serial: str, name: str) -> tuple[Handed, ...]:
+def revoke_certificates(node: Node, serial: str, name: str) -> tuple[IssuedCertificate, ...]:
     """On the leader, revoke client certificates and return them.
 
     Each member rejects new connections with them once its unit has run its next hook.
@@ -125,9 +129,9 @@ def take_back(node: Node, serial: str, name: str) -> tuple[Handed, ...]:
     """
     if bool(serial) == bool(name):
         raise client_archive.BundleError("give either serial or common-name. Nothing was revoked")
-    known = refused(node)
+    known = revoked_serials(node)
     wanted = serial.lower().replace(":", "").lstrip("0")
-    issued = handed(node)
+    issued = issued_certificates(node)
     # Earlier revisions put a name such as `CN=alice` into the certificate as it was typed.
     names = {name}
     try:
@@ -154,7 +158,7 @@ def take_back(node: Node, serial: str, name: str) -> tuple[Handed, ...]:
 def server_ca(node: Node) -> bytes:
     """Return the CA bundle that verifies every member, or b"" if there are no certificates yet."""
     try:
-        return node.tls().ca.read_bytes()
+        return node.admin_tls().ca.read_bytes()
     except FileNotFoundError:
         return b""
 
@@ -165,4 +169,4 @@ def _client_ca(node: Node) -> Authority:
         raise client_archive.BundleError(
             "the cluster has no client CA yet. Wait until it is healthy, then try again"
         )
-    return authorities.client.for_clients
+    return authorities.client.client_signer

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from cluster.model.rotation_record import Rotation
 
 
-ENDING = 0.2
+ROTATE_BELOW = 0.2
 """A CA is rotated when less than this fraction of its lifetime is left: two years of ten."""
 _TRUST_STORES = ("peer", etcd_config.GATEWAY)
 """The `ca.pem` files next to these certificates hold the CAs that etcd trusts."""
@@ -26,30 +26,33 @@ _SIGNED_BY = {
 """The certificates of a unit that each of the cluster's CAs signs."""
 
 
-def believed(disk: store.Store, rotations: Iterable[Rotation]) -> tuple[str, ...]:
+def trusted_cas(disk: store.Store, rotations: Iterable[Rotation]) -> tuple[str, ...]:
     """Return the short fingerprints of the rotating CAs that etcd would trust if started now."""
     named = {mark for each in rotations for mark in (each.old, each.new)}
     if not named:
         return ()
     held = filter(None, map(disk.read, _TRUST_STORES))
     known = {
-        rotation_record.mark(certificate.fingerprint(x))
+        rotation_record.short_fingerprint(certificate.fingerprint(x))
         for _, _, ca in held
         for x in certificate.split(ca)
     }
     return tuple(sorted(named & known))
 
 
-def shown(disk: store.Store, rotations: Iterable[Rotation]) -> tuple[str, ...]:
+def signing_cas(disk: store.Store, rotations: Iterable[Rotation]) -> tuple[str, ...]:
     """Return the short fingerprints of the rotating CAs that signed this unit's certificates."""
     found: set[str] = set()
     for each in rotations:
         facts = filter(None, map(disk.load, _SIGNED_BY[each.domain]))
-        found |= {rotation_record.mark(one.signer) for one in facts} & {each.old, each.new}
+        found |= {rotation_record.short_fingerprint(one.signer) for one in facts} & {
+            each.old,
+            each.new,
+        }
     return tuple(sorted(found))
 
 
-def ending(disk: store.Store) -> tuple[str, ...]:
+def expiring_domains(disk: store.Store) -> tuple[str, ...]:
     """Return the trust domains whose CA is due for rotation, judging by the local certificates."""
     held = {domain: disk.load(domain) for domain in rotation_record.DOMAINS}
     now = time.time()
@@ -61,10 +64,10 @@ def ending(disk: store.Store) -> tuple[str, ...]:
 
 
 def _due_at(facts: certificate.Facts) -> float:
-    return facts.chain_ends - (facts.chain_ends - facts.chain_begins) * ENDING
+    return facts.chain_ends - (facts.chain_ends - facts.chain_begins) * ROTATE_BELOW
 
 
-def signed(disk: store.Store, domain: str) -> list[str]:
+def certificates_signed_by(disk: store.Store, domain: str) -> list[str]:
     """Return the names of this unit's certificates that a domain's CA signed."""
     held = {name: disk.load(name) for name in _SIGNED_BY[domain]}
     # Compare with a certificate that is always ours. `server` may be from an external CA.

@@ -24,7 +24,7 @@ from hook.context import settings as charm_settings
 from hook.context.configurator import EtcdConfigurator
 from hook.context.settings import Settings, SettingsError
 from machine import files, untrusted
-from machine.untrusted import OutsideError
+from machine.untrusted import InputError
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -44,7 +44,7 @@ _OPTIONS = (FailureKind.ADDRESS, FailureKind.OTHER)
 """The kinds of start-up failure that new options can cause."""
 
 
-def read(
+def read_settings(
     raw: charm_settings.Raw,
     peers: Peers,
     application: str,
@@ -75,12 +75,12 @@ def _agreed(text: str) -> charm_settings.Raw:
         return {}
     try:
         return cast("charm_settings.Raw", untrusted.json_object(text))
-    except OutsideError:
+    except InputError:
         log.warning("Ignoring the record of the previous options, because it is malformed")
         return {}
 
 
-def put_in_place(node: Node, *, options_only: bool) -> None:
+def apply_options(node: Node, *, options_only: bool) -> None:
     """Write etcd's configuration, or keep the current one if etcd rejects the new options.
 
     Args:
@@ -90,7 +90,7 @@ def put_in_place(node: Node, *, options_only: bool) -> None:
     Raises:
         configs.SettingsError: etcd rejects the options, and there are no previous ones.
     """
-    if node.state.me.refused and node.state.me.refused.of != node.settings.wanted:
+    if node.state.me.refused and node.state.me.refused.of != node.settings.requested_fingerprint:
         node.state.update_me(refused=None)
     started = node.root.stamp() is not None
     if options_only and (
@@ -117,7 +117,7 @@ def put_in_place(node: Node, *, options_only: bool) -> None:
         with contextlib.suppress(SettingsError):
             _revert(node, Failure(node.settings.fingerprint, str(error)))
         node.state.settings = dataclasses.replace(node.settings, problem=str(error))
-        node.wake(RETRY)
+        node.schedule_reconcile(RETRY)
 
 
 def _reject(node: Node, reason: str) -> None:
@@ -129,17 +129,17 @@ def _reject(node: Node, reason: str) -> None:
 
 
 def _revert(node: Node, rejection: Failure) -> None:
-    node.state.settings = read(node.options, node.peers, node.application, rejection)
+    node.state.settings = read_settings(node.options, node.peers, node.application, rejection)
 
 
-def try_again(node: Node) -> None:
+def retry_rejected(node: Node) -> None:
     """Check rejected options again, and withdraw this unit's rejection if they now pass.
 
     The cause may be gone: the database has shrunk, etcd was upgraded, or a port is free. Options
     that passed the check but failed at the restart are not retried, because every retry would
     cost another restart.
     """
-    used, wanted = node.settings, node.settings.refused
+    used, wanted = node.settings, node.settings.rejected
     if wanted is None or node.state.me.refused is None or _failed() == wanted.fingerprint:
         return
     node.state.settings = wanted
@@ -159,7 +159,7 @@ def _failed() -> str:
         return ""
 
 
-def judge(node: Node, wait: float) -> None:
+def revert_if_failed(node: Node, wait: float) -> None:
     """Revert to the previous options if etcd failed at its rolling restart with new ones.
 
     Args:
@@ -170,13 +170,13 @@ def judge(node: Node, wait: float) -> None:
         return
     if service.state() is not Service.FAILED:
         return
-    failure = exit_reason.why_failed()
+    failure = exit_reason.read_last_failure()
     if failure is None or failure.kind not in _OPTIONS:
         return
-    log.warning("Reverting the options, because etcd failed with them: %s", failure.sentence)
+    log.warning("Reverting the options, because etcd failed with them: %s", failure.message)
     files.write(FAILED, node.settings.fingerprint)
     try:
-        _reject(node, failure.sentence)
+        _reject(node, failure.message)
     except SettingsError as error:
         log.warning("Cannot revert, because there are no previous options: %s", error)
         # A published rejection would leave every unit without usable options.
@@ -186,7 +186,7 @@ def judge(node: Node, wait: float) -> None:
     service.restart(wait)
 
 
-def agree(node: Node, *, healthy: bool) -> None:
+def record_outcome(node: Node, *, healthy: bool) -> None:
     """Record the options that all units run with, and any options that a unit rejected.
 
     Args:
@@ -197,7 +197,7 @@ def agree(node: Node, *, healthy: bool) -> None:
         return
     used = node.settings
     living = [node.state.me, *(u for u in node.peers.units() if u.alive and u.name != node.unit)]
-    _record_rejection(node.peers, used.wanted, living)
+    _record_rejection(node.peers, used.requested_fingerprint, living)
     same = all(u.options == used.fingerprint and not u.stale for u in living)
     if healthy and same and not used.problem:
         node.peers.set_state(AGREED, json.dumps(dict(used.raw), sort_keys=True))

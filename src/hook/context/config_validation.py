@@ -12,13 +12,13 @@ from etcd.server import config_check
 from machine import files
 
 if TYPE_CHECKING:
-    from etcd.datadir.root import Root
+    from etcd.datadir.root import DataRoot
 
-TRIED = files.MEMORY / "tried"  # digests of the latest configurations that passed
+VALIDATED_FILE = files.MEMORY / "tried"  # digests of the latest configurations that passed
 _CACHE_SIZE = 4  # digests to keep
 
 
-def check(config: etcd_config.Config, root: Root, *, usual: bool) -> None:
+def validate_config(config: etcd_config.Config, root: DataRoot, *, usual: bool) -> None:
     """Test-start etcd with a configuration, unless it is known to work.
 
     Args:
@@ -30,9 +30,9 @@ def check(config: etcd_config.Config, root: Root, *, usual: bool) -> None:
         errors.EtcdError: the check could not run.
         errors.OptionsError: etcd cannot use the configuration.
     """
-    if problem := etcd_config.unknown(config):
+    if problem := etcd_config.unsupported_reason(config):
         raise errors.OptionsError(problem)
-    if etcd_config.in_place(config) or (usual and not etcd_config.CONFIG.exists()):
+    if etcd_config.matches_file(config) or (usual and not etcd_config.CONFIG.exists()):
         return
     if problem := _quota_problem(config):
         raise errors.OptionsError(problem)
@@ -43,8 +43,8 @@ def check(config: etcd_config.Config, root: Root, *, usual: bool) -> None:
     # or updating the distribution's package resets the owner and mode of that directory.
     with contextlib.suppress(OSError):  # the test start reports a directory that it cannot use
         root.path.mkdir(parents=True, exist_ok=True)
-        root.guard()
-    if problem := config_check.why_not(config, root.path / "trial"):
+        root.reclaim_ownership()
+    if problem := config_check.find_problem(config, root.path / "trial"):
         raise errors.OptionsError(problem)
 
 
@@ -63,15 +63,15 @@ def _quota_problem(config: etcd_config.Config) -> str:
     )
 
 
-def note(config: etcd_config.Config) -> None:
+def record_valid(config: etcd_config.Config) -> None:
     """Record that etcd starts with a configuration, so that it is not checked again."""
     digest = etcd_config.digest(config)
     known = [each for each in _valid_digests() if each != digest]
-    files.write(TRIED, "\n".join([*known[1 - _CACHE_SIZE :], digest]))
+    files.write(VALIDATED_FILE, "\n".join([*known[1 - _CACHE_SIZE :], digest]))
 
 
 def _valid_digests() -> list[str]:
     try:
-        return TRIED.read_text().split()
+        return VALIDATED_FILE.read_text().split()
     except OSError:
         return []

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from etcd.release import install
 from etcd.server import config as etcd_config
 from etcd.server import service
-from etcd.server.config import Initial
+from etcd.server.config import InitialClusterState
 from hook.context import config_validation
 from machine import files
 
@@ -38,7 +38,7 @@ class EtcdConfigurator:
     def configure(
         self,
         *,
-        initial: Initial = Initial.EXISTING,
+        initial: InitialClusterState = InitialClusterState.EXISTING,
         initial_cluster: str = "",
         token: str = "",
         compare: bool = True,
@@ -60,7 +60,7 @@ class EtcdConfigurator:
         changed = etcd_config.ensure_config(config)
         files.ensure_dir(files.MEMORY)
         files.write(FINGERPRINT_FILE, self._node.settings.fingerprint)
-        config_validation.note(config)
+        config_validation.record_valid(config)
         return changed
 
     def refresh(self) -> None:
@@ -69,7 +69,7 @@ class EtcdConfigurator:
         Call this after the certificates are installed: if etcd crashes, it restarts with the new
         file at once.
         """
-        self._node.root.guard()
+        self._node.root.reclaim_ownership()
         if self._node.root.stamp() is None:
             return
         install.await_install()
@@ -80,7 +80,7 @@ class EtcdConfigurator:
 
     def check_options(self) -> None:
         """Check the configuration as `configure` does, without writing it."""
-        if not self._node.settings.usual:
+        if not self._node.settings.has_default_etcd_options:
             install.await_install()  # the test start needs etcd, and apt changes the data root
         self._validate(self._build())
 
@@ -89,11 +89,13 @@ class EtcdConfigurator:
         return self._build(version=version)
 
     def _validate(self, config: etcd_config.Config) -> None:
-        config_validation.check(config, self._node.root, usual=self._node.settings.usual)
+        config_validation.validate_config(
+            config, self._node.root, usual=self._node.settings.has_default_etcd_options
+        )
 
     def _build(
         self,
-        initial: Initial = Initial.EXISTING,
+        initial: InitialClusterState = InitialClusterState.EXISTING,
         initial_cluster: str = "",
         token: str = "",
         compare: bool = True,
@@ -116,11 +118,11 @@ class EtcdConfigurator:
             listen_peer_urls=(etcd_config.url(node.addresses.peer_bind, wanted.peer_port),),
             advertise_peer_urls=(node.peer_url,),
             gateway_tls=etcd_config.tls_files(etcd_config.GATEWAY),
-            gateway=server_is_client or version >= etcd_config.OWN_GATEWAY,
+            gateway=server_is_client or version >= etcd_config.GATEWAY_CERT_SINCE,
             token=token,
             initial_cluster=initial_cluster,
             initial=initial,
             compare=compare,
-            revoked=etcd_config.REVOKED if etcd_config.REVOKED.exists() else None,
+            revoked=etcd_config.CRL if etcd_config.CRL.exists() else None,
             **wanted.etcd_values(),
         )

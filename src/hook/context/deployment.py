@@ -49,7 +49,7 @@ def effective_config(
     """
     inherited = inherits_client_trust(config, cluster, relation_id)
     # A unit that is being removed loses relations that the application keeps.
-    if cluster.leads() and not cluster.dying:
+    if cluster.is_leader() and not cluster.dying:
         cluster.set_state(_DEFAULT_COMMON_NAME, default_common_name(cluster))
         changed = cluster.set_state(_TRUSTED_RELATION, str(relation_id) if inherited else "")
         if changed and inherited:
@@ -90,13 +90,13 @@ def default_common_name(cluster: Peers) -> str:
     if not _is_from_first_release(cluster):
         return COMMON_NAME
     # If the cluster has already issued certificates under the newer default, people rely on it.
-    issued = tls_issued.known(cluster.handed_out(), time.time())
+    issued = tls_issued.unexpired(cluster.client_certificates(), time.time())
     in_use = any(each.name == COMMON_NAME for each in issued)
     return COMMON_NAME if in_use else LEGACY_COMMON_NAME
 
 
 def _is_from_first_release(cluster: Peers) -> bool:
-    if not cluster.authorities_mark():
+    if not cluster.authorities_fingerprint():
         return False  # a new deployment, which has no CAs yet
     authorities = cluster.authorities()
     if authorities is None:
@@ -108,5 +108,5 @@ def _is_from_first_release(cluster: Peers) -> bool:
 
 
 def _name_suffix(ca: bytes) -> str:
-    subject = certificate.loaded(ca, "the cluster's CA")[0].subject
+    subject = certificate.load_all(ca, "the cluster's CA")[0].subject
     return certificate.common_name_of(subject).rpartition(" ")[2]

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     import pathlib
 
     from cluster.model.view import Disk, Etcd, Member, Unit
-    from etcd.datadir.root import Root
+    from etcd.datadir.root import DataRoot
     from hook.context.settings import Settings
 
 
@@ -35,7 +35,7 @@ class HookState:
 
     me: Unit
     settings: Settings
-    root: Root
+    root: DataRoot
     storage: pathlib.Path | None = None
     ready: bool = False
     leads: bool = False

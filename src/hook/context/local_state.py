@@ -12,15 +12,15 @@ from cluster.model import generation
 from cluster.model.view import KnownVoters
 from machine import codec, files
 
-SINCE = files.MEMORY / "since.json"
-EXAMINED = files.MEMORY / "data-examined"
+TIMERS_FILE = files.MEMORY / "since.json"
+DATA_CHECK_FILE = files.MEMORY / "data-examined"
 """Not named `examined`: in that file, earlier revisions recorded data as damaged when they only
 lacked the memory to read it."""
-JOINS = files.MEMORY / "joins.json"
-LOCAL = pathlib.Path("/var/lib/etcd-charm")
-JOINS_WITHIN = 3600  # seconds for which an attempt to join counts
+JOINS_FILE = files.MEMORY / "joins.json"
+STATE_DIR = pathlib.Path("/var/lib/etcd-charm")
+JOIN_WINDOW = 3600  # seconds for which an attempt to join counts
 MOUNT_WAIT = 60.0  # seconds
-MISSED = files.MEMORY / "missed"
+MISSING_MOUNT_FILE = files.MEMORY / "missed"
 """Names the storage that a hook waited for without success. Later hooks do not wait for it."""
 _BOOT_KEY = "began"
 """The key in `TIMERS_FILE` that holds `_boot_time` at the time of writing."""
@@ -29,19 +29,19 @@ _BOOT_KEY = "began"
 _VOTERS = codec.Codec(KnownVoters)
 
 
-class Notes:
+class LocalState:
     """One unit's local state. Some is lost at a reboot, and the rest outlives etcd's data."""
 
     def __init__(self, unit: str):
         self._unit = unit
         member = generation.member_name(unit)
-        self._counters = LOCAL / f"{member}.json"
-        self._voters = LOCAL / f"{member}-voters.json"
-        self._mounted = LOCAL / f"{member}-mounted"
+        self._counters = STATE_DIR / f"{member}.json"
+        self._voters = STATE_DIR / f"{member}-voters.json"
+        self._mounted = STATE_DIR / f"{member}-mounted"
 
     # Kept in /run, so lost at a reboot.
 
-    def since(self) -> dict[str, float]:
+    def read_timers(self) -> dict[str, float]:
         """Return the start time of each planner timer, in seconds since the epoch.
 
         The times are corrected for any jump of the wall clock since they were written, as after a
@@ -49,48 +49,48 @@ class Notes:
         """
         began = _boot_time()
         try:
-            raw = json.loads(SINCE.read_text())
+            raw = json.loads(TIMERS_FILE.read_text())
         except (OSError, ValueError):
             return {}
         jump = began - float(raw.pop(_BOOT_KEY, began))
         return {str(key): float(value) + jump for key, value in raw.items()}
 
-    def remember(self, clocks: tuple[str, ...], now: float) -> None:
+    def update_timers(self, clocks: tuple[str, ...], now: float) -> None:
         """Start the named timers unless they are running already, and delete all others."""
-        before = self.since()
+        before = self.read_timers()
         wanted = {clock: min(before.get(clock, now), now) for clock in clocks}
         if wanted != before:
-            SINCE.parent.mkdir(parents=True, exist_ok=True)
-            SINCE.write_text(json.dumps({**wanted, _BOOT_KEY: _boot_time()}))
+            TIMERS_FILE.parent.mkdir(parents=True, exist_ok=True)
+            TIMERS_FILE.write_text(json.dumps({**wanted, _BOOT_KEY: _boot_time()}))
 
-    def examined(self, key: str) -> bool | None:
+    def cached_data_check(self, key: str) -> bool | None:
         """Return whether the check with this key found damage, or None if it is not cached."""
         try:
-            recorded, _, found = EXAMINED.read_text().rpartition("\n")
+            recorded, _, found = DATA_CHECK_FILE.read_text().rpartition("\n")
         except (OSError, ValueError):
             return None
         return found == "broken" if recorded == key else None
 
-    def note_examined(self, key: str, found: bool) -> None:
+    def cache_data_check(self, key: str, found: bool) -> None:
         """Cache the result of a data check, so that the next hook need not read all the data."""
-        files.write(EXAMINED, f"{key}\n{'broken' if found else 'whole'}")
+        files.write(DATA_CHECK_FILE, f"{key}\n{'broken' if found else 'whole'}")
 
-    def joins(self) -> int:
+    def count_joins(self) -> int:
         """Return how often this unit was added as a learner in the last hour."""
         return len(_recent_joins())
 
-    def joined(self) -> None:
+    def record_join(self) -> None:
         """Count one attempt to join."""
-        JOINS.parent.mkdir(parents=True, exist_ok=True)
-        JOINS.write_text(json.dumps([*_recent_joins(), time.time()]))
+        JOINS_FILE.parent.mkdir(parents=True, exist_ok=True)
+        JOINS_FILE.write_text(json.dumps([*_recent_joins(), time.time()]))
 
-    def not_joined(self) -> None:
+    def undo_join(self) -> None:
         """Stop counting the last attempt, because etcd rejected it and added no member."""
-        JOINS.write_text(json.dumps(_recent_joins()[:-1]))
+        JOINS_FILE.write_text(json.dumps(_recent_joins()[:-1]))
 
     # Kept on the machine's root disk.
 
-    def numbers(self) -> dict[str, int]:
+    def read_counters(self) -> dict[str, int]:
         """Return the counters `begun`, `turn_done` and `restarted`, as far as they are set.
 
         `begun` is the last generation started here. `turn_done` is the last restart lock used, and
@@ -107,23 +107,23 @@ class Notes:
         except OSError as error:
             raise _read_error(self._counters, error) from error
 
-    def note(self, **numbers: int) -> None:
+    def update_counters(self, **numbers: int) -> None:
         """Set counters. Unlike the databag, they survive a hook that is killed."""
-        files.ensure_dir(LOCAL)
-        files.write(self._counters, json.dumps({**self.numbers(), **numbers}))
+        files.ensure_dir(STATE_DIR)
+        files.write(self._counters, json.dumps({**self.read_counters(), **numbers}))
 
     def known_voters(self) -> KnownVoters:
         """Return the voters that a quorum last reported to this unit."""
         return _VOTERS.read_file(self._voters)
 
-    def keep_known_voters(self, voters: KnownVoters) -> None:
+    def save_known_voters(self, voters: KnownVoters) -> None:
         """Save the voters for use after a loss of quorum, unless the disk is full."""
         if voters != self.known_voters():
             with contextlib.suppress(OSError):
-                files.ensure_dir(LOCAL)
+                files.ensure_dir(STATE_DIR)
                 files.write(self._voters, _VOTERS.to_json(voters))
 
-    def storage(
+    def await_storage(
         self, place: pathlib.Path, advice: str = "Check `juju storage`"
     ) -> pathlib.Path | None:
         """Return the path of attached storage, or None if it is only an empty directory.
@@ -142,23 +142,23 @@ class Notes:
                 `MOUNT_WAIT`.
             errors.UnreadError: the record of earlier mounts cannot be read now.
         """
-        until = time.monotonic() + (0 if _read_path(MISSED) == place else MOUNT_WAIT)
+        until = time.monotonic() + (0 if _read_path(MISSING_MOUNT_FILE) == place else MOUNT_WAIT)
         while not files.is_mount(place):
             if _read_path(self._mounted) != place:
-                aside = (files.listed(place / name, "") for name in ("prepared", "kept"))
+                aside = (files.list_directory(place / name, "") for name in ("prepared", "kept"))
                 return place if files.is_folder(place / "current") or any(aside) else None
             if time.monotonic() >= until:
                 with contextlib.suppress(OSError):
-                    files.ensure_dir(MISSED.parent)
-                    files.write(MISSED, str(place))
+                    files.ensure_dir(MISSING_MOUNT_FILE.parent)
+                    files.write(MISSING_MOUNT_FILE, str(place))
                 raise errors.DataError(
                     f"This unit's storage is not mounted at {place}. Nothing was changed, and "
                     f"the charm will retry. {advice}"
                 )
             time.sleep(0.5)
         with contextlib.suppress(OSError):
-            MISSED.unlink(missing_ok=True)
-            files.ensure_dir(LOCAL)
+            MISSING_MOUNT_FILE.unlink(missing_ok=True)
+            files.ensure_dir(STATE_DIR)
             files.write(self._mounted, str(place))
         return place
 
@@ -171,15 +171,15 @@ class Notes:
         Raises:
             errors.EtcdError: as for `await_storage`.
         """
-        disk = files.disk_of(root)
-        if disk != files.disk_of(LOCAL):
-            self.storage(disk)
+        disk = files.mount_point(root)
+        if disk != files.mount_point(STATE_DIR):
+            self.await_storage(disk)
         elif files.is_folder(root / "current"):  # The data is on the root disk again.
             with contextlib.suppress(OSError):
                 self._mounted.unlink()
         elif (recorded := _read_path(self._mounted)) and root.resolve().is_relative_to(recorded):
             gone = f"`juju remove-unit {self._unit}` if the disk is lost"
-            self.storage(
+            self.await_storage(
                 recorded, f"Run `juju exec --unit {self._unit} -- mount {recorded}`, or {gone}"
             )
 
@@ -194,8 +194,8 @@ def _read_path(note: pathlib.Path) -> pathlib.Path | None:
         raise _read_error(note, error) from error
 
 
-def _read_error(path: pathlib.Path, error: OSError) -> errors.UnreadError:
-    return errors.UnreadError(f"{path} cannot be read now: {error.strerror}")
+def _read_error(path: pathlib.Path, error: OSError) -> errors.UnreadableError:
+    return errors.UnreadableError(f"{path} cannot be read now: {error.strerror}")
 
 
 def _boot_time() -> float:
@@ -205,8 +205,8 @@ def _boot_time() -> float:
 
 def _recent_joins() -> list[float]:
     try:
-        raw = json.loads(JOINS.read_text())
+        raw = json.loads(JOINS_FILE.read_text())
     except (OSError, ValueError):
         return []
     now = time.time()  # Times in the future came from a wrong clock, and are dropped.
-    return [float(at) for at in raw if now - JOINS_WITHIN < float(at) <= now]
+    return [float(at) for at in raw if now - JOIN_WINDOW < float(at) <= now]

@@ -126,8 +126,8 @@ class Settings(EtcdOptions):
     raw: Raw = dataclasses.field(default_factory=dict[str, Value], compare=False, repr=False)
     problem: str = dataclasses.field(default="", compare=False)
     notice: str = dataclasses.field(default="", compare=False)
-    wanted: str = dataclasses.field(default="", compare=False)
-    refused: Settings | None = dataclasses.field(default=None, compare=False, repr=False)
+    requested_fingerprint: str = dataclasses.field(default="", compare=False)
+    rejected: Settings | None = dataclasses.field(default=None, compare=False, repr=False)
 
     @classmethod
     def parse(cls, raw: Raw) -> Settings:
@@ -165,7 +165,7 @@ class Settings(EtcdOptions):
             recover_total_loss=bool(raw.get("recover-total-loss", False)),
             raw={key: value for key, value in raw.items() if key != "rclone-config"},
             notice=_retention_notice(raw, backups),
-            wanted=_fingerprint(raw),
+            requested_fingerprint=_fingerprint(raw),
         )
         _check_conflicts(settings)
         return settings
@@ -180,7 +180,7 @@ class Settings(EtcdOptions):
         return tuple(sans.expand(entry, unit, hostname) for entry in self.extra_sans)
 
     @property
-    def usual(self) -> bool:
+    def has_default_etcd_options(self) -> bool:
         """Whether every option that etcd reads has its default value."""
         defaults = Settings()
         return all(getattr(self, name) == getattr(defaults, name) for name in ETCD.values())
@@ -190,7 +190,7 @@ class Settings(EtcdOptions):
         """The settings that the planner reads."""
         return Policy(
             # A member that has just started calls an election within two timeouts.
-            answer_wait=max(Policy.answer_wait, 3 * self.election_ms / 1000),
+            quorum_wait=max(Policy.quorum_wait, 3 * self.election_ms / 1000),
             recover_quorum_loss=self.recover_quorum_loss,
             recover_total_loss=self.recover_total_loss,
             upgrades=self.upgrades,
@@ -255,7 +255,7 @@ def _choose(raw: Raw, agreed: Raw, refused: Mapping[str, str], application: str)
         if (kept := _previous(raw, agreed)) is None:
             raise
         problem = f"{error}. Still using the previous options"
-        return dataclasses.replace(kept, problem=problem, wanted=_fingerprint(raw))
+        return dataclasses.replace(kept, problem=problem, requested_fingerprint=_fingerprint(raw))
     if (reason := refused.get(wanted.fingerprint)) is None:
         return wanted
     kept = _previous(raw, {key: agreed[key] for key in ETCD if key in agreed})
@@ -270,7 +270,9 @@ def _choose(raw: Raw, agreed: Raw, refused: Mapping[str, str], application: str)
         f"etcd cannot start with {new}: {reason}. Still using the previous options. "
         f"Set another value, or run `juju config {application} {old}`"
     )
-    return dataclasses.replace(kept, problem=problem, wanted=wanted.fingerprint, refused=wanted)
+    return dataclasses.replace(
+        kept, problem=problem, requested_fingerprint=wanted.fingerprint, rejected=wanted
+    )
 
 
 def _keep_agreed_spelling(settings: Settings, agreed: Raw) -> Settings:
@@ -372,7 +374,7 @@ def _archive_interval(text: str) -> float:
 def _retention_notice(raw: Raw, backups: schedule.Schedule) -> str:
     """Validate `backup-retention`, and return a notice if its age cuts other rules short."""
     retention = _parse(raw, "backup-retention", schedule.Retention.parse)
-    rules = retention.overridden(backups.shortest_gap)
+    rules = retention.rules_overridden_by_age(backups.shortest_gap)
     if not rules:
         return ""
     age = durations.format_seconds(retention.age)

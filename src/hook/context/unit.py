@@ -16,7 +16,7 @@ from cluster.model import generation
 from etcd.client.api import Client
 from etcd.server import config as etcd_config
 from etcd.server import listeners
-from hook.context.local_state import Notes
+from hook.context.local_state import LocalState
 from machine import juju_exec
 from tls import certificate, pem_files, store
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Generator
 
-    from etcd.datadir.root import Root
+    from etcd.datadir.root import DataRoot
     from hook.context.hook_state import HookState
     from hook.context.settings import Raw, Settings
     from relations.peer import network
@@ -35,8 +35,8 @@ log = logging.getLogger(__name__)
 CERTIFICATES = ("peer", "server", "client", etcd_config.GATEWAY)
 _REPORT_CA_OF = ("peer", "server", "client")
 """The certificates whose CA's dates are reported. The other certificates share these CAs."""
-WAKE_SHARE = 4  # see `Node.schedule_reconcile`
-WAKE_LONGEST = 60  # seconds
+BACKOFF_FACTOR = 4  # see `Node.schedule_reconcile`
+MAX_RECONCILE_DELAY = 60  # seconds
 
 
 @dataclasses.dataclass(frozen=True)
@@ -72,17 +72,17 @@ class Node:
         return self.state.settings
 
     @property
-    def root(self) -> Root:
+    def root(self) -> DataRoot:
         """The data root in use."""
         return self.state.root
 
     @functools.cached_property
-    def notes(self) -> Notes:
+    def local_state(self) -> LocalState:
         """The state that is kept on the machine between hooks."""
-        return Notes(self.unit)
+        return LocalState(self.unit)
 
     @property
-    def torn_down(self) -> bool:
+    def in_removal_hook(self) -> bool:
         """Whether this hook is part of the unit's removal, which continues if it succeeds."""
         return self.state.real_hook and self.peers.dying
 
@@ -91,7 +91,7 @@ class Node:
         """The etcd member name."""
         return generation.member_name(self.unit)
 
-    def token(self) -> str | None:
+    def data_token(self) -> str | None:
         """Return the generation token of this unit's data: None without data, "" if unreadable."""
         try:
             stamp = self.root.stamp()
@@ -105,7 +105,7 @@ class Node:
         return self.peers.addresses()
 
     @property
-    def fetched(self) -> pathlib.Path:
+    def download_dir(self) -> pathlib.Path:
         """The directory for downloads. It is on the same file system as the data."""
         return self.root.path / "fetched"
 
@@ -136,11 +136,11 @@ class Node:
         """The URL at which the charm reaches this unit's etcd."""
         return etcd_config.url("127.0.0.1", self.port)
 
-    def tls(self) -> pem_files.TLSFiles:
+    def admin_tls(self) -> pem_files.TLSFiles:
         """Return the administrator's client certificate."""
         return self._tls("client")
 
-    def tls_now(self) -> pem_files.TLSFiles:
+    def current_admin_tls(self) -> pem_files.TLSFiles:
         """Return the administrator's certificate that the committed generation trusts now.
 
         That is the `founder` certificate while client access is blocked, unless an operator has
@@ -154,9 +154,9 @@ class Node:
     def _is_open(self, token: str) -> bool:
         """Return whether this unit has the generation's data and accepts clients."""
         stamp = self.root.stamp()
-        return stamp is not None and stamp.token == token and not self.root.is_closed()
+        return stamp is not None and stamp.token == token and not self.root.blocks_clients()
 
-    def peer_files(self) -> tuple[pathlib.Path, pathlib.Path, pathlib.Path]:
+    def peer_tls_paths(self) -> tuple[pathlib.Path, pathlib.Path, pathlib.Path]:
         """Return the paths of the peer certificate, its key and its CA."""
         tls = self._tls("peer")
         return tls.cert, tls.key, tls.ca
@@ -211,10 +211,10 @@ class Node:
         endpoints = [url for url in self.endpoints() if not others or url != self.local_url]
         if not endpoints:
             raise errors.UnreachableError("no unit runs a member of the cluster yet")
-        with Client(endpoints, self.tls_now()) as open_client:
+        with Client(endpoints, self.current_admin_tls()) as open_client:
             yield open_client
 
-    def wake(self, seconds: float, within: float = math.inf) -> None:
+    def schedule_reconcile(self, seconds: float, within: float = math.inf) -> None:
         """Schedule a reconcile in at least `seconds`. In a removal hook, sleep briefly instead.
 
         A unit that is being removed gets no later hook, so it has to wait in this one.
@@ -224,20 +224,22 @@ class Node:
         to a quarter of the age of the oldest timer if that is longer. It is capped at `within` and
         at 60 seconds.
         """
-        if self.torn_down:
+        if self.in_removal_hook:
             time.sleep(min(seconds, 1.0))
             return
         now = time.time()
-        age = max((now - began for began in self.notes.since().values()), default=0.0)
+        age = max((now - began for began in self.local_state.read_timers().values()), default=0.0)
         delay = max(
-            seconds, WAKE_SHARE * (time.monotonic() - self.state.started_at), age / WAKE_SHARE
+            seconds,
+            BACKOFF_FACTOR * (time.monotonic() - self.state.started_at),
+            age / BACKOFF_FACTOR,
         )
-        self.wake_in(min(delay, within, WAKE_LONGEST))
+        self.schedule_reconcile_exactly(min(delay, within, MAX_RECONCILE_DELAY))
 
-    def wake_in(self, seconds: float) -> None:
+    def schedule_reconcile_exactly(self, seconds: float) -> None:
         """Schedule a reconcile in exactly `seconds`."""
         try:
-            juju_exec.wake(seconds, self.unit, self.charm_dir)
+            juju_exec.schedule_hook(seconds, self.unit, self.charm_dir)
         except errors.EtcdError as error:
             log.warning("Cannot schedule a reconcile, so waiting for update-status: %s", error)
 

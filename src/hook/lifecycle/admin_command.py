@@ -21,22 +21,22 @@ if TYPE_CHECKING:
     from hook.context.unit import Node
     from tls import pem_files
 
-PLACE = pathlib.Path("/etc/etcd/admin.json")
+CONFIG_FILE = pathlib.Path("/etc/etcd/admin.json")
 """The configuration of `etcd-admin`: a serialised `AdminConfig`."""
 COMMAND = pathlib.Path("/usr/local/bin/etcd-admin")
 ALIAS = COMMAND.with_name("flyadmin")
 """A symlink to `COMMAND`, under the name that users of fly-etcd know."""
-ETCDCTL_ENV = PLACE.with_name("etcdctl.env")
+ETCDCTL_ENV = CONFIG_FILE.with_name("etcdctl.env")
 """Shell settings that let root run `etcdctl` without flags."""
-RESTORE = "ETCD_ADMIN_RESTORE"
+REQUEST_VARIABLE = "ETCD_ADMIN_RESTORE"
 """Variable that carries a request from etcd-admin to the charm, as JSON.
 
 The request holds the parameters of the `restore` action, or of `recover` if it has the key
 `"action": "recover"`.
 """
-ASKING = "asking"
+PREVIEW_KEY = "asking"
 """Key in a request: only describe the restore, because a person has yet to confirm it."""
-CONFIRMED = "confirmed"
+CONFIRMED_KEY = "confirmed"
 """Key in a request: the fingerprint of the source that the person has confirmed."""
 
 _ETCDCTL_ENV = """\
@@ -72,7 +72,7 @@ class Progress:
     reason: str = ""
 
     @classmethod
-    def of(cls, node: Node) -> Progress:
+    def from_node(cls, node: Node) -> Progress:
         """Return the current state of the peer relation's records."""
         committed, proposal = node.peers.generation(), node.peers.proposal()
         proposed = proposal.number if proposal else 0
@@ -85,7 +85,7 @@ class Progress:
 
 
 @dataclasses.dataclass(frozen=True)
-class Place:
+class AdminConfig:
     """What `etcd-admin` knows about the cluster.
 
     Attributes:
@@ -103,7 +103,7 @@ class Place:
     progress: Progress = Progress()
 
     @classmethod
-    def of(cls, node: Node) -> Place:
+    def from_node(cls, node: Node) -> AdminConfig:
         """Return the configuration for the cluster's current state."""
         units = (
             Unit(u.name, peer_url=u.peer_url, member_id=u.member_id)
@@ -111,14 +111,14 @@ class Place:
             if u.alive
         )
         quota = node.settings.quota_bytes
-        return cls(node.endpoints(), quota, node.member, tuple(units), Progress.of(node))
+        return cls(node.endpoints(), quota, node.member, tuple(units), Progress.from_node(node))
 
     def to_json(self) -> str:
         """Return the text of the file."""
         return _CODEC.to_json(self) + "\n"
 
     @classmethod
-    def read(cls, path: pathlib.Path = PLACE) -> Place:
+    def read(cls, path: pathlib.Path = CONFIG_FILE) -> AdminConfig:
         """Read the file.
 
         Raises:
@@ -137,27 +137,27 @@ class Place:
         return Client(self.endpoints, admin_tls())
 
 
-_CODEC = codec.Codec(Place, {"units": codec.Form(sparse=True)})
+_CODEC = codec.Codec(AdminConfig, {"units": codec.Form(sparse=True)})
 
 
 def admin_tls() -> pem_files.TLSFiles:
     """Return the administrator's certificate that the local etcd currently trusts."""
-    return etcd_config.tls_files(etcd_config.CLOSED_TLS if service.is_closed() else "client")
+    return etcd_config.tls_files(etcd_config.CLOSED_TLS if service.blocks_clients() else "client")
 
 
-def ensure(charm_dir: pathlib.Path, place: Place) -> bool:
+def ensure(charm_dir: pathlib.Path, place: AdminConfig) -> bool:
     """Install the command and its configuration. Return whether anything changed."""
     env, clean, *command = processes.charm_python(charm_dir, "commands.etcd_admin")
     sudo_user = '${SUDO_USER:+"SUDO_USER=$SUDO_USER"}'  # recorded as the author of a pin
     text = f'#!/bin/sh\numask 077\nexec {env} {clean} {sudo_user} {shlex.join(command)} "$@"\n'
-    files.ensure_dir(PLACE.parent)
+    files.ensure_dir(CONFIG_FILE.parent)
     changed = files.write(COMMAND, text, mode=0o755)
     with contextlib.suppress(FileExistsError):  # It is our link, or another program's file.
         COMMAND.with_name(ALIAS.name).symlink_to(COMMAND.name)
         changed = True
     if place.endpoints:
         changed = files.write(ETCDCTL_ENV, etcdctl_env(place.endpoints[0]), mode=0o644) or changed
-    return files.write(PLACE, place.to_json(), mode=0o644) or changed
+    return files.write(CONFIG_FILE, place.to_json(), mode=0o644) or changed
 
 
 def etcdctl_env(endpoint: str) -> str:

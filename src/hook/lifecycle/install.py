@@ -49,9 +49,9 @@ def ensure(
         _install_services(charm)
         return
     if fresh:
-        install.owe_install()
+        install.mark_pending()
     install.await_install()
-    wanted = isinstance(event, ops.UpgradeCharmEvent) or staging.packaged_moved()
+    wanted = isinstance(event, ops.UpgradeCharmEvent) or staging.package_changed()
     if wanted or _retry_is_due():
         charm.unit.status = ops.MaintenanceStatus("Installing etcd")
         installed = _install(charm)
@@ -70,7 +70,7 @@ def ensure(
 def report_version(unit: ops.Unit) -> None:
     """Update the Version column of `juju status` if an upgrade or rollback changed the release."""
     release, record = staging.active(), files.MEMORY / _REPORTED_RELEASE
-    if not release or files.holds(record, release, 0o644):
+    if not release or files.has_content(record, release, 0o644):
         return
     with contextlib.suppress(errors.ToolError, OSError):  # the next hook tries again
         unit.set_workload_version(versions.dotted(service.version()))
@@ -85,7 +85,7 @@ def restart_outdated_keeper() -> None:
     if not keeper_files.CONFIG.exists():
         return
     outdated = libraries.outdated(systemd.service_pids(systemd_unit.UNIT), interpreter=True)
-    if not outdated or apt.unpacks():
+    if not outdated or apt.dpkg_in_progress():
         return
     log.info("Restarting etcd-keeper because %s was updated", outdated[0])
     try:
@@ -97,9 +97,9 @@ def restart_outdated_keeper() -> None:
 def _install(charm: ops.CharmBase, *, background: bool = False) -> bool:
     """Install the attached release, or the distribution's package if none was ever attached."""
     try:
-        release = resource(charm.model, "etcd")
+        release = fetch_resource(charm.model, "etcd")
     except errors.InstallError as error:
-        install.put_off(f"{error}. The charm will retry")
+        install.record_failure(f"{error}. The charm will retry")
         return False
     if background:
         install.begin_install(release, charm.charm_dir)
@@ -107,24 +107,24 @@ def _install(charm: ops.CharmBase, *, background: bool = False) -> bool:
     return install.install(release)
 
 
-def wanted(event: ops.EventBase) -> bool:
+def should_run(event: ops.EventBase) -> bool:
     """Return whether `ensure` has to run for this event."""
     if isinstance(event, ops.UpdateStatusEvent):
-        return _retry_is_due() or staging.packaged_moved()
+        return _retry_is_due() or staging.package_changed()
     return isinstance(event, (ops.InstallEvent, ops.UpgradeCharmEvent, ops.StartEvent))
 
 
 def _retry_is_due() -> bool:
     """Return whether it is time to retry a failed installation."""
-    return bool(problem()) and not install.failed_lately()
+    return bool(install_error()) and not install.failed_recently()
 
 
-def problem() -> str:
+def install_error() -> str:
     """Return why the installation failed, or "" if it succeeded or is still running."""
-    return "" if install.installing() else install.install_problem()
+    return "" if install.is_installing() else install.install_problem()
 
 
-def resource(model: ops.Model, name: str) -> pathlib.Path | None:
+def fetch_resource(model: ops.Model, name: str) -> pathlib.Path | None:
     """Return the path of an attached resource, or None. By convention, an empty file means none.
 
     Raises:
@@ -142,9 +142,9 @@ def resource(model: ops.Model, name: str) -> pathlib.Path | None:
     return path if path.stat().st_size else None
 
 
-def remove(me: machine_owner.Owner) -> str:
+def uninstall(me: machine_owner.Owner) -> str:
     """Clean up the machine in the unit's last hook. Return a message that says what remains."""
-    message = f"Removed {me.unit}: {removal.leave(me)}"
+    message = f"Removed {me.unit}: {removal.clean_up_machine(me)}"
     log.warning("%s", message)
     return message
 
@@ -156,7 +156,7 @@ def _install_services(charm: ops.CharmBase) -> None:
 
 def _install_watchers(charm: ops.CharmBase) -> None:
     """Install the systemd units that trigger hooks and that clean up after a forced removal."""
-    juju_exec.ensure_wakes(charm.unit.name, charm.charm_dir)
+    juju_exec.ensure_trigger_units(charm.unit.name, charm.charm_dir)
     removal.ensure_services(charm.charm_dir.parent, charm.unit.name)
 
 

@@ -29,10 +29,10 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-LOCAL = local_state.LOCAL
+STATE_DIR = local_state.STATE_DIR
 """Holds the owner record and the owner's local state. It survives a reboot."""
-FILE = LOCAL / "owner.json"
-AGENTS = service.HOME.parent
+FILE = STATE_DIR / "owner.json"
+AGENTS = service.UNIT_DIR.parent
 ASIDE = pathlib.Path("/var/lib/etcd-before")
 """Where the status suggests moving an existing etcd's files."""
 _COPY = "/root/found.db"  # on the leader's machine, because `restore` reads local files
@@ -41,7 +41,7 @@ _CLEANUP_TIMEOUT = 900.0  # seconds; the clean-up waits for an installation and 
 _KEEPER = keeper_files.STATUS.parent
 
 
-class ForeignError(errors.EtcdError):
+class ForeignEtcdError(errors.EtcdError):
     """This machine's etcd does not belong to this unit."""
 
 
@@ -55,11 +55,11 @@ class Owner:
     unit: str
 
     @property
-    def home(self) -> str:
+    def agent_dir_name(self) -> str:
         """The name of the unit's directory under Juju's agents directory."""
         return f"unit-{self.unit.replace('/', '-')}"
 
-    def is_kin(self, other: Owner) -> bool:
+    def same_application(self, other: Owner) -> bool:
         """Return whether both units belong to the same application in the same model."""
         mine = (self.model_uuid, self.application)
         return mine == (other.model_uuid, other.application)
@@ -95,19 +95,23 @@ def claim(me: Owner, began: Callable[[], bool]) -> bool:
     if found == me:
         return False
     _await_cleanup()
-    if found is not None and found.home != me.home and files.is_folder(AGENTS / found.home):
-        raise ForeignError(
+    if (
+        found is not None
+        and found.agent_dir_name != me.agent_dir_name
+        and files.is_folder(AGENTS / found.agent_dir_name)
+    ):
+        raise ForeignEtcdError(
             f"This machine's etcd belongs to {found.unit}. Nothing was changed. Run `juju "
             f"add-unit {me.application}` to get a new machine, then `juju remove-unit {me.unit}`"
         )
-    known = began() if found is None else found.unit == me.unit and found.is_kin(me)
+    known = began() if found is None else found.unit == me.unit and found.same_application(me)
     # Take over the files of a force-removed unit of the same application as they are.
-    if not known and not (found is not None and found.is_kin(me)):
-        if existing := remains():
-            raise ForeignError(_existing_etcd_message(me, found, existing))
+    if not known and not (found is not None and found.same_application(me)):
+        if existing := find_existing_etcd():
+            raise ForeignEtcdError(_existing_etcd_message(me, found, existing))
         _clear_state()
     try:
-        files.ensure_dir(LOCAL)
+        files.ensure_dir(STATE_DIR)
         files.write(FILE, me.to_json(), 0o644)
     except OSError as error:
         if not known:
@@ -131,13 +135,13 @@ def check(me: Owner, began: Callable[[], bool]) -> None:
     """
     found = read()
     if found != me and not (found is None and began()):
-        raise ForeignError(
+        raise ForeignEtcdError(
             f"{me.unit} does not own its machine's etcd. Nothing was changed. See `juju status` "
             "for the reason"
         )
 
 
-def remains() -> tuple[str, ...]:
+def find_existing_etcd() -> tuple[str, ...]:
     """Return the traces of an etcd on this machine: the name of a running service, and paths.
 
     Installed binaries do not count, because using them destroys nothing.
@@ -161,7 +165,7 @@ def _existing_etcd_message(me: Owner, found: Owner | None, existing: tuple[str, 
     )
     paths = [
         *(path for path in existing if path.startswith("/")),
-        *([str(LOCAL)] if found else []),
+        *([str(STATE_DIR)] if found else []),
     ]
     aside = _unused_path(ASIDE)
     steps = [f"systemctl disable --now {service.UNIT}"] if service.UNIT in existing else []
@@ -216,12 +220,12 @@ def _unused_path(path: pathlib.Path) -> pathlib.Path:
 
 def _clear_state() -> None:
     """Delete the state that another application left on this machine."""
-    for folder in (LOCAL, _KEEPER):
+    for folder in (STATE_DIR, _KEEPER):
         shutil.rmtree(folder, ignore_errors=True)
-    forget_memory()
+    clear_runtime_state()
 
 
-def forget_memory() -> None:
+def clear_runtime_state() -> None:
     """Delete the charm's files in /run, except the ops databases of hooks that may be running."""
     with contextlib.suppress(FileNotFoundError):
         for path in files.MEMORY.iterdir():

@@ -14,7 +14,7 @@ import errors
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch, peer_transfer
 from cluster.model import upgrade_record
-from cluster.model.view import Loan
+from cluster.model.view import ReleaseOffer
 from etcd.release import staging
 from etcd.release import tarball as release_tarball
 from hook.lifecycle import upgrade
@@ -29,35 +29,37 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 
-def lend(node: Node, release: str) -> None:
+def serve_release(node: Node, release: str) -> None:
     """Serve one of this machine's releases to the other units, and publish its URL.
 
     Raises:
         errors.ToolError: the server cannot start. The tarball has been deleted.
     """
-    end()
-    tarball, at = staging.lent(), node.addresses
+    stop_serving()
+    tarball, at = staging.transfer_tarball(), node.addresses
     try:
         release_tarball.pack(staging.folder(release), tarball)
         where = (at.peer, at.peer_bind, peer_transfer.free_port(at.peer_bind))
-        share = peer_transfer.Share(tarball, *where, *node.peer_files(), peer_transfer.LOAN_UNIT)
+        share = peer_transfer.Share(
+            tarball, *where, *node.peer_tls_paths(), peer_transfer.RELEASE_UNIT
+        )
         share.start()
     except (OSError, RemoteError) as error:
-        end()
+        stop_serving()
         raise errors.ToolError(
-            f"cannot serve etcd {upgrade_record.shown(release)} to a joining unit: {error}"
+            f"cannot serve etcd {upgrade_record.version_of(release)} to a joining unit: {error}"
         ) from error
-    loan = Loan(release, share.url, tarball.stat().st_size, files.sha256(tarball))
+    loan = ReleaseOffer(release, share.url, tarball.stat().st_size, files.sha256(tarball))
     node.state.update_me(lends=loan)
 
 
-def end() -> None:
+def stop_serving() -> None:
     """Stop the server and delete its tarball."""
-    peer_transfer.Share.stop(peer_transfer.LOAN_UNIT)
-    staging.lent().unlink(missing_ok=True)
+    peer_transfer.Share.stop(peer_transfer.RELEASE_UNIT)
+    staging.transfer_tarball().unlink(missing_ok=True)
 
 
-def borrow(node: Node, loans: Sequence[Loan]) -> None:
+def fetch_release(node: Node, loans: Sequence[ReleaseOffer]) -> None:
     """Download a release from the first unit that delivers it, and switch to it.
 
     Raises:
@@ -71,20 +73,20 @@ def borrow(node: Node, loans: Sequence[Loan]) -> None:
             log.warning("Cannot download an etcd release from %s: %s", loan.url, error)
             why = error
         else:
-            upgrade.switch(loan.release)
+            upgrade.switch_release(loan.release)
             return
-    version, ports = upgrade_record.shown(loans[0].release), peer_transfer.PORTS
+    version, ports = upgrade_record.version_of(loans[0].release), peer_transfer.PORTS
     raise errors.InstallError(
         f"cannot download etcd {version} from the members ({why}). Allow traffic between the "
         f"units on ports {ports[0]} to {ports[-1]}, or attach a release of {version}"
     )
 
 
-def _fetch(node: Node, loan: Loan) -> None:
-    folder = node.fetched / "release"
+def _fetch(node: Node, loan: ReleaseOffer) -> None:
+    folder = node.download_dir / "release"
     try:
         source = fetch.Shared(loan.url, loan.sha256, loan.size)
-        found = staging.unpack(fetch.fetch(source, folder, tls=node.peer_files()).path)
+        found = staging.unpack(fetch.fetch(source, folder, tls=node.peer_tls_paths()).path)
     finally:
         files.remove(folder)
     if found != loan.release:

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-KEPT = pathlib.Path("/var/lib/etcd-removed")
+RETAINED_DIR = pathlib.Path("/var/lib/etcd-removed")
 """Holds the data of removed units. Only root can read it."""
 _RUNNING = (systemd_unit.UNIT, juju_exec.WAKE_PATH_UNIT, service.UNIT)
 _ENABLED = (*_RUNNING, systemd_unit.ORPHANED_UNIT, systemd_unit.ORPHANED_PATH_UNIT)
@@ -44,7 +44,7 @@ _INSTALL_TIMEOUT = 600  # seconds to wait for a running installation
 _REMOVAL_DELAY = 3  # seconds that the unit's directory must stay missing
 
 
-def paths() -> tuple[pathlib.Path, ...]:
+def paths_to_remove() -> tuple[pathlib.Path, ...]:
     """Return every path to delete: secrets, commands, services and the charm's own files."""
     return (
         store.ROOT,
@@ -57,12 +57,12 @@ def paths() -> tuple[pathlib.Path, ...]:
         keeper_files.KEYS,
         fencing.FILE,
         libraries.NEEDRESTART_CONFIG,
-        admin_command.PLACE,
+        admin_command.CONFIG_FILE,
         admin_command.ETCDCTL_ENV,
         admin_command.COMMAND,
         client_archive.PATH,
         client_archive.CLASSIC_PATH,
-        staging.lent(),
+        staging.transfer_tarball(),
         keeper_files.STATUS.parent,
         service.STARTED.parent,
         *(systemd.SYSTEM_UNITS / name for name in _UNITS),
@@ -70,7 +70,7 @@ def paths() -> tuple[pathlib.Path, ...]:
     )
 
 
-def commands() -> Iterator[list[str]]:
+def cleanup_commands() -> Iterator[list[str]]:
     """Yield the clean-up commands. Each may fail if it has nothing to do."""
     # A package that is still being installed would start its own etcd once our unit file is gone.
     installs = f"systemctl is-active --quiet {install.INSTALL_UNIT}"
@@ -78,7 +78,7 @@ def commands() -> Iterator[list[str]]:
     for unit in _RUNNING:
         yield ["systemctl", "disable", "--now", unit]
     yield ["systemctl", "disable", "--now", systemd_unit.ORPHANED_PATH_UNIT]
-    served = (peer_transfer.SHARE_UNIT, peer_transfer.LOAN_UNIT)
+    served = (peer_transfer.SHARE_UNIT, peer_transfer.RELEASE_UNIT)
     yield ["systemctl", "stop", *served, juju_exec.WAKE_UNIT, "etcd-wake-*.timer"]
     alias = [
         "-maxdepth",
@@ -92,7 +92,7 @@ def commands() -> Iterator[list[str]]:
     # These commands may be the steps of the clean-up service. systemd drops the remaining steps
     # when it reloads and finds the service's file gone, so the last step removes that file.
     own = [str(folder / systemd_unit.ORPHANED_UNIT) for folder in (systemd.SYSTEM_UNITS, _WANTS)]
-    yield ["rm", "-rf", *(path for path in map(str, paths()) if path not in own)]
+    yield ["rm", "-rf", *(path for path in map(str, paths_to_remove()) if path not in own)]
     # Keep the ops databases, which running hooks use.
     yield ["find", str(files.MEMORY), "-mindepth", "1", "!", "-name", "*.db", "-delete"]
     yield [
@@ -143,12 +143,14 @@ def unit_text(home: pathlib.Path, unit: str) -> str:
     # Matches `"unit": "etcd/0"}`. Dots stand for the characters that systemd or the shell would
     # interpret.
     record = machine_owner.FILE
-    ours = f"{systemd_unit.absent(record)} || grep -q unit....{unit}.}} {record}"
-    check = f"sleep {_REMOVAL_DELAY}; {systemd_unit.absent(home)} && {{ {ours}; }}"
-    condition = processes.alone(["/bin/sh", "-c", check])
+    ours = f"{systemd_unit.shell_test_absent(record)} || grep -q unit....{unit}.}} {record}"
+    check = f"sleep {_REMOVAL_DELAY}; {systemd_unit.shell_test_absent(home)} && {{ {ours}; }}"
+    condition = processes.with_clean_environment(["/bin/sh", "-c", check])
     writable = ("/etc", "/usr/local", "/var/lib", "/run", client_archive.PATH.parent)
-    steps = "\n".join(f"ExecStart=-{shlex.join(processes.alone(w))}" for w in commands())
-    sandboxed = sandbox.lines(
+    steps = "\n".join(
+        f"ExecStart=-{shlex.join(processes.with_clean_environment(w))}" for w in cleanup_commands()
+    )
+    sandboxed = sandbox.unit_settings(
         map(str, writable), CapabilityBoundingSet="CAP_DAC_OVERRIDE", ProtectHome="read-only"
     )
     return f"""# Written by the charm; changes made here are lost.
@@ -167,18 +169,18 @@ WantedBy=multi-user.target
 """
 
 
-def leave(me: machine_owner.Owner) -> str:
+def clean_up_machine(me: machine_owner.Owner) -> str:
     """Clean up in the unit's last hook. Return a message that says where its data is.
 
     The owner record is deleted last, so that a hook that is killed repeats all the work.
     """
     install.await_install()
     with contextlib.suppress(errors.ToolError):
-        service.end()
-    for argv in commands():
+        service.force_stop()
+    for argv in cleanup_commands():
         _run_logged(argv)
     kept = _retain_data(me)
-    files.remove(machine_owner.LOCAL)
+    files.remove(machine_owner.STATE_DIR)
     if not kept:
         return "nothing is left on the machine"
     return f"its data is kept in {kept}, readable only by root"
@@ -201,9 +203,9 @@ def _retain_data(me: machine_owner.Owner) -> pathlib.Path | None:
         return None
     now = datetime.datetime.now(datetime.timezone.utc)
     model = re.sub(r"[^A-Za-z0-9.-]", "-", me.model)
-    target = KEPT / f"{now:%Y%m%dT%H%M%SZ}-{me.unit.replace('/', '-')}-{model}"
+    target = RETAINED_DIR / f"{now:%Y%m%dT%H%M%SZ}-{me.unit.replace('/', '-')}-{model}"
     try:
-        files.ensure_dir(KEPT, 0o700)
+        files.ensure_dir(RETAINED_DIR, 0o700)
         files.write(service.DATA_ROOT / machine_owner.FILE.name, me.to_json(), 0o600)
         files.rename(service.DATA_ROOT, target)
     except OSError as error:  # It is a separate file system, or the disk is full.

@@ -30,26 +30,28 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-KEPT = 86400.0  # seconds to keep the previous release and its snapshot
-REWRITTEN = 30.0  # seconds for etcd to write a raft snapshot, after it has loaded its database
-SAFE = "before-upgrade.db"
+RETENTION = 86400.0  # seconds to keep the previous release and its snapshot
+LOG_SNAPSHOT_WAIT = (
+    30.0  # seconds for etcd to write a raft snapshot, after it has loaded its database
+)
+SNAPSHOT_NAME = "before-upgrade.db"
 """A verified snapshot from before the last upgrade, in the data root of each unit."""
-REHEARSAL = "rehearsal"
+DRY_RUN_FOLDER = "rehearsal"
 """The folder in the data root that holds the dry run's copy of the data."""
 
 
-def releases(node: Node) -> Releases:
+def observe_releases(node: Node) -> Releases:
     """Return the etcd releases on this machine."""
     active, record = staging.active(), node.peers.upgrade()
-    in_progress = record is not None and record.phase.open
+    in_progress = record is not None and record.phase.in_progress
     switched = record is not None and in_progress and active == record.to
     data = _cluster_version(node) if switched else ""
     size = inspection.database_size(node.root.etcd_dir) if in_progress else 0
-    lent = systemd.service_runs(peer_transfer.LOAN_UNIT)
-    return Releases(active, staging.offered(), staging.before(), data, size, lent)
+    lent = systemd.service_has_cgroup(peer_transfer.RELEASE_UNIT)
+    return Releases(active, staging.staged(), staging.previous(), data, size, lent)
 
 
-def is_empty(node: Node) -> bool:
+def no_unit_has_data(node: Node) -> bool:
     """Return whether no unit has data. Any release can then be installed without an upgrade."""
     return not any(unit.token for unit in node.peers.units())
 
@@ -65,7 +67,7 @@ def _cluster_version(node: Node) -> str:
     return max(found_versions, key=versions.minor_of)
 
 
-def rehearse(node: Node, record: Upgrade) -> None:
+def dry_run_release(node: Node, record: Upgrade) -> None:
     """Run the new release on a copy of this unit's data, and report the result to the peers."""
     why = _run_checks(node, record)
     if why:
@@ -78,10 +80,10 @@ def rehearse(node: Node, record: Upgrade) -> None:
 
 def _run_checks(node: Node, record: Upgrade) -> str:
 
-    clear(node)
-    saved, program = node.root.path / SAFE, staging.folder(record.to) / "etcd"
-    with Client([node.local_url], node.tls_now()) as online:
-        need = dry_run.room(node.root.etcd_dir, online.status(node.local_url).db_size)
+    remove_dry_run_files(node)
+    saved, program = node.root.path / SNAPSHOT_NAME, staging.folder(record.to) / "etcd"
+    with Client([node.local_url], node.current_admin_tls()) as online:
+        need = dry_run.required_bytes(node.root.etcd_dir, online.status(node.local_url).db_size)
         free = _make_room(node, need)
         if free < need:
             return (
@@ -90,7 +92,7 @@ def _run_checks(node: Node, record: Upgrade) -> str:
             )
         members, begins, sha256 = _take_snapshot(node, online)
         running, to = service.version(), service.version(program)
-        if to[:2] > running[:2] and dry_run.misread(saved, members):
+        if to[:2] > running[:2] and dry_run.membership_mismatches(saved, members):
             # A patched etcd corrects a member's stored record when that member starts. Members
             # that started earlier need their records rewritten.
             online.rewrite_voters()
@@ -101,7 +103,7 @@ def _run_checks(node: Node, record: Upgrade) -> str:
             "authentication is enabled, and etcd 3.4 and 3.5 cannot read each other's users. "
             "Run `etcdctl auth disable` for the duration of the upgrade"
         )
-    if to[:2] > running[:2] and (wrong := dry_run.misread(saved, members)):
+    if to[:2] > running[:2] and (wrong := dry_run.membership_mismatches(saved, members)):
         return (
             f"the database disagrees with etcd's member list: it has {'; '.join(wrong)}. First "
             f"attach the newest patch release of {versions.dotted(running[:2])}, which fixes it"
@@ -110,13 +112,13 @@ def _run_checks(node: Node, record: Upgrade) -> str:
     down = to[:2] < running[:2]
     present = (
         EtcdConfigurator(node).config_for(running)
-        if down or dry_run.rewrites_log(running, to)
+        if down or dry_run.needs_raft_snapshot(running, to)
         else None
     )
-    folder = node.root.path / REHEARSAL
-    found = dry_run.why_not(program, config, saved, folder, present, begins)
+    folder = node.root.path / DRY_RUN_FOLDER
+    found = dry_run.find_problem(program, config, saved, folder, present, begins)
     if not found:
-        config_validation.note(config)
+        config_validation.record_valid(config)
     return found
 
 
@@ -126,8 +128,8 @@ def _take_snapshot(
     """Take the pre-upgrade snapshot. Return its members, raft snapshot and SHA-256."""
     members = online.members().members
     begins = dry_run.raft_snapshot(node.root.etcd_dir)
-    with create.not_defragmented():
-        taken = online.snapshot(node.root.path / SAFE, node.local_url)
+    with create.snapshot_lock():
+        taken = online.snapshot(node.root.path / SNAPSHOT_NAME, node.local_url)
     if online.members().members != members:  # The snapshot's member list is out of date.
         raise errors.DataError("the member list changed while the database was being copied")
     return members, begins, taken.sha256
@@ -135,7 +137,7 @@ def _take_snapshot(
 
 def _make_room(node: Node, need: int) -> int:
     """Return the free bytes, after deleting the previous snapshot if that makes enough room."""
-    free, saved = node.root.free_bytes(), node.root.path / SAFE
+    free, saved = node.root.free_bytes(), node.root.path / SNAPSHOT_NAME
     with contextlib.suppress(FileNotFoundError):
         if free < need <= free + saved.stat().st_size:
             saved.unlink()
@@ -143,13 +145,13 @@ def _make_room(node: Node, need: int) -> int:
     return free
 
 
-def clear(node: Node) -> None:
+def remove_dry_run_files(node: Node) -> None:
     """Delete the files of an interrupted dry run, which take up space that etcd may need."""
-    for name in (REHEARSAL, f"{SAFE}.part"):
+    for name in (DRY_RUN_FOLDER, f"{SNAPSHOT_NAME}.part"):
         files.remove(node.root.path / name)
 
 
-def rewrite_log(node: Node, release: str) -> None:
+def force_raft_snapshot(node: Node, release: str) -> None:
     """Make the running etcd write a raft snapshot, if the next release cannot read its log.
 
     Raises:
@@ -157,7 +159,7 @@ def rewrite_log(node: Node, release: str) -> None:
             lock.
     """
     running = service.version()
-    if not dry_run.rewrites_log(running, versions.minor_of(release)):
+    if not dry_run.needs_raft_snapshot(running, versions.minor_of(release)):
         return
     files.remove(
         configurator.FINGERPRINT_FILE
@@ -166,10 +168,10 @@ def rewrite_log(node: Node, release: str) -> None:
         dataclasses.replace(EtcdConfigurator(node).config_for(running), snapshot_count=1)
     )
     before = dry_run.newest_snapshot(node.root.etcd_dir)
-    reads = inspection.database_size(node.root.etcd_dir) / queries.READ
-    service.restart(wait=REWRITTEN + reads)
+    reads = inspection.database_size(node.root.etcd_dir) / queries.DISK_READ_RATE
+    service.restart(wait=LOG_SNAPSHOT_WAIT + reads)
     EtcdConfigurator(node).configure()  # etcd has read the temporary configuration.
-    until = time.monotonic() + REWRITTEN
+    until = time.monotonic() + LOG_SNAPSHOT_WAIT
     with node.client() as online:
         while dry_run.newest_snapshot(node.root.etcd_dir) == before:
             if time.monotonic() > until:
@@ -178,7 +180,7 @@ def rewrite_log(node: Node, release: str) -> None:
             time.sleep(0.1)
 
 
-def switch(release: str) -> None:
+def switch_release(release: str) -> None:
     """Stop etcd, and make its next start use another release.
 
     Raises:
@@ -186,13 +188,13 @@ def switch(release: str) -> None:
     """
     if not (staging.folder(release) / "etcd").exists():
         raise errors.DataError(
-            f"etcd {upgrade_record.shown(release)} is no longer on this machine"
+            f"etcd {upgrade_record.version_of(release)} is no longer on this machine"
         )
     service.stop()
     staging.switch(release)
 
 
-def switch_back(node: Node, step: steps.SwitchBack) -> None:
+def roll_back_release(node: Node, step: steps.SwitchBack) -> None:
     """Switch to the previous release, and report to the peers that the new one failed.
 
     The cluster version is read after etcd has stopped: if the member comes up late, the cluster
@@ -206,30 +208,31 @@ def switch_back(node: Node, step: steps.SwitchBack) -> None:
     if versions.minor_of(agreed) > versions.minor_of(step.release):
         service.start()
         raise errors.DataError(
-            f"cannot roll back to etcd {upgrade_record.shown(step.release)}, because the cluster "
+            f"cannot roll back to etcd {upgrade_record.version_of(step.release)}, because the "
+            "cluster "
             f"version is already {agreed}"
         )
-    switch(step.release)
+    switch_release(step.release)
     log.warning("Rolling back to etcd %s: %s", step.release, step.reason)
     unfit = Failure(str(step.number), step.reason)
     node.state.update_me(unfit=unfit, fit=0)
 
 
-def tidy(node: Node) -> None:
+def clean_up(node: Node) -> None:
     """Delete the leftovers of killed hooks, and releases that are no longer needed.
 
     The previous release and the pre-upgrade snapshot are kept for a day.
     """
-    node.root.sweep()
+    node.root.remove_leftovers()
     if node.state.me.lends is None:  # The transfer service has exited, or the machine rebooted.
-        staging.lent().unlink(missing_ok=True)
+        staging.transfer_tarball().unlink(missing_ok=True)
     record = node.peers.upgrade()
-    if record is not None and record.phase.open:
+    if record is not None and record.phase.in_progress:
         return
-    clear(node)
-    old, saved = staging.age() > KEPT, node.root.path / SAFE
-    staging.tidy(forget=old)
+    remove_dry_run_files(node)
+    old, saved = staging.seconds_since_switch() > RETENTION, node.root.path / SNAPSHOT_NAME
+    staging.remove_unused(forget=old)
     with contextlib.suppress(FileNotFoundError):
         # If no unit switched, there is no previous release, so use the snapshot's own age.
-        if old or (not staging.before() and time.time() - saved.stat().st_mtime > KEPT):
+        if old or (not staging.previous() and time.time() - saved.stat().st_mtime > RETENTION):
             saved.unlink()

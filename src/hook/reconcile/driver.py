@@ -31,7 +31,7 @@ def boundary(_when: str, _step: steps.Step) -> None:
     """Do nothing. Fault tests replace this function to stop a hook `before` or `after` a step."""
 
 
-class StaysError(Exception):
+class RemovalBlockedError(Exception):
     """The cluster cannot spare a unit that is being removed. The message says why.
 
     This fails the hook, so Juju removes nothing and runs the hook again.
@@ -71,24 +71,24 @@ class Reconciler:
         _load_counters(node)
         ended = self._drive(leader=leader, recover=recover)
         if ended.stays:
-            raise StaysError(ended.plan.message)
+            raise RemovalBlockedError(ended.plan.message)
         node.peers.publish(node.state.me)
         healthy = ended.plan.state is State.HEALTHY and not ended.plan.steps
-        config_rollout.agree(node, healthy=healthy)
-        if systemd.service_runs(peer_transfer.SHARE_UNIT):
-            restore.end_share(node)
+        config_rollout.record_outcome(node, healthy=healthy)
+        if systemd.service_has_cgroup(peer_transfer.SHARE_UNIT):
+            restore.stop_share_if_unused(node)
         return ended.plan
 
-    def _drive(self, *, leader: bool, recover: str | None) -> loop.Ended:
+    def _drive(self, *, leader: bool, recover: str | None) -> loop.Outcome:
         node, response = self._node, None
-        run = loop.run(leaves=node.torn_down, leader=leader, read_at=node.peers.read_at)
+        run = loop.run(leaves=node.in_removal_hook, leader=leader, read_at=node.peers.read_at)
         while True:
             try:
                 request = run.send(response)
             except StopIteration as end:
                 return end.value
-            if isinstance(request, loop.Look):
-                leads = leader and node.peers.leads()
+            if isinstance(request, loop.Observe):
+                leads = leader and node.peers.is_leader()
                 response = self._observer.build_view(leader=leads, recover=recover)
             else:
                 response = self._handle(request)
@@ -97,15 +97,17 @@ class Reconciler:
         node = self._node
         match request:
             case loop.Planned(plan=plan, now=now):
-                return node.notes.remember(plan.clocks, now)
-            case loop.Time():
+                return node.local_state.update_timers(plan.timers, now)
+            case loop.ReadClock():
                 return time.monotonic()
-            case loop.Say(message=message):
+            case loop.ShowStatus(message=message):
                 self._unit.status = ops.MaintenanceStatus(message)
                 return None
-            case loop.Again(seconds=seconds, exactly=exactly):
-                return (node.wake_in if exactly else node.wake)(seconds)
-            case loop.Do(step=step):
+            case loop.ScheduleHook(seconds=seconds, exactly=exactly):
+                return (node.schedule_reconcile_exactly if exactly else node.schedule_reconcile)(
+                    seconds
+                )
+            case loop.Execute(step=step):
                 return self._execute(step)
             case _:
                 raise AssertionError(request)
@@ -122,9 +124,9 @@ class Reconciler:
             self._executor.do(step)
         except (errors.EtcdError, OSError) as error:
             log.warning("Step %s failed: %s", type(step).__name__, error)
-            if node.root.disk().token is None:
+            if node.root.inspect_disk().token is None:
                 self._executor.record_started(last_started)  # Undo: no data was started.
-            if token := loop.founding(step):
+            if token := loop.bootstrap_token(step):
                 replay = isinstance(error, restore.ReplayFailedError)
                 node.state.update_me(failure=Failure(token, str(error)), replay_failed=replay)
             return str(error) or type(error).__name__
@@ -138,9 +140,9 @@ def _load_counters(node: Node) -> None:
     A hook may have been killed after it recorded a start, but before it started the data. So a
     generation whose data is still only prepared does not count as started.
     """
-    me, saved, committed = node.state.me, node.notes.numbers(), node.peers.generation()
+    me, saved, committed = node.state.me, node.local_state.read_counters(), node.peers.generation()
     last_started = max(me.last_started, saved.get("begun", 0))
-    if committed is not None and committed.token in node.root.prepared():
+    if committed is not None and committed.token in node.root.prepared_tokens():
         last_started = min(last_started, committed.number - 1)
     turn_done = max(me.turn_done, saved.get("turn_done", 0))
     node.state.update_me(last_started=last_started, turn_done=turn_done)

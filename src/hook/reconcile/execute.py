@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING
 
 import errors
 from cluster.model import steps
-from cluster.model.view import Failure, Service, Turn
+from cluster.model.view import Failure, RestartLock, Service
 from etcd.admin import hash_check
-from etcd.datadir.root import Root
+from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.release import downgrade
 from etcd.server import config as etcd_config
 from etcd.server import service
-from etcd.server.config import Initial
+from etcd.server.config import InitialClusterState
 from hook.backups import archive_tail, restore
 from hook.context import config_rollout
 from hook.lifecycle import release_transfer, upgrade
@@ -65,7 +65,7 @@ class Executor:
         the databag.
         """
         self._node.state.update_me(last_started=number)
-        self._node.notes.note(begun=number)
+        self._node.local_state.update_counters(begun=number)
 
     @functools.singledispatchmethod
     def do(self, step: steps.Step) -> None:
@@ -95,16 +95,18 @@ class Executor:
             raise errors.DataError(f"{self._node.unit} is not an initial member of this proposal")
         try:
             if proposal.keep:
-                restore.check_keep(self._node, proposal.keep)
+                restore.check_retention_dir(self._node, proposal.keep)
             restore.prepare(self._node, proposal, founder, self._backups)
         except (errors.EtcdError, OSError):
-            self._node.root.discard(proposal.token)  # Free the space, in case the disk is full.
+            self._node.root.discard_prepared(
+                proposal.token
+            )  # Free the space, in case the disk is full.
             raise
-        self._node.root.prepare_done(proposal.token)
+        self._node.root.finish_prepare(proposal.token)
 
     @do.register
     def _(self, step: steps.Discard) -> None:
-        self._node.root.discard(step.token)
+        self._node.root.discard_prepared(step.token)
 
     @do.register
     def _(self, step: steps.Stop) -> None:
@@ -113,7 +115,7 @@ class Executor:
     @do.register
     def _(self, step: steps.SetAside) -> None:
         service.stop()
-        self._node.root.set_aside(step.reason)
+        self._node.root.move_aside(step.reason)
 
     @do.register
     def _(self, step: steps.Adopt) -> None:
@@ -121,19 +123,21 @@ class Executor:
         # Write the unit first, so that clients stay blocked even after a reboot here.
         service.ensure_unit(self._node.root.path)
         self._configurator.configure(compare=False)
-        self._node.root.adopt(step.token)
+        self._node.root.adopt_prepared(step.token)
 
     @do.register
     def _(self, step: steps.PutBack) -> None:
-        self._node.root.put_back(step.token)
+        self._node.root.reinstate_retained(step.token)
 
     @do.register
     def _(self, step: steps.Bootstrap) -> None:
-        self._first_start(step.generation, Initial.NEW, step.generation.initial_cluster)
+        self._first_start(
+            step.generation, InitialClusterState.NEW, step.generation.initial_cluster
+        )
 
     @do.register
     def _(self, step: steps.Join) -> None:
-        self._first_start(step.generation, Initial.EXISTING, step.initial_cluster)
+        self._first_start(step.generation, InitialClusterState.EXISTING, step.initial_cluster)
 
     @do.register
     def _(self, step: steps.CatchUp) -> None:
@@ -150,22 +154,24 @@ class Executor:
                     time.sleep(PROMOTE_INTERVAL)
         service.await_active(until - time.monotonic())
 
-    def _first_start(self, record: Generation, initial: Initial, initial_cluster: str) -> None:
+    def _first_start(
+        self, record: Generation, initial: InitialClusterState, initial_cluster: str
+    ) -> None:
         self._record_generation()
         if files.is_folder(self._node.root.current):
             service.stop()  # systemd keeps restarting an etcd that the cluster rejected.
         stamp = Stamp(record.token, record.number, None, self._node.member)
-        self._node.root.new_current(stamp, closed=record.closed)
+        self._node.root.create_current(stamp, closed=record.closed)
         service.ensure_unit(self._node.root.path)
         self._configurator.configure(
             initial=initial, initial_cluster=initial_cluster, token=record.token
         )
-        service.start(wait=START_WAIT if initial is Initial.NEW else 0)
+        service.start(wait=START_WAIT if initial is InitialClusterState.NEW else 0)
 
     @do.register
     def _(self, step: steps.Start) -> None:
         self._record_generation()
-        self._node.root.give()
+        self._node.root.chown_to_etcd()
         self._node.root.unfence()
         service.ensure_unit(self._node.root.path)
         self._configure(compare=step.compare)
@@ -188,7 +194,7 @@ class Executor:
         committed = self._node.peers.generation()
         if committed is not None:
             self.record_started(committed.number)
-        self._keyring.announce()
+        self._keyring.announce_generation()
 
     @do.register
     def _(self, step: steps.ReleaseLock) -> None:
@@ -196,9 +202,9 @@ class Executor:
 
     def _use_restart_lock(self) -> int:
         """Record that this unit has used its restart lock, and return the lock's number."""
-        number = self._node.peers.turn().number
+        number = self._node.peers.restart_lock().number
         self._node.state.update_me(turn_done=number)
-        self._node.notes.note(turn_done=number)
+        self._node.local_state.update_counters(turn_done=number)
         return number
 
     def _move_data(self, storage: pathlib.Path) -> None:
@@ -212,9 +218,9 @@ class Executor:
         state, old = self._node.state, self._node.root
         service.stop()
         try:
-            old.copy_to(Root(storage))
-            state.root, state.storage = Root(storage), None
-            old.forget()
+            old.copy_to(DataRoot(storage))
+            state.root, state.storage = DataRoot(storage), None
+            old.delete_current()
         except (errors.EtcdError, OSError):
             service.start()  # Do not wait for the next hook, which may be minutes away.
             raise
@@ -222,28 +228,28 @@ class Executor:
 
     @do.register
     def _(self, step: steps.Restart) -> None:
-        self._node.notes.note(restarted=self._use_restart_lock())
+        self._node.local_state.update_counters(restarted=self._use_restart_lock())
         if step.hung:
             hung_restarts.record()
             service.stop(last=True)
         if self._node.state.storage is not None:
             self._move_data(self._node.state.storage)
         if step.release:
-            upgrade.rewrite_log(self._node, step.release)
-            upgrade.switch(step.release)
+            upgrade.force_raft_snapshot(self._node, step.release)
+            upgrade.switch_release(step.release)
         self._configure()
         (service.start if step.release else service.restart)(wait=START_WAIT)
-        config_rollout.judge(self._node, START_WAIT)
+        config_rollout.revert_if_failed(self._node, START_WAIT)
 
     @do.register
     def _(self, step: steps.SwitchBack) -> None:
-        upgrade.switch_back(self._node, step)
+        upgrade.roll_back_release(self._node, step)
         self._configure()
         service.start(wait=START_WAIT)
 
     @do.register
     def _(self, step: steps.Switch) -> None:
-        upgrade.switch(step.release)
+        upgrade.switch_release(step.release)
 
     @do.register
     def _(self, step: steps.RequestRelease) -> None:
@@ -252,26 +258,26 @@ class Executor:
     @do.register
     def _(self, step: steps.FetchRelease) -> None:
 
-        release_transfer.borrow(self._node, step.loans)
+        release_transfer.fetch_release(self._node, step.loans)
 
     @do.register
     def _(self, step: steps.ServeRelease) -> None:
 
-        release_transfer.lend(self._node, step.release)
+        release_transfer.serve_release(self._node, step.release)
 
     @do.register
     def _(self, step: steps.StopServingRelease) -> None:
 
-        release_transfer.end()
+        release_transfer.stop_serving()
 
     @do.register
     def _(self, step: steps.DryRun) -> None:
-        upgrade.rehearse(self._node, step.record)
+        upgrade.dry_run_release(self._node, step.record)
 
     @do.register
     def _(self, step: steps.EnableDowngrade) -> None:
 
-        downgrade.lower(self._node.client, step.version, DOWNGRADE_WAIT)
+        downgrade.downgrade_storage(self._node.client, step.version, DOWNGRADE_WAIT)
 
     @do.register
     def _(self, step: steps.CancelDowngrade) -> None:
@@ -286,12 +292,12 @@ class Executor:
     @do.register
     def _(self, step: steps.AddLearner) -> None:
         with self._node.client() as client:
-            self._node.notes.joined()
+            self._node.local_state.record_join()
             try:
                 client.add_learner([step.peer_url])
             except errors.RefusedError:
                 # Another unit was added first, so this attempt does not count.
-                self._node.notes.not_joined()
+                self._node.local_state.undo_join()
                 raise
 
     @do.register
@@ -308,7 +314,9 @@ class Executor:
     def _(self, step: steps.UpdateMember) -> None:
         others = {u.peer_url for u in self._node.peers.units() if u.name != self._node.unit}
         with self._node.client() as client:
-            client.update(step.member_id, [step.peer_url], vacated=step.peer_url not in others)
+            client.update_peer_urls(
+                step.member_id, [step.peer_url], vacated=step.peer_url not in others
+            )
 
     @do.register
     def _(self, step: steps.MoveLeader) -> None:
@@ -325,7 +333,7 @@ class Executor:
 
     @do.register
     def _(self, step: steps.Grant) -> None:
-        self._node.peers.set_turn(Turn(step.unit, step.number))
+        self._node.peers.set_restart_lock(RestartLock(step.unit, step.number))
 
     @do.register
     def _(self, step: steps.Rotate) -> None:
@@ -336,8 +344,8 @@ class Executor:
         self._node.state.update_me(failure=Failure(step.token, step.reason), replay_failed=False)
 
     @do.register
-    def _(self, step: steps.Wake) -> None:
-        self._node.wake(step.seconds, step.within)
+    def _(self, step: steps.ScheduleReconcile) -> None:
+        self._node.schedule_reconcile(step.seconds, step.within)
 
     @do.register
     def _(self, step: steps.Open) -> None:
@@ -348,7 +356,7 @@ class Executor:
     def _(self, step: steps.Compare) -> None:
 
         with self._node.client() as client:
-            for member in hash_check.compare(client):
+            for member in hash_check.identify_corrupt_members(client):
                 log.warning("The keys of member %s differ from those of the majority", member.name)
 
     @do.register
@@ -365,15 +373,15 @@ class Executor:
     def _(self, step: steps.Finish) -> None:
 
         record = step.generation
-        for kept in self._node.root.kept():
+        for kept in self._node.root.list_retained():
             # Handle only the data that this generation replaced. Data from earlier restores, or
             # from storage attached since, stays.
             if kept.stamp is None or kept.stamp.token != record.detail.previous_token:
                 continue
             archive_tail.archive_tail(kept)
             if record.skip_backup:
-                self._node.root.drop(kept)
+                self._node.root.delete_retained(kept)
             elif record.keep:
-                self._node.root.move(kept, pathlib.Path(record.keep))
-        shutil.rmtree(self._node.fetched, ignore_errors=True)
+                self._node.root.move_retained(kept, pathlib.Path(record.keep))
+        shutil.rmtree(self._node.download_dir, ignore_errors=True)
         files.write(self._node.root.current / observe.FINISHED_FILE, f"{record.number}\n")

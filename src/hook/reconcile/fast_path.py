@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 import errors
 from backup import archiver_status, keeper_files
 from etcd.client.api import Client
-from etcd.datadir.root import Root
+from etcd.datadir.root import DataRoot
 from etcd.release import staging
 from hook.reconcile import observe
 from machine import codec, files
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from hook.context.unit import Node
 
 FILE = files.MEMORY / "idle.json"
-VALID = 3600.0  # seconds between full reconciles
+MAX_AGE = 3600.0  # seconds between full reconciles
 
 
 @dataclasses.dataclass(frozen=True)
@@ -64,14 +64,14 @@ class _IdleState:
     looks: str
 
 
-_CODEC = codec.Codec(_IdleState, {"looks": codec.Form(free=True, longest=1 << 20)})
+_CODEC = codec.Codec(_IdleState, {"looks": codec.Form(any_text=True, max_length=1 << 20)})
 
 
-def remember(node: Node, message: str) -> None:
+def record_idle_state(node: Node, message: str) -> None:
     """Record an idle unit's observed state and status message, unless the disk is full."""
     if node.state.seen is None or node.state.storage is not None:
         return
-    tls = node.tls_now()
+    tls = node.current_admin_tls()
     place = _Connection(
         str(node.root.path),
         node.local_url,
@@ -80,20 +80,20 @@ def remember(node: Node, message: str) -> None:
     )
     now = time.time()
     due = renewal.next_due([facts for _, facts in node.certificate_facts()], now)
-    idle = _IdleState(now, min(now + VALID, due), message, place, _summarize(*node.state.seen))
+    idle = _IdleState(now, min(now + MAX_AGE, due), message, place, _summarize(*node.state.seen))
     try:
         FILE.parent.mkdir(parents=True, exist_ok=True)
         files.write(FILE, _CODEC.to_json(idle))
     except OSError:
-        forget()
+        invalidate()
 
 
-def forget() -> None:
+def invalidate() -> None:
     """Make the next `update-status` run a full reconcile."""
     FILE.unlink(missing_ok=True)
 
 
-def still() -> str:
+def status_if_unchanged() -> str:
     """Return the recorded status message, or "" if anything has changed since."""
     try:
         if keeper_files.AUTH_CHANGED.exists():
@@ -101,12 +101,14 @@ def still() -> str:
         idle = _CODEC.read_json(FILE.read_text())
         place = idle.place
         now = time.time()
-        trouble = keeper_files.Status.read().trouble(now) or keeper_files.silence(now)
-        trouble = trouble or archiver_status.Status.read().trouble(now)
-        if not idle.at <= now < idle.until or trouble or staging.packaged_moved():
+        trouble = keeper_files.Status.read().problem_message(
+            now
+        ) or keeper_files.unresponsive_message(now)
+        trouble = trouble or archiver_status.Status.read().problem_message(now)
+        if not idle.at <= now < idle.until or trouble or staging.package_changed():
             return ""
-        etcd = observe.look(place)
-        disk = Root(pathlib.Path(place.root)).disk()
+        etcd = observe.observe_etcd(place)
+        disk = DataRoot(pathlib.Path(place.root)).inspect_disk()
         return idle.message if _summarize(etcd, disk) == idle.looks else ""
     except (OSError, ValueError, errors.EtcdError):
         return ""

@@ -57,20 +57,22 @@ class Observer:
             recover: the unit whose disk the operator has chosen to recover from.
         """
         node = self._node
-        etcd = look(node, ready=node.state.ready, moving=node.state.storage is not None)
+        etcd = observe_etcd(node, ready=node.state.ready, moving=node.state.storage is not None)
         # Read Juju after etcd. Then a member without a unit has really lost that unit.
-        node.peers.look_again()
+        node.peers.refresh_units()
         failure = _diagnose_failure(node, etcd) if etcd.service is Service.FAILED else None
-        if failure is not None and not failure.data_broken:
-            etcd = dataclasses.replace(etcd, failure=failure.sentence)
-        disk, releases = _observe_disk(node, etcd, failure), upgrade.releases(node)
-        publish.tell(node, etcd, disk, releases)
+        if failure is not None and not failure.blames_data:
+            etcd = dataclasses.replace(etcd, failure=failure.message)
+        disk, releases = _observe_disk(node, etcd, failure), upgrade.observe_releases(node)
+        publish.publish_unit_state(node, etcd, disk, releases)
 
         units = node.peers.units()
         lost = disk.token is None and not any(unit.token for unit in units)
         beside = _old_members_still_serving(node, etcd) if leader else ()
         newest, held = (
-            self._backups.origin() if leader and lost and node.state.ready else (None, "")
+            self._backups.find_recovery_source()
+            if leader and lost and node.state.ready
+            else (None, "")
         )
         return View(
             me=node.unit,
@@ -85,18 +87,18 @@ class Observer:
             disk=disk,
             etcd=alarms.mark_diverged(etcd, units),
             fresh_token=secrets.token_hex(16),
-            since=tuple(node.notes.since().items()),
+            timers=tuple(node.local_state.read_timers().items()),
             recover=recover,
             policy=node.settings.policy,
-            turn=node.peers.turn(),
+            restart_lock=node.peers.restart_lock(),
             newest_backup=newest,
-            held=held,
-            beside=beside,
-            said_unanswered=node.state.me_at_start.unanswered,
+            bootstrap_blocker=held,
+            old_members_serving=beside,
+            published_no_quorum=node.state.me_at_start.unanswered,
             upgrade=node.peers.upgrade(),
             releases=releases,
             rotations=node.peers.rotations(),
-            ending=trust_state.ending(node.certificates) if leader else (),
+            expiring_cas=trust_state.expiring_domains(node.certificates) if leader else (),
             overlap=node.peers.overlap(node.settings.authority_overlap),
         )
 
@@ -113,10 +115,10 @@ def _old_members_still_serving(node: Node, etcd: Etcd) -> tuple[str, ...]:
     if etcd.members is None and record.source is not generation.Source.SURVIVOR:
         return ()  # Without quorum, the restore cannot be confirmed anyway.
 
-    return fencing.beside(node)
+    return fencing.old_members_still_serving(node)
 
 
-class Reach(Protocol):
+class EtcdAccess(Protocol):
     """What `observe_etcd` needs to know about a unit."""
 
     @property
@@ -133,7 +135,7 @@ class Reach(Protocol):
         ...
 
 
-def look(node: Reach, *, ready: bool = True, moving: bool = False) -> Etcd:
+def observe_etcd(node: EtcdAccess, *, ready: bool = True, moving: bool = False) -> Etcd:
     """Return the state of the local etcd service and of the cluster.
 
     Args:
@@ -190,18 +192,18 @@ def _installed_version(local: responses.EndpointStatus | None, stale: bool) -> s
         return ""
 
 
-def _clock_skewed(node: Reach, error: errors.EtcdError) -> bool:
+def _clock_skewed(node: EtcdAccess, error: errors.EtcdError) -> bool:
     """Return whether the members are unreachable because this machine's clock is wrong."""
     if not isinstance(error, errors.UnreachableError):
         return False
 
-    return clock_skew.is_off([url for url in node.endpoints() if url != node.local_url])
+    return clock_skew.is_skewed([url for url in node.endpoints() if url != node.local_url])
 
 
 def _service_view(moving: bool, state: Service) -> Etcd:
     """Return what is known about the local etcd without contacting it."""
     running = state is Service.RUNNING
-    stale = running and (moving or service.stale())
+    stale = running and (moving or service.needs_restart())
     return Etcd(service=state, stale=stale)
 
 
@@ -221,26 +223,26 @@ def _diagnose_failure(node: Node, etcd: Etcd) -> Failure | None:
 
     The data is reported as damaged only if the member list or a check of the disk confirms it.
     """
-    failure = exit_reason.why_failed()
-    if failure is None or not failure.data_broken:
+    failure = exit_reason.read_last_failure()
+    if failure is None or not failure.blames_data:
         return failure
 
     listed = None if etcd.members is None else [member.id for member in etcd.members]
-    key = f"{failure} {listed} {integrity.mark(node.root.etcd_dir)}"
-    found = node.notes.examined(key)
+    key = f"{failure} {listed} {integrity.data_fingerprint(node.root.etcd_dir)}"
+    found = node.local_state.cached_data_check(key)
     if found is None:
         try:
-            found = integrity.confirms(failure, node.root.etcd_dir, listed)
+            found = integrity.confirm_failure(failure, node.root.etcd_dir, listed)
         except errors.ToolError as error:  # Not cached, so the next hook checks again.
-            return integrity.unconfirmed(failure, str(error))
-        node.notes.note_examined(key, found)
-    return failure if found else integrity.unconfirmed(failure)
+            return integrity.as_unconfirmed(failure, str(error))
+        node.local_state.cache_data_check(key, found)
+    return failure if found else integrity.as_unconfirmed(failure)
 
 
 def _observe_disk(node: Node, etcd: Etcd, failure: Failure | None) -> Disk:
-    broken = failure.sentence if failure is not None and failure.data_broken else ""
-    disk = node.root.disk(broken, facts=etcd.members is None)
-    differs = failure.differs if failure is not None else 0
+    broken = failure.message if failure is not None and failure.blames_data else ""
+    disk = node.root.inspect_disk(broken, facts=etcd.members is None)
+    differs = failure.differing_members if failure is not None else 0
     wal_damaged = failure is not None and failure.wal_damaged
     finished = _finished_generation(node)
     return dataclasses.replace(disk, differs=differs, finished=finished, wal_damaged=wal_damaged)

@@ -7,7 +7,7 @@ import time
 from typing import TYPE_CHECKING
 
 from cluster.analysis import queries, unit_report
-from cluster.analysis.unit_report import Known
+from cluster.analysis.unit_report import LocalFacts
 from etcd.client import connected
 from hook.certificates import trust_state
 from hook.context import configurator
@@ -22,34 +22,40 @@ log = logging.getLogger(__name__)
 DIAL_WAIT = 10.0  # seconds for etcd to connect to its peers after a restart
 
 
-def tell(node: Node, etcd: Etcd, disk: Disk, releases: Releases) -> None:
+def publish_unit_state(node: Node, etcd: Etcd, disk: Disk, releases: Releases) -> None:
     """Publish what was just observed to the unit databag, and keep it in the hook's state."""
     node.state.seen = (etcd, disk)
     proposal, committed = node.peers.proposal(), node.peers.generation()
-    voters = unit_report.seen(etcd, committed, node.peers.units(), node.notes.known_voters())
-    node.notes.keep_known_voters(voters)
-    began = node.notes.since().get(queries.silent_key(committed)) if committed else None
+    voters = unit_report.observed_voters(
+        etcd, committed, node.peers.units(), node.local_state.known_voters()
+    )
+    node.local_state.save_known_voters(voters)
+    began = (
+        node.local_state.read_timers().get(queries.no_quorum_timer_key(committed))
+        if committed
+        else None
+    )
     rotations = node.peers.rotations()
     node.state.me = unit_report.describe_unit(
         node.state.me,
         etcd,
         disk,
-        Known(
+        LocalFacts(
             voters,
             peer_url=node.peer_url if node.state.ready else None,
             client_url=node.client_url if node.state.ready else None,
-            joins=node.notes.joins(),
+            joins=node.local_state.count_joins(),
             options=_running_options(node, etcd),
             cut_off=_is_cut_off(node, etcd),
             waited=0.0 if began is None else time.time() - began,
             releases=releases,
-            believes=trust_state.believed(node.certificates, rotations),
-            shows=trust_state.shown(node.certificates, rotations),
+            trusted_cas=trust_state.trusted_cas(node.certificates, rotations),
+            presented_cas=trust_state.signing_cas(node.certificates, rotations),
             hung_restarts=hung_restarts.count(),
         ),
         committed=committed,
         proposal=proposal,
-        patience=node.settings.policy.answer_wait,
+        patience=node.settings.policy.quorum_wait,
     )
     node.peers.publish(node.state.me)
 
@@ -71,8 +77,11 @@ def _restarted_under_lock(node: Node) -> bool:
     An etcd that was not restarted can list a reachable peer as inactive, if that peer's address
     disappeared and came back.
     """
-    turn = node.peers.turn()
-    return turn.unit == node.unit and node.notes.numbers().get("restarted", 0) == turn.number
+    turn = node.peers.restart_lock()
+    return (
+        turn.unit == node.unit
+        and node.local_state.read_counters().get("restarted", 0) == turn.number
+    )
 
 
 def _is_cut_off(node: Node, etcd: Etcd) -> bool:
@@ -87,12 +96,12 @@ def _is_cut_off(node: Node, etcd: Etcd) -> bool:
     if etcd.members is None or etcd.local_id is None:
         return node.state.me.cut_off
     units = {unit.member_id: unit for unit in node.peers.units()}
-    moved = {m.id for m in etcd.members if m.id in units and queries.moved(m, units[m.id])}
+    moved = {m.id for m in etcd.members if m.id in units and queries.has_moved(m, units[m.id])}
     healthy = {m.id for m in etcd.members if m.healthy} - {etcd.local_id} - moved
     until = time.monotonic() + (0 if node.state.me.cut_off else DIAL_WAIT)
     while True:
         try:
-            missing = healthy - connected.dialled(node.local_url, node.tls_now())
+            missing = healthy - connected.connected_peers(node.local_url, node.current_admin_tls())
         except OSError as error:
             log.info("Cannot determine which peers etcd is connected to: %s", error)
             return node.state.me.cut_off

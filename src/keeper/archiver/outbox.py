@@ -63,7 +63,9 @@ class Outbox:
 
     def _send(self, config: keeper_files.Config) -> None:
         try:
-            spool.Spool(self._folder, archive.Archive(config.root(), config.folder).remote).send()
+            spool.Spool(
+                self._folder, archive.Archive(config.root(), config.folder).remote
+            ).upload_waiting()
         except (RemoteError, OSError) as error:
             log.warning("segments in %s were not uploaded yet: %s", self._folder, error)
             self._retry_at = time.monotonic() + _RETRY

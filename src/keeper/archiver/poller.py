@@ -11,14 +11,14 @@ from typing import NamedTuple
 
 import errors
 from etcd.changelog import auth
-from etcd.changelog.segment import AuthReading, Moment
+from etcd.changelog.segment import AuthReading, RevisionReading
 from etcd.client import responses
 from etcd.client.api import Client
 
 log = logging.getLogger("etcd-archiver")
 
 _MAX_LAG = 30.0  # seconds of lag above which catching up costs etcd more than a snapshot
-LOOK = 1.0  # seconds between linearizable reads
+POLL_INTERVAL = 1.0  # seconds between linearizable reads
 _SCRAPE_INTERVAL = 5.0  # seconds between auth readings if they need the metrics page (etcd 3.4)
 _HASH_INTERVAL = 3600.0  # seconds between HashKV requests, which block that member's writes
 _LEASE_BATCH = 200  # TTLs fetched per call
@@ -27,15 +27,15 @@ _MAX_SAMPLES = 1000  # polled revisions in a segment's header, at most
 _MAX_READINGS = 1000  # auth readings in a segment's header, at most
 
 
-class Told(NamedTuple):
+class HeaderData(NamedTuple):
     """Polled facts for one segment. `etcd.changelog.segment.Header` describes the fields."""
 
-    moments: tuple[Moment, ...]
+    moments: tuple[RevisionReading, ...]
     leases: dict[str, int]
     hashes: tuple[responses.HashKV, ...]
 
 
-class Lookout:
+class Poller:
     """Polls the current revision, the TTLs of leases, the auth state and, hourly, a HashKV.
 
     The revisions map times to revisions. The hashes let a restore check the data that it rebuilt.
@@ -49,7 +49,7 @@ class Lookout:
         """Create the poller. No other thread may use `client`."""
         self._client = client
         self._lock = threading.Lock()
-        self._samples: list[Moment] = []
+        self._samples: list[RevisionReading] = []
         self._unfetched: dict[int, None] = {}
         self._ttls: dict[int, int] = {}  # lease ID to TTL in seconds, 0 if unknown
         self._leases: dict[str, int] = {}
@@ -64,12 +64,12 @@ class Lookout:
         while True:
             began = time.monotonic()
             try:
-                self.look()
+                self.poll()
             except errors.EtcdError as error:
                 log.info("%s", error)  # the watch fails too, and reports the error
-            time.sleep(max(LOOK - (time.monotonic() - began), LOOK / 10))
+            time.sleep(max(POLL_INTERVAL - (time.monotonic() - began), POLL_INTERVAL / 10))
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Poll once.
 
         Raises:
@@ -78,13 +78,13 @@ class Lookout:
         asked = time.time_ns()
         head = self._client.revision()
         with self._lock:
-            self._samples.append(Moment(asked, head, max(time.time_ns(), asked)))
+            self._samples.append(RevisionReading(asked, head, max(time.time_ns(), asked)))
             if len(self._samples) > 2 * _MAX_SAMPLES:  # they pile up while the remote is down
                 self._samples = self._samples[::2]
         self.head = head
         if time.monotonic() - self._scraped_at >= _SCRAPE_INTERVAL:
             self.read_auth(self._client, head)
-        self.find_leases(self._client)
+        self.fetch_lease_ttls(self._client)
         if time.monotonic() - self._hashed_at >= _HASH_INTERVAL:
             follower, before = self._follower(), self._hashed_at
             self._hashed_at = time.monotonic()  # do not retry a timeout: hashes would overlap
@@ -109,7 +109,7 @@ class Lookout:
         asked, revision = time.time_ns(), client.auth_revision()
         if not revision:  # etcd 3.4 reports it only in its metrics, which are costly to fetch
             self._scraped_at = time.monotonic()
-            revision = client.auth_revision_of_metrics()
+            revision = client.auth_revision_from_metrics()
         # Disabling authentication increments the auth revision.
         still_enabled = revision > 0 and self.auth == (revision, True)
         state = auth.AuthState(revision, still_enabled or bool(client.auth_enabled()))
@@ -143,7 +143,7 @@ class Lookout:
             raise errors.UnreachableError("no member responds")
         return next((m for m in voters if m.member_id != m.leader), voters[0]).endpoint
 
-    def ask(self, lease: int) -> None:
+    def track_lease(self, lease: int) -> None:
         """Have the TTL of a key's lease recorded in the segment's header. 0 means no lease."""
         if not lease:
             return
@@ -158,7 +158,7 @@ class Lookout:
             self._ttls[lease] = 0
             self._unfetched[lease] = None
 
-    def find_leases(self, client: Client) -> None:
+    def fetch_lease_ttls(self, client: Client) -> None:
         """Fetch the TTLs of a batch of newly tracked leases.
 
         Raises:
@@ -167,13 +167,13 @@ class Lookout:
         with self._lock:
             wanted = list(itertools.islice(self._unfetched, _LEASE_BATCH))
         for lease in wanted:
-            seconds = client.granted(lease)
+            seconds = client.granted_ttl(lease)
             with self._lock:
                 self._unfetched.pop(lease, None)
                 if seconds > 0:
                     self._leases[f"{lease:x}"] = self._ttls[lease] = seconds
 
-    def late(self, received: int, since: int) -> bool:
+    def is_lagging(self, received: int, since: int) -> bool:
         """Return whether the watch still lacks a revision that was polled over 30 seconds ago.
 
         Args:
@@ -184,7 +184,7 @@ class Lookout:
             missed = next((m for m in self._samples if m.revision > received), None)
         return missed is not None and time.time_ns() - max(missed.answered, since) > _MAX_LAG * 1e9
 
-    def told(self, received: int) -> Told:
+    def take_header_data(self, received: int) -> HeaderData:
         """Remove and return the polled revisions and hashes up to `received`, and lease TTLs."""
         with self._lock:
             moments = tuple(m for m in self._samples if m.revision <= received)
@@ -193,4 +193,4 @@ class Lookout:
             self._hashes = [h for h in self._hashes if h.revision > received]
             found = iter(self._leases.items())  # readers reject a header with too many leases
             leases, self._leases = dict(itertools.islice(found, _MAX_LEASES)), dict(found)
-        return Told(moments[:: len(moments) // _MAX_SAMPLES + 1], leases, hashes)
+        return HeaderData(moments[:: len(moments) // _MAX_SAMPLES + 1], leases, hashes)

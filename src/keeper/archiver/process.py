@@ -37,7 +37,7 @@ from etcd.changelog import auth, segment, watch_stream
 from etcd.changelog.events import OversizedError
 from etcd.changelog.segment import Writer
 from keeper.archiver import poller
-from keeper.archiver.poller import Lookout
+from keeper.archiver.poller import Poller
 from keeper.archiver.spool import Spool
 from machine import processes, untrusted
 
@@ -47,7 +47,9 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("etcd-archiver")
 
-FAR = 20_000  # revisions of lag above which catching up costs etcd more than a snapshot
+MAX_LAG_REVISIONS = (
+    20_000  # revisions of lag above which catching up costs etcd more than a snapshot
+)
 _SEGMENT_SIZE = 16 << 20  # uncompressed bytes at which a segment is finished
 _IDLE_INTERVAL = 60.0  # seconds after which an empty segment records that nothing was written
 _BACKLOG_INTERVAL = 60.0  # seconds per segment while uploads are behind
@@ -81,15 +83,15 @@ class Archiver:
             errors.EtcdError: this unit's member does not respond.
             RemoteError: the remote's settings cannot be read.
         """
-        cluster = worker.reach(config)
+        cluster = worker.cluster_from_config(config)
         self._config = config
-        self._keys = config.seals()
+        self._keys = config.signing_keys()
         self._remote = archive.Archive(config.root(), config.folder)
         uploader = Uploader(self._remote.remote)
         self._spool = Spool(folder, uploader)
         self._publish = publish
         self._client = cluster.client()
-        self._poller = Lookout(cluster.client())
+        self._poller = Poller(cluster.client())
         self._endpoints = cluster.endpoints
         self._here = self._client.status(config.local)
         self._base, self._base_first = base[:2], base[3]
@@ -157,7 +159,7 @@ class Archiver:
             errors.EtcdError: etcd does not respond.
             RemoteError: the archive cannot be listed.
         """
-        while self._spool.full():
+        while self._spool.is_full():
             self._catch_up = (0, 0)
             self._update_status(
                 error="" if self._spool.error else "no disk space for more archive segments"
@@ -166,8 +168,8 @@ class Archiver:
         known = (self._last, self._until) if self._last else self._archive_end()
         self._head = self._client.revision()
         for last, until in (known, self._base):
-            near = 0 <= self._head - last <= FAR and not self._behind
-            if last and near and self._client.holds(last):
+            near = 0 <= self._head - last <= MAX_LAG_REVISIONS and not self._behind
+            if last and near and self._client.has_revision(last):
                 self._last, self._until = last, until
                 if last != known[0] and 0 < known[0] < self._base_first - 1:
                     gap = f"revisions {known[0] + 1} to {self._base_first - 1} were not archived"
@@ -193,13 +195,15 @@ class Archiver:
         own, folder = self._here.cluster_id, self._spool.folder / "last"
         shutil.rmtree(folder, ignore_errors=True)  # a killed archiver may have left a download
         waiting = self._spool.waiting()
-        stored = sorted(self._remote.read(own), key=lambda s: (s.last, s.ended), reverse=True)
-        ours = (s for s in stored if not self._keys or s.authentic(self._keys))
+        stored = sorted(
+            self._remote.list_segments(own), key=lambda s: (s.last, s.ended), reverse=True
+        )
+        ours = (s for s in stored if not self._keys or s.is_authentic(self._keys))
         found = list(itertools.islice((s for s in ours if s not in waiting), 2))
         if found:
             folder.mkdir(mode=0o700, exist_ok=True)
             try:
-                whole = self._remote.is_whole(found[0], folder / "segment")
+                whole = self._remote.is_intact(found[0], folder / "segment")
             finally:
                 shutil.rmtree(folder, ignore_errors=True)
             if not whole:
@@ -218,13 +222,13 @@ class Archiver:
         if self._catch_up[0] != after:
             self._catch_up = (after, time.time_ns())
         writer = self._open_segment(after)
-        stream = watch_stream.Stream(endpoint, self._config.tls, after + 1)
+        stream = watch_stream.WatchStream(endpoint, self._config.tls, after + 1)
         whole, self._unwritten = False, True
         try:
             for message in stream:
                 if self._add_response(writer, message):
                     # Finish the segment on time even if nothing more arrives.
-                    stream.answer_by(self._began + self._config.archive_interval)
+                    stream.request_response_at(self._began + self._config.archive_interval)
                 if not whole and writer.last >= self._head:
                     self._check_not_compacted()
                     whole, self._catch_up = True, (0, 0)
@@ -234,7 +238,7 @@ class Archiver:
                     return
                 if self._segment_due(writer) if whole else self._is_full_behind(writer):
                     self._finish_segment(writer)
-                    if self._spool.full():
+                    if self._spool.is_full():
                         return
                     writer = self._open_segment(self._last)
                 if stream.waited > _BLOCKED_READ and writer.last >= self._poller.head:
@@ -245,7 +249,7 @@ class Archiver:
             raise
         finally:
             stream.close()
-            writer.drop()
+            writer.discard()
             self._unwritten = False
 
     def _drained(self, writer: Writer) -> bool:
@@ -272,7 +276,7 @@ class Archiver:
 
         etcd may leave out the deletions of a revision that it compacts during that time.
         """
-        if not self._client.holds(self._last):
+        if not self._client.has_revision(self._last):
             raise errors.GapError(f"revision {self._last + 1} was compacted before it was read")
 
     def _open_segment(self, after: int) -> Writer:
@@ -287,7 +291,7 @@ class Archiver:
         if found:
             self._arrivals.setdefault(0, time.time())
         for change in found:
-            self._poller.ask(change.lease)
+            self._poller.track_lease(change.lease)
         return bool(found)
 
     def _segment_due(self, writer: Writer) -> bool:
@@ -303,12 +307,12 @@ class Archiver:
         """Write the segment's header, sign its name, and add it to the spool."""
         with contextlib.suppress(errors.EtcdError):
             # Put each lease's TTL in the same segment as its key.
-            self._poller.find_leases(self._client)
+            self._poller.fetch_lease_ttls(self._client)
             # A write must not reach the remote without the auth state that protected it.
             self._poller.read_auth(self._client, writer.last)
         self._check_auth()
         self._auth_changed = False
-        polled = self._poller.told(writer.last)
+        polled = self._poller.take_header_data(writer.last)
         header, sha256 = writer.finish(
             segment.Header(
                 cluster_id=self._here.cluster_id,
@@ -330,7 +334,7 @@ class Archiver:
         until = max(seen, self._until)
         name = archive.Segment(
             header.cluster_id, header.first, header.last, self._until, until, sha256[:32]
-        ).sealed(self._keys, time.time())
+        ).signed(self._keys, time.time())
         if 0 in self._arrivals:
             self._arrivals[header.last] = self._arrivals.pop(0)
         self._spool.add(name, self._spool.folder / "next")
@@ -342,11 +346,11 @@ class Archiver:
         Raises:
             errors.GapError: the watch is so far behind that a snapshot costs etcd less.
         """
-        if time.monotonic() - self._checked_at < poller.LOOK:
+        if time.monotonic() - self._checked_at < poller.POLL_INTERVAL:
             return
         self._checked_at = time.monotonic()
         behind = self._poller.head - received
-        if behind > FAR or self._poller.late(received, self._catch_up[1]):
+        if behind > MAX_LAG_REVISIONS or self._poller.is_lagging(received, self._catch_up[1]):
             self._behind = True
             raise errors.GapError(f"the archiver's watch is {behind} revisions behind")
         self._check_auth()
@@ -363,7 +367,7 @@ class Archiver:
     def _update_status(self, **fields: Any) -> None:
         """Publish the status, with these fields replaced."""
         waiting = self._spool.waiting()
-        stored = (self._spool.stored or self.status.stored) if waiting else self._last
+        stored = (self._spool.uploaded_revision or self.status.stored) if waiting else self._last
         self._arrivals = {
             last: at for last, at in self._arrivals.items() if not 0 < last <= stored
         }
@@ -386,8 +390,8 @@ class Archiver:
 def main() -> int:
     """Read the settings as a line of JSON from standard input, and archive until it is closed."""
     logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s", stream=sys.stderr)
-    untrusted.guard_logs()
-    processes.give_way()  # etcd has priority over all of the keeper's processes
+    untrusted.sanitize_logs()
+    processes.lower_priority()  # etcd has priority over all of the keeper's processes
     with contextlib.suppress(PermissionError):  # not permitted in a container
         os.setpriority(os.PRIO_PROCESS, 0, 0)  # but run ahead of a concurrent backup
     threading.excepthook = _exit_on_thread_error

@@ -44,7 +44,7 @@ class Spool:
             remote: the archive's folder on the remote.
         """
         self.folder = folder
-        self.stored = 0
+        self.uploaded_revision = 0
         self.error = ""
         self._remote = remote
         self._added = threading.Event()
@@ -61,7 +61,7 @@ class Spool:
         """
         damaged: set[int] = set()
         names = sorted(str(path.relative_to(self.folder)) for path in self.folder.glob("*/*.seg"))
-        for segment in filter(None, map(archive.Segment.read, names)):
+        for segment in filter(None, map(archive.Segment.parse, names)):
             path = self.folder / segment.name
             if not compression.digest(path).sha256.startswith(segment.digest):
                 damaged.add(segment.cluster_id)
@@ -88,7 +88,7 @@ class Spool:
         self._waiting[segment.name] = segment
         self._added.set()
 
-    def full(self) -> bool:
+    def is_full(self) -> bool:
         """Return whether the spool has reached its size limit or the disk is low on space."""
         disk, size = os.statvfs(self.folder), 0
         for path in self.folder.glob("*/*"):
@@ -102,7 +102,7 @@ class Spool:
         while True:
             self._added.clear()
             try:
-                self.send()
+                self.upload_waiting()
             except (RemoteError, OSError) as error:
                 self.error = str(error)
                 log.warning("%s", error)
@@ -112,7 +112,7 @@ class Spool:
                 self.error, wait = "", _RETRY[0]
                 self._added.wait()
 
-    def send(self) -> None:
+    def upload_waiting(self) -> None:
         """Upload the waiting segments in order.
 
         Raises:
@@ -123,6 +123,6 @@ class Spool:
             path = self.folder / segment.name
             if path.exists():  # an operator may have deleted it to free space
                 self._remote.put(path, segment.name)
-                self.stored = segment.last
+                self.uploaded_revision = segment.last
                 path.unlink()
             del self._waiting[segment.name]

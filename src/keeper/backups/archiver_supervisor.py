@@ -15,11 +15,11 @@ from backup.catalog import listing
 from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
 from backup.pitr import archive, auth_history
-from backup.pitr.recovery_points import Moments
+from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
 from keeper.archiver import outbox
-from keeper.backups.retention import Unread
+from keeper.backups.retention import UnreadableManifests
 from machine import processes
 
 if TYPE_CHECKING:
@@ -34,7 +34,7 @@ _PRUNE_INTERVAL = 3600.0  # seconds between prunings of the archive
 _MIN_BACKUP_GAP = 60.0  # seconds between a backup and an extra one that the archiver asks for
 
 
-class Archiving:
+class ArchiverSupervisor:
     """Runs one archiver process while this unit is elected to take backups.
 
     Attributes:
@@ -55,13 +55,13 @@ class Archiving:
         self._config_json = ""
         self._pruned_at = -math.inf
         self._requested_at = 0.0
-        self._unread = Unread()
+        self._unread = UnreadableManifests()
         self._spool = status.with_suffix("")
         self._outbox = outbox.Outbox(status.with_name(outbox.FOLDER.name))
-        self.needed: frozenset[str] = frozenset()
-        self.since = 0.0
+        self.needed_backups: frozenset[str] = frozenset()
+        self.restorable_since = 0.0
 
-    def follow(self, config: keeper_files.Config, base: Manifest | None) -> None:
+    def ensure(self, config: keeper_files.Config, base: Manifest | None) -> None:
         """Start, restart or stop the archiver to match the configuration and the election.
 
         Args:
@@ -111,7 +111,13 @@ class Archiving:
             "config": config_json,
             "status": str(self._status),
             "spool": str(self._spool),
-            "base": [base.revision, base.taken_at, auth.revision, base.first, auth.enabled],
+            "base": [
+                base.revision,
+                base.taken_at,
+                auth.revision,
+                base.oldest_revision,
+                auth.enabled,
+            ],
         }
         assert self._process.stdin  # noqa: S101
         self._process.stdin.write(json.dumps(settings).encode() + b"\n")
@@ -123,15 +129,15 @@ class Archiving:
     def close(self) -> None:
         """Stop the archiver. Closing its standard input makes it upload its last segment."""
         process, self._process, self._config_json = self._process, None, ""
-        self.since = 0.0
+        self.restorable_since = 0.0
         if process is None:
             return
         assert process.stdin  # noqa: S101
         with contextlib.suppress(OSError):
             process.stdin.close()
-        processes.end(process, _STOP_TIMEOUT)
+        processes.kill_session(process, _STOP_TIMEOUT)
 
-    def wants(self, taken: float) -> bool:
+    def needs_backup(self, taken: float) -> bool:
         """Return whether the archiver has asked for a backup since the newest one was taken.
 
         Args:
@@ -146,16 +152,16 @@ class Archiving:
             and self._requested_at > taken
         )
 
-    def trouble(self, now: float) -> str:
+    def status_message(self, now: float) -> str:
         """Return the archive's problem for `juju status`, or "" if there is none."""
-        return archiver_status.Status.read(self._status).trouble(now)
+        return archiver_status.Status.read(self._status).problem_message(now)
 
     @property
-    def thins(self) -> bool:
+    def pruning_due(self) -> bool:
         """Whether it is time to call `prune` again."""
         return self._process is not None and time.monotonic() - self._pruned_at > _PRUNE_INTERVAL
 
-    def thin(self, config: keeper_files.Config, listing: Listing, remote: rclone.Remote) -> None:
+    def prune(self, config: keeper_files.Config, listing: Listing, remote: rclone.Remote) -> None:
         """Delete segments older than `archive-retention`, and update this object's attributes.
 
         Nothing is deleted while a backup that may be the base of those segments is unreadable.
@@ -163,15 +169,17 @@ class Archiving:
         Raises:
             RemoteError: the remote fails, or a needed backup has been deleted.
         """
-        self._pruned_at, awaited = time.monotonic(), self._unread.awaited(listing.unread)
-        recorded = archive.Archive(remote, config.folder, keys=config.seals())
-        found = Moments(listing, recorded.read())
-        self.needed, old = found.needed(found.kept_since(config.archive_retention))
-        self.since = found.unbroken_since(old)
+        self._pruned_at, awaited = time.monotonic(), self._unread.blocking_id(listing.unreadable)
+        recorded = archive.Archive(remote, config.folder, keys=config.signing_keys())
+        found = RecoveryPoints(listing, recorded.list_segments())
+        self.needed_backups, old = found.plan_pruning(
+            found.retention_cutoff(config.archive_retention)
+        )
+        self.restorable_since = found.restorable_since(old)
         if old and awaited:
             log.info("not pruning the archive: the manifest of %s is unreadable", awaited)
             return
-        if old and (gone := self.needed - _stored_backup_ids(remote.child(config.folder))):
+        if old and (gone := self.needed_backups - _stored_backup_ids(remote.child(config.folder))):
             raise RemoteError(
                 error_map.Kind.NOT_FOUND,
                 f"backup {min(gone)}, which the archive needs as a base, no longer exists",

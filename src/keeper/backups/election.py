@@ -27,7 +27,7 @@ _LEADER_TERM = 3600.0  # seconds after which the etcd leader resigns, to let a f
 _RECONNECT = 3600.0  # seconds between reconnections, which reload the certificates
 
 
-class Holder:
+class BackupElection:
     """This unit's part in the election, and its connections to etcd.
 
     Attributes:
@@ -42,9 +42,9 @@ class Holder:
         self._member = ""
         self._connected_at = 0.0
         self._vacant_since = 0.0
-        self.place = 0
+        self.rank = 0
 
-    def forget_times(self) -> None:
+    def reset_timers(self) -> None:
         """Reset the timers. Call this after the clock was set back."""
         self._connected_at = self._vacant_since = 0.0
 
@@ -66,16 +66,16 @@ class Holder:
         """Return a client for the whole cluster. Reconnect hourly to load renewed certificates."""
         if self._client is None or now - self._connected_at > _RECONNECT:
             self.disconnect()
-            cluster = worker.reach(config)
+            cluster = worker.cluster_from_config(config)
             self._client, self._election_client = cluster.client(), cluster.client()
             if self._election is None:
                 self._election = election.Election(self._election_client, KEY, config.member, TTL)
             # Keep the lease: resigning and campaigning again would create two revisions.
-            self._election.go_through(self._election_client)
+            self._election.set_client(self._election_client)
             self._connected_at, self._member = now, config.member
         return self._client
 
-    def elected(
+    def run_election(
         self, voters: Sequence[Member], here: responses.EndpointStatus, now: float
     ) -> tuple[bool, bool]:
         """Return whether this unit should take backups, and whether etcd rejects writes.
@@ -86,15 +86,15 @@ class Holder:
         is due.
         """
         if self._election:
-            self._election.among([m.name for m in voters])
+            self._election.set_candidates([m.name for m in voters])
         is_leader = here.leader == here.member_id and len(voters) > 1
         try:
             held = self._campaign(not here.learner and not is_leader, not here.learner, now)
         except (errors.NoSpaceError, errors.CorruptError):
             order = sorted(voters, key=lambda m: (m.id == here.leader, m.name))
-            self.place = [m.id for m in order].index(here.member_id)
+            self.rank = [m.id for m in order].index(here.member_id)
             return True, True
-        self.place = 0
+        self.rank = 0
         return held, False
 
     def _campaign(self, preferred: bool, eligible: bool, now: float) -> bool:
@@ -105,30 +105,30 @@ class Holder:
             self._vacant_since = 0.0
             return self._election.campaign()
         stands_in = self._vacant_since and now - self._vacant_since < _LEADER_TERM
-        if eligible and self.name() in ("", self._member if stands_in else ""):
+        if eligible and self.elected_member() in ("", self._member if stands_in else ""):
             self._vacant_since = self._vacant_since or now
             if now - self._vacant_since > _LEADER_DELAY:
                 return self._election.campaign()
         else:
             self._vacant_since = 0.0
-            if self.name() == self._member:
+            if self.elected_member() == self._member:
                 self._election.resign()
-            self._election.disown()
+            self._election.remove_forged_key()
         return False
 
-    def usurper(self) -> str:
+    def take_usurper(self) -> str:
         """Return the value that a non-member wrote to the key, or "". It is returned only once."""
         if self._election is None or not self._election.usurper:
             return ""
         found, self._election.usurper = self._election.usurper, ""
         return found
 
-    def name(self) -> str:
+    def elected_member(self) -> str:
         """Return the name of the member that holds the key, or "" if it is vacant."""
         return self._election.holder() if self._election else ""
 
     @contextlib.contextmanager
-    def holding(self) -> Generator[None]:
+    def keep_alive(self) -> Generator[None]:
         """Renew the lease in the background during work that may outlast its TTL."""
         done = threading.Event()
         election = self._election

@@ -20,12 +20,12 @@ from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
 from backup.pitr import archive
-from backup.pitr.recovery_points import Moments
+from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
-from backup.secondary import Changes
+from backup.secondary import ArchiveDiff
 from keeper.backups import retention
-from keeper.backups.retention import Unread
+from keeper.backups.retention import UnreadableManifests
 
 if TYPE_CHECKING:
     import pathlib
@@ -41,7 +41,7 @@ _STOP_TIMEOUT = 5.0  # seconds to wait for a running round when the keeper stops
 
 
 @dataclasses.dataclass(frozen=True)
-class Order:
+class CopyJob:
     """The input of one round of copying.
 
     Attributes:
@@ -53,13 +53,13 @@ class Order:
     """
 
     config: keeper_files.Config
-    first: Listing
+    primary: Listing
     retention: schedule.Retention
     cluster: int
-    holds: bool
+    elected: bool
 
 
-class Copying:
+class Replicator:
     """Starts rounds of copying, and remembers the result of the last round."""
 
     def __init__(self, cache: pathlib.Path) -> None:
@@ -75,17 +75,17 @@ class Copying:
         self._failures = 0
         self._more = False
         self._damaged: dict[str, tuple[float, str]] = {}  # backup ID to Unix time and error
-        self._unread = Unread()
+        self._unread = UnreadableManifests()
         self._status_fields: dict[str, Any] = {}
 
-    def follow(self, job: Order, now: float) -> dict[str, Any]:
+    def poll(self, job: CopyJob, now: float) -> dict[str, Any]:
         """Start a round if one is due. Return the `keeper_files.Status` fields about copies."""
         if not job.config.copy:
             self._next = 0.0
             return _status_fields()
         if self._thread is None or not self._thread.is_alive():
-            proven = job.first.guarded.id if job.first.guarded else ""
-            seen = (job.config.mark, proven, job.holds)
+            proven = job.primary.protected_backup.id if job.primary.protected_backup else ""
+            seen = (job.config.mark, proven, job.elected)
             if seen[0] != self._seen[0]:
                 self._failures, self._next = 0, 0.0
             changed = seen != self._seen and not self._failures
@@ -100,7 +100,7 @@ class Copying:
         if self._thread is not None:
             self._thread.join(_STOP_TIMEOUT)
 
-    def _run_round(self, job: Order) -> None:
+    def _run_round(self, job: CopyJob) -> None:
         """Run one round, record its result, and schedule the next round."""
         try:
             self._status_fields = self._sync(job)
@@ -114,41 +114,46 @@ class Copying:
             self._failures = 0
             self._next = time.time() + (0.0 if self._more else _LOOK)
 
-    def _fail(self, job: Order, message: str) -> None:
+    def _fail(self, job: CopyJob, message: str) -> None:
         self._failures += 1
-        self._next = schedule.retry(time.time(), self._failures, job.config.interval)
+        self._next = schedule.next_retry_time(time.time(), self._failures, job.config.interval)
         self._status_fields = {**_status_fields(), **self._status_fields, "copy_error": message}
 
-    def _sync(self, job: Order) -> dict[str, Any]:
+    def _sync(self, job: CopyJob) -> dict[str, Any]:
         """List the copies. If elected, also copy the next backup or segments, and prune."""
         remote = job.config.copy_root()
         if remote is None:
             return _status_fields()
         catalog = job.config.catalog(remote, self._cache)
         copies = catalog.read()
-        if job.holds:
+        if job.elected:
             copies = self._sync_owner_and_pins(job, catalog, copies)
-        sealed = bool(job.config.seals())
-        lacks = secondary.missing(job.first, copies, job.retention, time.time(), sealed)
+        sealed = bool(job.config.signing_keys())
+        lacks = secondary.backups_to_copy(job.primary, copies, job.retention, time.time(), sealed)
         damaged = self._recently_damaged(lacks)
         missing = tuple(manifest for manifest in lacks if manifest.id not in damaged)
-        if missing and job.holds:
+        if missing and job.elected:
             self._copy_backup(job, remote, missing[0])
             copies, missing = catalog.read(), missing[1:]  # relist: retention needs their order
-        self._more, reached = job.holds and bool(missing), 0.0
-        if job.holds and not missing:
+        self._more, reached = job.elected and bool(missing), 0.0
+        if job.elected and not missing:
             # Do this even if archiving is off, so that old segments expire as on the primary.
-            waits, awaited = retention.waits(job.config), self._unread.awaited(copies.unread)
+            waits, awaited = (
+                retention.restore_in_progress(job.config),
+                self._unread.blocking_id(copies.unreadable),
+            )
             keep_old = waits or bool(awaited)
             changes, copied, reached = _copy_segments(job, remote, copies, keep_old)
-            copies = dataclasses.replace(copies, needed=changes.needed | job.first.needed)
+            copies = dataclasses.replace(
+                copies, archive_bases=changes.needed | job.primary.archive_bases
+            )
             self._more = 0 < copied < len(changes.missing)
-            doomed = frozenset[str]() if waits else copies.doomed(job.retention, time.time())
-            removed, _ = retention.remove(catalog, copies, doomed)
-            catalog.sweep(copies.leftovers)
+            doomed = frozenset[str]() if waits else copies.expired_ids(job.retention, time.time())
+            removed, _ = retention.delete_backups(catalog, copies, doomed)
+            catalog.delete_leftovers(copies.leftovers)
             copies = copies.without(removed)
         newest = copies.newest
-        at = copies.at(newest) if newest else 0.0
+        at = copies.time_of(newest) if newest else 0.0
         fields = _status_fields(len(copies.manifests), at, len(missing) + len(damaged), reached)
         return {**fields, "copy_error": next(iter(damaged.values()), "")}
 
@@ -157,7 +162,7 @@ class Copying:
         since, found = time.time() - _DAMAGED_RETRY, self._damaged
         return {m.id: found[m.id][1] for m in lacks if m.id in found and found[m.id][0] > since}
 
-    def _copy_backup(self, job: Order, remote: rclone.Remote, manifest: Manifest) -> None:
+    def _copy_backup(self, job: CopyJob, remote: rclone.Remote, manifest: Manifest) -> None:
         """Copy one backup with `_copy`, and remember it if it turns out to be damaged."""
         try:
             _copy(job, remote, manifest)
@@ -166,7 +171,7 @@ class Copying:
                 self._damaged[manifest.id] = time.time(), str(error)
             raise
 
-    def _sync_owner_and_pins(self, job: Order, catalog: Catalog, copies: Listing) -> Listing:
+    def _sync_owner_and_pins(self, job: CopyJob, catalog: Catalog, copies: Listing) -> Listing:
         """Claim the secondary folder if it has no owner, and mirror the primary remote's pins.
 
         A pin that the remote does not allow to be deleted stays in force.
@@ -175,17 +180,17 @@ class Copying:
             RemoteError: another application owns the folder, or it is not writable.
         """
         claimant = job.config.claimant
-        refused = claimant.refused(copies, job.config.folder, job.cluster)
+        refused = claimant.denial_reason(copies, job.config.folder, job.cluster)
         if refused:
             raise RemoteError(error_map.Kind.CONFIG, refused)
-        owner = claimant.owner(job.cluster)
+        owner = claimant.to_owner(job.cluster)
         if job.config.application and copies.owner != owner:
             catalog.remote.check()  # this creates the bucket if it is missing
-            catalog.claim(owner)
+            catalog.write_owner(owner)
         pins = dict(copies.pins)
-        for wanted in {m.id for m in copies.manifests} & {m.id for m in job.first.manifests}:
-            pin = job.first.pins.get(wanted)
-            with error_map.held():
+        for wanted in {m.id for m in copies.manifests} & {m.id for m in job.primary.manifests}:
+            pin = job.primary.pins.get(wanted)
+            with error_map.ignore_protected():
                 if pin and pins.get(wanted) != pin:
                     catalog.pin(wanted, pin)
                     pins[wanted] = pin
@@ -195,37 +200,37 @@ class Copying:
         return dataclasses.replace(copies, pins=pins)
 
 
-def _copy(job: Order, remote: rclone.Remote, manifest: Manifest) -> None:
+def _copy(job: CopyJob, remote: rclone.Remote, manifest: Manifest) -> None:
     """Copy one backup byte for byte to the secondary remote.
 
     Raises:
         RemoteError: the download or upload failed. The secondary is unchanged.
     """
     config, folder = job.config, job.config.own_workdir / "copy"
-    pace = schedule.pace(manifest.stored_size, config.interval).moved
+    pace = schedule.rate_limits(manifest.stored_size, config.interval).transfer
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     try:
         _check_space(folder, manifest.stored_size, manifest.id)
         path = folder / manifest.file
-        config.catalog(config.root().paced(pace)).get(manifest, path)
+        config.catalog(config.root().with_rate_limit(pace)).get(manifest, path)
         found = compression.digest(path)
         if (found.size, found.sha256) != (manifest.stored_size, manifest.stored_sha256):
             raise RemoteError(
                 error_map.Kind.CORRUPT,
                 f"backup {manifest.id} is damaged on the primary remote, so it was not copied",
             )
-        catalog = config.catalog(remote.paced(pace))
+        catalog = config.catalog(remote.with_rate_limit(pace))
         catalog.publish(manifest, path)
-        if pin := job.first.pins.get(manifest.id):
+        if pin := job.primary.pins.get(manifest.id):
             catalog.pin(manifest.id, pin)
-        log.info("copied backup %s to %s", manifest.id, catalog.remote.words)
+        log.info("copied backup %s to %s", manifest.id, catalog.remote.location)
     finally:
         shutil.rmtree(folder, ignore_errors=True)
 
 
 def _copy_segments(
-    job: Order, remote: rclone.Remote, copies: Listing, keep_old: bool
-) -> tuple[Changes, int, float]:
+    job: CopyJob, remote: rclone.Remote, copies: Listing, keep_old: bool
+) -> tuple[ArchiveDiff, int, float]:
     """Copy the next batches of segments, and prune expired segments on the secondary remote.
 
     Nothing is pruned if `keep_old` is set. The caller sets it while a restore may be downloading
@@ -239,21 +244,28 @@ def _copy_segments(
         RemoteError: a remote cannot be read or written.
     """
     config, folder = job.config, job.config.own_workdir / "copy"
-    root, keys = config.root(), config.seals()
+    root, keys = config.root(), config.signing_keys()
     copy = archive.Archive(remote, config.folder, keys=keys)
-    recorded, have = archive.Archive(root, config.folder, keys=keys).read(), copy.read()
-    since = Moments(copies, have).kept_since(config.archive_retention)
-    changes = secondary.changes(recorded, have, copies, since)
+    recorded, have = (
+        archive.Archive(root, config.folder, keys=keys).list_segments(),
+        copy.list_segments(),
+    )
+    since = RecoveryPoints(copies, have).retention_cutoff(config.archive_retention)
+    changes = secondary.diff_archives(recorded, have, copies, since)
     copied: list[archive.Segment] = []
-    for batch in changes.next:
+    for batch in changes.next_batches:
         size = sum(segment.size for segment in batch)
-        pace = schedule.pace(size, config.interval).moved
+        pace = schedule.rate_limits(size, config.interval).transfer
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         try:
             _check_space(folder, size, "archive segments")
-            intact = archive.Archive(root.paced(pace), config.folder).get_sound(batch, folder)
+            intact = archive.Archive(root.with_rate_limit(pace), config.folder).download_intact(
+                batch, folder
+            )
             if intact:
-                archive.Archive(remote.paced(pace), config.folder).put_all(intact, folder)
+                archive.Archive(remote.with_rate_limit(pace), config.folder).upload_all(
+                    intact, folder
+                )
             copied += intact
         finally:
             shutil.rmtree(folder, ignore_errors=True)

@@ -14,7 +14,7 @@ from backup.catalog.listing import Listing
 from backup.catalog.repository import Catalog
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
-from etcd.datadir.root import Root
+from etcd.datadir.root import DataRoot
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
@@ -30,7 +30,7 @@ _SINGLE_DELETES = 2  # backups deleted singly first: object locks release only o
 _BATCH_SIZE = 50  # backups per batch after those; the next backup may have to wait for a batch
 
 
-class Unread:
+class UnreadableManifests:
     """Tracks backups whose manifests cannot be read.
 
     Such a backup may be the base that old segments are replayed onto. Pruning of the archive
@@ -40,7 +40,7 @@ class Unread:
     def __init__(self) -> None:
         self._since: dict[str, float] = {}  # backup ID to monotonic time first seen unreadable
 
-    def awaited(self, ids: Iterable[str]) -> str:
+    def blocking_id(self, ids: Iterable[str]) -> str:
         """Record the currently unreadable IDs. Return one that still blocks pruning, or ""."""
         now = time.monotonic()
         self._since = {each: self._since.get(each, now) for each in ids}
@@ -49,7 +49,7 @@ class Unread:
         )
 
 
-def retention(config: keeper_files.Config | None) -> schedule.Retention:
+def retention_policy(config: keeper_files.Config | None) -> schedule.Retention:
     """Return the configured policy, or one that keeps everything if it is missing or invalid."""
     with contextlib.suppress(schedule.ScheduleError):
         if config:
@@ -57,13 +57,13 @@ def retention(config: keeper_files.Config | None) -> schedule.Retention:
     return schedule.Retention()
 
 
-def waits(config: keeper_files.Config) -> bool:
+def restore_in_progress(config: keeper_files.Config) -> bool:
     """Return whether a restore is being prepared: other units may still download its files."""
-    root = Root(pathlib.Path(config.workdir).parent)
+    root = DataRoot(pathlib.Path(config.workdir).parent)
     return root.is_preparing(_RESTORE_TIMEOUT)
 
 
-def remove(
+def delete_backups(
     catalog: Catalog,
     listing: Listing,
     doomed: Collection[str],
@@ -107,7 +107,7 @@ def remove(
                 if locked == _MAX_LOCKED:
                     break
                 continue
-            if error.stays:
+            if error.protected:
                 return removed, str(error)
             raise
         locked, gone = 0, {manifest.id}

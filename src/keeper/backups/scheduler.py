@@ -28,10 +28,10 @@ from etcd.client.api import Client
 from etcd.faults import fault_reports
 from etcd.server import service
 from keeper.backups import retention, verifier
-from keeper.backups.archiver_supervisor import Archiving
-from keeper.backups.election import Holder
-from keeper.backups.replicator import Copying, Order
-from keeper.backups.verifier import Proving
+from keeper.backups.archiver_supervisor import ArchiverSupervisor
+from keeper.backups.election import BackupElection
+from keeper.backups.replicator import CopyJob, Replicator
+from keeper.backups.verifier import Verifier
 from machine import juju_exec
 
 if TYPE_CHECKING:
@@ -64,13 +64,13 @@ def back_up(
         errors.EtcdError: the snapshot failed.
         RemoteError: the upload failed.
     """
-    pace = schedule.pace(client.status(config.local).db_size, config.interval)
+    pace = schedule.rate_limits(client.status(config.local).db_size, config.interval)
     return create.create_backup(
         client,
-        worker.reach(config),
-        config.catalog(remote.paced(pace.moved), cache),
+        worker.cluster_from_config(config),
+        config.catalog(remote.with_rate_limit(pace.transfer), cache),
         config.own_workdir,
-        create.About(config.unit, config.generation, config.token, config.high),
+        create.Origin(config.unit, config.generation, config.token, config.high),
         pace=pace.read,
         say=log.info,
         lock=lock,
@@ -78,7 +78,7 @@ def back_up(
     )
 
 
-class Keeper:
+class BackupScheduler:
     """Runs the backup schedule, one `step` at a time, and writes the keeper's status file."""
 
     def __init__(
@@ -87,8 +87,8 @@ class Keeper:
         status: pathlib.Path = keeper_files.STATUS,
         cache: pathlib.Path = CACHE,
         lock: pathlib.Path = create.LOCK,
-        wake: Callable[[], object] = juju_exec.wake_now,
-        closed: Callable[[], bool] = service.is_closed,
+        wake: Callable[[], object] = juju_exec.trigger_hook,
+        closed: Callable[[], bool] = service.blocks_clients,
     ) -> None:
         """Create the scheduler.
 
@@ -110,14 +110,14 @@ class Keeper:
         self._text: str = ""
         self._config: keeper_files.Config | None = None
         self._remote: rclone.Remote | None = None
-        self._election = Holder()
-        self._archiver = Archiving(status.with_name(archiver_status.FILE.name))
-        self._replicator = Copying(cache.with_name("copies"))
+        self._election = BackupElection()
+        self._archiver = ArchiverSupervisor(status.with_name(archiver_status.FILE.name))
+        self._replicator = Replicator(cache.with_name("copies"))
         self._listing = Listing(())
         self._listed = 0.0
         self._swept = 0.0
         self._cluster, self._version = 0, ""  # as reported by this unit's member
-        self._verifier = Proving()
+        self._verifier = Verifier()
         self._fewest_overdue = 0  # expired backups that remained when their number last fell
         self._failed_at = 0.0
         self._backup_pending = False  # a due backup has not succeeded yet
@@ -155,7 +155,7 @@ class Keeper:
         except _ERRORS as error:
             self._fail(now, str(error))
             wait = (
-                schedule.retry(self._failed_at, self.status.failures, _MAX_BACKOFF)
+                schedule.next_retry_time(self._failed_at, self.status.failures, _MAX_BACKOFF)
                 - self._failed_at
             )
             return min(wait, _MAX_BACKOFF)
@@ -168,10 +168,10 @@ class Keeper:
 
     def _check_clock(self, now: float) -> None:
         """Reset the timers if the clock was set back. Otherwise they would expire far too late."""
-        if now < self._polled_at - schedule.SKEW:
-            self._listed = self._swept = self._failed_at = self._verifier.after = 0.0
+        if now < self._polled_at - schedule.MAX_CLOCK_SKEW:
+            self._listed = self._swept = self._failed_at = self._verifier.not_before = 0.0
             self._written_at = 0.0
-            self._election.forget_times()
+            self._election.reset_timers()
         self._polled_at = now
 
     def close(self) -> None:
@@ -198,7 +198,7 @@ class Keeper:
             if self._config.mark != mark:
                 self._verifier.close()  # the remote or the keys have changed
             if starting:  # only at start-up: later, the replicator may be using this directory
-                verifier.clear(self._config)
+                verifier.remove_work_files(self._config)
                 shutil.rmtree(self._config.own_workdir, ignore_errors=True)
             self._remote = None
         if self._config is None:
@@ -211,25 +211,25 @@ class Keeper:
         here = client.status(config.local)
         voters = [m for m in client.members(linearizable=False).members if not m.learner]
         self._cluster, self._version = here.cluster_id, here.version
-        held, full = self._election.elected(voters, here, now)
-        if usurper := self._election.usurper():
+        held, full = self._election.run_election(voters, here, now)
+        if usurper := self._election.take_usurper():
             self._update_status(now, usurper=usurper, usurped_at=now)
-        if ended := self._verifier.ended():
+        if ended := self._verifier.take_result():
             self._update_status(now, **ended)
         self._refresh_listing(config, now, held=held, force=bool(ended))
         if not held or self.status.foreign:
             self._verifier.close()
-        alone = held and not self._election.place and not self.status.foreign
-        self._archiver.follow(config, self._newest() if alone else None)
+        alone = held and not self._election.rank and not self.status.foreign
+        self._archiver.ensure(config, self._newest() if alone else None)
         if not self.status.foreign:
             self._archiver.upload_leftovers(config)
-        policy = retention.retention(config)
-        job = Order(config, self._listing, policy, self._cluster, alone)
-        self._update_status(now, **self._replicator.follow(job, now))
+        policy = retention.retention_policy(config)
+        job = CopyJob(config, self._listing, policy, self._cluster, alone)
+        self._update_status(now, **self._replicator.poll(job, now))
         self._update_status(
             now,
             role="holder" if held else "candidate",
-            holder=config.member if held else self._election.name(),
+            holder=config.member if held else self._election.elected_member(),
             interval=config.interval,
             revision=client.revision(),
             full=full,
@@ -263,9 +263,11 @@ class Keeper:
         wait = min(max(config.interval, _LIST[0]), _LIST[1])
         if self._listed and now - self._listed < wait and not force:
             return
-        create.sweep(pathlib.Path(config.workdir))  # files left by killed actions
+        create.remove_stale_directories(
+            pathlib.Path(config.workdir)
+        )  # files left by killed actions
         try:  # listing a slow remote can outlast the election's lease
-            with self._election.holding() if held else contextlib.nullcontext():
+            with self._election.keep_alive() if held else contextlib.nullcontext():
                 found = self._catalog(config).read()
         except RemoteError as error:
             if error.kind is error_map.Kind.FULL and not self._cache_full:
@@ -281,18 +283,22 @@ class Keeper:
 
     def _use_listing(self, listing: Listing, now: float) -> None:
         """Store a new listing of the remote, and update the status fields that derive from it."""
-        listing = dataclasses.replace(listing, needed=self._needed)
+        listing = dataclasses.replace(listing, archive_bases=self._needed)
         self._listing, self._listed = listing, now
         newest = self._newest()
         same = newest is not None and newest.id == self.status.newest
-        proven = listing.proven if self._has_keys else listing.guarded
+        proven = listing.newest_verified if self._has_keys else listing.protected_backup
         proven_at = self._taken_at(proven, now) if proven else 0.0
         newer = proven is not None and proven.id != self.status.proven
         newer = newer and proven_at > self.status.proven_at
-        rolled = listing.archive_proven
+        rolled = listing.newest_archive_verified
         # Only the elected unit knows which expired backups the archive still needs.
         elected = self.status.role == "holder"
-        overdue = len(listing.doomed(retention.retention(self._config), now)) if elected else 0
+        overdue = (
+            len(listing.expired_ids(retention.retention_policy(self._config), now))
+            if elected
+            else 0
+        )
         since = self.status.overdue_at if overdue else 0.0
         if overdue and not (since and 0 < self._fewest_overdue <= overdue):
             self._fewest_overdue, since = overdue, now
@@ -310,7 +316,7 @@ class Keeper:
             proof_error="" if newer else self.status.proof_error,
             hindered="" if newer else self.status.hindered,
             archive_proven_at=self._taken_at(rolled, now) if rolled else 0.0,
-            window_since=self._archiver.since,
+            window_since=self._archiver.restorable_since,
             archive_since=self._archive_since(now),
             problems=listing.problems,
             unsealed=len(listing.manifests) - len(listing.authentic),
@@ -322,7 +328,7 @@ class Keeper:
     @property
     def _needed(self) -> frozenset[str]:
         """The IDs of the backups that must be kept regardless of the retention policy."""
-        return self._archiver.needed | self._verifier.reads
+        return self._archiver.needed_backups | self._verifier.backups_in_use
 
     def _archive_since(self, now: float) -> float:
         """Return the last time at which the archive could not be verified yet, 0 if it is off.
@@ -339,14 +345,14 @@ class Keeper:
         config = self._config
         if config is None:
             return ""
-        return config.claimant.refused(self._listing, config.folder, self._cluster)
+        return config.claimant.denial_reason(self._listing, config.folder, self._cluster)
 
     def _taken_at(self, manifest: Manifest, now: float) -> float:
         """Return when a backup was taken. For this unit's own backups, trust this unit's clock."""
         own = self._config is not None and manifest.taken_by == self._config.unit
-        if own and manifest.taken_at <= now + schedule.SKEW:
+        if own and manifest.taken_at <= now + schedule.MAX_CLOCK_SKEW:
             return manifest.taken_at
-        return self._listing.at(manifest)
+        return self._listing.time_of(manifest)
 
     def _newest(self) -> Manifest | None:
         """Return the current cluster's newest backup. Ignore those from before a restore."""
@@ -358,11 +364,11 @@ class Keeper:
         newest = self._newest()
         if newest is None or not self._is_ours(newest):
             return False
-        if newest.id == self._verifier.refuted and newest.proven_at is None:
+        if newest.id == self._verifier.failed_id and newest.proven_at is None:
             return False  # it failed verification, so it does not count as a backup
         here = self._cluster, self.status.revision
         before = newest.cluster_id, newest.revision
-        return schedule.unchanged(before, here, self._taken_at(newest, now), now)
+        return schedule.can_skip_backup(before, here, self._taken_at(newest, now), now)
 
     # Work of the elected unit
 
@@ -376,7 +382,7 @@ class Keeper:
         due = self._next_backup_at(config, now)
         self._update_status(now, next_at=max(due, now))
         if now < due:
-            if self._archiver.thins:
+            if self._archiver.pruning_due:
                 self._prune(config)
             self._verify_if_due(config)
             return min(max(due - time.time(), 0.1), _POLL_INTERVAL)
@@ -387,20 +393,20 @@ class Keeper:
                 return 0.1
         newest = self._newest()
         taken = self._taken_at(newest, now) if newest else 0.0
-        up_to_date = newest and newest.is_of(self._version) and self._is_unchanged(now)
+        up_to_date = newest and newest.has_same_minor(self._version) and self._is_unchanged(now)
         # Enabling authentication creates no revision.
         up_to_date = (
             up_to_date and newest and not auth.differs(client, auth_history.state_of(newest))
         )
-        if up_to_date and not self._archiver.wants(taken):
+        if up_to_date and not self._archiver.needs_backup(taken):
             log.info("skipping the backup: nothing changed since %s", newest.id if newest else "")
             self._succeed(now, unchanged_at=now)
             if self.status.overdue:  # the policy has changed, or pruning ran out of time
                 self._prune(config)
             return _POLL_INTERVAL
         self._backup_pending = True
-        self._update_status(now, **self._verifier.make_way())
-        with self._election.holding():
+        self._update_status(now, **self._verifier.free_disk_for_backup())
+        with self._election.keep_alive():
             self._claim(config)
             self._back_up(config, client)
         self._prune(config)
@@ -411,57 +417,60 @@ class Keeper:
         newest = self._newest()
         times = (self._taken_at(newest, now), self.status.unchanged_at) if newest else ()
         due = (
-            schedule.due(
-                schedule.last(times, now), config.interval, f"{self._cluster:x}", config.cron
+            schedule.next_backup_time(
+                schedule.latest_past_time(times, now),
+                config.interval,
+                f"{self._cluster:x}",
+                config.cron,
             )
             or 0.0
         )
-        if newest and self._archiver.wants(self._taken_at(newest, now)):
+        if newest and self._archiver.needs_backup(self._taken_at(newest, now)):
             due = min(due, now)
         if self._failed_at:
-            due = schedule.retry(self._failed_at, self.status.failures, config.interval)
-        return due + self._election.place * max(_LIST[0], config.interval / 2)
+            due = schedule.next_retry_time(self._failed_at, self.status.failures, config.interval)
+        return due + self._election.rank * max(_LIST[0], config.interval / 2)
 
     def _claim(self, config: keeper_files.Config) -> None:
         """Record this application as the owner of the backup folder, unless it already is."""
-        owner = config.claimant.owner(self._cluster)
+        owner = config.claimant.to_owner(self._cluster)
         if config.application and self._listing.owner != owner:
-            self._catalog(config).claim(owner)
-            self._listing = dataclasses.replace(self._listing, owner=owner, claimed=True)
+            self._catalog(config).write_owner(owner)
+            self._listing = dataclasses.replace(self._listing, owner=owner, has_owner_file=True)
 
     def _back_up(self, config: keeper_files.Config, client: Client) -> None:
         manifest = back_up(config, client, self._root(config), self._cache, self._lock)
         log.info("stored backup %s in %.1f s", manifest.id, manifest.duration)
-        self._use_listing(self._listing.having(manifest), self._listed)
+        self._use_listing(self._listing.with_backup(manifest), self._listed)
         self._succeed(time.time())
 
     def _prune(self, config: keeper_files.Config) -> None:
         """Prune expired backups and segments. A failure loses nothing, so it is only logged."""
-        if retention.waits(config):
+        if retention.restore_in_progress(config):
             return
         try:
-            with self._election.holding():
+            with self._election.keep_alive():
                 self._delete_expired(config, self._catalog(config))
         except RemoteError as error:
             log.warning("cannot delete expired backups, will retry: %s", error)
 
     def _delete_expired(self, config: keeper_files.Config, catalog: Catalog) -> None:
-        self._archiver.thin(config, self._listing, self._root(config))
+        self._archiver.prune(config, self._listing, self._root(config))
         self._use_listing(self._listing, self._listed)
-        policy = retention.retention(config)
-        if not self._listing.doomed(policy, time.time()) and not self._sweep_due():
+        policy = retention.retention_policy(config)
+        if not self._listing.expired_ids(policy, time.time()) and not self._sweep_due():
             self._update_status(time.time(), stays="")
             return
         # Another unit or an operator may have changed the remote, so list it again.
-        listing = dataclasses.replace(catalog.read(), needed=self._needed)
-        if config.claimant.refused(listing, config.folder, self._cluster):
+        listing = dataclasses.replace(catalog.read(), archive_bases=self._needed)
+        if config.claimant.denial_reason(listing, config.folder, self._cluster):
             self._use_listing(listing, time.time())
             return
-        doomed = listing.doomed(policy, time.time())
-        removed, stays = retention.remove(catalog, listing, doomed, config.interval)
+        doomed = listing.expired_ids(policy, time.time())
+        removed, stays = retention.delete_backups(catalog, listing, doomed, config.interval)
         self._use_listing(listing.without(removed), time.time())
         self._update_status(time.time(), stays=stays)
-        catalog.sweep(listing.leftovers)
+        catalog.delete_leftovers(listing.leftovers)
 
     def _sweep_due(self) -> bool:
         """Return whether to clean up after interrupted uploads now. If so, restart the timer."""
@@ -474,12 +483,12 @@ class Keeper:
         """Start verifying this application's newest backup if that is due."""
         mine = [m for m in self._listing.manifests if m.cluster_id == self._cluster]
         ours = [m for m in mine if self._is_ours(m)]
-        if ours and self._election.place and ours[0].taken_by != config.unit:
+        if ours and self._election.rank and ours[0].taken_by != config.unit:
             return  # the unit that took the backup verifies it
-        if ours and not ours[0].is_of(self._version):
+        if ours and not ours[0].has_same_minor(self._version):
             return  # it is from another minor version and could fail wrongly; wait for the next
-        if self._verifier.due(config, ours, proven=bool(self.status.proven)):
-            self._verifier.begin(config, self._listing, ours[0])
+        if self._verifier.is_due(config, ours, proven=bool(self.status.proven)):
+            self._verifier.start(config, self._listing, ours[0])
 
     def _is_ours(self, manifest: Manifest) -> bool:
         """Return whether this application signed a backup. Without signing keys, assume it did.
@@ -508,7 +517,7 @@ class Keeper:
         unit = self._config.unit if self._config else self.status.unit
         self.status = dataclasses.replace(self.status, at=now, unit=unit, **changes)
         stable = dataclasses.replace(self.status, at=0.0, revision=0, next_at=0.0)
-        trouble = self.status.trouble(now) or self._archiver.trouble(now)
+        trouble = self.status.problem_message(now) or self._archiver.status_message(now)
         problem_changed = bool(trouble) != bool(self._problem)
         if (
             problem_changed

@@ -20,10 +20,10 @@ from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
 from backup.pitr import archive
-from backup.pitr.recovery_points import Moments
+from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
-from backup.verify import HinderedError, ProofError
+from backup.verify import InconclusiveError, VerificationError
 
 if TYPE_CHECKING:
     import subprocess
@@ -39,7 +39,7 @@ _MARGIN = 64 << 20  # bytes to leave free on the disk
 _NO_ROOM = "not enough disk space on this unit to verify one backup while taking the next"
 
 
-class Proving:
+class Verifier:
     """Runs at most one verification at a time, and decides when the next one starts.
 
     Attributes:
@@ -49,9 +49,9 @@ class Proving:
     """
 
     def __init__(self) -> None:
-        self.after = 0.0
-        self.refuted = ""
-        self.reads: frozenset[str] = frozenset()
+        self.not_before = 0.0
+        self.failed_id = ""
+        self.backups_in_use: frozenset[str] = frozenset()
         self._attempted_id = ""
         self._wait = _BACKOFF[0]
         self._thread: threading.Thread | None = None
@@ -60,7 +60,9 @@ class Proving:
         self._disk_tight = False  # the disk cannot hold a backup in addition to this verification
         self._error: Exception | None = None
 
-    def due(self, config: keeper_files.Config, ours: Sequence[Manifest], *, proven: bool) -> bool:
+    def is_due(
+        self, config: keeper_files.Config, ours: Sequence[Manifest], *, proven: bool
+    ) -> bool:
         """Return whether to verify the newest backup now.
 
         Args:
@@ -77,9 +79,11 @@ class Proving:
             return False
         # Count all backups since the last verified one, whichever unit or operator took them.
         since = next((n for n, m in enumerate(ours) if m.proven_at is not None), len(ours))
-        return time.time() >= self.after and schedule.prove_now(config.prove_every, since, proven)
+        return time.time() >= self.not_before and schedule.is_verification_due(
+            config.prove_every, since, proven
+        )
 
-    def begin(
+    def start(
         self,
         config: keeper_files.Config,
         listing: Listing,
@@ -88,18 +92,18 @@ class Proving:
         """Start verifying a backup and the archive up to it. `take_result` returns the outcome."""
         before = (m for m in listing.manifests if m.cluster_id == manifest.cluster_id)
         base = next((m for m in before if m.revision < manifest.revision), manifest)
-        self.reads, self._attempted_id = frozenset({manifest.id, base.id}), manifest.id
+        self.backups_in_use, self._attempted_id = frozenset({manifest.id, base.id}), manifest.id
         self._cancelled, self._child, self._error = False, None, None
         self._disk_tight = True  # until the free space has been checked
         args = (config, listing, manifest)
         self._thread = threading.Thread(target=self._run, args=args, daemon=True)
         self._thread.start()
 
-    def ended(self) -> dict[str, str]:
+    def take_result(self) -> dict[str, str]:
         """Return the `keeper_files.Status` fields of a finished verification once, else {}."""
         if self._thread is None or self._thread.is_alive():
             return {}
-        self._thread, self.reads = None, frozenset()
+        self._thread, self.backups_in_use = None, frozenset()
         if self._cancelled:
             return {}
         if self._error:
@@ -117,7 +121,7 @@ class Proving:
             self._child.kill()
         self._thread.join(_STOP_TIMEOUT)
 
-    def make_way(self) -> dict[str, str]:
+    def free_disk_for_backup(self) -> dict[str, str]:
         """Cancel the verification if a backup needs its disk space. Return status fields."""
         if self._thread is None or self._cancelled or not self._disk_tight:
             return {}
@@ -142,10 +146,10 @@ class Proving:
             self._disk_tight = free < _COPIES * (manifest.full_size or manifest.size) + _MARGIN
             root = config.root()
             catalog = config.catalog(root)
-            proven = prove(config, catalog, manifest, self._track_child)
+            proven = verify_backup(config, catalog, manifest, self._track_child)
             if config.archive_interval:
-                listing = listing.having(proven)
-                prove_archive(config, root, catalog, listing, proven, self._track_child)
+                listing = listing.with_backup(proven)
+                verify_archive(config, root, catalog, listing, proven, self._track_child)
         except (errors.EtcdError, RemoteError, OSError) as error:
             if not self._cancelled:  # `close` has already logged a cancellation
                 log.warning("cannot verify backup %s: %s", manifest.id, error)
@@ -153,30 +157,30 @@ class Proving:
         except Exception as error:  # otherwise the error would be lost with the thread
             log.exception("unexpected error while verifying backup %s", manifest.id)
             message = f"unexpected error {error!r}; see `journalctl -u etcd-keeper`"
-            self._error = HinderedError(message)
+            self._error = InconclusiveError(message)
 
     def _handle_failure(self, error: Exception) -> dict[str, str]:
         """Return the status fields for an error. Retry only if the backup is not at fault."""
-        if blames(error):
-            self.refuted = self._attempted_id
+        if is_backup_at_fault(error):
+            self.failed_id = self._attempted_id
             return {"proof_error": str(error), "hindered": ""}
-        if not (isinstance(error, RemoteError) and error.stays):
+        if not (isinstance(error, RemoteError) and error.protected):
             self._back_off()
         return {"hindered": str(error)}
 
     def _back_off(self) -> None:
         """Back off: each attempt downloads the whole backup, and the cause may be permanent."""
-        self._attempted_id, self.after = "", time.time() + self._wait
+        self._attempted_id, self.not_before = "", time.time() + self._wait
         self._wait = min(2 * self._wait, _BACKOFF[1])
 
 
-def clear(config: keeper_files.Config) -> None:
+def remove_work_files(config: keeper_files.Config) -> None:
     """Remove the working files of a verification, including one that was killed."""
-    verify.clear(config.own_workdir / "proof")
+    verify.remove_directory(config.own_workdir / "proof")
     shutil.rmtree(config.own_workdir / "proof-fetched", ignore_errors=True)
 
 
-def prove(
+def verify_backup(
     config: keeper_files.Config,
     catalog: Catalog,
     manifest: Manifest,
@@ -196,16 +200,18 @@ def prove(
     """
     began, folder = time.monotonic(), config.own_workdir
     try:
-        found = worker.prove(config, manifest, folder / "proof-fetched", folder / "proof", started)
+        found = worker.verify_backup(
+            config, manifest, folder / "proof-fetched", folder / "proof", started
+        )
     finally:
-        clear(config)
+        remove_work_files(config)
     hashed = (found.hash, found.compacted)
-    proven = catalog.mark_proven(manifest, time.time(), found.keys, hashed)
+    proven = catalog.mark_verified(manifest, time.time(), found.keys, hashed)
     log.info("verified backup %s in %.1f s", manifest.id, time.monotonic() - began)
     return proven
 
 
-def prove_archive(
+def verify_archive(
     config: keeper_files.Config,
     remote: rclone.Remote,
     catalog: Catalog,
@@ -234,23 +240,23 @@ def prove_archive(
     ours = [m for m in listing.manifests if m.id in listing.authentic or not config.keys]
     if _revision_already_verified(ours, manifest):
         return _mark_archive_verified(catalog, manifest)
-    recorded = archive.Archive(remote, config.folder, keys=config.seals())
-    found = Moments(listing, recorded.read(manifest.cluster_id))
-    plan = found.forward(manifest.revision, manifest.cluster_id)
+    recorded = archive.Archive(remote, config.folder, keys=config.signing_keys())
+    found = RecoveryPoints(listing, recorded.list_segments(manifest.cluster_id))
+    plan = found.plan_roll_forward(manifest.revision, manifest.cluster_id)
     if plan is None or not manifest.hash:
         log.info("archive not verified: it does not connect an earlier backup to %s", manifest.id)
         return manifest
     began, folder = time.monotonic(), config.own_workdir / "proof-fetched"
     try:
-        digest = archive.digest(plan.segments)
-        worker.prove_archive(config, plan.base, digest, manifest, folder, plan.cost, started)
-    except ProofError as error:
-        if set(plan.segments) <= set(recorded.read(manifest.cluster_id)):
+        digest = archive.chain_digest(plan.segments)
+        worker.verify_archive(config, plan.base, digest, manifest, folder, plan.cost, started)
+    except VerificationError as error:
+        if set(plan.segments) <= set(recorded.list_segments(manifest.cluster_id)):
             raise
         gone = "segments expired under archive-retention while the archive was being verified"
-        raise HinderedError(gone) from error
+        raise InconclusiveError(gone) from error
     finally:
-        clear(config)
+        remove_work_files(config)
     log.info("verified the archive up to %s in %.1f s", manifest.id, time.monotonic() - began)
     return _mark_archive_verified(catalog, manifest)
 
@@ -268,12 +274,12 @@ def _revision_already_verified(ours: Sequence[Manifest], manifest: Manifest) -> 
 
 def _mark_archive_verified(catalog: Catalog, manifest: Manifest) -> Manifest:
     proven = dataclasses.replace(manifest, archive_proven_at=float(int(time.time())))
-    catalog.describe_proven(proven)
+    catalog.update_manifest(proven)
     return proven
 
 
-def blames(error: Exception) -> bool:
+def is_backup_at_fault(error: Exception) -> bool:
     """Return whether an error means bad stored data, rather than a network or local problem."""
     if isinstance(error, RemoteError):
         return error.kind is error_map.Kind.CORRUPT
-    return not isinstance(error, (HinderedError, OSError))
+    return not isinstance(error, (InconclusiveError, OSError))

@@ -39,7 +39,7 @@ class PeerSecrets(PeerBag):
             PeerError: they cannot be read.
         """
         text = self._app_bag().get("state", "")
-        return schema.strings(text, "the application's state") if text else {}
+        return schema.decode_strings(text, "the application's state") if text else {}
 
     def set_state(self, key: str, value: str) -> bool:
         """Set a free key of the application, "" removes it; leader only."""
@@ -66,9 +66,9 @@ class PeerSecrets(PeerBag):
             PeerError: Juju does not find those that units use: with others in their place, no
                 member would believe another.
         """
-        leads = self.leads()
+        leads = self.is_leader()
         present = self.authorities()
-        if present is None and self.authorities_mark():
+        if present is None and self.authorities_fingerprint():
             raise PeerError(
                 f"Juju does not find the secret {AUTHORITIES!r}, which the cluster's certificates "
                 "hang on; nothing was changed: see `juju secrets`"
@@ -83,8 +83,8 @@ class PeerSecrets(PeerBag):
 
     def _announce(self, authorities: Authorities) -> None:
         """Tell what all may know of them; leader only."""
-        self.set_state(_MARK, authorities.mark)
-        self.set_state(_ROTATIONS, ca.rotations_text(authorities.rotations))
+        self.set_state(_MARK, authorities.fingerprint)
+        self.set_state(_ROTATIONS, ca.encode_rotations(authorities.rotations))
 
     def rotations(self) -> tuple[Rotation, ...]:
         """Authorities that are being replaced, as the leader has announced it.
@@ -93,7 +93,7 @@ class PeerSecrets(PeerBag):
             PeerError: it cannot be read.
         """
         try:
-            return ca.read_rotations(self.state().get(_ROTATIONS, ""))
+            return ca.decode_rotations(self.state().get(_ROTATIONS, ""))
         except ValueError as error:
             raise PeerError(f"how far authorities are replaced: {error}") from error
 
@@ -123,10 +123,10 @@ class PeerSecrets(PeerBag):
             PeerError: as for `secret`, or it does not hold keys.
         """
         mark, keys = self.state().get(_KEYS_MARK, ""), known
-        leader = self.leads()
+        leader = self.is_leader()
         if not mark and not leader:
             return Keys()  # there are none yet
-        if not mark or known.mark != mark:
+        if not mark or known.fingerprint != mark:
             content = self.secret(signing.SECRET)
             if mark and content is None:
                 return known  # Juju does not find it now: with other keys, no backup was ours
@@ -135,13 +135,13 @@ class PeerSecrets(PeerBag):
             except ValueError as error:
                 raise PeerError(str(error)) from error
         if leader:
-            before, keys = keys, keys.renewed(time.time())
+            before, keys = keys, keys.rotated(time.time())
             if keys is not before:
                 self.set_secret(signing.SECRET, {"keys": keys.to_json()})
-            self.set_state(_KEYS_MARK, keys.mark)
+            self.set_state(_KEYS_MARK, keys.fingerprint)
         return keys
 
-    def authorities_mark(self) -> str:
+    def authorities_fingerprint(self) -> str:
         """`Authorities.mark` of the present ones, "" before there are any.
 
         Cheaper than the secret: read that only when this differs from what was used last.

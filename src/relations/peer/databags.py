@@ -8,7 +8,7 @@ import time
 from typing import TYPE_CHECKING
 
 from cluster import leadership
-from cluster.leadership import Lead
+from cluster.leadership import Leadership
 from relations.peer import goal_state
 
 if TYPE_CHECKING:
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     import ops
 
 
-class LeadLostError(Exception):
+class LeadershipLostError(Exception):
     """What this hook would write may come after what another leader wrote."""
 
 
@@ -32,32 +32,32 @@ class PeerBag:
     def __init__(self, charm: ops.CharmBase, endpoint: str):
         self._charm = charm
         self._endpoint = endpoint
-        self._lead = Lead()
+        self._lead = Leadership()
         self._recorded = False
         self.read_at = time.monotonic()
         """When Juju's records were read, or before that; seconds of the monotonic clock."""
 
-    def leads(self) -> bool:
+    def is_leader(self) -> bool:
         """Whether this unit is Juju's leader, and has been since this hook read its records.
 
         One that did not lead in between may have read records that another has replaced.
         """
         now = time.monotonic()
-        known = self._lead.known(now)
+        known = self._lead.cached(now)
         if known is not None:
             return known
-        first = not self._lead.heard_of
+        first = not self._lead.checked
         said = self._charm.unit.is_leader() if first else goal_state.is_leader()
-        return self._lead.heard(said, now)
+        return self._lead.record_check(said, now)
 
     @contextlib.contextmanager
-    def leading(self) -> Generator[None]:
+    def tracking_leadership(self) -> Generator[None]:
         """Ask for the lead all the while: what takes long may end in a record of its leader."""
         done = threading.Event()
 
         def ask() -> None:
-            while not done.wait(leadership.HELD / 3):
-                self.leads()
+            while not done.wait(leadership.LEASE / 3):
+                self.is_leader()
 
         thread = threading.Thread(target=ask, daemon=True)
         thread.start()
@@ -67,7 +67,7 @@ class PeerBag:
             done.set()
             thread.join()
 
-    def check_lead(self) -> None:
+    def check_leadership(self) -> None:
         """Fail the hook where its records may come after another leader's: Juju runs it again.
 
         What Juju gets from a hook that failed is nothing.
@@ -75,8 +75,8 @@ class PeerBag:
         Raises:
             LeadLostError: this unit wrote records, and may not have led all the while.
         """
-        if self._recorded and not self.leads():
-            raise LeadLostError(
+        if self._recorded and not self.is_leader():
+            raise LeadershipLostError(
                 "another unit may have led while this hook stood still: its records are not "
                 "written, and Juju runs it again"
             )
@@ -89,8 +89,8 @@ class PeerBag:
         relation = self._relation
         if relation is None:
             return {}
-        if not self._lead.heard_of:
-            self.leads()  # before it is read
+        if not self._lead.checked:
+            self.is_leader()  # before it is read
             self.read_at = time.monotonic()
         return relation.data[self._charm.app]
 

@@ -42,7 +42,7 @@ def goal_state() -> dict[str, str]:
             dangling = "saas application" in reason and "not found" in reason
             kind = DanglingError if dangling else PeerError
             raise kind(f"Juju does not say which units there are: {reason}")
-        found = untrusted.json_object(answer.stdout, schema.GOALS)
+        found = untrusted.json_object(answer.stdout, schema.MAX_GOAL_STATE_BYTES)
         goals = cast("dict[str, dict[str, str]]", found.get("units") or {})
         return {name: str(goal["status"]) for name, goal in goals.items()}
     except (
@@ -56,20 +56,20 @@ def goal_state() -> dict[str, str]:
         raise PeerError(f"Juju does not say which units there are: {error!r}") from error
 
 
-def by_status() -> frozenset[str]:
+def units_from_status() -> frozenset[str]:
     """Every unit of the application that Juju still has, as it tells its leader; else nothing."""
     asked = ["status-get", "--application", "--include-data", "--format=json"]
     try:
         answer = processes.hook_tool(asked, _GOAL_STATE_TIMEOUT)
         if answer.returncode:
             return frozenset()
-        found = untrusted.json_object(answer.stdout, schema.GOALS)
+        found = untrusted.json_object(answer.stdout, schema.MAX_GOAL_STATE_BYTES)
         return frozenset(map(str, found["application-status"]["units"]))
     except (OSError, subprocess.SubprocessError, ValueError, KeyError, TypeError):
         return frozenset()
 
 
-def is_removed(unit: str) -> bool:
+def is_being_removed(unit: str) -> bool:
     """Whether this hook is one of the removal of `unit`, which runs it.
 
     That of its storage alone is taken for one, too: the others have to spare its member then.
@@ -86,7 +86,7 @@ def is_leader() -> bool:
         return False
 
 
-def told_ahead(relation: int, unit: str) -> dict[str, str]:
+def read_unjoined_databag(relation: int, unit: str) -> dict[str, str]:
     """The databag of a unit that is in scope and whose `joined` hook is still to run here.
 
     Juju reads it afresh for each hook, for as long as the unit is not in `relation-list`.

@@ -48,7 +48,7 @@ def _is_address(host: str) -> bool:
         return False
 
 
-def source(host: str) -> str | None:
+def source_address(host: str) -> str | None:
     """The address of this machine that connections to `host` come from; nothing is sent.
 
     None where there is no way to it, or where it is a name.
@@ -62,7 +62,7 @@ def source(host: str) -> str | None:
     return None
 
 
-def of(model: ops.Model, endpoint: str, told: Unit) -> Addresses:
+def unit_addresses(model: ops.Model, endpoint: str, told: Unit) -> Addresses:
     """The addresses of this unit; members reach it by `endpoint`.
 
     Args:
@@ -101,7 +101,7 @@ def _binding(model: ops.Model, endpoint: str, told: str | None) -> tuple[str, st
     bound = [str(each.address) for each in found.interfaces if each.address] if found else []
     floating = _floating(found.interfaces) if found else set[str]()
     before = urllib.parse.urlsplit(told or "").hostname or ""
-    stays = before if source(before) == before else ""  # Juju may list one that is gone
+    stays = before if source_address(before) == before else ""  # Juju may list one that is gone
     ingress, bound = (
         sorted(each, key=lambda address: (address in floating, address != stays))
         for each in (ingress, bound)

@@ -16,8 +16,8 @@ from cluster.model import generation
 from cluster.model.generation import Generation
 from cluster.model.overlap import Overlap
 from cluster.model.upgrade_record import Upgrade
-from cluster.model.view import Turn, Unit
-from machine.untrusted import OutsideError
+from cluster.model.view import RestartLock, Unit
+from machine.untrusted import InputError
 from relations.peer import app_secrets, goal_state, network, schema
 from relations.peer.app_secrets import PeerSecrets
 from relations.peer.goal_state import DanglingError
@@ -52,12 +52,12 @@ class Peers(PeerSecrets):
         return self._relation is not None
 
     @property
-    def told(self) -> bool:
+    def has_published(self) -> bool:
         """Whether this unit ever described itself to the others."""
         return "unit" in self._unit_bag()
 
     @property
-    def place(self) -> tuple[str, str, str]:
+    def identity(self) -> tuple[str, str, str]:
         """The application's name, the model's name and the model's UUID."""
         return self._charm.app.name, self._charm.model.name, self._charm.model.uuid
 
@@ -95,24 +95,24 @@ class Peers(PeerSecrets):
     def set_generation(self, record: Generation) -> bool:
         """Commit a record; leader only; answers whether that changed anything."""
         if record.confirmed and record.source is generation.Source.BACKUP:
-            self._set_record("restored", schema.record_text(record))
-        return self._set_record("generation", schema.record_text(record))
+            self._set_record("restored", schema.encode_generation(record))
+        return self._set_record("generation", schema.encode_generation(record))
 
     def set_proposal(self, record: Generation | None) -> bool:
         """Propose a record, or withdraw the proposal; leader only."""
-        return self._set_record("proposal", schema.record_text(record) if record else "")
+        return self._set_record("proposal", schema.encode_generation(record) if record else "")
 
-    def turn(self) -> Turn:
+    def restart_lock(self) -> RestartLock:
         """Which unit may restart now.
 
         Raises:
             PeerError: it cannot be read.
         """
-        return schema.read_turn(self._app_bag().get("turn", ""))
+        return schema.decode_restart_lock(self._app_bag().get("turn", ""))
 
-    def set_turn(self, turn: Turn) -> bool:
+    def set_restart_lock(self, turn: RestartLock) -> bool:
         """Give the turn to a unit; leader only."""
-        return self._set_record("turn", schema.turn_text(turn))
+        return self._set_record("turn", schema.encode_restart_lock(turn))
 
     def upgrade(self) -> Upgrade | None:
         """How far the last upgrade is, None before the first.
@@ -120,11 +120,11 @@ class Peers(PeerSecrets):
         Raises:
             PeerError: it cannot be read.
         """
-        return schema.read_upgrade(self._app_bag().get("upgrade", ""))
+        return schema.decode_upgrade(self._app_bag().get("upgrade", ""))
 
     def set_upgrade(self, record: Upgrade) -> bool:
         """Say how far it is; leader only."""
-        return self._set_record("upgrade", schema.upgrade_text(record))
+        return self._set_record("upgrade", schema.encode_upgrade(record))
 
     def overlap(self, lasts: float) -> Overlap:
         """How long replaced authorities stay believed; `lasts` is the option, in seconds."""
@@ -158,7 +158,8 @@ class Peers(PeerSecrets):
             bags |= self._told_ahead(relation, goals.keys() - bags.keys())
         names = {*goals, self.name}  # `relation-list` may keep one that is gone (juju#23326)
         return tuple(
-            self._told(name, bags.get(name, {})) for name in sorted(names, key=schema.number)
+            self._told(name, bags.get(name, {}))
+            for name in sorted(names, key=schema.unit_sort_key)
         )
 
     def _told(self, name: str, bag: Mapping[str, str]) -> Unit:
@@ -170,7 +171,7 @@ class Peers(PeerSecrets):
             log.warning("%s: it counts as a unit that told nothing yet", error)
             return Unit(name, alive=_alive(self._goal_state().get(name)))
 
-    def look_again(self) -> None:
+    def refresh_units(self) -> None:
         """Ask Juju anew which units there are, in a hook that goes on for long."""
         self._goals = None
         self._ahead = {}
@@ -180,7 +181,7 @@ class Peers(PeerSecrets):
     ) -> dict[str, dict[str, str]]:
         for name in coming:
             if name not in self._ahead and _alive(self._goal_state().get(name)):
-                self._ahead[name] = goal_state.told_ahead(relation.id, name)
+                self._ahead[name] = goal_state.read_unjoined_databag(relation.id, name)
         return self._ahead
 
     def me(self) -> Unit:
@@ -196,7 +197,7 @@ class Peers(PeerSecrets):
 
         `unit.name` and `unit.alive` are Juju's to tell and are not written.
         """
-        return self._set_unit("unit", schema.unit_text(unit))
+        return self._set_unit("unit", schema.encode_unit(unit))
 
     def extras(self, unit: str) -> dict[str, str]:
         """The free keys of a unit, {} when Juju does not have it (any more).
@@ -214,22 +215,22 @@ class Peers(PeerSecrets):
         else:
             bag = self._told_ahead(relation, [unit]).get(unit, {})
         text = bag.get("extras", "")
-        return schema.strings(text, f"the databag of {unit}") if text else {}
+        return schema.decode_strings(text, f"the databag of {unit}") if text else {}
 
     def set_extra(self, key: str, value: str) -> bool:
         """Set a free key of this unit, "" removes it; answers whether that changed anything."""
         return self._set_unit("extras", app_secrets.updated(self.extras(self.name), key, value))
 
-    def reached(self, unit: str) -> dict[str, str]:
+    def cross_model_addresses(self, unit: str) -> dict[str, str]:
         """Where consumers in other models reach a unit, see `db.Db.reached`."""
         text = self._extra_of(unit, _REACHED)
         try:
-            return schema.strings(text, f"the databag of {unit}") if text else {}
+            return schema.decode_strings(text, f"the databag of {unit}") if text else {}
         except PeerError as error:
             log.warning("%s: consumers in other models are told its address in this one", error)
             return {}
 
-    def tell_reached(self, hosts: Mapping[str, str]) -> bool:
+    def publish_cross_model_addresses(self, hosts: Mapping[str, str]) -> bool:
         """Say where they reach this unit."""
         return self.set_extra(_REACHED, json.dumps(hosts, sort_keys=True) if hosts else "")
 
@@ -239,11 +240,11 @@ class Peers(PeerSecrets):
         """What each unit says of its certificates, as `tls.revocation` reads it."""
         return {name: self._extra_of(name, _CERTIFICATES) for name in self._goal_state()}
 
-    def tell_certificates(self, text: str) -> bool:
+    def publish_certificates(self, text: str) -> bool:
         """Say which certificates this unit has."""
         return self.set_extra(_CERTIFICATES, text)
 
-    def handed_out(self) -> tuple[str, ...]:
+    def client_certificates(self) -> tuple[str, ...]:
         """Client certificates that people were handed, as `tls.handed_out` reads them.
 
         What the application remembers, then what each unit tells of.
@@ -251,11 +252,11 @@ class Peers(PeerSecrets):
         told = (self._extra_of(name, _HANDED_OUT) for name in self._goal_state())
         return tuple(filter(None, (self._app_bag().get("handed-out", ""), *told)))
 
-    def tell_handed_out(self, text: str) -> bool:
+    def publish_client_certificates(self, text: str) -> bool:
         """Say which ones this unit made."""
         return self.set_extra(_HANDED_OUT, text)
 
-    def remember_handed_out(self, text: str) -> bool:
+    def record_client_certificates(self, text: str) -> bool:
         """Keep them for when their units are gone; leader only."""
         return self._set_record("handed-out", text)
 
@@ -266,23 +267,23 @@ class Peers(PeerSecrets):
         """
         return {name: self._extra_of(name, _CHAIN) for name in self._goal_state()}
 
-    def tell_chain(self, pem: str) -> bool:
+    def publish_chain(self, pem: str) -> bool:
         """Say which authorities this unit's server certificate hangs on, "" for our own."""
         return self.set_extra(_CHAIN, pem)
 
-    def noted_authorities(self) -> str:
+    def external_cas(self) -> str:
         """What the leader noted of the authorities beside our own, see `hook.changeover`."""
         return self._app_bag().get("authorities", "")
 
-    def note_authorities(self, text: str) -> bool:
+    def set_external_cas(self, text: str) -> bool:
         """Note it; leader only."""
         return self._set_app("authorities", text)
 
-    def published_authorities(self, unit: str) -> str:
+    def advertised_cas(self, unit: str) -> str:
         """Which authorities a unit says that it publishes, "" where it has not said."""
         return self._extra_of(unit, _PUBLISHES)
 
-    def tell_published_authorities(self, marks: str) -> bool:
+    def publish_advertised_cas(self, marks: str) -> bool:
         """Say which ones this unit publishes."""
         return self.set_extra(_PUBLISHES, marks)
 
@@ -300,7 +301,7 @@ class Peers(PeerSecrets):
             PeerError: it cannot be read.
         """
         text = self._app_bag().get("issued", "")
-        return schema.strings(text, "the record of certificates") if text else {}
+        return schema.decode_strings(text, "the record of certificates") if text else {}
 
     def set_issued(self, issued: Mapping[str, str]) -> bool:
         """Remember them; leader only."""
@@ -344,10 +345,10 @@ class Peers(PeerSecrets):
         Raises:
             PeerError: Juju has no address for this unit yet, or its databag cannot be read.
         """
-        told = schema.read_unit(self.name, self._unit_bag())
-        return network.of(self._charm.model, self._endpoint, told)
+        told = schema.decode_unit(self.name, self._unit_bag())
+        return network.unit_addresses(self._charm.model, self._endpoint, told)
 
-    def sources(self) -> tuple[str, ...]:
+    def source_addresses(self) -> tuple[str, ...]:
         """Where this unit's connections to the other members come from.
 
         Etcd compares that with the certificate that it is shown. Where a machine has several
@@ -358,11 +359,11 @@ class Peers(PeerSecrets):
             for unit in self.units()
             if unit.peer_url and unit.name != self._charm.unit.name
         }
-        return tuple(sorted(filter(None, map(network.source, hosts))))
+        return tuple(sorted(filter(None, map(network.source_address, hosts))))
 
     def _unit(self, name: str, bag: Mapping[str, str]) -> Unit:
         try:
-            unit = schema.read_unit(name, bag)
+            unit = schema.decode_unit(name, bag)
         except PeerError as error:
             relation = self._relation
             at = f"{self._endpoint}:{relation.id}" if relation else self._endpoint
@@ -375,8 +376,8 @@ class Peers(PeerSecrets):
         if not text:
             return None
         try:
-            return schema.read_record(text)
-        except OutsideError as error:
+            return schema.decode_generation(text)
+        except InputError as error:
             raise PeerError(
                 f"the {key} record in the databag of relation {self._endpoint} cannot be read"
                 f" ({error}); nothing was changed"
@@ -397,9 +398,9 @@ class Peers(PeerSecrets):
         Rather one too many than one too few: a member whose unit is gone is removed. Juju tells
         its leader of all by another way; to others, whoever has certificates is still there.
         """
-        names = goal_state.by_status() or {*self.issued(), *self.joined()}
+        names = goal_state.units_from_status() or {*self.issued(), *self.joined()}
         goals = dict.fromkeys(names, "active")
-        goals[self.name] = "dying" if goal_state.is_removed(self.name) else "active"
+        goals[self.name] = "dying" if goal_state.is_being_removed(self.name) else "active"
         return goals
 
 

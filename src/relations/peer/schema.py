@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING
 import errors
 from cluster.model.generation import Generation, detail_from_json, detail_to_json
 from cluster.model.upgrade_record import Upgrade
-from cluster.model.view import Failure, Turn, Unit
+from cluster.model.view import Failure, RestartLock, Unit
 from machine import codec, untrusted
-from machine.untrusted import OutsideError
+from machine.untrusted import InputError
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-GOALS = 4 << 20  # bytes: of some ten thousand units
+MAX_GOAL_STATE_BYTES = 4 << 20  # bytes: of some ten thousand units
 _REPLAY_FAILED = "that moment cannot be made"
 """Earlier revisions have no `replay_failed`. They write and look for this text in the reason."""
 
@@ -27,13 +27,13 @@ class PeerError(errors.Error):
     """What another unit or the leader wrote cannot be read; the text is one sentence."""
 
 
-def number(unit: str) -> tuple[str, int]:
+def unit_sort_key(unit: str) -> tuple[str, int]:
     """Application and number of a unit, by which units are put in order."""
     application, _, number = unit.partition("/")
     return application, int(number or 0)
 
 
-def strings(text: str, where: str) -> dict[str, str]:
+def decode_strings(text: str, where: str) -> dict[str, str]:
     """A JSON object of strings.
 
     Raises:
@@ -41,12 +41,12 @@ def strings(text: str, where: str) -> dict[str, str]:
     """
     try:
         raw = untrusted.json_object(text)
-    except OutsideError as error:
+    except InputError as error:
         raise PeerError(f"{where} cannot be read ({error}); nothing was changed") from error
     return {key: str(value) for key, value in raw.items()}
 
 
-def unit_text(unit: Unit) -> str:
+def encode_unit(unit: Unit) -> str:
     """What a unit says of itself, without what it has nothing to say about."""
     if unit.failure and unit.replay_failed:
         unit = _with_reason(unit, unit.failure, f"{_REPLAY_FAILED}: {unit.failure.reason}")
@@ -58,7 +58,7 @@ def _with_reason(unit: Unit, failure: Failure, reason: str) -> Unit:
     return dataclasses.replace(unit, failure=failure, replay_failed=True)
 
 
-def read_unit(name: str, bag: Mapping[str, str]) -> Unit:
+def decode_unit(name: str, bag: Mapping[str, str]) -> Unit:
     """What a unit says of itself; only its name where it said nothing yet.
 
     Raises:
@@ -69,7 +69,7 @@ def read_unit(name: str, bag: Mapping[str, str]) -> Unit:
         return Unit(name)
     try:
         return _read_unit(name, text)
-    except OutsideError as error:
+    except InputError as error:
         raise PeerError(
             f"the databag of {name} in the peer relation cannot be read ({error}), nothing was"
             " changed"
@@ -85,13 +85,13 @@ def _read_unit(name: str, text: str) -> Unit:
     return unit
 
 
-def record_text(record: Generation) -> str:
+def encode_generation(record: Generation) -> str:
     """A record of the leader as the databag holds it."""
     fields = {**_records().to_object(record), "detail": detail_to_json(record.detail)}
     return json.dumps(fields, sort_keys=True)
 
 
-def read_record(text: str) -> Generation:
+def decode_generation(text: str) -> Generation:
     """Read a record, whose tokens, names and URLs become paths and options.
 
     Raises:
@@ -101,10 +101,10 @@ def read_record(text: str) -> Generation:
     record = _records().read(raw)
     try:
         detail = detail_from_json(record.source, _read_detail(raw))
-    except OutsideError:
+    except InputError:
         raise
     except ValueError as error:
-        raise OutsideError(f"it garbles {error}") from error
+        raise InputError(f"it garbles {error}") from error
     return dataclasses.replace(record, detail=detail)
 
 
@@ -116,7 +116,7 @@ class _StoredDetail:
 
 
 def _read_detail(raw: Mapping[str, object]) -> dict[str, str]:
-    fields = dict(codec.Codec(_StoredDetail, otherwise=codec.Form(free=True)).read(raw).detail)
+    fields = dict(codec.Codec(_StoredDetail, otherwise=codec.Form(any_text=True)).read(raw).detail)
     if "reason" in fields:
         fields["reason"] = untrusted.printable(fields["reason"], 4096)
     for name, value in fields.items():
@@ -125,32 +125,32 @@ def _read_detail(raw: Mapping[str, object]) -> dict[str, str]:
     return fields
 
 
-def turn_text(turn: Turn) -> str:
+def encode_restart_lock(turn: RestartLock) -> str:
     """Who may restart, as the databag holds it."""
     return f"{turn.unit} {turn.number}"
 
 
-def read_turn(text: str) -> Turn:
+def decode_restart_lock(text: str) -> RestartLock:
     """Read that; nobody's where there is nothing.
 
     Raises:
         PeerError: it cannot be read.
     """
     if not text:
-        return Turn()
+        return RestartLock()
     unit, _, number = text.partition(" ")
     if not number.isdecimal():
         shown = untrusted.printable(repr(text), 60)
         raise PeerError(f"the turn {shown} in the peer relation cannot be read")
-    return Turn(unit, int(number))
+    return RestartLock(unit, int(number))
 
 
-def upgrade_text(record: Upgrade) -> str:
+def encode_upgrade(record: Upgrade) -> str:
     """How far an upgrade is, as the databag holds it."""
     return _UPGRADE.to_json(record)
 
 
-def read_upgrade(text: str) -> Upgrade | None:
+def decode_upgrade(text: str) -> Upgrade | None:
     """Read that; None where there is nothing.
 
     Raises:
@@ -160,7 +160,7 @@ def read_upgrade(text: str) -> Upgrade | None:
         return None
     try:
         return _UPGRADE.read_json(text)
-    except OutsideError as error:
+    except InputError as error:
         raise PeerError(f"the record of an upgrade cannot be read ({error})") from error
 
 
@@ -173,12 +173,12 @@ _UNIT_NAME = codec.Form(_UNIT_PATTERN)
 
 
 def _maybe(form: codec.Form) -> codec.Form:
-    return dataclasses.replace(form, empty=True)
+    return dataclasses.replace(form, allow_empty=True)
 
 
-_FAILED = codec.Form(listed=True)
+_FAILED = codec.Form(as_list=True)
 _RELEASES = {"release": _maybe(_TOKEN), "staged": _maybe(_TOKEN), "before": _maybe(_TOKEN)}
-_UPGRADE = codec.Codec(Upgrade, {**_RELEASES, "to": _TOKEN, "reason": codec.Form(told=True)})
+_UPGRADE = codec.Codec(Upgrade, {**_RELEASES, "to": _TOKEN, "reason": codec.Form(sanitize=True)})
 _UNIT = codec.Codec(
     Unit,
     {
@@ -189,12 +189,12 @@ _UNIT = codec.Codec(
         "prepared": _TOKEN,
         "kept": _maybe(_TOKEN),
         "of": _maybe(_TOKEN),
-        "reason": codec.Form(told=True),
+        "reason": codec.Form(sanitize=True),
         "voters": _UNIT_NAME,
         "voters_of": _maybe(_TOKEN),
         "heard": _maybe(_TOKEN),
         "options": _maybe(_TOKEN),
-        "member": codec.Form(re.compile(r"[A-Za-z0-9._-]{1,110}"), empty=True),
+        "member": codec.Form(re.compile(r"[A-Za-z0-9._-]{1,110}"), allow_empty=True),
         "member_id": codec.Form(hexadecimal=True),
         "failure": _FAILED,
         "refused": _FAILED,

@@ -20,7 +20,7 @@ from backup.restore import fetch
 from etcd.server import service
 from hook.backups.manager import Backups
 from hook.context.settings import Settings
-from keeper.backups.archiver_supervisor import Archiving
+from keeper.backups.archiver_supervisor import ArchiverSupervisor
 from support import fake_unit, keeper_config, waiting
 
 if TYPE_CHECKING:
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
     from backup.catalog.manifest import Manifest
     from backup.remote import rclone
-    from cluster.model.generation import Detail
+    from cluster.model.generation import SourceDetail
     from functional import signing
 
 FOLDER = "here"
@@ -55,7 +55,7 @@ class Site:
         )
         self.online = self.member.client(timeout=30.0)
         self.folder, self.remote = folder, remote
-        self.keys = Keys().renewed(time.time())
+        self.keys = Keys().rotated(time.time())
         (folder / "remote.json").write_text(remote.settings.to_json())
         (folder / "keys.json").write_text(self.keys.to_json())
         self.config = keeper_config.told(
@@ -68,17 +68,22 @@ class Site:
             keys=str(folder / "keys.json"),
         )
         self.status_file = folder / "archive.json"
-        self.archiving = Archiving(self.status_file)
+        self.archiving = ArchiverSupervisor(self.status_file)
         self.catalog = Catalog(remote, FOLDER, keys=self.keys)
         self.operations = operations.Operations(
-            remote, FOLDER, None, folder / "work", worker.reach(self.config), keys=self.keys
+            remote,
+            FOLDER,
+            None,
+            folder / "work",
+            worker.cluster_from_config(self.config),
+            keys=self.keys,
         )
         self.peers = fake_unit.Peers(keys=self.keys)
         settings = Settings(recover_total_loss=True, archive=True)
         self.node = fake_unit.made(folder, self.peers, online=self.online, settings=settings)
         chosen = Choice(selection.State.READY, remote.settings)
         self.backups = Backups(self.node, chosen, FOLDER)
-        self.backups.manual = lambda: self.operations
+        self.backups.build_operations = lambda: self.operations
 
     def close(self) -> None:
         self.archiving.close()
@@ -95,19 +100,19 @@ class Site:
     def back_up(self, *, verified: bool = False) -> Manifest:
         manifest = create.create_backup(
             self.online,
-            worker.reach(self.config),
+            worker.cluster_from_config(self.config),
             self.catalog,
             self.folder / "backup",
-            create.About("etcd/0", 1, TOKEN),
+            create.Origin("etcd/0", 1, TOKEN),
             lock=self.folder / "lock",
         )
         if verified:
             manifest = dataclasses.replace(manifest, proven_at=time.time())
-            self.catalog.describe_proven(manifest)
+            self.catalog.update_manifest(manifest)
         return manifest
 
     def start_archiver(self, base: Manifest, interval: float = 1.0) -> None:
-        self.archiving.follow(dataclasses.replace(self.config, archive_interval=interval), base)
+        self.archiving.ensure(dataclasses.replace(self.config, archive_interval=interval), base)
         self.wait_for(lambda status: status.received)
 
     def wait_for(
@@ -122,7 +127,7 @@ class Site:
     def wait_archived(self, revision: int) -> None:
         self.wait_for(lambda status: status.stored >= revision)
 
-    def snapshot_of(self, detail: Detail) -> pathlib.Path:
+    def snapshot_of(self, detail: SourceDetail) -> pathlib.Path:
         """Build the snapshot that a unit would restore for this generation record."""
         place = self.folder / f"fetched-{os.urandom(4).hex()}"
         return fetch.fetch(fetch.from_detail(detail), place, self.remote, keys=self.keys).path

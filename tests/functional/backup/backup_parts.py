@@ -22,7 +22,7 @@ from cryptography.hazmat.primitives.asymmetric import ed25519
 from backup.remote import settings as remote_settings
 from backup.remote.settings import S3, Settings
 from etcd.server import temporary
-from etcd.server.config import Initial
+from etcd.server.config import InitialClusterState
 from etcd.server.temporary import Member
 from support import waiting
 
@@ -264,9 +264,9 @@ def cluster(
     for number in range(members):
         own = folder / str(number)
         own.mkdir()
-        configs.append(temporary.config(f"etcd-{number}", own, tls, token=token, **options))
+        configs.append(temporary.make_config(f"etcd-{number}", own, tls, token=token, **options))
     founders = ",".join(f"{c.name}={c.advertise_peer_urls[0]}" for c in configs)
-    new = {"initial_cluster": founders, "initial": Initial.NEW}
+    new = {"initial_cluster": founders, "initial": InitialClusterState.NEW}
     started = [temporary.start(dataclasses.replace(c, **new)) for c in configs]
     deadline = time.monotonic() + waiting.NEVER
 

@@ -20,11 +20,11 @@ from backup import archiver_status, create, worker
 from backup.admin import operations, restore_target
 from backup.catalog.repository import Catalog
 from backup.pitr import archive
-from backup.pitr.recovery_points import MomentError, Way
+from backup.pitr.recovery_points import RebuildPlan, RecoveryPointError
 from backup.remote.error_map import RemoteError
 from backup.remote.rclone import Remote
 from backup.restore import fetch
-from backup.verify import ProofError
+from backup.verify import VerificationError
 from commands import operations as commands_operations
 from etcd.client import grpc_channel
 from etcd.offline import snapshot
@@ -32,7 +32,7 @@ from etcd.server import temporary
 from etcd.server.temporary import Member
 from etcd.storage import bbolt
 from keeper.backups import archiver_supervisor, verifier
-from keeper.backups.archiver_supervisor import Archiving
+from keeper.backups.archiver_supervisor import ArchiverSupervisor
 from support import keeper_config, waiting
 
 pytestmark = pytest.mark.slow
@@ -55,7 +55,7 @@ class Unit:
     def __init__(self, members: list[Member], folder: pathlib.Path, number: int) -> None:
         self.status = folder / f"unit-{number}" / "archive.json"
         self.status.parent.mkdir()
-        self.archiving = Archiving(self.status)
+        self.archiving = ArchiverSupervisor(self.status)
         here = members[number % len(members)]
         self.cluster = worker.Cluster(
             tuple(member.endpoint for member in members), here.endpoint, here.config.server_tls
@@ -71,17 +71,17 @@ class Unit:
         )
 
     def begin(self, base: Manifest) -> None:
-        self.archiving.follow(self._config, base)
+        self.archiving.ensure(self._config, base)
 
     def thin(self, listing: Listing, since: float) -> None:
         config = dataclasses.replace(self._config, archive_retention=since)
-        self.archiving.thin(config, listing, config.root())
+        self.archiving.prune(config, listing, config.root())
 
     def prove(self, manifest: Manifest) -> Manifest:
         root = self._config.root()
         catalog = self._config.catalog(root)
-        proven = verifier.prove(self._config, catalog, manifest)
-        return verifier.prove_archive(self._config, root, catalog, catalog.read(), proven)
+        proven = verifier.verify_backup(self._config, catalog, manifest)
+        return verifier.verify_archive(self._config, root, catalog, catalog.read(), proven)
 
     def kill(self) -> None:
         process = self.archiving._process
@@ -121,7 +121,7 @@ class Scene:
             self.units[0].cluster,
             Catalog(self._remote, FOLDER),
             self._folder / "backup",
-            create.About("etcd/0", 1, "token"),
+            create.Origin("etcd/0", 1, "token"),
             lock=self._folder / "lock",
         )
 
@@ -129,18 +129,23 @@ class Scene:
         """Make this many writes, and return the newest revision."""
         return [self.online.put(f"/{number}", "x" * 100) for number in range(count)][-1]
 
-    def restored(self, way: Way, ask: Callable[[Client], Any] | None = None) -> Any:
+    def restored(self, way: RebuildPlan, ask: Callable[[Client], Any] | None = None) -> Any:
         """Rebuild a snapshot as a restoring unit does, and return its data or a query's result."""
         base = way.base
-        source = fetch.Moment(
-            FOLDER, base.id, base.sha256, base.size, way.revision, archive.digest(way.segments)
+        source = fetch.PointInTime(
+            FOLDER,
+            base.id,
+            base.sha256,
+            base.size,
+            way.revision,
+            archive.chain_digest(way.segments),
         )
         place = self._folder / f"restored-{random.randrange(1 << 60):x}"
         place.mkdir()
         told = fetch.from_detail(fetch.to_detail(source))
         fetched = fetch.fetch(told, place / "fetched", self._remote)
         assert snapshot.verify(fetched.path).revision == way.revision
-        config = temporary.config("restored", place, token="restored")
+        config = temporary.make_config("restored", place, token="restored")
         peer = config.advertise_peer_urls[0]
         snapshot.restore(
             fetched.path, config.data_dir, "restored", f"restored={peer}", "restored", peer
@@ -193,11 +198,11 @@ def test_both_rebuild_methods_give_exact_data(
     expected, at = known[revision]
     way = rolled.way(revision)
     assert way.segments and scene.restored(way) == expected
-    assert scene.restored(Way(revision, later)) == expected
+    assert scene.restored(RebuildPlan(revision, later)) == expected
     named = datetime.datetime.fromtimestamp(at, datetime.timezone.utc).isoformat()
     found = restore_target.choose(scene.own, 0, named)
-    assert abs(known[found.way.revision][1] - at) <= found.error < 60
-    assert found.later == later.revision - found.way.revision
+    assert abs(known[found.way.revision][1] - at) <= found.uncertainty < 60
+    assert found.later_revisions == later.revision - found.way.revision
     middle, changes = restore_target.preview(scene.own, revision, "", 3)
     assert middle == revision and [c.revision for c in changes[:3]][-1] == revision
     assert changes[2].key.startswith(b"/moment/") and len(changes) <= 6
@@ -215,7 +220,7 @@ def test_truncation_keeps_ttl_of_expired_lease(
     revision = online.put("/session", "goes on", lease)
     keeper.until(lambda s: s.stored >= revision)
     online.revoke(lease)
-    way = Way(revision, scene.back_up())
+    way = RebuildPlan(revision, scene.back_up())
     assert scene.restored(way, lambda restored: restored.granted(lease)) == 7200
 
 
@@ -240,7 +245,7 @@ def test_killed_archiver_and_outage_lose_nothing(three, s3_server, bucket, proxy
         proxy.fault = ""
         back = second.until(lambda s: s.stored >= last and not s.waiting_since)
         assert back.gap == "" and back.error == ""
-        found = scene.own.moments()
+        found = scene.own.recovery_points()
         (window,) = found.windows
         assert window.last >= last and found.gaps == ()
     finally:
@@ -268,14 +273,16 @@ def test_compaction_gap_is_reported(scene, monkeypatch):
     told = unit.until(lambda s: s.gap)
     assert f"revisions {last + 1} to {lost} were not archived" in told.gap
     monkeypatch.setattr(archiver_supervisor, "_MIN_BACKUP_GAP", 0.0)
-    assert unit.archiving.wants(base.taken_at) and not unit.archiving.wants(time.time())
+    assert unit.archiving.needs_backup(base.taken_at) and not unit.archiving.needs_backup(
+        time.time()
+    )
     after = scene.write(5)
     unit.until(lambda s: s.stored >= after)
     later = scene.back_up()
     found = scene.own.moments()
     before, now = found.windows
     assert (before.last, now.first) == (last, lost) and now.last >= later.revision
-    with pytest.raises(MomentError, match=f"revision {lost - 1} cannot be restored"):
+    with pytest.raises(RecoveryPointError, match=f"revision {lost - 1} cannot be restored"):
         found.way(lost - 1)
     assert scene.restored(found.way(last))[b"/4"][2] == last
 
@@ -294,9 +301,9 @@ def test_user_exists_only_after_creation(scene, tmp_path):
     scene.back_up()
     for revision, users in ((without, []), (added - 1, [b"somebody"])):
         way = restore_target.choose(scene.own, revision, "").way
-        source = fetch.Moment(
+        source = fetch.PointInTime(
             FOLDER, way.base.id, way.base.sha256, way.base.size, revision,
-            archive.digest(way.segments),
+            archive.chain_digest(way.segments),
         )  # fmt: skip
         fetched = fetch.fetch(source, tmp_path / f"{revision}", scene.own.remote)
         with bbolt.File(fetched.path) as file:
@@ -326,9 +333,9 @@ def test_undelete_restores_only_deleted_keys(scene, tmp_path):
     assert len(lines) == 128 and len(differs.data) == 3 and file.stat().st_mode & 0o077 == 0
     held = state(online)
     asked = commands_operations.undelete(scene.own, before, "", "/app/", confirm=False)
-    assert "125 deleted keys would be restored" in asked.words and state(online) == held
+    assert "125 deleted keys would be restored" in asked.text and state(online) == held
     done = commands_operations.undelete(scene.own, before, "", "/app/", confirm=True)
-    assert "125 deleted keys were restored" in done.words and "1 keys expired" in done.words
+    assert "125 deleted keys were restored" in done.text and "1 keys expired" in done.text
     now = {key: found[0] for key, found in state(online).items() if key.startswith(b"/app/")}
     then = {f"/app/{number:03}".encode(): f"then {number}".encode() for number in range(250)}
     assert now == then | {b"/app/001": b"now", b"/app/new": b"now"}
@@ -367,8 +374,10 @@ def test_hash_check_rejects_tampered_segment(scene, tmp_path):
     unit.begin(base)
     unit.until(lambda s: s.stored >= last)
     proven = unit.prove(scene.back_up())
-    assert proven.archive_proven_at and scene.own.moments().listing.archive_proven == proven
-    way = scene.own.moments().forward(last, base.cluster_id)
+    assert (
+        proven.archive_proven_at and scene.own.moments().listing.newest_archive_verified == proven
+    )
+    way = scene.own.moments().plan_roll_forward(last, base.cluster_id)
     assert way and scene.restored(way)[b"/told"][0] == value
     recorded = scene.own.archive()
     (tmp_path / "seen").mkdir()
@@ -382,10 +391,10 @@ def test_hash_check_rejects_tampered_segment(scene, tmp_path):
         changed = dataclasses.replace(held, digest=hashlib.sha256(forged).hexdigest()[:32])
         recorded.remote.put(path, changed.name)
     with pytest.raises(RemoteError, match="does not match the cluster's hash"):
-        scene.restored(scene.own.moments().forward(last, base.cluster_id))
-    with pytest.raises(ProofError, match="does not match the cluster's hash") as refused:
+        scene.restored(scene.own.moments().plan_roll_forward(last, base.cluster_id))
+    with pytest.raises(VerificationError, match="does not match the cluster's hash") as refused:
         unit.prove(proven)
-    assert verifier.blames(refused.value)
+    assert verifier.is_backup_at_fault(refused.value)
 
 
 def test_pruning_keeps_recent_points(scene):

@@ -67,7 +67,7 @@ def test_restore_to_revision_keeps_auth_enabled(site):
     site.wait_archived(revision)
 
     explicit, _ = site.backups.moment(revision, "")
-    automatic, _ = site.backups.origin()
+    automatic, _ = site.backups.find_recovery_source()
 
     for detail in (explicit, automatic):
         assert detail.revision == revision
@@ -82,10 +82,12 @@ def test_recovery_from_backup_without_users_admits_only_root(site, authority, tm
     add_root(site)
     site.etcdctl("auth", "enable")
     site.wait_archived(site.online.put("/secret", "x"))
-    path = site.snapshot_of(site.backups.origin()[0])
+    path = site.snapshot_of(site.backups.find_recovery_source()[0])
 
     (place := tmp_path / "restored").mkdir()
-    config = temporary.config("restored", place, site.member.config.server_tls, token="restored")
+    config = temporary.make_config(
+        "restored", place, site.member.config.server_tls, token="restored"
+    )
     peer = config.advertise_peer_urls[0]
     snapshot.restore(path, config.data_dir, "restored", f"restored={peer}", "restored", peer)
     member = temporary.start(config)
@@ -105,11 +107,11 @@ def test_recovery_from_backup_without_users_admits_only_root(site, authority, tm
 def test_recovery_without_archive_follows_unverified_backup(site):
     add_root(site)
     verified = site.back_up(verified=True)
-    assert stored_auth(site.snapshot_of(site.backups.origin()[0]))[0] is False
+    assert stored_auth(site.snapshot_of(site.backups.find_recovery_source()[0]))[0] is False
 
     site.etcdctl("auth", "enable")
     site.back_up()
-    detail, _ = site.backups.origin()
+    detail, _ = site.backups.find_recovery_source()
 
     assert detail.id == verified.id
     assert stored_auth(site.snapshot_of(detail)) == (True, [b"root"])

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import archive_site
 import pytest
 
-from etcd.datadir.retained import Kept
+from etcd.datadir.retained import RetainedData
 from etcd.datadir.stamp import Stamp
 from etcd.server import service
 from etcd.storage import bbolt
@@ -33,7 +33,7 @@ def site(request, tmp_path, authority, local, monkeypatch) -> Iterator[archive_s
 
 
 def last_restorable(site: archive_site.Site) -> int:
-    (window,) = site.operations.moments().windows
+    (window,) = site.operations.recovery_points().windows
     return window.last
 
 
@@ -42,13 +42,13 @@ def bucket(path: pathlib.Path, name: bytes) -> list[tuple[bytes, bytes]]:
         return list(file.items(file.bucket(name)))
 
 
-def retire(site: archive_site.Site) -> Kept:
+def retire(site: archive_site.Site) -> RetainedData:
     """Stop the member and move its data aside, as a restore does."""
     site.member.stop()
     (kept := site.folder / "kept").mkdir()
     site.member.config.data_dir.rename(kept / "etcd")
     (site.folder / "keeper.json").write_text(site.config.to_json())
-    return Kept(kept, Stamp(archive_site.TOKEN, 1, None, "etcd-0"), "", "")
+    return RetainedData(kept, Stamp(archive_site.TOKEN, 1, None, "etcd-0"), "", "")
 
 
 def write_mixed(site: archive_site.Site) -> int:

@@ -56,7 +56,7 @@ def test_compact_backup_is_small_and_complete(etcd, worn, s3, tmp_path):
     info = snapshot.verify(fetched.path)
     assert info.hashed and info.revision == manifest.revision == plain.revision
     with etcd.client() as client:
-        found = verify.prove(
+        found = verify.verify_snapshot(
             fetched.path,
             tmp_path / "proof",
             manifest,
@@ -66,7 +66,7 @@ def test_compact_backup_is_small_and_complete(etcd, worn, s3, tmp_path):
 
     place = tmp_path / "restored"
     place.mkdir()
-    config = temporary.config("restored", place, token="again")
+    config = temporary.make_config("restored", place, token="again")
     peer = config.advertise_peer_urls[0]
     snapshot.restore(fetched.path, config.data_dir, "restored", f"restored={peer}", "again", peer)
     member = temporary.start(config)
@@ -88,7 +88,7 @@ def test_unparsable_database_is_stored_whole(etcd, s3, tmp_path, monkeypatch):
     def refuse(*_: object) -> None:
         raise FormatError("it has more buckets than etcd makes")
 
-    monkeypatch.setattr(bbolt_compact, "copy", refuse)
+    monkeypatch.setattr(bbolt_compact, "copy_live_pages", refuse)
     said: list[str] = []
     manifest = take(etcd, s3, tmp_path, compact=True, say=said.append)
     assert manifest.size == manifest.database_size

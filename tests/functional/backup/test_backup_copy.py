@@ -71,7 +71,7 @@ def test_secondary_failures_cost_no_backup(unit, etcd, s3, copy, odd, own):
     failed = unit.until(lambda s: s.copy_error and s.proven == second)
     assert (failed.error, failed.failures, failed.trouble(time.time())) == ("", 0, "")
     assert "backups are not copied (newest copy" in failed.words(time.time())
-    assert own.moments().listing.copy_of(second) == "no"
+    assert own.moments().listing.copy_state(second) == "no"
 
     odd.refusals = []
     well = unit.until(lambda s: s.copies == 2)
@@ -84,7 +84,7 @@ def test_secondary_failures_cost_no_backup(unit, etcd, s3, copy, odd, own):
     locked = unit.until(lambda s: s.copies == 3)
     assert locked.copy_error == ""
     listing = dataclasses.replace(own, retention="last=1").moments().listing
-    assert {m.id: listing.copy_of(m.id) for m in listing.manifests} == {
+    assert {m.id: listing.copy_state(m.id) for m in listing.manifests} == {
         third: "yes",
         second: "locked",
         status.newest: "yes",
@@ -99,7 +99,7 @@ def test_secondary_only_backups_are_found_by_id(unit, s3, copy, own, s3_server, 
     first = s3.child("here/snapshots")
     for entry in first.list():
         first.delete(entry.name)
-    assert own.moments().listing.copy_of(made) == "only"
+    assert own.moments().listing.copy_state(made) == "only"
     manifest, found = own.verify(made[-6:])
     assert manifest.id == made and found.matched is True
 
@@ -107,7 +107,7 @@ def test_secondary_only_backups_are_found_by_id(unit, s3, copy, own, s3_server, 
     chosen = [Choice(ready, each.settings) for each in (s3, copy)]
     asked = Backups(None, chosen[0], "here", chosen[1])
     stored = fetch.Stored("here", made, manifest.sha256, manifest.size)
-    holding, other = asked.holding(fetch.to_detail(stored))
+    holding, other = asked.remotes_for(fetch.to_detail(stored))
     assert (holding.settings, other.settings) == (copy.settings, s3.settings)
     assert fetch.fetch(stored, tmp_path / "got", holding).manifest.id == made
 
@@ -136,6 +136,6 @@ def test_secondary_archive_replaces_the_primary(unit, etcd, s3, own, s3_server, 
     folder.delete_all([entry.name for entry in folder.list()])
     for asked in (own, dataclasses.replace(own, remote=silent)):
         moment = restore_target.choose(asked, revision, "")
-        assert moment.way.segments and moment.later >= 1
-        with diff.opened(asked, moment, "/key") as then:
+        assert moment.way.segments and moment.later_revisions >= 1
+        with diff.read_target(asked, moment, "/key") as then:
             assert [(k.value, k.mod_revision) for k in then] == [(b"wanted" * 100, revision)]

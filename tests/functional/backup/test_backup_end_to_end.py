@@ -31,8 +31,8 @@ from backup.remote import error_map, rclone
 from backup.remote import settings as remote_settings
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch, peer_transfer
-from backup.verify import HinderedError, Limits, ProofError
-from cluster.model.generation import Detail, SharedFile
+from backup.verify import InconclusiveError, Limits, VerificationError
+from cluster.model.generation import SharedFile, SourceDetail
 from etcd.offline import snapshot
 from machine import processes
 from support import waiting
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from etcd.server.temporary import Member
     from functional import signing
 
-ABOUT = create.About("etcd/0", 3, "token", high=10**9)
+ABOUT = create.Origin("etcd/0", 3, "token", high=10**9)
 FOLDER = "model-01234567/etcd"
 
 
@@ -91,7 +91,7 @@ def test_backup_is_listed_fetched_and_verified(etcd, any_remote, tmp_path):
     revision = fill(etcd, "abc")
     said: list[str] = []
     manifest = take(etcd, any_remote, tmp_path, say=said.append)
-    backups = Catalog(any_remote, FOLDER, keys=Keys().renewed(time.time()))
+    backups = Catalog(any_remote, FOLDER, keys=Keys().rotated(time.time()))
     listing = backups.read()
     assert listing.manifests == (manifest,)
     assert listing.problems == ()
@@ -109,7 +109,7 @@ def test_backup_is_listed_fetched_and_verified(etcd, any_remote, tmp_path):
 
     with etcd.client() as client:
         keys = client.count()
-        found = verify.prove(
+        found = verify.verify_snapshot(
             fetched.path,
             tmp_path / "proof",
             manifest,
@@ -119,9 +119,9 @@ def test_backup_is_listed_fetched_and_verified(etcd, any_remote, tmp_path):
     assert found.revision == manifest.revision
     assert found.keys == keys >= 300
     assert not (tmp_path / "proof").exists()
-    backups.mark_proven(manifest, time.time(), found.keys)
-    assert backups.read().proven.id == manifest.id
-    assert backups.read().proven.keys == keys
+    backups.mark_verified(manifest, time.time(), found.keys)
+    assert backups.read().newest_verified.id == manifest.id
+    assert backups.read().newest_verified.keys == keys
 
 
 @pytest.mark.slow
@@ -152,7 +152,7 @@ def test_failed_upload_lists_nothing(etcd, s3_server, proxy, bucket, tmp_path):
 
 
 def test_defragmentation_blocks_a_backup(etcd, local, tmp_path):
-    with create.member_alone(tmp_path / "lock") as alone:
+    with create.member_lock(tmp_path / "lock") as alone:
         assert alone
         with pytest.raises(errors.UnreachableError, match="defragmented"):
             take(etcd, local, tmp_path, lock_timeout=0)
@@ -161,7 +161,7 @@ def test_defragmentation_blocks_a_backup(etcd, local, tmp_path):
 def test_concurrent_backup_keeps_its_files(etcd, local, tmp_path):
     work = tmp_path / "work"
     work.mkdir()
-    with create.scratch(work) as living:
+    with create.work_directory(work) as living:
         dead = work / "etcd-backup-dead"
         dead.mkdir()
         take(etcd, local, tmp_path)
@@ -206,7 +206,7 @@ def test_orphan_snapshot_is_deleted_after_a_day(backed, local):
     parts.os.utime(folder / manifest.file, (old, old))
     (later := folder / "later").touch()  # this sets the store's time
     backups = Catalog(local, FOLDER)
-    backups.sweep(backups.read().leftovers)
+    backups.delete_leftovers(backups.read().leftovers)
     later.unlink()
     assert backups.read() == Listing(())
 
@@ -319,7 +319,7 @@ def test_fetch_reports_a_missing_backup(local, tmp_path):
 def test_verify_rejects_a_foreign_file(tmp_path):
     (tmp_path / "foreign").write_bytes(b"not a snapshot" * 1000)
     with pytest.raises(errors.EtcdError):
-        verify.prove(tmp_path / "foreign", tmp_path / "proof")
+        verify.verify_snapshot(tmp_path / "foreign", tmp_path / "proof")
     assert not (tmp_path / "proof").exists()
 
 
@@ -329,8 +329,8 @@ def test_verify_rejects_different_content(etcd, backed, local, tmp_path):
     with etcd.client() as client:
         real = client.hash_kv(etcd.endpoint, manifest.revision)
     false = type(real)(real.hash ^ 1, real.compact_revision, real.revision)
-    with pytest.raises(ProofError, match="does not match the cluster"):
-        verify.prove(fetched.path, tmp_path / "proof", manifest, cluster=lambda _: false)
+    with pytest.raises(VerificationError, match="does not match the cluster"):
+        verify.verify_snapshot(fetched.path, tmp_path / "proof", manifest, cluster=lambda _: false)
 
 
 @pytest.mark.slow
@@ -340,29 +340,31 @@ def test_verify_tolerates_an_expiring_lease(etcd, local, tmp_path, leased):
         client.put(leased, "x", client.grant(2))
         manifest, keys = take(etcd, local, tmp_path), client.count()
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", local)
-    found = verify.prove(fetched.path, tmp_path / "proof", manifest)
+    found = verify.verify_snapshot(fetched.path, tmp_path / "proof", manifest)
     assert (found.revision, found.keys) == (manifest.revision, keys)
 
 
 def test_memory_limit_is_inconclusive(backed, local, tmp_path):
     manifest, _ = backed
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", local)
-    with pytest.raises(HinderedError, match="memory"):
-        verify.prove(fetched.path, tmp_path / "proof", manifest, limits=Limits(1 << 20))
+    with pytest.raises(InconclusiveError, match="memory"):
+        verify.verify_snapshot(fetched.path, tmp_path / "proof", manifest, limits=Limits(1 << 20))
 
 
 def test_time_limit_is_inconclusive(backed, local, tmp_path):
     manifest, _ = backed
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", local)
-    with pytest.raises(HinderedError, match=r"0 s"):
-        verify.prove(fetched.path, tmp_path / "proof", manifest, limits=Limits(1 << 30, 0.01))
+    with pytest.raises(InconclusiveError, match=r"0 s"):
+        verify.verify_snapshot(
+            fetched.path, tmp_path / "proof", manifest, limits=Limits(1 << 30, 0.01)
+        )
 
 
 def test_full_disk_is_inconclusive(backed, local, tmp_path, full_disk):
     manifest, _ = backed
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", local)
-    with pytest.raises(HinderedError):
-        verify.prove(fetched.path, full_disk / "proof", manifest)
+    with pytest.raises(InconclusiveError):
+        verify.verify_snapshot(fetched.path, full_disk / "proof", manifest)
     assert not (full_disk / "proof").exists()
 
 
@@ -377,8 +379,8 @@ def test_disk_full_at_etcd_start_is_inconclusive(backed, local, tmp_path):
     if subprocess.run(mount, capture_output=True, timeout=10, check=False).returncode:
         pytest.skip("cannot mount here")
     try:
-        with pytest.raises(HinderedError):
-            verify.prove(fetched.path, small / "proof", manifest)
+        with pytest.raises(InconclusiveError):
+            verify.verify_snapshot(fetched.path, small / "proof", manifest)
         assert not (small / "proof").exists()
     finally:
         subprocess.run(["umount", str(small)], check=True, timeout=10)
@@ -401,7 +403,7 @@ def test_verify_runs_unprivileged_and_cleans_up(backed, local, tmp_path):
     manifest, _ = backed
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", local)
     seen: set[int] = set()
-    verify.prove(
+    verify.verify_snapshot(
         fetched.path,
         tmp_path / "proof",
         manifest,
@@ -448,7 +450,7 @@ def test_verify_works_with_keeper_capabilities(backed, local, tmp_path):
 
 def test_source_round_trip():
     for source in (
-        fetch.Moment(FOLDER, "id", "0" * 64, 5, revision=3),
+        fetch.PointInTime(FOLDER, "id", "0" * 64, 5, revision=3),
         fetch.Stored(FOLDER, "id", "0" * 64, 5),
     ):
         detail = dataclasses.replace(fetch.to_detail(source), bump=7)
@@ -456,7 +458,7 @@ def test_source_round_trip():
     shared = fetch.Shared("https://peer/snapshot.db", "0" * 64, 5)
     assert fetch.from_detail(SharedFile(**dataclasses.asdict(shared))) == shared
     with pytest.raises(ValueError, match="source"):
-        fetch.from_detail(Detail())
+        fetch.from_detail(SourceDetail())
 
 
 def test_many_backups_are_listed_in_bulk(local, tmp_path, etcd, monkeypatch):
@@ -548,7 +550,7 @@ def test_operator_creates_verifies_and_deletes(etcd, local, tmp_path):
     first, second = asked.create(print), asked.create(print)
     manifest, found = asked.verify(first.id)
     assert manifest == first and found.matched
-    assert [each["id"] for each in operations.records(asked.moments().listing)] == [
+    assert [each["id"] for each in operations.records(asked.recovery_points().listing)] == [
         second.id,
         first.id,
     ]
@@ -558,9 +560,9 @@ def test_operator_creates_verifies_and_deletes(etcd, local, tmp_path):
     for wrong in ("nonsense", second.id):
         with pytest.raises(operations.BackupError, match="there is no backup"):
             asked.verify(wrong)
-    assert asked.moments("another").listing.manifests == ()
+    assert asked.recovery_points("another").listing.manifests == ()
     with pytest.raises(operations.BackupError, match="cluster-name"):
-        asked.moments("../else where")
+        asked.recovery_points("../else where")
     assert list((tmp_path / "work").iterdir()) == []
 
 

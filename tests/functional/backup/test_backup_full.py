@@ -71,7 +71,7 @@ def test_one_keeper_takes_backups_under_nospace(full, local, tmp_path):
         told = {status.unit.replace("/", "-"): status for status in taken}
         first = told[followers[0]]
         assert first.newest_revision == revision and first.error == "" and first.count == 1
-        assert "an alarm blocks writes" in first.words(time.time())
+        assert "an alarm blocks writes" in first.summary(time.time())
         with full[0].client() as online:
             online.delete("/fill/0")
         again = keeping.Unit(full[int(followers[1][-1])], tmp_path, 9, prove_every=0)

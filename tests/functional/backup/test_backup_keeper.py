@@ -18,10 +18,10 @@ from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
-from backup.verify import HinderedError, ProofError
+from backup.verify import InconclusiveError, VerificationError
 from keeper.backups import election, scheduler
-from keeper.backups.scheduler import Keeper
-from keeper.backups.verifier import Proving
+from keeper.backups.scheduler import BackupScheduler
+from keeper.backups.verifier import Verifier
 from support import keeper_config, waiting
 
 pytestmark = pytest.mark.slow
@@ -45,7 +45,7 @@ class Unit:
             f"etcd/{number}", etcd.endpoint, tls=tls, folder=folder, **given
         )
         self.write(self.config)
-        self.keeper = Keeper(
+        self.keeper = BackupScheduler(
             self.folder / "keeper.json",
             self.folder / "status.json",
             self.folder / "cache",
@@ -129,7 +129,7 @@ def test_other_units_know_of_skipped_backup(unit, etcd, tmp_path):
         with unit.keeper._election.holding():
             skipped = other.until(lambda s: s.unchanged_at)
         assert skipped.role == "candidate" and skipped.newest == first.newest
-        assert skipped.trouble(time.time()) == ""
+        assert skipped.problem_message(time.time()) == ""
         write(etcd, "new")
         begun = time.time()
         time.sleep(1.2)
@@ -190,9 +190,9 @@ def test_broken_remote_retries_and_wakes_charm(unit, etcd, tmp_path, monkeypatch
 
 def test_failed_verification_is_reported(unit, monkeypatch):
     def fail(*_: object, **__: object) -> None:
-        raise ProofError("it holds something else")
+        raise VerificationError("it holds something else")
 
-    monkeypatch.setattr(worker, "prove", fail)
+    monkeypatch.setattr(worker, "verify_backup", fail)
     unit.until(lambda s: s.newest)
     unit.write(dataclasses.replace(unit.config, interval=3600.0))
     status = unit.until(lambda s: s.proof_error)
@@ -200,14 +200,14 @@ def test_failed_verification_is_reported(unit, monkeypatch):
 
 
 def test_stuck_verification_delays_no_backup(unit, etcd, monkeypatch):
-    hold, children = Proving._track_child, list[subprocess.Popen[bytes]]()
+    hold, children = Verifier._track_child, list[subprocess.Popen[bytes]]()
 
-    def stop(self: Proving, child: subprocess.Popen[bytes]) -> None:
+    def stop(self: Verifier, child: subprocess.Popen[bytes]) -> None:
         child.send_signal(signal.SIGSTOP)
         children.append(child)
         hold(self, child)
 
-    monkeypatch.setattr(Proving, "_track_child", stop)
+    monkeypatch.setattr(Verifier, "_track_child", stop)
     first = unit.until(lambda s: s.newest and children).newest
     for count in (2, 3):
         write(etcd, str(count))
@@ -220,9 +220,9 @@ def test_stuck_verification_delays_no_backup(unit, etcd, monkeypatch):
 
 def test_full_disk_does_not_blame_backup(unit, monkeypatch):
     def fail(*_: object, **__: object) -> None:
-        raise HinderedError("the disk is full")
+        raise InconclusiveError("the disk is full")
 
-    monkeypatch.setattr(worker, "prove", fail)
+    monkeypatch.setattr(worker, "verify_backup", fail)
     unit.until(lambda s: s.newest)
     unit.write(dataclasses.replace(unit.config, interval=3600.0))
     status = unit.until(lambda s: s.hindered)
@@ -237,7 +237,7 @@ def test_future_backup_is_reported(unit, etcd, remote):
     (manifest,) = backups.read().manifests
     late = time.time() + 30 * 86400
     ahead = dataclasses.replace(manifest, taken_at=late, taken_by="etcd/7")
-    backups.describe(ahead)
+    backups.write_manifest(ahead)
     unit.keeper._listed = 0.0
     write(etcd, "after the wrong clock")
     status = unit.until(lambda s: s.newest != first.newest)
@@ -251,7 +251,7 @@ def test_future_backup_uses_true_age(unit, remote):
     unit.until(lambda s: s.newest)
     backups = Catalog(remote, "here")
     (manifest,) = backups.read().manifests
-    backups.describe(dataclasses.replace(manifest, taken_at=time.time() + 30 * 86400))
+    backups.write_manifest(dataclasses.replace(manifest, taken_at=time.time() + 30 * 86400))
     unit.keeper._listed = 0.0
     begun = time.time()
     status = unit.until(lambda s: s.unchanged_at > begun + 2)
@@ -272,7 +272,7 @@ def test_clock_set_back_resets_timers(unit, etcd, monkeypatch):
 def test_foreign_folder_is_only_read(unit, etcd, remote):
     theirs = owner.Owner("etcd", "stage", "7654", "abc", "theirs")
     backups = Catalog(remote, "here")
-    backups.claim(theirs)
+    backups.write_owner(theirs)
     mine = {"application": "etcd", "model": "prod", "model_uuid": "0123"}
     told = dataclasses.replace(unit.config, **mine)
     unit.write(told)
@@ -282,8 +282,8 @@ def test_foreign_folder_is_only_read(unit, etcd, remote):
         assert unit.step().newest == ""
     assert "belongs to application etcd of model stage" in status.trouble(time.time())
     assert "create-backup take-over=true" in status.trouble(time.time())
-    assert backups.read() == Listing((), owner=theirs, claimed=True, clock=ANY)
-    backups.claim(told.claimant.owner(0))  # as `take-over` does
+    assert backups.read() == Listing((), owner=theirs, has_owner_file=True, store_time=ANY)
+    backups.write_owner(told.claimant.owner(0))  # as `take-over` does
     unit.keeper._listed = 0.0
     taken = unit.until(lambda s: s.newest)
     assert taken.foreign == ""
@@ -294,7 +294,7 @@ def test_foreign_folder_is_only_read(unit, etcd, remote):
 
 def test_verified_manifest_stays_signed(unit, remote, monkeypatch):
     monkeypatch.setattr(schedule, "_RETRY", (0.1, 0.1))
-    keys = Keys().renewed(time.time())
+    keys = Keys().rotated(time.time())
     (unit.folder / "keys.json").write_text(keys.to_json())
     unit.write(
         dataclasses.replace(unit.config, keys=str(unit.folder / "keys.json"), interval=3600.0)
@@ -302,8 +302,8 @@ def test_verified_manifest_stays_signed(unit, remote, monkeypatch):
     status = unit.until(lambda s: s.proven)
     assert status.unsealed == 0
     before = Catalog(remote, "here").read().manifests[0]
-    Catalog(remote, "here").describe(before)  # as an earlier charm wrote it
-    unit.keeper._listed, unit.keeper._verifier = 0.0, Proving()
+    Catalog(remote, "here").write_manifest(before)  # as an earlier charm wrote it
+    unit.keeper._listed, unit.keeper._verifier = 0.0, Verifier()
     assert unit.until(lambda s: s.unsealed).proven == ""
     unit.write(dataclasses.replace(unit.keeper._config, interval=1.0))
     unit.until(lambda s: s.newest != before.id)
@@ -311,9 +311,9 @@ def test_verified_manifest_stays_signed(unit, remote, monkeypatch):
     status = unit.until(lambda s: s.proven)
     assert status.unsealed == 1 and status.proven != before.id, "no proof makes it ours"
     listing = Catalog(remote, "here", keys=keys).read()
-    assert listing.proven is not None and listing.authentic == {status.proven}
-    other = Catalog(remote, "here", keys=Keys().renewed(time.time())).read()
-    assert other.proven is None and other.manifests == listing.manifests
+    assert listing.newest_verified is not None and listing.authentic == {status.proven}
+    other = Catalog(remote, "here", keys=Keys().rotated(time.time())).read()
+    assert other.newest_verified is None and other.manifests == listing.manifests
 
 
 @pytest.mark.parametrize(

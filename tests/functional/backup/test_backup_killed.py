@@ -20,7 +20,7 @@ from backup.catalog import listing as backup_listing
 from backup.catalog.repository import Catalog
 from backup.remote import rclone
 from keeper.backups import scheduler
-from keeper.backups.scheduler import Keeper
+from keeper.backups.scheduler import BackupScheduler
 from support import keeper_config, waiting
 
 pytestmark = pytest.mark.slow
@@ -112,13 +112,13 @@ def test_killed_keeper_leaves_nothing_behind(request, etcd, tmp_path, monkeypatc
         for number in range(8):
             client.put(f"/large/{number}", os.urandom(1 << 20))
         if moment == "deletefile":
-            cluster = worker.reach(settings)
+            cluster = worker.cluster_from_config(settings)
             create.create_backup(
                 cluster.client(),
                 cluster,
                 stored(settings),
                 tmp_path,
-                create.About("etcd/0", 1, "t"),
+                create.Origin("etcd/0", 1, "t"),
             )
             client.put("/more", "x")
             settings = dataclasses.replace(settings, interval=1.0)
@@ -137,13 +137,13 @@ def test_killed_keeper_leaves_nothing_behind(request, etcd, tmp_path, monkeypatc
     (tmp_path / "remote.json").write_text(store.settings.to_json())
     settings = dataclasses.replace(settings, interval=2.0, mark="new")
     (tmp_path / "keeper.json").write_text(settings.to_json())
-    monkeypatch.setattr(backup_listing, "LEFTOVER", -5.0)
+    monkeypatch.setattr(backup_listing, "LEFTOVER_AGE", -5.0)
     monkeypatch.setattr(scheduler, "_SWEEP", 0.0)
     monkeypatch.setattr(scheduler, "_LIST", (0.0, 0.0))
     with etcd.client() as client:
         client.put("/after", os.urandom(64))
     names = ("keeper.json", "status.json", "cache", "lock")
-    keeper = Keeper(*(tmp_path / name for name in names), wake=lambda: None)
+    keeper = BackupScheduler(*(tmp_path / name for name in names), wake=lambda: None)
     before = {manifest.id for manifest in stored(settings).read().manifests}
 
     def until(done: Callable[[keeper_files.Status], object]) -> None:
@@ -162,6 +162,6 @@ def test_killed_keeper_leaves_nothing_behind(request, etcd, tmp_path, monkeypatc
     finally:
         keeper.close()
     listing = stored(settings).read()
-    assert listing.problems == () and listing.guarded
+    assert listing.problems == () and listing.protected_backup
     left = [path for path in (tmp_path / "work").rglob("*") if path.is_file()]
     assert left == []

@@ -209,7 +209,7 @@ def test_slow_remote_works(proxy, s3_server, bucket, tmp_path):
 
 
 def test_stalled_put_is_aborted(proxy, s3_server, bucket, tmp_path, monkeypatch):
-    monkeypatch.setattr(remote_process, "STALL", 3.0)
+    monkeypatch.setattr(remote_process, "STALL_TIMEOUT", 3.0)
     blob(tmp_path / "up", 500_000)
     proxy.fault = "mute"
     started = time.monotonic()
@@ -256,7 +256,7 @@ def test_memory_does_not_grow_with_file_size(s3, tmp_path, monkeypatch):
     monkeypatch.setattr(processes, "WORKER", "")  # only this user can run the wrapper
     report, wrapper = tmp_path / "report", tmp_path / "rclone"
     wrapper.write_text(
-        MEASURED.format(python=sys.executable, rclone=remote_process.binary(), report=report)
+        MEASURED.format(python=sys.executable, rclone=remote_process.find_binary(), report=report)
     )
     wrapper.chmod(0o755)
     measured = rclone.Remote(s3.settings, binary=wrapper)

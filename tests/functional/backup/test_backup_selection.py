@@ -46,7 +46,7 @@ class Told:
         return True
 
     def settle(self, chosen: Choice) -> Problem | None:
-        return Backups(self.node, chosen, "here").ensure()
+        return Backups(self.node, chosen, "here").configure_keeper()
 
 
 @pytest.fixture
@@ -55,7 +55,7 @@ def unit(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Told:
     monkeypatch.setattr(fencing, "FILE", tmp_path / "fence.json")
     monkeypatch.setattr(backup_manager, "CHECKED", tmp_path / "checked")
     monkeypatch.setattr(systemd_unit, "ensure", made.ensure)
-    monkeypatch.setattr(systemd_unit, "remote", lambda: made.remote)
+    monkeypatch.setattr(systemd_unit, "configured_remote", lambda: made.remote)
     monkeypatch.setattr(keeper_files, "STATUS", tmp_path / "status.json")
     return made
 
@@ -71,15 +71,15 @@ def fails(tmp_path: pathlib.Path) -> Choice:
     return Choice(selection.State.READY, remote_settings.from_config(str(tmp_path / "file"), ""))
 
 
-WAITING = Choice(selection.State.WAITING, sentence="Waiting for s3 to give S3 credentials")
+WAITING = Choice(selection.State.WAITING, message="Waiting for s3 to give S3 credentials")
 
 
 def test_secondary_is_configured_or_reported(unit, works):
     asked = Backups(unit.node, works, "here", works)
-    assert asked.ensure() is None and unit.copy == works.settings
-    wrong = Choice(selection.State.WRONG, sentence="Backups are not copied: why")
-    problem = Backups(unit.node, works, "here", wrong).ensure()
-    assert problem is not None and problem.sentence == wrong.sentence
+    assert asked.configure_keeper() is None and unit.copy == works.settings
+    wrong = Choice(selection.State.INVALID, message="Backups are not copied: why")
+    problem = Backups(unit.node, works, "here", wrong).configure_keeper()
+    assert problem is not None and problem.message == wrong.message
     assert unit.remote == works.settings and unit.copy is None
 
 
@@ -113,7 +113,7 @@ def test_current_remote_is_kept_after_a_failed_check(unit, fails):
 
 def test_missing_credentials_are_awaited(unit):
     problem = unit.settle(WAITING)
-    assert problem == Problem(WAITING.sentence, waiting=True)
+    assert problem == Problem(WAITING.message, waiting=True)
     assert unit.remote is None and unit.config.endpoints == unit.endpoints
 
 
@@ -127,7 +127,7 @@ def test_unreadable_secret_keeps_backups_running(unit, works):
 
 def test_conflicting_remotes_keep_the_previous_one(unit, works):
     unit.settle(works)
-    wrong = Choice(selection.State.WRONG, sentence="Two places for backups")
+    wrong = Choice(selection.State.INVALID, message="Two places for backups")
     words = "Two places for backups. Backups still go to the previous remote"
     assert unit.settle(wrong) == Problem(words)
     assert unit.remote == works.settings

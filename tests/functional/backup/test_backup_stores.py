@@ -67,7 +67,7 @@ def test_uploads_send_md5_for_object_lock(odd, bucket, tmp_path: pathlib.Path):
 
 
 def test_uploads_request_encryption(odd, bucket, tmp_path: pathlib.Path):
-    wanted = remote_settings.encrypted(
+    wanted = remote_settings.with_encryption(
         parts.s3_settings(bucket, odd.port, odd.ca), "aws:kms", "arn:aws:kms:eu:1:key/a"
     )
     far = rclone.Remote(wanted)
@@ -95,7 +95,7 @@ def test_store_that_refuses_deletes_is_usable(odd, bucket, code, message, kind):
     assert code in far.check()
     with pytest.raises(RemoteError) as caught:
         far.delete(next(entry.name for entry in far.list()))
-    assert caught.value.kind is kind and caught.value.stays
+    assert caught.value.kind is kind and caught.value.protected
 
 
 def test_repeated_upload_to_locked_object_succeeds(odd, bucket, tmp_path: pathlib.Path):
@@ -136,7 +136,7 @@ def test_bulk_delete_starts_rclone_a_few_times(odd, bucket, tmp_path: pathlib.Pa
     catalog = Catalog(far, "here")
     listing, start = catalog.read(), mock.Mock(wraps=processes.start)
     monkeypatch.setattr(processes, "start", start)
-    assert retention.remove(catalog, listing, there[:-1]) == (set(there[:-1]), "")
+    assert retention.delete_backups(catalog, listing, there[:-1]) == (set(there[:-1]), "")
     assert 0 < start.call_count <= 10
     assert {entry.name.partition(".")[0] for entry in far.list("here/snapshots")} == {there[-1]}
 
@@ -150,7 +150,7 @@ def test_locked_manifest_keeps_its_snapshot(odd, bucket, tmp_path: pathlib.Path,
     catalog = Catalog(far, "here")
     listing, kept = catalog.read(), f"{there[4]}.json"
     odd.refusals = [store_proxy.Refusal("DELETE", 403, "AccessDenied", message, kept)]
-    removed, stays = retention.remove(catalog, listing, there)
+    removed, stays = retention.delete_backups(catalog, listing, there)
     assert (removed, bool(stays)) == (set(there) - {there[4]}, told)
     left = catalog.read()
     assert ([manifest.id for manifest in left.manifests], left.problems) == ([there[4]], ())

@@ -23,7 +23,7 @@ from hook.backups.manager import Backups
 from hook.context.settings import Settings
 from support import fake_unit, memory_store
 
-KEYS = Keys().renewed(time.time())
+KEYS = Keys().rotated(time.time())
 PEERS = fake_unit.Peers(keys=KEYS)
 
 
@@ -41,7 +41,7 @@ def origin(
 ):
     wanted = Settings(recover_total_loss=recover, cluster_name=named)
     node = fake_unit.made(pathlib.Path("/nowhere"), PEERS, settings=wanted)
-    return Backups(node, chosen, named or "model-1234/etcd", copy).origin()
+    return Backups(node, chosen, named or "model-1234/etcd", copy).find_recovery_source()
 
 
 @pytest.fixture
@@ -80,17 +80,17 @@ def test_recovery_includes_archived_changes(ready, tmp_path):
     (tmp_path / "segment").write_bytes(b"changes")
     stretches = ((8, 20), (21, 30), (31, 40))
     first, second, third = (archive.Segment(1, *n, 1.0, 2.0, "0" * 32) for n in stretches)
-    recorded.remote.put(tmp_path / "segment", first.sealed(KEYS, time.time()).name)
+    recorded.remote.put(tmp_path / "segment", first.signed(KEYS, time.time()).name)
     detail, held = origin(ready, recover=True)
     assert (detail.source, detail.id, detail.revision, held) == ("moment", made.id, 20, "")
-    assert isinstance(fetch.from_detail(detail), fetch.Moment)
+    assert isinstance(fetch.from_detail(detail), fetch.PointInTime)
     recorded.remote.put(tmp_path / "segment", second.name)  # the author is unknown
-    recorded.remote.put(tmp_path / "segment", third.sealed(KEYS, time.time()).name)
+    recorded.remote.put(tmp_path / "segment", third.signed(KEYS, time.time()).name)
     detail, _ = origin(ready, recover=True)
     assert (detail.source, detail.revision) == ("moment", 20)
 
 
-@pytest.mark.parametrize("keys", [Keys(), Keys().renewed(time.time())])
+@pytest.mark.parametrize("keys", [Keys(), Keys().rotated(time.time())])
 @pytest.mark.slow
 def test_recovery_ignores_unsigned_backups(ready, tmp_path, monkeypatch, keys):
     """Another application, an earlier charm or anyone with write access may have written them."""
@@ -100,7 +100,7 @@ def test_recovery_ignores_unsigned_backups(ready, tmp_path, monkeypatch, keys):
     assert "none verified" in held and "restore backup-id=latest" in held
     monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 5, 16))
     node = fake_unit.made(tmp_path, PEERS)
-    chosen, by_hand = Backups(node, ready, "old").chosen("proven")
+    chosen, by_hand = Backups(node, ready, "old").select_backup("proven")
     assert (chosen.id, by_hand.authentic) == (made.id, "no")
 
 
@@ -113,10 +113,10 @@ def test_highest_revision_covers_all_backups(ready, tmp_path, monkeypatch):
     monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 5, 16))
     node = fake_unit.made(tmp_path, PEERS)
     own = Backups(node, ready, "own")
-    _, detail = own.chosen(old.id, "old")
+    _, detail = own.select_backup(old.id, "old")
     assert detail.high == 9500, "clients remember what this application told them"
-    assert own.high() == 9500
-    assert Backups(node, selection.OFF, "own").high() == 0
+    assert own.highest_revision() == 9500
+    assert Backups(node, selection.OFF, "own").highest_revision() == 0
 
 
 def test_disabled_recovery_suggests_the_action(ready, tmp_path):
@@ -143,8 +143,8 @@ def test_empty_folder_bootstraps_an_empty_cluster(ready):
     [
         (selection.OFF, "", False),
         (selection.OFF, "old", True),
-        (Choice(selection.State.WAITING, sentence="Waiting for s3"), "", True),
-        (Choice(selection.State.WRONG, sentence="Two places"), "old", True),
+        (Choice(selection.State.WAITING, message="Waiting for s3"), "", True),
+        (Choice(selection.State.INVALID, message="Two places"), "old", True),
     ],
 )
 def test_bootstrap_without_a_usable_remote(chosen, named, held):
@@ -216,6 +216,6 @@ def test_backup_of_a_newer_etcd_is_rejected(ready, tmp_path, monkeypatch):
     with pytest.raises(
         operations.BackupError, match=r"of etcd 3\.5\.16, and 3\.4\.23 is installed"
     ):
-        asked.chosen("latest")
+        asked.select_backup("latest")
     monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 5, 0))
-    assert asked.chosen("latest")[0].id == made.id
+    assert asked.select_backup("latest")[0].id == made.id

@@ -68,7 +68,7 @@ def proxied(
 @pytest.mark.slow
 def test_daemon_sends_all_but_the_first_file(spooled):
     stays = spooled.send("1")
-    assert bool(stays) == (not spooled.remote.settings.folders)
+    assert bool(stays) == (not spooled.remote.settings.local_folders)
     assert spooled.send("2", "3", "4") == stays
     assert spooled.stored() == ["1", "2", "3", "4"]
 

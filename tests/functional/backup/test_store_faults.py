@@ -195,7 +195,7 @@ def test_probe_removes_only_old_probes(remote, root):
 def test_archived_manifest_hides_no_other_backup(remote, odd, backups, rclone_build):
     odd.archived = f"{backups[0].id}.json"
     listing = Catalog(remote, "here").read()
-    assert (listing.manifests, listing.unread) == ((backups[1],), {backups[0].id})
+    assert (listing.manifests, listing.unreadable) == ((backups[1],), {backups[0].id})
     (problem,) = listing.problems
     assert backups[0].id in problem
     assert "GLACIER" in problem or rclone_build == "latest"  # which lists no class for this store
@@ -204,7 +204,7 @@ def test_archived_manifest_hides_no_other_backup(remote, odd, backups, rclone_bu
 @slow
 def test_only_archived_manifests_do_not_read_as_no_backups(remote, odd, backups):
     odd.archived = r"\.json"
-    assert Catalog(remote, "here").read().unread == {manifest.id for manifest in backups}
+    assert Catalog(remote, "here").read().unreadable == {manifest.id for manifest in backups}
 
 
 @slow
@@ -225,8 +225,8 @@ def test_archived_segment_is_not_called_damaged(remote, odd, root, tmp_path):
     odd.archived = r"\.seg"
     recorded = archive.Archive(remote, "here")
     (tmp_path / "got").mkdir()
-    assert failure_of(recorded.get, [segment], tmp_path / "got").kind is Kind.ARCHIVED
-    assert recorded.is_whole(segment, tmp_path / "last")
+    assert failure_of(recorded.download, [segment], tmp_path / "got").kind is Kind.ARCHIVED
+    assert recorded.is_intact(segment, tmp_path / "last")
 
 
 @slow
@@ -266,7 +266,7 @@ def related(port: int, ca: str, bucket: str, **more: str) -> rclone.Remote:
         **more,
     }
     choice = s3.read(databag, "s3-integrator")
-    assert choice.settings, choice.sentence
+    assert choice.settings, choice.message
     return rclone.Remote(choice.settings)
 
 
@@ -324,6 +324,6 @@ def test_archive_beyond_the_listing_limit_is_read_and_pruned(remote, root, monke
     for segment in segments:
         (root / "here/archive" / segment.name).write_bytes(b"changes")
     recorded = archive.Archive(remote, "here")
-    assert recorded.read() == (*segments[:5], *segments[-20:])
+    assert recorded.list_segments() == (*segments[:5], *segments[-20:])
     assert recorded.delete(segments[:5]) == 5
-    assert recorded.read(7) == (*segments[5:10], *segments[-20:])
+    assert recorded.list_segments(7) == (*segments[5:10], *segments[-20:])

@@ -16,7 +16,7 @@ import errors
 from etcd.client.api import Client
 from etcd.server import config as etcd_config
 from etcd.server import service, temporary
-from etcd.server.config import Initial
+from etcd.server.config import InitialClusterState
 from etcd.server.temporary import Member
 from functional import signing
 from support import waiting
@@ -65,7 +65,7 @@ class Node:
         self.member: Member | None = None
         urls = (self.client_url, self.peer_url)
         options = {"log_level": "info", "quota_bytes": 8 * etcd_config.GiB, **options}
-        self.config = temporary.config(name, folder, tls, urls, **options)
+        self.config = temporary.make_config(name, folder, tls, urls, **options)
 
     def start(self, **changes) -> Node:
         self.member = temporary.start(dataclasses.replace(self.config, **changes))
@@ -107,7 +107,9 @@ class Cluster:
         nodes = [self.node(**options) for _ in range(count)]
         initial_cluster = ",".join(f"{n.name}={n.peer_url}" for n in nodes)
         for node in nodes:
-            node.start(initial_cluster=initial_cluster, token=token, initial=Initial.NEW)
+            node.start(
+                initial_cluster=initial_cluster, token=token, initial=InitialClusterState.NEW
+            )
         self.await_healthy()
         return self
 

@@ -141,7 +141,7 @@ class History:
                 self._roll(0)
         self._roll(self.bases[-1].revision)
         self._watch.close()
-        self._writer.drop()
+        self._writer.discard()
 
     def _take(self) -> None:
         self.bases.append(self._snapshot())

@@ -13,7 +13,7 @@ import yaml
 from backup import archiver_status, keeper_files
 from cluster.model.view import Fault
 from keeper import metrics
-from keeper.monitor import Sight
+from keeper.monitor import Reachability
 from relations import cos
 from support import keeper_config
 
@@ -80,9 +80,11 @@ class Happens:
         side = [unit] if unit in self.cut_off else self._others
         answers = {f"etcd-{n}": n in side for n in range(self.units)}
         silent = tuple(name for name, answered in answers.items() if not answered)
-        sight = Sight(answers, silent, self.units, len(side))
-        text = LEADS.format(int(sight.margin >= 0)) + VERSION.format(self.version)
-        seen = metrics.Seen(text, self.units + self.joining, int(self.joining), {"NOSPACE": 0})
+        sight = Reachability(answers, silent, self.units, len(side))
+        text = LEADS.format(int(sight.quorum_margin >= 0)) + VERSION.format(self.version)
+        seen = metrics.EtcdMetrics(
+            text, self.units + self.joining, int(self.joining), {"NOSPACE": 0}
+        )
         return metrics.render(
             config,
             keeper_files.Status(),
@@ -259,7 +261,7 @@ class Grows:
         learners = int(added and joined < 4)
         config = keeper_config.told(units=3 + 4 * added)
         text = LEADS.format(1) + VERSION.format("3.6.16")
-        seen = metrics.Seen(text, 3 + joined + learners, learners, {"NOSPACE": 0})
+        seen = metrics.EtcdMetrics(text, 3 + joined + learners, learners, {"NOSPACE": 0})
         return dict.fromkeys(range(3), metrics.render(config, keeper_files.Status(), seen, NOW))
 
 
@@ -314,7 +316,9 @@ class Archives:
             copied_at=newest,
             changes_copied_at=now - 600 - (now - 600 - NOW) % self.every,
         )
-        seen = metrics.Seen(LEADS.format(1) + VERSION.format("3.6.16"), 1, 0, {"NOSPACE": 0})
+        seen = metrics.EtcdMetrics(
+            LEADS.format(1) + VERSION.format("3.6.16"), 1, 0, {"NOSPACE": 0}
+        )
         archived = archiver_status.Status(at=now)
         return {0: metrics.render(config, status, seen, now, archived=archived)}
 

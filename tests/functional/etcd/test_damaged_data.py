@@ -26,7 +26,7 @@ def damaged(cluster) -> etcd_cluster.Node:
         online.put(f"key-{number}", f"value-{number}")
     (node,) = cluster.nodes
     node.stop()
-    (log,) = wal.logs(node.data_dir)
+    (log,) = wal.log_files(node.data_dir)
     with log.open("r+b") as file:
         file.seek(file.read(1 << 20).index(b"value-7"))
         file.write(b"XXXX")
@@ -39,10 +39,10 @@ def file_states(node: etcd_cluster.Node) -> dict[str, tuple[int, int]]:
 
 
 def test_damaged_wal_recovers_from_database(cluster, damaged):
-    failure = exit_reason.reason(damaged.start().wait_end())
+    failure = exit_reason.parse_failure(damaged.start().wait_end())
     assert failure is not None and failure.wal_damaged
-    assert integrity.confirms(failure, damaged.data_dir, None)
-    announced = inspection.disk_facts(damaged.data_dir)
+    assert integrity.confirm_failure(failure, damaged.data_dir, None)
+    announced = inspection.read_facts(damaged.data_dir)
     before = file_states(damaged)
 
     info = salvage.salvage(damaged.data_dir, cluster.folder / "work", allow_damaged_log=True)
@@ -77,7 +77,7 @@ def test_damaged_wal_and_database_fail_cleanly(cluster, damaged):
     with pytest.raises(errors.DataError, match="restore a backup"):
         salvage.salvage(damaged.data_dir, work, allow_damaged_log=True)
     assert not list(work.iterdir())
-    assert inspection.database_facts(damaged.data_dir).revision == 0
+    assert inspection.read_database_facts(damaged.data_dir).revision == 0
 
 
 @pytest.mark.slow
@@ -117,17 +117,17 @@ def test_rolled_back_follower_is_detected(cluster):
 
     for _ in range(2):  # it crashes at every start, and its own files look intact
         follower.log.write_text("")
-        failure = exit_reason.reason(follower.start().wait_end())
+        failure = exit_reason.parse_failure(follower.start().wait_end())
         assert failure is not None and failure.last_index is not None
-        assert not integrity.log_broken(follower.data_dir)
-        assert integrity.confirms(failure, follower.data_dir, None)
+        assert not integrity.is_wal_damaged(follower.data_dir)
+        assert integrity.confirm_failure(failure, follower.data_dir, None)
 
     # A hook often finds that systemd has already started etcd again.
     retrying = dataclasses.replace(failure, retrying=True)
-    assert retrying.data_broken
+    assert retrying.blames_data
     follower.start()
-    assert integrity.confirms(retrying, follower.data_dir, None)
-    assert not integrity.confirms(retrying, current, None)
+    assert integrity.confirm_failure(retrying, follower.data_dir, None)
+    assert not integrity.confirm_failure(retrying, current, None)
     follower.stop()
 
     online.remove(statuses[follower].member_id)

@@ -48,7 +48,9 @@ def test_weak_ciphers_are_rejected(cluster, port):
 
 def test_tls_1_3_minimum_rejects_1_2(cluster):
     """An etcd that would speak 1.2 on, whatever its file says, is not told to."""
-    told = etcd_config.unknown(cluster.found(3, tls_min_version="TLS1.3").nodes[0].config)
+    told = etcd_config.unsupported_reason(
+        cluster.found(3, tls_min_version="TLS1.3").nodes[0].config
+    )
     node = cluster.nodes[0]
     refuses = not any(spoken(cluster, url, "-tls1_2") for url in (node.client_url, node.peer_url))
     assert refuses is not bool(told), told
@@ -70,7 +72,7 @@ def test_tls_1_3_minimum_rejects_1_2(cluster):
 )
 def test_tls_1_3_needs_a_recent_patch(cluster, version, told):
     config = dataclasses.replace(cluster.node().config, version=version)
-    assert etcd_config.unknown(config) == ""
+    assert etcd_config.unsupported_reason(config) == ""
     strict = dataclasses.replace(config, tls_min_version="TLS1.3")
-    found = etcd_config.unknown(strict)
+    found = etcd_config.unsupported_reason(strict)
     assert told in found and bool(found) == bool(told)

@@ -9,8 +9,8 @@ import pytest
 
 import errors
 from etcd.admin import formatting, health
-from etcd.changelog.events import Chain
-from etcd.changelog.watch_stream import Stream
+from etcd.changelog.events import ContinuityChecker
+from etcd.changelog.watch_stream import WatchStream
 from etcd.client import election, grpc_channel
 from etcd.client.api import Client
 from etcd.offline import salvage, snapshot
@@ -65,9 +65,9 @@ def test_negative_lease_id_can_be_looked_up(cluster):
     request = grpc_channel.messages().LeaseGrantRequest(TTL=600, ID=-5)
     online.transport.call("Lease/LeaseGrant", request)
     online.put("a", "x", -5)
-    chain = Chain(online.members().cluster_id, 1)
-    stream = Stream(online.endpoints[0], cluster.tls, 2)
-    (change,) = next(filter(None, map(chain.follow, stream)))
+    chain = ContinuityChecker(online.members().cluster_id, 1)
+    stream = WatchStream(online.endpoints[0], cluster.tls, 2)
+    (change,) = next(filter(None, map(chain.decode_next, stream)))
     stream.close()
     assert online.granted(change.lease) == online.granted(-5) == 600
 
@@ -77,7 +77,7 @@ def test_election_moves_when_a_lease_ends(cluster):
     online = cluster.client()
     first, second = (election.Election(online, "holder", name) for name in ("etcd/0", "etcd/1"))
     for each in (first, second):
-        each.among(["etcd/0", "etcd/1"])
+        each.set_candidates(["etcd/0", "etcd/1"])
     assert first.campaign() and first.campaign()
     assert not second.campaign()
     assert second.holder() == "etcd/0"
@@ -97,7 +97,7 @@ def test_election_replaces_a_forged_key(cluster):
     online = cluster.client()
     first, second = (election.Election(online, "holder", name) for name in ("etcd-0", "etcd-1"))
     for each in (first, second):
-        each.among(["etcd-0", "etcd-1"])
+        each.set_candidates(["etcd-0", "etcd-1"])
     forged = [("ghost", 0), ("ghost", online.grant(600)), ("etcd-0", 0), ("\x1b[31m", 0)]
     for name, lease in forged:
         online.put("holder", name, lease)
@@ -108,7 +108,7 @@ def test_election_replaces_a_forged_key(cluster):
         second.resign()
     online.put("holder", "etcd-0", online.grant(600))  # in the name of one that is up
     assert second.holder() == "etcd-0" and not second.campaign()
-    first.disown()
+    first.remove_forged_key()
     assert first.holder() == "" and second.campaign()
 
 
@@ -268,7 +268,7 @@ def test_auth_allows_root_and_rejects_others(cluster):
     assert online.observe().members[0].healthy
     assert snapshot.verify(online.snapshot(cluster.folder / "s.db").path).auth_enabled
     with bbolt.File(cluster.folder / "s.db") as file:
-        assert online.auth_revision_of_metrics() == bbolt.auth_revision(file) > 1
+        assert online.auth_revision_from_metrics() == bbolt.auth_revision(file) > 1
     other = Client(online.endpoints, cluster.authority.issue("nobody"), 3)
     with other, pytest.raises(errors.RefusedError, match="authentication is enabled"):
         other.put("a", "2")
@@ -282,27 +282,29 @@ def test_auth_allows_root_and_rejects_others(cluster):
 def test_health_follows_the_loss_of_members(cluster):
     cluster.found(3)
     online = cluster.client(timeout=3)
-    well = health.look(online, quota=8 * 1024**3, certificate_days={"server": 9})
-    assert well.healthy, well.words()
-    assert well.keys()["voters"] == "3" and well.leader is not None
-    shown = formatting.endpoints(online)
+    well = health.check_health(online, quota=8 * 1024**3, certificate_days={"server": 9})
+    assert well.healthy, well.to_text()
+    assert well.to_results()["voters"] == "3" and well.leader is not None
+    shown = formatting.query_endpoints(online)
     assert online.status().endpoint in shown.table()
     major, minor, _ = service.version()
-    assert well.keys()["cluster-version"] == shown.cluster_version == f"{major}.{minor}.0"
+    assert well.to_results()["cluster-version"] == shown.cluster_version == f"{major}.{minor}.0"
     stored = f"{major}.{minor}.0" if minor > 5 else ""
     # etcd 3.6 writes it down some seconds after the start.
     until = time.monotonic() + waiting.NEVER
     while {p.status.storage_version for p in online.statuses() if p.status} != {stored}:
         assert time.monotonic() < until
         time.sleep(0.5)
-    assert {each["storage_version"] for each in formatting.endpoints(online).records()} == {stored}
+    assert {each["storage_version"] for each in formatting.query_endpoints(online).records()} == {
+        stored
+    }
     cluster.nodes[2].stop(9)
-    sick = health.look(online)
+    sick = health.check_health(online)
     assert not sick.healthy and sick.leader is not None
-    assert "etcd-2" in sick.name(sick.members[2].id)
-    assert "connection refused" in sick.words()
+    assert "etcd-2" in sick.member_name(sick.members[2].id)
+    assert "connection refused" in sick.to_text()
     cluster.nodes[1].stop(9)
     cluster.await_no_leader(cluster.nodes[0])
-    dead = health.look(online)
+    dead = health.check_health(online)
     assert not dead.healthy and dead.leader is None
-    assert dead.keys()["problem"] and len(dead.members) == 3
+    assert dead.to_results()["problem"] and len(dead.members) == 3

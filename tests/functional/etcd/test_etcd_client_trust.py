@@ -16,7 +16,7 @@ from etcd.client import https
 from etcd.client.api import Client
 from etcd.server import config as etcd_config
 from etcd.server import service
-from etcd.server.config import Initial
+from etcd.server.config import InitialClusterState
 from tls import certificate, pem_files, store
 from tls.ca import Authorities, Authority, Pair, Usage
 
@@ -40,11 +40,11 @@ class Served:
         cluster.nodes.append(self.node)
         self.node.config = dataclasses.replace(
             self.node.config,
-            server_tls=etcd_config.served_tls(root),
+            server_tls=etcd_config.server_tls_files(root),
             gateway_tls=etcd_config.tls_files(etcd_config.GATEWAY, root),
-            gateway=service.version() >= etcd_config.OWN_GATEWAY,
+            gateway=service.version() >= etcd_config.GATEWAY_CERT_SINCE,
             initial_cluster=f"etcd-0={self.node.peer_url}",
-            initial=Initial.NEW,
+            initial=InitialClusterState.NEW,
             token="t-1",
         )
 

@@ -12,11 +12,11 @@ import pytest
 
 import errors
 from cluster.model import view
-from cluster.model.view import Etcd, Turn
+from cluster.model.view import Etcd, RestartLock
 from etcd.client import connected
 from etcd.server import config as etcd_config
 from etcd.server import service
-from etcd.server.config import Initial
+from etcd.server.config import InitialClusterState
 from hook.reconcile import publish
 from support import waiting
 
@@ -33,7 +33,7 @@ def members(cluster):
         node.config = dataclasses.replace(node.config, advertise_peer_urls=(reached,))
     told = ",".join(f"{n.name}={n.config.advertise_peer_urls[0]}" for n in cluster.nodes)
     for node in cluster.nodes:
-        node.start(initial_cluster=told, token="t", initial=Initial.NEW)
+        node.start(initial_cluster=told, token="t", initial=InitialClusterState.NEW)
     cluster.await_healthy()
     return cluster
 
@@ -53,8 +53,8 @@ class Unit:
     def units(self) -> tuple[view.Unit, ...]:
         return (self.me, *self.others)
 
-    def turn(self) -> Turn:
-        return Turn(self.unit, self.restarted_in)
+    def turn(self) -> RestartLock:
+        return RestartLock(self.unit, self.restarted_in)
 
 
 def look(members, unit: Unit) -> bool:
@@ -75,7 +75,7 @@ def test_proxied_member_keeps_the_restart_lock(members, monkeypatch):
         node.start()
     members.await_healthy(nodes=[node])
     assert look(members, unit)
-    assert connected.dialled(node.client_url, members.tls) == frozenset()
+    assert connected.connected_peers(node.client_url, members.tls) == frozenset()
     listed = members.client(members.nodes[0]).members().members
     there = [m for m in listed if m.name != node.name]
     unit.others = tuple(view.Unit("", member_id=m.id, peer_url=m.peer_urls[0]) for m in there)

@@ -38,7 +38,7 @@ def alarmed(cluster, count: int, *rotten: int):
     online.put("kept", VALUE)
     for number in rotten:
         rot(cluster, cluster.nodes[number])
-    online.arm(view.UNNAMED)
+    online.arm(view.UNATTRIBUTED_CORRUPT)
     return online
 
 
@@ -47,7 +47,7 @@ def test_corrupt_member_is_identified(cluster, rotten):
     online = alarmed(cluster, 3, rotten)
     with pytest.raises(errors.CorruptError):
         online.put("more", "keys")
-    (wrong,) = hash_check.compare(online)
+    (wrong,) = hash_check.identify_corrupt_members(online)
     assert wrong.name == cluster.nodes[rotten].name
     assert online.alarms() == (Alarm(wrong.id, "CORRUPT"),)
     assert [m.name for m in online.observe().members if m.corrupt] == [wrong.name]
@@ -55,7 +55,7 @@ def test_corrupt_member_is_identified(cluster, rotten):
 
 def test_alarm_is_disarmed_if_members_agree(cluster):
     online = alarmed(cluster, 3)
-    assert hash_check.compare(online) == ()
+    assert hash_check.identify_corrupt_members(online) == ()
     assert online.alarms() == ()
     online.put("more", "keys")
 
@@ -63,16 +63,16 @@ def test_alarm_is_disarmed_if_members_agree(cluster):
 def test_tie_identifies_no_member(cluster):
     online = alarmed(cluster, 2, 1)
     with pytest.raises(UndecidedError, match="no majority agrees"):
-        hash_check.compare(online)
-    assert online.alarms() == (view.UNNAMED,)
+        hash_check.identify_corrupt_members(online)
+    assert online.alarms() == (view.UNATTRIBUTED_CORRUPT,)
 
 
 def test_missing_member_prevents_a_verdict(cluster):
     online = alarmed(cluster, 3)
     cluster.nodes[2].stop()
     with pytest.raises(UndecidedError, match="etcd-2 did not report"):
-        hash_check.compare(online)
-    assert online.alarms() == (view.UNNAMED,)
+        hash_check.identify_corrupt_members(online)
+    assert online.alarms() == (view.UNATTRIBUTED_CORRUPT,)
 
 
 @pytest.mark.parametrize(("rotten", "started", "differs"), [(0, 1, 1), (1, 1, 2)])
@@ -84,8 +84,8 @@ def test_startup_check_counts_differing_peers(cluster, rotten, started, differs)
     rot(cluster, cluster.nodes[rotten])
     node = cluster.nodes[started]
     node.stop()
-    failure = exit_reason.reason(node.start().wait_end())
-    assert failure.differs == differs
-    assert not failure.data_broken
+    failure = exit_reason.parse_failure(node.start().wait_end())
+    assert failure.differing_members == differs
+    assert not failure.blames_data
     node.start(compare=False)
     cluster.await_healthy(nodes=[node])

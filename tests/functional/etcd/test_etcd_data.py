@@ -16,14 +16,14 @@ import pytest
 import errors
 from cluster.analysis import revision_bump
 from cluster.model import generation
-from cluster.model.generation import Detail, Generation
+from cluster.model.generation import Generation, SourceDetail
 from etcd.client import grpc_channel
 from etcd.datadir import inspection
-from etcd.datadir.root import Root
+from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.offline import etcdutl, integrity, salvage, snapshot
 from etcd.server import exit_reason, service
-from etcd.server.config import Initial
+from etcd.server.config import InitialClusterState
 from etcd.server.exit_reason import Failure, FailureKind
 from etcd.storage import bbolt
 from etcd.storage import wal as storage_wal
@@ -65,7 +65,7 @@ def test_disk_facts_match_member_status(one):
     status, revision = online.status(), online.revision()
     membership = online.members()
     one.nodes[0].stop()
-    facts = inspection.disk_facts(one.nodes[0].data_dir)
+    facts = inspection.read_facts(one.nodes[0].data_dir)
     assert facts is not None
     assert facts.revision == revision
     assert facts.term >= status.raft_term and facts.index >= status.raft_index
@@ -77,7 +77,7 @@ def test_disk_facts_match_member_status(one):
 
 
 def test_reading_does_not_disturb_member(one):
-    facts = inspection.disk_facts(one.nodes[0].data_dir)
+    facts = inspection.read_facts(one.nodes[0].data_dir)
     assert facts is not None and facts.index > 30
     one.client().put("still", "there")
 
@@ -85,12 +85,12 @@ def test_reading_does_not_disturb_member(one):
 def test_torn_wal_counts_complete_records(one):
     one.nodes[0].stop(signal.SIGKILL)
     log = sorted((one.nodes[0].data_dir / "member" / "wal").glob("*.wal"))[-1]
-    before = inspection.disk_facts(one.nodes[0].data_dir)
+    before = inspection.read_facts(one.nodes[0].data_dir)
     content = log.read_bytes()
     end = len(content.rstrip(b"\0"))
     with log.open("r+b") as file:
         file.truncate(end - 5)
-    after = inspection.disk_facts(one.nodes[0].data_dir)
+    after = inspection.read_facts(one.nodes[0].data_dir)
     assert before is not None and after is not None
     assert before.index - 2 <= after.index <= before.index
 
@@ -103,12 +103,12 @@ def test_lagging_follower_compares_lower(cluster):
         online.put(f"{number}", "x")
     for node in cluster.nodes[:2]:
         node.stop()
-    facts = [inspection.disk_facts(node.data_dir) for node in cluster.nodes]
+    facts = [inspection.read_facts(node.data_dir) for node in cluster.nodes]
     assert facts[2] < min(facts[0], facts[1])  # type: ignore[operator,type-var]
 
 
 def test_missing_data_has_no_facts(tmp_path):
-    assert inspection.disk_facts(tmp_path) is None
+    assert inspection.read_facts(tmp_path) is None
     assert storage_wal.member_ids(tmp_path) is None
     assert not inspection.has_data(tmp_path)
 
@@ -276,7 +276,7 @@ def test_salvage_keeps_acknowledged_writes(cluster):
         online.put(f"{number}", "x")
     for node in cluster.nodes:
         node.stop(signal.SIGKILL)
-    survivor = max(cluster.nodes, key=lambda n: inspection.disk_facts(n.data_dir))  # type: ignore[arg-type,return-value]
+    survivor = max(cluster.nodes, key=lambda n: inspection.read_facts(n.data_dir))  # type: ignore[arg-type,return-value]
     before = sorted(p.stat().st_mtime_ns for p in survivor.data_dir.rglob("*"))
     info = salvage.salvage(survivor.data_dir, cluster.folder / "work", timeout=30)
     assert sorted(p.stat().st_mtime_ns for p in survivor.data_dir.rglob("*")) == before
@@ -294,7 +294,7 @@ def test_salvage_reports_damaged_database(one):
     with pytest.raises(errors.DataError, match="its database is corrupt"):
         salvage.salvage(one.nodes[0].data_dir, one.folder / "work", timeout=30)
     with pytest.raises(errors.DataError, match="cannot be read"):
-        inspection.disk_facts(one.nodes[0].data_dir)
+        inspection.read_facts(one.nodes[0].data_dir)
 
 
 def test_restored_alarms_can_be_disarmed(cluster):
@@ -331,12 +331,12 @@ def test_removed_member_exit_is_recognised(cluster):
     joined.stop()
     online.remove(member.id)
     joined.start()
-    found = exit_reason.reason(joined.wait_end())
+    found = exit_reason.parse_failure(joined.wait_end())
     assert found is not None and found.kind is FailureKind.REMOVED
     listed = {m.id for m in online.members().members}
-    assert integrity.confirms(found, joined.data_dir, listed)
-    assert not integrity.confirms(found, joined.data_dir, listed | {member.id})
-    assert not integrity.confirms(found, joined.data_dir, None)
+    assert integrity.confirm_failure(found, joined.data_dir, listed)
+    assert not integrity.confirm_failure(found, joined.data_dir, listed | {member.id})
+    assert not integrity.confirm_failure(found, joined.data_dir, None)
 
 
 def test_damaged_data_exit_is_recognised(one):
@@ -347,21 +347,21 @@ def test_damaged_data_exit_is_recognised(one):
     flip(wal, good.index(b"value-7"))
     failure = ended(node)
     assert failure.kind is FailureKind.BAD_WAL, failure
-    assert integrity.confirms(failure, node.data_dir, None)
+    assert integrity.confirm_failure(failure, node.data_dir, None)
     wal.write_bytes(good)
-    assert not integrity.confirms(failure, node.data_dir, None)
+    assert not integrity.confirm_failure(failure, node.data_dir, None)
     node.log.write_text("")
     database = node.data_dir / "member" / "snap" / "db"
     good = database.read_bytes()
     database.write_bytes(b"\0" * 16384 + good[16384:])
     failure = ended(node)
     assert failure.kind is FailureKind.CORRUPT, failure
-    assert integrity.confirms(failure, node.data_dir, None)
+    assert integrity.confirm_failure(failure, node.data_dir, None)
     database.write_bytes(good)
-    assert not integrity.confirms(failure, node.data_dir, None)
-    assert not integrity.confirms(Failure(BAD_WAL, "", last_index=2), node.data_dir, None)
+    assert not integrity.confirm_failure(failure, node.data_dir, None)
+    assert not integrity.confirm_failure(Failure(BAD_WAL, "", last_index=2), node.data_dir, None)
     _, last = storage_wal.last_entry(node.data_dir)
-    assert integrity.confirms(Failure(BAD_WAL, "", last_index=last), node.data_dir, None)
+    assert integrity.confirm_failure(Failure(BAD_WAL, "", last_index=last), node.data_dir, None)
 
 
 @pytest.mark.slow
@@ -369,7 +369,7 @@ def test_any_bad_wal_byte_is_recognised(one):
     """etcd's error depends on the damaged byte: a length, a tag, a type or a checksum."""
     node = one.nodes[0]
     node.stop()
-    (log,) = storage_wal.logs(node.data_dir)
+    (log,) = storage_wal.log_files(node.data_dir)
     good, ends = log.read_bytes(), [0, *(record.end for record in storage_wal.records(log))]
     owner, entry = ends[1], ends[-8]  # the second record holds the member ID
     served = 0
@@ -380,9 +380,9 @@ def test_any_bad_wal_byte_is_recognised(one):
             node.stop()
             served += 1
         else:
-            failure = exit_reason.reason(node.wait_end())
+            failure = exit_reason.parse_failure(node.wait_end())
             assert failure is not None and failure.kind is BAD_WAL, (at, failure)
-            assert integrity.confirms(failure, node.data_dir, None), (at, failure)
+            assert integrity.confirm_failure(failure, node.data_dir, None), (at, failure)
         log.write_bytes(good)
         node.log.write_text("")
     assert served < 12  # etcd treats some bad bytes as a torn write
@@ -398,12 +398,14 @@ def test_missing_or_old_file_is_damage(cluster, damage):
         if number == 3:
             node.stop()
             old = (node.data_dir / "member" / "snap" / "db").read_bytes()
-            assert not integrity.database_broken(node.data_dir)
+            assert not integrity.is_database_damaged(node.data_dir)
             node.start()
             cluster.await_healthy()
     node.stop()
-    assert not integrity.log_broken(node.data_dir) and not integrity.database_broken(node.data_dir)
-    (log,) = storage_wal.logs(node.data_dir)
+    assert not integrity.is_wal_damaged(node.data_dir) and not integrity.is_database_damaged(
+        node.data_dir
+    )
+    (log,) = storage_wal.log_files(node.data_dir)
     database = node.data_dir / "member" / "snap" / "db"
     if damage == "no log":
         log.unlink()
@@ -414,8 +416,8 @@ def test_missing_or_old_file_is_damage(cluster, damage):
     else:
         database.write_bytes(old)
     of_log = damage in ("no log", "a gap")
-    assert integrity.log_broken(node.data_dir) is of_log
-    assert integrity.database_broken(node.data_dir) is not of_log
+    assert integrity.is_wal_damaged(node.data_dir) is of_log
+    assert integrity.is_database_damaged(node.data_dir) is not of_log
 
 
 def test_crafted_server_name_is_ignored(
@@ -439,7 +441,7 @@ def test_crafted_server_name_is_ignored(
             )
     eventually(lambda: all(name in node.log.read_text() for name in names))
     node.stop()
-    assert exit_reason.reason(exit_reason.lines(node.log.read_text())) is None
+    assert exit_reason.parse_failure(exit_reason.split_lines(node.log.read_text())) is None
     node.tls.cert.write_text("nonsense")
     failure = ended(node)
     assert failure.kind is FailureKind.CERTIFICATE, failure
@@ -471,9 +473,9 @@ def test_port_in_use_exit_is_recognised(one):
     other.start(
         listen_client_urls=taken_url,
         initial_cluster=f"other={other.peer_url}",
-        initial=Initial.NEW,
+        initial=InitialClusterState.NEW,
     )
-    found = exit_reason.reason(other.wait_end())
+    found = exit_reason.parse_failure(other.wait_end())
     assert found is not None and found.kind is FailureKind.ADDRESS, found
 
 
@@ -482,7 +484,7 @@ def test_member_mismatch_exit_is_recognised(one):
     other.start(
         initial_cluster=f"{other.name}={other.peer_url},etcd-0={one.nodes[0].peer_url}",
     )
-    found = exit_reason.reason(other.wait_end())
+    found = exit_reason.parse_failure(other.wait_end())
     assert found is not None and found.kind is FailureKind.MISMATCH, found
 
 
@@ -499,7 +501,7 @@ def serves(cluster: etcd_cluster.Cluster) -> bool:
 def ended(node: etcd_cluster.Node) -> Failure:
     node.start()
     lines = node.wait_end()
-    found = exit_reason.reason(lines)
+    found = exit_reason.parse_failure(lines)
     assert found is not None, lines[-5:]
     return found
 
@@ -557,16 +559,16 @@ def watched(cluster, node, revision: int) -> str:
 def test_second_restore_compacts_watchers(one):
     path = taken(one)
     snapshotted = snapshot.verify(path).revision
-    begins = revision_bump.begin(snapshot=snapshotted, live=one.client().revision())
+    begins = revision_bump.first_revision(snapshot=snapshotted, live=one.client().revision())
     first, node = restarted(one, path, bump=begins - snapshotted)
     assert first.revision() == begins
     newest = [first.put("key-00", f"of the first {number}") for number in range(3)][-1]
     assert newest == begins + 3
     node.stop()  # from here on, only its record and its disk are used
 
-    record = Generation(2, "t-2", generation.Source.BACKUP, (), Detail(high=begins))
-    facts = inspection.disk_facts(node.data_dir)
-    again = revision_bump.begin(snapshot=snapshotted, disks=[facts], record=record)
+    record = Generation(2, "t-2", generation.Source.BACKUP, (), SourceDetail(high=begins))
+    facts = inspection.read_facts(node.data_dir)
+    again = revision_bump.first_revision(snapshot=snapshotted, disks=[facts], record=record)
     assert again > newest + revision_bump.MARGIN - 10
     second, node = restarted(one, path, token="t-3", at="third", bump=again - snapshotted)
     assert second.revision() == again
@@ -596,17 +598,17 @@ def test_highest_safe_revision_restores(one):
 def test_rejected_joiner_has_no_data(cluster, tmp_path):
     """etcd creates an empty database before it learns that the member list has changed."""
     cluster.found(1)
-    root = Root(tmp_path / "root", owner=None)
+    root = DataRoot(tmp_path / "root", owner=None)
     root.ensure()
     stamp = Stamp("t-1", 1, None, "etcd-1")
-    node = cluster.node(initial=Initial.EXISTING)
+    node = cluster.node(initial=InitialClusterState.EXISTING)
     there = f"{cluster.nodes[0].name}={cluster.nodes[0].peer_url}"
     node.start(
-        data_dir=root.new_current(stamp), initial_cluster=f"{there},etcd-1={node.peer_url}"
+        data_dir=root.create_current(stamp), initial_cluster=f"{there},etcd-1={node.peer_url}"
     ).process.wait(waiting.NEVER)
     assert [path.name for path in root.etcd_dir.rglob("*") if path.is_file()] == ["db"]
-    assert root.disk().token is None
-    root.new_current(stamp)
+    assert root.inspect_disk().token is None
+    root.create_current(stamp)
     assert not list(root.etcd_dir.iterdir())
 
 
@@ -614,9 +616,9 @@ def test_database_without_wal_counts_as_data(cluster, tmp_path):
     cluster.found(1)
     cluster.client().put("kept", "value")
     cluster.nodes[0].stop()
-    root = Root(tmp_path / "root", owner=None)
+    root = DataRoot(tmp_path / "root", owner=None)
     root.ensure()
-    place = root.new_current(Stamp("t-1", 1, None, "etcd-0")) / "member" / "snap"
+    place = root.create_current(Stamp("t-1", 1, None, "etcd-0")) / "member" / "snap"
     place.mkdir(parents=True)
     shutil.copy(cluster.nodes[0].data_dir / "member" / "snap" / "db", place)
-    assert root.disk().token == "t-1"
+    assert root.inspect_disk().token == "t-1"

@@ -15,16 +15,16 @@ import errors
 from cluster.model import rotation_record
 from cluster.model.rotation_record import Stage
 from etcd.client.api import Client
-from etcd.datadir.root import Root
+from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.server import config as etcd_config
-from etcd.server.config import Initial
+from etcd.server.config import InitialClusterState
 from keeper import fencing
-from keeper.fencing import Guard, Known
+from keeper.fencing import FenceGuard, KnownPeers
 from support import keeper_config, waiting
 from tls import ca, generation_uri, pem_files, store
 from tls.ca import Authority
-from tls.generation_uri import Served
+from tls.generation_uri import GenerationId
 
 TOKENS = ("0123456789abcdef", "fedcba9876543210")
 
@@ -49,12 +49,12 @@ class Members:
             nodes.append(node)
         initial = ",".join(f"{n.name}={n.peer_url}" for n in nodes)
         for node in nodes:
-            node.start(initial_cluster=initial, token=token, initial=Initial.NEW)
+            node.start(initial_cluster=initial, token=token, initial=InitialClusterState.NEW)
         self.cluster.await_healthy(nodes=nodes)
         return nodes
 
     def say(self, index: int, number: int, token: str) -> None:
-        uris = [Served.of(number, token).uri] if number else []
+        uris = [GenerationId.of(number, token).uri] if number else []
         pair = self.ca.sign(f"etcd-{index}", ("127.0.0.1", "localhost"), uris=uris)
         chain = self.ca.with_links(pair.cert)
         self.disks[index].publish("peer", chain, pair.key, self.ca.ca)
@@ -81,12 +81,14 @@ def test_members_present_their_generation(members, cluster):
     nodes = members.found(3, 1, TOKENS[0])
     online = cluster.client()
     assert len(online.members().members) == 3
-    first = Served.of(1, TOKENS[0])
+    first = GenerationId.of(1, TOKENS[0])
     urls = [node.peer_url for node in nodes]
-    assert generation_uri.ask_all(urls, members.peer(0)) == dict.fromkeys(urls, first)
+    assert generation_uri.probe_peers(urls, members.peer(0)) == dict.fromkeys(urls, first)
     # Re-issued under the running etcd; members go on talking to each other.
     members.say(2, 2, TOKENS[1])
-    assert generation_uri.ask_all([urls[2]], members.peer(0)) == {urls[2]: Served.of(2, TOKENS[1])}
+    assert generation_uri.probe_peers([urls[2]], members.peer(0)) == {
+        urls[2]: GenerationId.of(2, TOKENS[1])
+    }
     nodes[1].stop()
     nodes[1].start()
     cluster.await_healthy()
@@ -114,10 +116,10 @@ def test_old_majority_stops_for_later_generation(members, cluster, tmp_path, rot
     survivor = old[0].peer_url
     guards, roots = [], {}
     for index in (1, 2):
-        root = Root(tmp_path / f"root-{index}", owner=None)
-        root.new_current(Stamp(TOKENS[0], 1, None, f"etcd-{index}"))
+        root = DataRoot(tmp_path / f"root-{index}", owner=None)
+        root.create_current(Stamp(TOKENS[0], 1, None, f"etcd-{index}"))
         others = {n.peer_url: n.name for n in old if n is not old[index]}
-        known = Known(str(tmp_path), str(root.path), others, {})
+        known = KnownPeers(str(tmp_path), str(root.path), others, {})
         told, config = tmp_path / f"fence-{index}.json", tmp_path / f"keeper-{index}.json"
         told.write_text(known.to_json())
         tls = cluster.tls
@@ -126,12 +128,12 @@ def test_old_majority_stops_for_later_generation(members, cluster, tmp_path, rot
         )
         node = old[index]
         guards.append(
-            Guard(lambda: None, told, config, members.peer(index),
+            FenceGuard(lambda: None, told, config, members.peer(index),
                         lambda n=node: n.process is not None, node.stop)
         )  # fmt: skip
         roots[index] = root
     until = time.monotonic() + waiting.NEVER
-    while any(guard.look() != fencing.CALM for guard in guards):
+    while any(guard.look() != fencing.NORMAL_INTERVAL for guard in guards):
         assert time.monotonic() < until, "all take part"
         time.sleep(0.2)
     assert all(node.process for node in old)
@@ -142,7 +144,9 @@ def test_old_majority_stops_for_later_generation(members, cluster, tmp_path, rot
     members.say(0, 2, TOKENS[1])
     new = dataclasses.replace(old[0].config, data_dir=tmp_path / "new")
     old[0].config = new
-    old[0].start(initial_cluster=f"etcd-0={survivor}", token=TOKENS[1], initial=Initial.NEW)
+    old[0].start(
+        initial_cluster=f"etcd-0={survivor}", token=TOKENS[1], initial=InitialClusterState.NEW
+    )
     cluster.await_healthy(nodes=[old[0]])
     until = time.monotonic() + waiting.NEVER
     while any(old[index].process for index in (1, 2)):
@@ -163,7 +167,7 @@ def test_untrusted_peer_cannot_fence(members, cluster, tmp_path):
     members.found(1, 1, TOKENS[0])
     other = Members(cluster, tmp_path / "other", Authority.create("another peer CA"))
     (stranger,) = other.found(1, 9, TOKENS[1])
-    assert generation_uri.ask_all([stranger.peer_url], members.peer(0)) == {}
+    assert generation_uri.probe_peers([stranger.peer_url], members.peer(0)) == {}
 
 
 def test_members_with_links_form_cluster_and_reject_old_ca(members, cluster):
@@ -175,7 +179,7 @@ def test_members_with_links_form_cluster_and_reject_old_ca(members, cluster):
     members.rotate(until=Stage.SHOW)
     nodes = members.found(2, 1, TOKENS[0])
     urls = [node.peer_url for node in nodes]
-    assert len(generation_uri.ask_all(urls, members.peer(0))) == 2
+    assert len(generation_uri.probe_peers(urls, members.peer(0))) == 2
     assert not [error for node in nodes for error in _refused_handshakes(node)]
 
     # While client access is blocked, the client port presents the same chain to the charm.
@@ -188,8 +192,10 @@ def test_members_with_links_form_cluster_and_reject_old_ca(members, cluster):
     # The holder of a retired CA's key can neither fence the members nor connect to them.
     retired = Members(cluster, members.folder / "retired", oldest_linked)
     (old,) = retired.found(1, 9, TOKENS[1])
-    assert generation_uri.ask_all([old.peer_url], members.peer(0)) == {}
-    assert generation_uri.ask_all(urls[:1], retired.peer(0)) == {urls[0]: Served.of(1, TOKENS[0])}
+    assert generation_uri.probe_peers([old.peer_url], members.peer(0)) == {}
+    assert generation_uri.probe_peers(urls[:1], retired.peer(0)) == {
+        urls[0]: GenerationId.of(1, TOKENS[0])
+    }
     _wait_until(lambda: _refused_handshakes(nodes[0]))
 
 

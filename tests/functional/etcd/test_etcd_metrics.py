@@ -15,7 +15,7 @@ import pytest
 
 from backup import keeper_files
 from keeper import metrics
-from keeper.monitor import Sight, Watch
+from keeper.monitor import ClusterMonitor, Reachability
 from relations import cos
 from support import keeper_config
 
@@ -69,14 +69,14 @@ def serve(cluster, folder) -> metrics.Exporter:
     )
     path = folder / "keeper.json"
     path.write_text(config.to_json())
-    watched = Watch(lambda: None, path)
+    watched = ClusterMonitor(lambda: None, path)
 
-    def sight() -> Sight | None:
-        watched.look()
-        return watched.sight
+    def sight() -> Reachability | None:
+        watched.poll()
+        return watched.reachability
 
     made = metrics.Exporter(path, folder / "status.json", tls, sight)
-    made.follow()
+    made.apply_config()
     return made
 
 

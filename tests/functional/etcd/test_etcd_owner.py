@@ -18,7 +18,7 @@ import pytest
 
 import errors
 from etcd.datadir import inspection, stamp
-from etcd.datadir.root import Root
+from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.offline import salvage
 from etcd.release import dry_run
@@ -62,14 +62,14 @@ def secret(at):
 
 @pytest.fixture
 def root(at):
-    made = Root(at / "etcd", owner=other_user.NAME)
+    made = DataRoot(at / "etcd", owner=other_user.NAME)
     made.ensure()
     return made
 
 
 def begun(root, stamp=ONE, content="of etcd"):
     """Return a data root with current data that etcd has written to."""
-    directory = root.new_current(stamp)
+    directory = root.create_current(stamp)
     assert other_user.run(*other_user.WRITE, directory / "file", content) == ""
     return directory
 
@@ -114,14 +114,14 @@ def test_etcd_user_cannot_create_links(root, secret, name):
         assert other_user.run("mv", each, f"{each}.away") is None
 
 
-def former(at: pathlib.Path) -> Root:
+def former(at: pathlib.Path) -> DataRoot:
     """Create a data root as earlier revisions left it, wholly owned by the etcd user."""
     path = at / "former"
     for folder in ("current/etcd", "kept/20260101T000000.000000Z-g1-cccccccc/etcd"):
         (path / folder).mkdir(parents=True)
         (path / folder / "file").write_text("data")
         (path / folder).parent.joinpath("stamp.json").write_text(ONE.to_json())
-    for mark in (inspection.CLOSED, stamp.FENCED):  # empty, as on a full disk
+    for mark in (inspection.CLOSED_MARKER, stamp.FENCE_FILE):  # empty, as on a full disk
         (path / "current" / mark).touch()
     (path / "prepared" / TWO.token / "etcd").mkdir(parents=True)
     (path / "prepared" / TWO.token / "stamp.json").write_text(TWO.to_json())
@@ -129,24 +129,24 @@ def former(at: pathlib.Path) -> Root:
         for each in (folder, *(os.path.join(folder, name) for name in (*folders, *names))):
             os.chown(each, other_user.UID, other_user.UID)
         os.chmod(folder, 0o700)
-    return Root(path, owner=other_user.NAME)
+    return DataRoot(path, owner=other_user.NAME)
 
 
 def test_old_data_root_is_reclaimed_intact(at):
     root = former(at)
-    assert root.guard()
-    assert not root.guard() and not root.ensure()
+    assert root.reclaim_ownership()
+    assert not root.reclaim_ownership() and not root.ensure()
     assert modes(root.path)["current"] == (0, 0o710)
     assert modes(root.current) == {
         ".": (0, 0o710),
         "etcd": (other_user.UID, 0o700),
         "stamp.json": (0, 0o600),
-        inspection.CLOSED: (0, 0o600),
-        stamp.FENCED: (0, 0o600),
+        inspection.CLOSED_MARKER: (0, 0o600),
+        stamp.FENCE_FILE: (0, 0o600),
     }
-    assert root.stamp() == ONE and root.prepared() == (TWO.token,)
-    assert root.is_closed() and (root.current / stamp.FENCED).read_text() == ""
-    (kept,) = root.kept()
+    assert root.stamp() == ONE and root.prepared_tokens() == (TWO.token,)
+    assert root.blocks_clients() and (root.current / stamp.FENCE_FILE).read_text() == ""
+    (kept,) = root.list_retained()
     assert kept.stamp == ONE and (kept.path / "etcd" / "file").read_text() == "data"
     assert other_user.run("cat", root.etcd_dir / "file") == "data"
     assert other_user.run(*other_user.LINK, "/x", root.path / "fetched") is None
@@ -161,7 +161,7 @@ def test_reclaim_follows_no_link(at, secret, name):
     root.ensure()
     assert not (root.path / name).is_symlink()
     (root.path / "fetched").mkdir(exist_ok=True)
-    root.set_aside("and go on")
+    root.move_aside("and go on")
 
 
 def test_linked_or_open_stamp_is_not_trusted(at, secret):
@@ -169,10 +169,10 @@ def test_linked_or_open_stamp_is_not_trusted(at, secret):
     kept = next(root.kept_dir.iterdir())
     assert other_user.run("ln", "-sf", secret, kept / "stamp.json") == ""
     with (root.current / "stamp.json").open("r+") as open_before:
-        root.guard()
+        root.reclaim_ownership()
         open_before.write("{}")
     assert root.stamp() == ONE
-    assert root.kept()[0].stamp is None and not (kept / "stamp.json").exists()
+    assert root.list_retained()[0].stamp is None and not (kept / "stamp.json").exists()
 
 
 def test_linked_current_is_reported_and_kept(at, secret):
@@ -201,7 +201,7 @@ def plant(kind: str, secret: pathlib.Path, path: pathlib.Path) -> None:
 def test_move_to_storage_rejects_special_files(at, root, secret, kind):
     plant(kind, secret, begun(root) / "planted")
     with pytest.raises(errors.DataError, match="planted is a link or a special file"):
-        root.copy_to(Root(at / "storage", owner=other_user.NAME))
+        root.copy_to(DataRoot(at / "storage", owner=other_user.NAME))
     assert root.stamp() == ONE and not (at / "storage" / "current").exists()
 
 
@@ -221,9 +221,9 @@ def test_special_file_reads_as_damaged_data(root, name, kind):
 @pytest.mark.parametrize("kind", PLANTS)
 def test_move_retained_rejects_special_files(at, root, secret, kind):
     plant(kind, secret, begun(root) / "planted")
-    root.set_aside("restore")
+    root.move_aside("restore")
     with pytest.raises(errors.DataError, match="planted is a link or a special file"):
-        root.move(root.kept()[0], at / "elsewhere")
+        root.move_retained(root.kept()[0], at / "elsewhere")
     assert (root.kept()[0].path / "etcd" / "file").read_text() == "of etcd\n"
 
 
@@ -256,12 +256,12 @@ def test_etcd_on_a_copy_runs_unprivileged(at, root, what, monkeypatch):
         return
     monkeypatch.setattr(dry_run, "_copy", lambda _, __, data, ___: data.mkdir())
     config = etcd_config.Config("etcd-0", root.etcd_dir, (3, 6, 16), (), (), (), ())
-    assert dry_run.why_not(program, config, at / "taken.db", at / "work") == ends
+    assert dry_run.find_problem(program, config, at / "taken.db", at / "work") == ends
 
 
 @pytest.mark.parametrize("kind", PLANTS)
 def test_prepare_rejects_special_files(root, secret, kind):
-    folder = root.preparing(TWO)
+    folder = root.begin_prepare(TWO)
     (folder / "etcd").mkdir(mode=0o777)
     os.chmod(folder / "etcd", 0o777)  # as a careless tool might leave it
     if kind == "hard":
@@ -271,17 +271,17 @@ def test_prepare_rejects_special_files(root, secret, kind):
     else:
         (folder / "etcd" / "planted").symlink_to(secret if kind == "link" else secret.parent)
     with pytest.raises(errors.DataError, match="planted is a link or a special file"):
-        root.prepare_done(TWO.token)
+        root.finish_prepare(TWO.token)
     assert root.prepared() == ()
 
 
 def test_move_to_shared_directory_is_complete(at, root):
     begun(root)
-    root.set_aside("restore")
+    root.move_aside("restore")
     place = at / "home"
     place.mkdir()
     os.chown(place, other_user.UID, other_user.UID)
-    target = root.move(root.kept()[0], place)
+    target = root.move_retained(root.kept()[0], place)
     assert modes(target)["etcd"] == (other_user.UID, 0o700) and modes(target)["."][0] == 0
     assert (target / "etcd" / "file").read_text() == "of etcd\n" and root.kept() == ()
 
@@ -289,7 +289,7 @@ def test_move_to_shared_directory_is_complete(at, root):
 @pytest.mark.parametrize("planted", ["target", "part", "way"])
 def test_move_survives_planted_target(at, root, secret, planted):
     begun(root)
-    root.set_aside("restore")
+    root.move_aside("restore")
     kept, place = root.kept()[0], at / "home"
     place.mkdir()
     os.chown(place, other_user.UID, other_user.UID)
@@ -297,7 +297,7 @@ def test_move_survives_planted_target(at, root, secret, planted):
         assert (
             other_user.run(*other_user.LINK, secret.parent, place / f"{kept.path.name}.part") == ""
         )
-        root.move(kept, place)
+        root.move_retained(kept, place)
         assert (place / kept.path.name / "etcd" / "file").read_text() == "of etcd\n"
         return
     if planted == "target":
@@ -306,13 +306,13 @@ def test_move_survives_planted_target(at, root, secret, planted):
         assert other_user.run(*other_user.LINK, secret.parent, place / "data") == ""
         place /= "data"
     with pytest.raises(errors.DataError, match=f"stays in {kept.path}"):
-        root.move(kept, place)
+        root.move_retained(kept, place)
     assert (root.kept()[0].path / "etcd" / "file").read_text() == "of etcd\n"
 
 
 def test_only_root_owned_links_are_followed(at, secret):
     (at / "link").symlink_to(secret.parent)
-    with files.reached(at / "link" / "below", create=True) as directory:
+    with files.open_directory_safely(at / "link" / "below", create=True) as directory:
         assert files.path_of(directory) == secret.parent / "below"
     (secret.parent / "below").rmdir()
     users = at / "users"
@@ -321,11 +321,11 @@ def test_only_root_owned_links_are_followed(at, secret):
     (users / "link").symlink_to(secret.parent)
     with (
         pytest.raises(OSError, match="not root's"),
-        files.reached(users / "link" / "x", create=True),
+        files.open_directory_safely(users / "link" / "x", create=True),
     ):
         pass
     (at / "loop").symlink_to("loop")
-    with pytest.raises(OSError, match="not root's"), files.reached(at / "loop"):
+    with pytest.raises(OSError, match="not root's"), files.open_directory_safely(at / "loop"):
         pass
 
 

@@ -38,7 +38,7 @@ def tried(cluster: etcd_cluster.Cluster, program: pathlib.Path, folder: pathlib.
     online.snapshot(taken, node.client_url)
     config = dataclasses.replace(node.config, version=service.version(program))
     try:
-        return dry_run.why_not(program, config, taken, folder / "rehearsal")
+        return dry_run.find_problem(program, config, taken, folder / "rehearsal")
     finally:
         assert not (folder / "rehearsal").exists()
         online.health()  # the cluster is unaffected
@@ -67,7 +67,7 @@ def test_newer_raft_snapshots_are_skipped(
     while dry_run.newest_snapshot(node.data_dir) == before:
         assert time.monotonic() < until
         time.sleep(0.1)
-    assert dry_run.why_not(etcd / "etcd", node.config, taken, tmp_path / "rehearsal") == ""
+    assert dry_run.find_problem(etcd / "etcd", node.config, taken, tmp_path / "rehearsal") == ""
 
 
 @pytest.mark.parametrize(
@@ -127,17 +127,19 @@ def test_stale_learner_records_are_found(monkeypatch: pytest.MonkeyPatch, tmp_pa
         online = cluster.client(cluster.nodes[0])
         online.snapshot(tmp_path / "before.db", cluster.nodes[0].client_url)
         members = online.members().members
-        wrong = dry_run.misread(tmp_path / "before.db", members)
+        wrong = dry_run.membership_mismatches(tmp_path / "before.db", members)
         assert wrong == ["etcd-1 as a learner", "etcd-2 as a learner"]
         restarted(monkeypatch, cluster, release((3, 5)))
         online.snapshot(tmp_path / "after.db", cluster.nodes[0].client_url)
-        assert dry_run.misread(tmp_path / "after.db", members) == []
+        assert dry_run.membership_mismatches(tmp_path / "after.db", members) == []
         last = cluster.client(cluster.nodes[2])  # it ran the early patch release at the promotions
         last.snapshot(tmp_path / "last.db")
-        assert dry_run.misread(tmp_path / "last.db", members) == ["etcd-1 as a learner"]
+        assert dry_run.membership_mismatches(tmp_path / "last.db", members) == [
+            "etcd-1 as a learner"
+        ]
         last.rewrite_voters()
         last.snapshot(tmp_path / "last.db")
-        assert dry_run.misread(tmp_path / "last.db", members) == []
+        assert dry_run.membership_mismatches(tmp_path / "last.db", members) == []
         assert last.members().members == members
 
 
@@ -155,9 +157,11 @@ def test_upgrade_to_3_7_needs_raft_snapshot(
         taken, program = tmp_path / "taken.db", release((3, 7)) / "etcd"
         online.snapshot(taken, node.client_url)
         config = dataclasses.replace(node.config, version=service.version(program))
-        alone = dry_run.why_not(program, config, taken, tmp_path / "rehearsal")
+        alone = dry_run.find_problem(program, config, taken, tmp_path / "rehearsal")
         assert "unmarshal should never fail" in alone
-        assert not dry_run.why_not(program, config, taken, tmp_path / "rehearsal", node.config)
+        assert not dry_run.find_problem(
+            program, config, taken, tmp_path / "rehearsal", node.config
+        )
 
 
 @pytest.mark.parametrize(("runs", "to"), [((3, 6), (3, 5)), ((3, 7), (3, 6))])
@@ -175,18 +179,20 @@ def test_idle_cluster_can_be_downgraded(
         taken, program = tmp_path / "taken.db", release(to) / "etcd"
         online.snapshot(taken, node.client_url)
         config = dataclasses.replace(node.config, version=service.version(program))
-        assert not dry_run.why_not(program, config, taken, tmp_path / "rehearsal", node.config)
+        assert not dry_run.find_problem(
+            program, config, taken, tmp_path / "rehearsal", node.config
+        )
 
         lowered = f"{to[0]}.{to[1]}.0"
         assert not any(member.downgrading for member in online.observe().members)
-        assert downgrade.lower(cluster.client, lowered, 120)
+        assert downgrade.downgrade_storage(cluster.client, lowered, 120)
         assert all(member.downgrading for member in online.observe().members)
         downgrade.cancel(online)
         downgrade.cancel(online)
         until = time.monotonic() + 30
         while online.cluster_version() == lowered and time.monotonic() < until:
             time.sleep(0.5)
-        assert downgrade.lower(cluster.client, lowered, 120)
+        assert downgrade.downgrade_storage(cluster.client, lowered, 120)
         monkeypatch.setattr(service, "INSTALLED", release(to))
         for each in (node, cluster.nodes[2], cluster.nodes[0]):
             each.stop()
@@ -214,4 +220,4 @@ def test_v2_keys_block_upgrade_to_3_6(monkeypatch: pytest.MonkeyPatch, tmp_path:
         taken, program = tmp_path / "taken.db", release((3, 6)) / "etcd"
         cluster.client().snapshot(taken, node.client_url)
         config = dataclasses.replace(node.config, version=service.version(program))
-        assert "v2" in dry_run.why_not(program, config, taken, tmp_path / "rehearsal")
+        assert "v2" in dry_run.find_problem(program, config, taken, tmp_path / "rehearsal")

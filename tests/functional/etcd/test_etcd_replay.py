@@ -33,7 +33,7 @@ def test_offline_hash_matches_etcd(cluster, history):
     newest = history.bases[-1]
     for revision in {newest.revision, (newest.revision + newest.compacted) // 2}:
         told = online.hash_kv(cluster.nodes[0].client_url, revision)
-        assert kv_hash.agrees(newest.path, told.revision, told.compact_revision, told.hash)
+        assert kv_hash.matches_hash(newest.path, told.revision, told.compact_revision, told.hash)
 
 
 def made(history, state, forward: bool):
@@ -50,7 +50,7 @@ def made(history, state, forward: bool):
     if forward:
         replay.roll_forward(path, history.segments, state.revision, history.cluster_id, **options)
     else:
-        replay.cut(path, state.revision, **options)
+        replay.truncate(path, state.revision, **options)
     return path
 
 
@@ -126,4 +126,4 @@ def test_offline_hash_of_an_emptied_store(cluster):
     for revision in gone:
         told = online.hash_kv(cluster.nodes[0].client_url, revision)
         assert told.compact_revision == kept
-        assert kv_hash.agrees(path, revision, kept, told.hash)
+        assert kv_hash.matches_hash(path, revision, kept, told.hash)

@@ -14,7 +14,7 @@ import pytest
 
 import errors
 from etcd.client.api import Client
-from etcd.server.config import Initial
+from etcd.server.config import InitialClusterState
 from support import waiting
 from tls import certificate, generation_uri, pem_files, revocation, store
 from tls.ca import Authority, Usage
@@ -70,7 +70,7 @@ def found(cluster, trust: Trust, *shown: pem_files.TLSFiles) -> list:
         )
     initial = ",".join(f"{n.name}={n.peer_url}" for n in cluster.nodes)
     for node in cluster.nodes:
-        node.start(initial_cluster=initial, token="t", initial=Initial.NEW)
+        node.start(initial_cluster=initial, token="t", initial=InitialClusterState.NEW)
     cluster.await_healthy()
     return cluster.nodes
 
@@ -107,7 +107,7 @@ def test_peers_reject_a_revoked_member(cluster, trust):
     leaver.stop()
     urls = [node.peer_url for node in nodes[:2]]
     folder = tls[2].cert.parent
-    assert set(generation_uri.ask_all(urls, folder)) == set(urls)
+    assert set(generation_uri.probe_peers(urls, folder)) == set(urls)
     assert answers(urls[0], tls[2])
     trust.revoke(tls[2])
     assert not answers(urls[0], tls[2])

@@ -24,7 +24,7 @@ from cluster.model.view import Disk, Etcd, Service, View
 from etcd.client import api as client_api
 from etcd.server import config as etcd_config
 from etcd.server import service
-from etcd.server.config import Initial
+from etcd.server.config import InitialClusterState
 from functional.etcd import etcd_cluster
 from hook.certificates import trust_state
 from hook.certificates.manager import Keyring
@@ -63,7 +63,7 @@ class Juju:
     ensure_authorities = authorities
 
     def authorities_mark(self) -> str:
-        return self.own.mark
+        return self.own.fingerprint
 
     def addresses(self) -> network.Addresses:
         names = ("127.0.0.1",)
@@ -81,8 +81,8 @@ class Alone:
     def client_ca(self) -> bytes:
         return b""
 
-    def answer(self, *_: object) -> certificates.Answer:
-        return certificates.Answer(certificates.State.NOT_RELATED)
+    def answer(self, *_: object) -> certificates.Response:
+        return certificates.Response(certificates.State.NOT_RELATED)
 
 
 class Unit:
@@ -125,8 +125,8 @@ class Unit:
     def tell(self) -> view.Unit:
         rotations = self.juju.own.rotations
         if self.started_with == self.trust():
-            self.believes = trust_state.believed(self.disk, rotations)
-        shows = trust_state.shown(self.disk, rotations)
+            self.believes = trust_state.trusted_cas(self.disk, rotations)
+        shows = trust_state.signing_cas(self.disk, rotations)
         return view.Unit(self.name, token="t", believes=self.believes, shows=shows)
 
 
@@ -172,7 +172,7 @@ class Client:
 def credentials(folder: pathlib.Path, juju: Juju, unit: Unit) -> pem_files.TLSFiles:
     """What `generate-client-certificates` hands out now."""
     folder.mkdir()
-    pair = juju.own.client.for_clients.sign("root", (), Usage.CLIENT)
+    pair = juju.own.client.client_signer.sign("root", (), Usage.CLIENT)
     found = pem_files.TLSFiles(folder / "ca.crt", folder / "client.crt", folder / "client.key")
     for path, content in zip(
         (found.ca, found.cert, found.key),
@@ -200,10 +200,10 @@ def units(cluster, monkeypatch) -> list[Unit]:
     made = [Unit(cluster, juju, number) for number in range(3)]
     initial = ",".join(f"{u.node.name}={u.node.peer_url}" for u in made)
     for unit in made:
-        unit.start(initial_cluster=initial, token="t", initial=Initial.NEW)
+        unit.start(initial_cluster=initial, token="t", initial=InitialClusterState.NEW)
     cluster.tls = made[0].files("client")
     cluster.await_healthy()
-    monkeypatch.setattr(rotation, "FOLLOWS", 0.5)
+    monkeypatch.setattr(rotation, "RELATION_DELAY", 0.5)
     return made
 
 

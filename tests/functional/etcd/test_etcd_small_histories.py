@@ -57,7 +57,11 @@ class Played:
         self.events: list[list[bytes]] = []
         for write in writes:
             if self._write(write) > self.last:
-                while not (told := protowire.chunks(watch.told.get(timeout=waiting.NEVER)[1], 11)):
+                while not (
+                    told := protowire.get_repeated_bytes(
+                        watch.told.get(timeout=waiting.NEVER)[1], 11
+                    )
+                ):
                     pass
                 self.events.append(told)
         watch.close()
@@ -81,7 +85,7 @@ class Played:
 
     def cut(self, revision: int) -> None:
         shutil.copyfile(self.folder / "after", self.path)
-        replay.cut(self.path, revision)
+        replay.truncate(self.path, revision)
 
     def roll(self, revision: int, events: list[list[bytes]] | None = None, **told: Any) -> None:
         archived, told = self.folder / "segment", {"cluster_id": self.cluster_id, **told}
@@ -91,7 +95,7 @@ class Played:
                 writer.add(1, watch_messages.response(*each, **told))
             writer.finish(segment.Header(0, 1, "3", 1, "t"))
         finally:
-            writer.drop()
+            writer.discard()
         shutil.copyfile(self.folder / "before", self.path)
         replay.roll_forward(self.path, [archived], revision, self.cluster_id)
 
@@ -109,7 +113,7 @@ def test_replay_matches_hash_at_every_revision(member, writes):
         for make in (played.cut, played.roll):
             make(revision)
             assert snapshot.revision(played.path) == revision
-            assert kv_hash.agrees(played.path, revision, told.compact_revision, told.hash)
+            assert kv_hash.matches_hash(played.path, revision, told.compact_revision, told.hash)
 
 
 HASH = "not what the cluster held"
@@ -158,4 +162,4 @@ def test_branch_with_one_child_is_rejected(member):
         file.seek(bbolt.PAGE.unpack_from(branch)[0] * size + 10)  # its count of children
         file.write(struct.pack("<H", 1))
     with pytest.raises(FormatError, match="one child"):
-        bbolt_writer.check(played.path)
+        bbolt_writer.check_branches(played.path)

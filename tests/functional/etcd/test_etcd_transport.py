@@ -119,9 +119,9 @@ def test_conditional_writes_and_leases(cluster):
     online = cluster.found(1).client()
     lease = online.grant(600)
     revision = online.create("/a", "1", lease)
-    assert not online.withdraw("/a", revision - 1)
+    assert not online.delete_if_unchanged("/a", revision - 1)
     assert online.keep_alive(lease) == 600
-    assert online.withdraw("/a", revision)
+    assert online.delete_if_unchanged("/a", revision)
     online.revoke(lease)
     online.revoke(lease)
     assert online.keep_alive(lease) == 0

@@ -12,7 +12,7 @@ import other_user
 import pytest
 
 import errors
-from etcd.datadir.root import Root
+from etcd.datadir.root import DataRoot
 from etcd.server import config as etcd_config
 from etcd.server import config_check, listeners, service
 from hook.context import config_validation
@@ -30,7 +30,7 @@ def _no_etcd_runs(monkeypatch, tmp_path):
 
 
 def test_valid_configuration_passes(config, tmp_path):
-    assert config_check.why_not(config, tmp_path / "trial") == ""
+    assert config_check.find_problem(config, tmp_path / "trial") == ""
     assert not (tmp_path / "trial").exists()
     assert not config.data_dir.exists(), "what it is to run on was left alone"
 
@@ -46,7 +46,7 @@ def test_valid_configuration_passes(config, tmp_path):
     ],
 )
 def test_invalid_option_reports_etcd_error(config, tmp_path, change, words):
-    said = config_check.why_not(dataclasses.replace(config, **change), tmp_path / "trial")
+    said = config_check.find_problem(dataclasses.replace(config, **change), tmp_path / "trial")
     assert words in said and "\n" not in said
     assert not (tmp_path / "trial").exists()
 
@@ -58,11 +58,11 @@ def test_foreign_port_fails_but_own_port_passes(config, tmp_path):
         port = other.getsockname()[1]
         taken = etcd_config.url("127.0.0.1", port)
         changed = dataclasses.replace(config, listen_client_urls=(taken,))
-        said = config_check.why_not(changed, tmp_path / "trial")
+        said = config_check.find_problem(changed, tmp_path / "trial")
         assert said == f"another program listens on port {port} of 127.0.0.1"
         # The systemd unit records this at each start.
         etcd_config.LISTENING.write_text(f'listen-peer-urls: "{taken}"\n')
-        assert config_check.why_not(changed, tmp_path / "trial") == ""
+        assert config_check.find_problem(changed, tmp_path / "trial") == ""
 
 
 def test_foreign_address_does_not_blame_options(config, tmp_path):
@@ -71,7 +71,7 @@ def test_foreign_address_does_not_blame_options(config, tmp_path):
     with pytest.raises(
         errors.DataError, match=r"203\.0\.113\.7 is not an address of this machine"
     ):
-        config_check.why_not(changed, tmp_path / "trial")
+        config_check.find_problem(changed, tmp_path / "trial")
 
 
 @pytest.mark.parametrize("what", ["room", "binary", "folder"])
@@ -86,7 +86,7 @@ def test_machine_fault_does_not_blame_options(config, tmp_path, monkeypatch, wha
         (tmp_path / "etcd").chmod(0o755)
         monkeypatch.setattr(service, "INSTALLED", tmp_path)
     with pytest.raises(errors.EtcdError, match="stays in use"):
-        config_check.why_not(config, tmp_path / "trial")
+        config_check.find_problem(config, tmp_path / "trial")
     assert what == "folder" or not (tmp_path / "trial").exists()
 
 
@@ -111,27 +111,27 @@ def test_forged_ready_message_is_ignored(forged):
 def test_unrecorded_own_ports_are_accepted(cluster, tmp_path, monkeypatch):
     """The systemd unit of the first charm release did not record where etcd listens."""
     node = cluster.found(1).nodes[0]
-    assert "another program" in config_check.why_not(node.config, tmp_path / "trial")
+    assert "another program" in config_check.find_problem(node.config, tmp_path / "trial")
     monkeypatch.setattr(service, "pids", lambda: [node.process.pid])
     assert listeners.urls() == {node.client_url, node.peer_url}
-    assert config_check.why_not(node.config, tmp_path / "trial") == ""
+    assert config_check.find_problem(node.config, tmp_path / "trial") == ""
     with socket.create_server(("127.0.0.1", 0)) as other:
         taken = etcd_config.url(*other.getsockname())
         changed = dataclasses.replace(node.config, listen_client_urls=(taken,))
-        assert "another program" in config_check.why_not(changed, tmp_path / "trial")
+        assert "another program" in config_check.find_problem(changed, tmp_path / "trial")
 
 
 @pytest.mark.parametrize("exists", [True, False])
 def test_check_lets_etcd_enter_data_root(config, tmp_path, monkeypatch, exists):
     """The distribution's package leaves the data root closed to the group."""
     monkeypatch.setattr(etcd_config, "CONFIG", tmp_path / "etcd.conf.yaml")
-    monkeypatch.setattr(config_validation, "TRIED", tmp_path / "tried")
-    root = Root(tmp_path / "root", owner=None)
+    monkeypatch.setattr(config_validation, "VALIDATED_FILE", tmp_path / "tried")
+    root = DataRoot(tmp_path / "root", owner=None)
     if exists:
         root.path.mkdir(mode=0o700)
     modes: list[int] = []
     monkeypatch.setattr(
-        config_check, "why_not", lambda _, at: modes.append(at.parent.stat().st_mode)
+        config_check, "find_problem", lambda _, at: modes.append(at.parent.stat().st_mode)
     )
-    config_validation.check(config, root, usual=False)
+    config_validation.validate_config(config, root, usual=False)
     assert [mode & 0o777 for mode in modes] == [0o710]

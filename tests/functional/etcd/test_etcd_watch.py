@@ -11,11 +11,11 @@ import time
 from backup import keeper_files
 from cluster.model import view
 from keeper import monitor
-from keeper.monitor import Watch
+from keeper.monitor import ClusterMonitor
 from support import waiting
 
 
-def watch(node, folder: pathlib.Path, leads: bool = False) -> tuple[Watch, list[str]]:
+def watch(node, folder: pathlib.Path, leads: bool = False) -> tuple[ClusterMonitor, list[str]]:
     """Return a monitor whose polls are a minute apart, and the list of hooks that it triggered."""
     values = {"unit": "etcd/0", "member": node.name, "endpoints": [], "local": node.client_url}
     values |= {"generation": 1, "token": "t", "folder": "", "interval": 0, "retention": ""}
@@ -27,15 +27,15 @@ def watch(node, folder: pathlib.Path, leads: bool = False) -> tuple[Watch, list[
     def wake() -> None:
         woken.append("etcd/0")
 
-    return Watch(wake, path, map(float, itertools.count(60, 60)).__next__), woken
+    return ClusterMonitor(wake, path, map(float, itertools.count(60, 60)).__next__), woken
 
 
-def look_until(watched: Watch, woken: list[str]) -> None:
+def look_until(watched: ClusterMonitor, woken: list[str]) -> None:
     """Poll until a hook is triggered."""
     until, known = time.monotonic() + waiting.NEVER, len(woken)
     while len(woken) == known:
         assert time.monotonic() < until
-        watched.look()
+        watched.poll()
         time.sleep(0.1)
     assert len(woken) == known + 1
 
@@ -44,18 +44,18 @@ def test_alarm_and_its_end_each_wake_once(cluster, tmp_path):
     cluster.found(1)
     online = cluster.client()
     watched, woken = watch(cluster.nodes[0], tmp_path)
-    watched.look()
-    watched.look()
+    watched.poll()
+    watched.poll()
     assert woken == []
-    online.arm(view.UNNAMED)
-    watched.look()
+    online.arm(view.UNATTRIBUTED_CORRUPT)
+    watched.poll()
     assert woken == []  # it may pass
-    watched.look()
-    watched.look()
+    watched.poll()
+    watched.poll()
     assert woken == ["etcd/0"]
-    online.disarm(view.UNNAMED)
-    watched.look()
-    watched.look()
+    online.disarm(view.UNATTRIBUTED_CORRUPT)
+    watched.poll()
+    watched.poll()
     assert woken == ["etcd/0"] * 2
 
 
@@ -70,19 +70,24 @@ def test_dead_machine_and_return_wake_charm(cluster, tmp_path):
     """A paused process looks like a dead machine to its clients."""
     cluster.found(3)
     watched, woken = watch(cluster.nodes[0], tmp_path)
-    watched.look()
-    watched.look()
+    watched.poll()
+    watched.poll()
     assert woken == []
-    seen = monitor.see(config_of(watched))
-    assert seen.answers == {node.name: True for node in cluster.nodes}
-    assert (seen.voters, seen.answering, seen.margin, seen.silent) == (3, 3, 1, ())
+    seen = monitor.probe_members(config_of(watched))
+    assert seen.responds == {node.name: True for node in cluster.nodes}
+    assert (seen.voters, seen.responding_voters, seen.quorum_margin, seen.unreachable) == (
+        3,
+        3,
+        1,
+        (),
+    )
     process = cluster.nodes[1].process
     process.send_signal(signal.SIGSTOP)
     try:
         look_until(watched, woken)
-        seen = monitor.see(config_of(watched))
-        assert seen.silent == (cluster.nodes[1].name,)
-        assert (seen.voters, seen.answering, seen.margin) == (3, 2, 0)
+        seen = monitor.probe_members(config_of(watched))
+        assert seen.unreachable == (cluster.nodes[1].name,)
+        assert (seen.voters, seen.responding_voters, seen.quorum_margin) == (3, 2, 0)
     finally:
         process.send_signal(signal.SIGCONT)
     look_until(watched, woken)
@@ -93,11 +98,11 @@ def test_unstarted_member_is_not_unreachable(cluster, tmp_path):
     cluster.client().add_learner([cluster.node().peer_url])
     watched, woken = watch(cluster.nodes[0], tmp_path, leads=True)
     for _ in range(4):
-        watched.look()
+        watched.poll()
     assert woken == []
-    seen = monitor.see(config_of(watched))
-    assert seen.answers == {cluster.nodes[0].name: True}
-    assert (seen.voters, seen.margin, seen.silent) == (1, 0, ())
+    seen = monitor.probe_members(config_of(watched))
+    assert seen.responds == {cluster.nodes[0].name: True}
+    assert (seen.voters, seen.quorum_margin, seen.unreachable) == (1, 0, ())
 
 
 def test_leader_rechecks_unreachable_member(cluster, tmp_path):
@@ -108,7 +113,7 @@ def test_leader_rechecks_unreachable_member(cluster, tmp_path):
     look_until(watched, woken)
 
 
-def config_of(watched: Watch) -> keeper_files.Config:
+def config_of(watched: ClusterMonitor) -> keeper_files.Config:
     return keeper_files.Config.read(watched._config)
 
 
@@ -116,6 +121,6 @@ def test_missing_local_member_wakes_nothing(cluster, tmp_path):
     cluster.found(1)
     watched, woken = watch(cluster.nodes[0], tmp_path)
     cluster.nodes[0].stop()
-    watched.look()
-    watched.look()
+    watched.poll()
+    watched.poll()
     assert woken == []

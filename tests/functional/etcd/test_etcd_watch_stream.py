@@ -12,7 +12,7 @@ import pytest
 
 import errors
 from etcd.changelog import watch_stream
-from etcd.changelog.events import Chain
+from etcd.changelog.events import ContinuityChecker
 from etcd.client.api import Client
 from functional import signing
 from tls import pem_files
@@ -22,7 +22,7 @@ from tls import pem_files
 def watched(online: Client, node):
     """The responses of a member, from the first change on."""
     with contextlib.closing(
-        watch_stream.Stream(node.client_url, online.transport.tls, 2)
+        watch_stream.WatchStream(node.client_url, online.transport.tls, 2)
     ) as stream:
         yield iter(stream)
 
@@ -39,14 +39,14 @@ def test_late_reader_gets_every_change(cluster, monkeypatch, begun):
     (node,) = cluster.found(1).nodes
     online = cluster.client()
     values = [os.urandom(size) for size in (0, 1, 16 << 10, 1 << 20, *[100] * 50) * 3]
-    chain, rows = Chain(online.members().cluster_id, 1), []
+    chain, rows = ContinuityChecker(online.members().cluster_id, 1), []
     with watched(online, node) as responses:
         if begun == "before":
             next(responses)
         for value in values:
             online.put("key", value)
         while len(rows) < len(values):
-            rows += [change.row for change in chain.follow(next(responses))]
+            rows += [change.row for change in chain.decode_next(next(responses))]
     assert chain.last == online.revision()
     assert all(row.endswith(value) for row, value in zip(rows, values, strict=True))
 
@@ -54,28 +54,28 @@ def test_late_reader_gets_every_change(cluster, monkeypatch, begun):
 def test_slow_reader_causes_no_timeout(cluster, monkeypatch):
     (node,) = cluster.found(1).nodes
     online = cluster.client()
-    chain = Chain(online.members().cluster_id, 1)
+    chain = ContinuityChecker(online.members().cluster_id, 1)
     online.put("first", "x")
     with watched(online, node) as responses:
-        next(filter(None, map(chain.follow, responses)))
+        next(filter(None, map(chain.decode_next, responses)))
         monkeypatch.setattr(watch_stream, "_TIMEOUT", 4.0)
         time.sleep(4.5)
-        assert [chain.follow(each) for each in itertools.islice(responses, 2)] == [[], []]
+        assert [chain.decode_next(each) for each in itertools.islice(responses, 2)] == [[], []]
         online.put("second", "x")
-        assert next(filter(None, map(chain.follow, responses)))[0].key == b"second"
+        assert next(filter(None, map(chain.decode_next, responses)))[0].key == b"second"
 
 
 def test_watch_waits_for_its_first_revision(cluster, monkeypatch):
     """Questions follow each other closely, so that some are open when it is written."""
     (node,) = cluster.found(1).nodes
     online = cluster.client()
-    chain = Chain(online.members().cluster_id, 1)
+    chain = ContinuityChecker(online.members().cluster_id, 1)
     monkeypatch.setattr(watch_stream, "_PROBE_INTERVAL", 0.001)
     with watched(online, node) as responses:
-        assert [chain.follow(each) for each in itertools.islice(responses, 20)] == [[]] * 20
+        assert [chain.decode_next(each) for each in itertools.islice(responses, 20)] == [[]] * 20
         online.put("first", "x")
-        assert next(filter(None, map(chain.follow, responses)))[0].key == b"first"
-        assert [chain.follow(each) for each in itertools.islice(responses, 20)] == [[]] * 20
+        assert next(filter(None, map(chain.decode_next, responses)))[0].key == b"first"
+        assert [chain.decode_next(each) for each in itertools.islice(responses, 20)] == [[]] * 20
 
 
 @pytest.mark.parametrize("wanted", [0.3, 2.3])
@@ -83,10 +83,10 @@ def test_response_is_requested_on_time(cluster, monkeypatch, wanted):
     """Also where it is asked once more before that, as it always is."""
     (node,) = cluster.found(1).nodes
     monkeypatch.setattr(watch_stream, "_PROBE_INTERVAL", 2.0)
-    with contextlib.closing(watch_stream.Stream(node.client_url, cluster.tls, 2)) as stream:
+    with contextlib.closing(watch_stream.WatchStream(node.client_url, cluster.tls, 2)) as stream:
         responses = iter(stream)
         next(responses)
-        stream.answer_by(then := stream._last_request_at + wanted)
+        stream.request_response_at(then := stream._last_request_at + wanted)
         while stream._last_request_at < then:
             assert stream._next_probe_at <= then
             next(responses)
@@ -144,13 +144,13 @@ def test_untrusted_certificate_ends_the_watch(cluster, tmp_path):
 def test_only_root_can_watch_with_auth(cluster):
     (node,) = cluster.found(1).nodes
     online = cluster.client()
-    chain = Chain(online.members().cluster_id, 1)
+    chain = ContinuityChecker(online.members().cluster_id, 1)
     cluster.etcdctl("user", "add", "root", "--interactive=false", "--new-user-password=x")
     cluster.etcdctl("user", "grant-role", "root", "root")
     cluster.etcdctl("auth", "enable")
     online.put("key", "x")
     with watched(online, node) as responses:
-        assert next(filter(None, map(chain.follow, responses)))[0].key == b"key"
+        assert next(filter(None, map(chain.decode_next, responses)))[0].key == b"key"
     stranger = Client([node.client_url], cluster.authority.issue("stranger"))
     with watched(stranger, node) as responses, pytest.raises(errors.GapError, match="ended"):
-        chain.follow(next(responses))
+        chain.decode_next(next(responses))

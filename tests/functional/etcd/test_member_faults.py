@@ -50,7 +50,7 @@ def back_up(cluster, node):
             reach,
             memory_store.folder(memory_store.Store()),
             cluster.folder / "work",
-            create.About("etcd/0", 1, "token"),
+            create.Origin("etcd/0", 1, "token"),
             pace=1e9,
             lock=cluster.folder / "lock",
         )
@@ -63,9 +63,9 @@ def test_skipped_entries_are_found_and_not_backed_up(cluster):
     member_faults.skip_entries(cluster, odd)
     online = cluster.client(good)
 
-    health = admin_health.look(online)
+    health = admin_health.check_health(online)
     assert not health.healthy
-    assert health.keys()["consistency"] == "different"
+    assert health.to_results()["consistency"] == "different"
     assert [m.name for m in health.members if m.diverged] == [odd.name]
     assert back_up(cluster, odd).revision == online.revision()
     assert check_data(cluster, good) is Fault.NONE
@@ -73,8 +73,8 @@ def test_skipped_entries_are_found_and_not_backed_up(cluster):
 
     # After a compaction, etcd arms an alarm that names no member.
     online.compact(online.revision())
-    online.arm(view.UNNAMED)
-    (wrong,) = hash_check.compare(online)
+    online.arm(view.UNATTRIBUTED_CORRUPT)
+    (wrong,) = hash_check.identify_corrupt_members(online)
     assert wrong.name == odd.name
     assert online.alarms() == (Alarm(wrong.id, "CORRUPT"),)
 
@@ -83,11 +83,11 @@ def test_damaged_value_is_found_by_hash(cluster, monkeypatch):
     cluster.found(3)
     online = cluster.client()
     revision = online.put("kept", damage.VALUE)
-    assert admin_health.look(online).keys()["consistency"] == "same-hash"
+    assert admin_health.check_health(online).to_results()["consistency"] == "same-hash"
     odd, good, _ = cluster.nodes
     damage.rot(cluster, odd)
 
-    health = admin_health.look(online)
+    health = admin_health.check_health(online)
     assert [e.endpoint for e in health.endpoints if not e.healthy] == [odd.client_url]
     expected = consistency.majority_hash(online, online.observe(), odd.client_url, revision)
     assert expected == online.hash_kv(good.client_url, revision)
@@ -122,7 +122,7 @@ def test_concurrent_writes_cause_no_conflict(cluster):
     with concurrent.futures.ThreadPoolExecutor() as pool:
         writers = [pool.submit(write, cluster.client(n, timeout=30)) for n in cluster.nodes]
         try:
-            results = [admin_health.look(online).consistency for _ in range(10)]
+            results = [admin_health.check_health(online).consistency for _ in range(10)]
         finally:
             stop.set()
     assert [writer.exception() for writer in writers] == [None] * 3
@@ -138,7 +138,7 @@ def test_blocked_log_is_diagnosed_as_hung(cluster, monkeypatch):
     with member_faults.blocked_log(cluster, node):
         online = cluster.client(*(each for each in cluster.nodes if each is not node))
         assert online.status(node.client_url).leader, "a status request shows nothing wrong"
-        health = admin_health.look(online)
+        health = admin_health.check_health(online)
         assert [(m.name, m.stalled) for m in health.members if not m.healthy] == [
             (node.name, True)
         ]

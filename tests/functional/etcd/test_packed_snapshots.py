@@ -25,7 +25,7 @@ from commands import operations, restore
 from etcd.offline import snapshot
 from etcd.server import config as etcd_config
 from etcd.server import service
-from etcd.server.config import Initial
+from etcd.server.config import InitialClusterState
 from etcd.storage import bbolt
 from hook.backups import restore as backups_restore
 from hook.backups.restore import QuotaError
@@ -64,9 +64,9 @@ def restored(cluster, node, path: pathlib.Path, **options):
     backups_restore.prepare(node, proposal, founder)
     (prepared,) = node.root.prepared_dir.iterdir()
     shutil.move(prepared / "etcd", member.data_dir)
-    member.start(initial=Initial.NEW, initial_cluster=proposal.initial_cluster)
+    member.start(initial=InitialClusterState.NEW, initial_cluster=proposal.initial_cluster)
     cluster.await_healthy([member])
-    assert not node.fetched.exists()
+    assert not node.download_dir.exists()
     return cluster.client(member)
 
 
@@ -74,7 +74,7 @@ def test_classic_tarball_restores_without_a_parameter(cluster, node, tmp_path):
     tarball = snapshot_archives.classic_tarball(cluster.nodes[0].data_dir, tmp_path / "old.db")
     with backups_restore.verified_file(node, str(tarball)) as file:
         assert (file.copy.name, file.info.hashed) == ("db", False)
-    assert len(list(restored(cluster, node, tarball).each("moved/"))) == KEYS
+    assert len(list(restored(cluster, node, tarball).iter_prefix("moved/"))) == KEYS
 
 
 @pytest.mark.slow
@@ -138,7 +138,7 @@ def test_unpacker_runs_as_the_worker(tmp_path, monkeypatch):
 
     monkeypatch.setattr(snapshot_file, "_run_unpacker", run_and_look)
     copy = snapshot_file.copy_database(path, tmp_path / "work")
-    assert owners == [processes.worker().pw_uid] and copy.path.stat().st_uid == 0
+    assert owners == [processes.worker_user().pw_uid] and copy.path.stat().st_uid == 0
 
 
 def test_tarball_is_compared_with_the_cluster(cluster, online, tmp_path):

@@ -14,7 +14,7 @@ import pytest
 from cluster.analysis import revision_bump
 from etcd.offline import snapshot
 from etcd.server import service
-from etcd.server.config import Initial
+from etcd.server.config import InitialClusterState
 from proof import judge, records
 from proof.traffic import clients, run, wire
 
@@ -82,10 +82,10 @@ def replace(cluster, traffic, path: pathlib.Path) -> None:
         node.data_dir.rename(node.folder / "kept")
         snapshot.restore(
             path, node.data_dir, node.name, listed, f"t-{path.stem}", node.peer_url,
-            bump=revision_bump.begin(snapshot=info.revision, live=live) - info.revision,
+            bump=revision_bump.first_revision(snapshot=info.revision, live=live) - info.revision,
         )  # fmt: skip
     for node in cluster.nodes:
-        node.start(initial_cluster=listed, token=f"t-{path.stem}", initial=Initial.NEW)
+        node.start(initial_cluster=listed, token=f"t-{path.stem}", initial=InitialClusterState.NEW)
     cluster.await_healthy()
 
 

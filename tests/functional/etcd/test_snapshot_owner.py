@@ -14,14 +14,14 @@ import pytest
 
 import errors
 from backup import create
-from etcd.datadir.root import Root
+from etcd.datadir.root import DataRoot
 from etcd.offline import snapshot
 from hook.backups import restore
 from support import fake_unit
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
 
-ROOT = Root(pathlib.Path("/var/lib/etcd"))
+ROOT = DataRoot(pathlib.Path("/var/lib/etcd"))
 
 
 @pytest.fixture
@@ -36,7 +36,7 @@ def home(monkeypatch):
     person = types.SimpleNamespace(pw_dir=str(made))
     ids = {"ubuntu": (other_user.UID, other_user.GID), None: (-1, -1)}
     monkeypatch.setattr(restore.pwd, "getpwnam", lambda _: person)
-    monkeypatch.setattr(restore.files, "ids", ids.__getitem__)
+    monkeypatch.setattr(restore.files, "owner_ids", ids.__getitem__)
     yield made
     assert list(roots.iterdir()) == [] and roots.stat().st_uid == 0
     shutil.rmtree(at)
@@ -51,7 +51,7 @@ def node(cluster):
 
 
 def test_snapshot_in_home_belongs_to_user(node, home):
-    info = restore.take(node, str(home / "taken"))
+    info = restore.take_snapshot(node, str(home / "taken"))
     assert info.path.parent == home / "taken" and [info.path] == list(info.path.parent.iterdir())
     details = info.path.stat()
     assert (details.st_uid, stat.S_IMODE(details.st_mode)) == (other_user.UID, 0o600)
@@ -62,12 +62,12 @@ def test_path_through_user_link_is_rejected(node, home):
     assert other_user.run(*other_user.LINK, home.parent / "roots", home / "link") == ""
     for target in (home / "link", home / "link" / "below"):
         with pytest.raises(errors.TargetError, match="No snapshot was saved"):
-            restore.take(node, str(target))
+            restore.take_snapshot(node, str(target))
 
 
 @pytest.mark.parametrize("name", ["person2", "person-s", "person/../another"])
 def test_lookalike_home_stays_root_owned(node, home, name):
-    info = restore.take(node, str(home.parent / name))
+    info = restore.take_snapshot(node, str(home.parent / name))
     assert info.path.stat().st_uid == 0
 
 
@@ -86,7 +86,7 @@ def test_swapped_names_are_not_followed(node, home, monkeypatch):
         return verify(path, **options)
 
     monkeypatch.setattr(snapshot, "verify", swap)
-    info = restore.take(node, str(place))
+    info = restore.take_snapshot(node, str(place))
     assert not info.path.is_symlink() and info.path.stat().st_uid == other_user.UID
     assert verify(info.path).sha256 == info.sha256
 
@@ -99,19 +99,19 @@ def test_damaged_stream_leaves_no_file(node, home, monkeypatch):
     with pytest.raises(
         errors.BadHashError, match=rf"^{home}/taken/etcd-\d+-\d+\.db does not match"
     ):
-        restore.take(node, str(home / "taken"))
+        restore.take_snapshot(node, str(home / "taken"))
     assert list((home / "taken").iterdir()) == []
 
 
 def test_move_target_follows_no_user_link(home):
     assert other_user.run(*other_user.LINK, home.parent / "roots", home / "kept") == ""
     with pytest.raises(errors.TargetError, match="nothing was changed"):
-        restore.check_keep(types.SimpleNamespace(root=ROOT), str(home / "kept" / "x"))
+        restore.check_retention_dir(types.SimpleNamespace(root=ROOT), str(home / "kept" / "x"))
 
 
 def test_other_user_cannot_take_member_lock(home):
     lock = home.parent / "run" / "member.lock"
-    with create.member_alone(lock) as had:
+    with create.member_lock(lock) as had:
         assert had
     assert stat.S_IMODE(lock.stat().st_mode) == 0o600
     assert other_user.run("flock", "--nonblock", lock, "true") is None
@@ -123,6 +123,6 @@ def test_member_lock_follows_no_link(home):
     lock, victim = home / "member.lock", home.parent / "victim"
     victim.write_text("whole")
     assert other_user.run(*other_user.LINK, victim, lock) == ""
-    with pytest.raises(OSError, match="symbolic links"), create.member_alone(lock):
+    with pytest.raises(OSError, match="symbolic links"), create.member_lock(lock):
         pass
     assert victim.read_text() == "whole"

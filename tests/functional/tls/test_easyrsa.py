@@ -83,9 +83,9 @@ def easyrsa(tmp_path: pathlib.Path) -> Easyrsa:
 
 def server(bag: dict[str, str], unit: str = "etcd_0") -> tuple[bytes, bytes, bytes]:
     return (
-        certificate.cut(bag[f"{unit}.server.cert"]),
-        certificate.cut(bag[f"{unit}.server.key"]),
-        certificate.cut(bag["ca"]),
+        certificate.strip_preamble(bag[f"{unit}.server.cert"]),
+        certificate.strip_preamble(bag[f"{unit}.server.key"]),
+        certificate.strip_preamble(bag["ca"]),
     )
 
 
@@ -98,7 +98,7 @@ def test_given_no_requests_when_related_then_the_ca_and_a_client_certificate_are
 ):
     bag = easyrsa.hook()
     assert set(bag) == {"ca", "client.cert", "client.key"}
-    facts = certificate.parse(certificate.cut(bag["client.cert"]), bag["ca"].encode())
+    facts = certificate.parse(certificate.strip_preamble(bag["client.cert"]), bag["ca"].encode())
     assert (facts.common_name, facts.sans) == ("client", ())
     assert easyrsa.state["status"] == ["active", "Certificate authority ready"]
 
@@ -111,7 +111,7 @@ def test_given_a_server_request_when_answered_then_our_store_accepts_it(easyrsa,
     assert disk.accept("server", *server(bag), NAME, SANS)
     facts = disk.load("server")
     assert facts is not None
-    assert facts.sans == certificate.normal_sans(SANS)
+    assert facts.sans == certificate.normalize_sans(SANS)
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.load_cert_chain(disk.path("server") / "cert.pem", disk.path("server") / "key.pem")
     context.load_verify_locations(disk.path("server") / "ca.pem")
@@ -159,9 +159,9 @@ def test_given_batches_of_requests_when_answered_then_each_has_its_certificate(e
     clients = json.loads(bag["k8s_3.processed_client_requests"])
     ca = bag["ca"].encode()
     made = servers["a.example"]
-    pair = certificate.cut(made["cert"]), certificate.cut(made["key"])
+    pair = certificate.strip_preamble(made["cert"]), certificate.strip_preamble(made["key"])
     assert certificate.check_pair(*pair, ca, "a.example", ["a.example"])
-    assert certificate.parse(certificate.cut(clients["reader"]["cert"]), ca).sans == ()
+    assert certificate.parse(certificate.strip_preamble(clients["reader"]["cert"]), ca).sans == ()
 
 
 def test_given_a_name_with_a_slash_when_asked_then_it_is_left_unanswered(easyrsa):

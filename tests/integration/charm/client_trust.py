@@ -28,9 +28,12 @@ def easyrsa_client(cluster: Cluster, folder: pathlib.Path) -> ssl.SSLContext:
         return next((bag for bag in bags if "client.cert" in bag), None)
 
     bag, pair = eventually(provider_databag), folder / f"{cluster.app}-easyrsa-client.pem"
-    pair.write_bytes(certificate.cut(bag["client.cert"]) + certificate.cut(bag["client.key"]))
+    pair.write_bytes(
+        certificate.strip_preamble(bag["client.cert"])
+        + certificate.strip_preamble(bag["client.key"])
+    )
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.load_verify_locations(cadata=certificate.cut(bag["ca"]).decode())
+    context.load_verify_locations(cadata=certificate.strip_preamble(bag["ca"]).decode())
     context.load_cert_chain(pair)
     return context
 

@@ -251,8 +251,8 @@ def _send(online: Client, kind: int, key: str, value: str | None, last: int) -> 
         last: the revision that wrote the key last, 0 when there is no such key.
     """
     if value is None:
-        return online.withdraw(key, last) if kind % 2 else online.delete(key)
-    return online.replace(key, value, last) if kind % 2 else online.put(key, value)
+        return online.delete_if_unchanged(key, last) if kind % 2 else online.delete(key)
+    return online.put_if_unchanged(key, value, last) if kind % 2 else online.put(key, value)
 
 
 @contextlib.contextmanager

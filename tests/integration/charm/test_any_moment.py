@@ -95,7 +95,7 @@ def test_given_a_prefix_deleted_by_mistake_under_load_when_its_time_is_restored_
     words = archived(cluster, deleted)
     assert words.startswith("recoverable from 20") and words.endswith("no gap")
 
-    moment = manifest.stamp(mistake)
+    moment = manifest.format_time(mistake)
     found = cluster.run("preview", time=moment, count=1000, format="json").results["changes"]
     changes = {each["key"]: each for each in json.loads(found)}
     assert changes["story/ending"]["what"] == "delete"
@@ -106,4 +106,4 @@ def test_given_a_prefix_deleted_by_mistake_under_load_when_its_time_is_restored_
     # The changes of the new timeline are archived as well, and the old one can still be reached.
     cluster.put("story/ending", "third")
     archived(cluster, revision(cluster))
-    restore(cluster, "first", time=manifest.stamp(first + 1))
+    restore(cluster, "first", time=manifest.format_time(first + 1))

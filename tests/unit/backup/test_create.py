@@ -32,7 +32,7 @@ def test_unprintable_member_names_are_sanitised(tmp_path, monkeypatch):
         status=lambda _: status, observe=lambda: responses.Membership(members, 7)
     )
     folder = memory_store.folder(memory_store.Store())
-    about = create.About("etcd/0", 1, "token")
+    about = create.Origin("etcd/0", 1, "token")
     made = create.create_backup(
         client,  # type: ignore[arg-type]
         None,  # type: ignore[arg-type]
@@ -53,7 +53,7 @@ def test_killed_compressor_is_not_damage(tmp_path, monkeypatch):
     monkeypatch.setattr(processes, "WORKER", "")  # only this user can run the script
     (tmp_path / "snapshot.db").write_bytes(b"pages")
     with pytest.raises(RemoteError, match="signal 9") as caught:
-        compression.pack(tmp_path / "snapshot.db", tmp_path / "packed", "zstd")
+        compression.compress(tmp_path / "snapshot.db", tmp_path / "packed", "zstd")
     assert caught.value.kind is error_map.Kind.OTHER
 
 
@@ -63,7 +63,7 @@ def test_new_work_directory_survives_cleanup(tmp_path, monkeypatch):
     others: list[threading.Thread] = []
 
     def sweep() -> None:
-        with create.scratch(tmp_path):
+        with create.work_directory(tmp_path):
             pass
 
     def slowly(**given: Any) -> tempfile.TemporaryDirectory[str]:
@@ -75,6 +75,6 @@ def test_new_work_directory_survives_cleanup(tmp_path, monkeypatch):
         return found
 
     monkeypatch.setattr(tempfile, "TemporaryDirectory", slowly)
-    with create.scratch(tmp_path) as folder:
+    with create.work_directory(tmp_path) as folder:
         others[0].join()
         assert folder.is_dir()

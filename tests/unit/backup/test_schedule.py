@@ -114,17 +114,19 @@ def test_age_spares_only_protected_backups(found, rule):
 def test_prune_year_of_hourly_backups():
     found = [schedule.Point(f"{n:05}", NOW - n * HOUR) for n in range(24 * 365)]
     rule = schedule.Retention(last=3, hourly=24, daily=7, weekly=4, monthly=12)
-    doomed = rule.doomed(found, NOW)
+    doomed = rule.select_expired(found, NOW)
     stay = [p for p in found if p.id not in doomed]
     days = {datetime.datetime.fromtimestamp(p.at, datetime.timezone.utc).date() for p in stay}
     assert 24 + 6 + 2 + 9 <= len(stay) <= 24 + 7 + 4 + 12
     assert len(days) >= 7 + 2 + 9
 
 
-@hypothesis.given(st.floats(0, NOW), st.floats(schedule.LEAST, 30 * DAY), st.text(max_size=9))
+@hypothesis.given(
+    st.floats(0, NOW), st.floats(schedule.MIN_INTERVAL, 30 * DAY), st.text(max_size=9)
+)
 def test_jitter_is_early_by_at_most_a_tenth(last, every, seed):
-    at = schedule.due(last, every, seed)
-    assert at == schedule.due(last, every, seed)
+    at = schedule.next_backup_time(last, every, seed)
+    assert at == schedule.next_backup_time(last, every, seed)
     assert last + 0.9 * every - 1e-3 <= at <= last + every
 
 
@@ -133,41 +135,43 @@ def test_jitter_is_early_by_at_most_a_tenth(last, every, seed):
     [(64, 3600, 16, 4), (64, 0, 16, 4), (64, 60, 16, 9), (64, 30, 17, 17), (1024, 30, 273, 273)],
 )
 def test_rate_limit_fits_the_interval(mebibytes, every, read, moved):
-    pace = schedule.pace(mebibytes << 20, every)
-    assert (round(pace.read / 2**20), round(pace.moved / 2**20)) == (read, moved)
+    pace = schedule.rate_limits(mebibytes << 20, every)
+    assert (round(pace.read / 2**20), round(pace.transfer / 2**20)) == (read, moved)
 
 
 def test_first_backup_is_due_unless_off():
-    assert schedule.due(None, 30, "x") == 0
-    assert schedule.due(None, 0, "x") is None
-    assert schedule.due(NOW, 0, "x") is None
+    assert schedule.next_backup_time(None, 30, "x") == 0
+    assert schedule.next_backup_time(None, 0, "x") is None
+    assert schedule.next_backup_time(NOW, 0, "x") is None
 
 
-@hypothesis.given(st.integers(1, 10_000), st.floats(schedule.LEAST, 30 * DAY))
+@hypothesis.given(st.integers(1, 10_000), st.floats(schedule.MIN_INTERVAL, 30 * DAY))
 def test_retry_delay_is_bounded(failures, every):
-    wait = schedule.retry(NOW, failures, every) - NOW
-    assert 0 < wait <= min(max(every, schedule.LEAST), 900) + 1e-3
+    wait = schedule.next_retry_time(NOW, failures, every) - NOW
+    assert 0 < wait <= min(max(every, schedule.MIN_INTERVAL), 900) + 1e-3
 
 
 def test_first_and_every_nth_are_verified():
     """Where all machines are lost, only a proven one is taken unasked."""
-    assert schedule.prove_now(24, 1, any_proven=False)
-    assert not schedule.prove_now(24, 23, any_proven=True)
-    assert schedule.prove_now(24, 24, any_proven=True)
-    assert not schedule.prove_now(0, 99, any_proven=False)
+    assert schedule.is_verification_due(24, 1, any_proven=False)
+    assert not schedule.is_verification_due(24, 23, any_proven=True)
+    assert schedule.is_verification_due(24, 24, any_proven=True)
+    assert not schedule.is_verification_due(0, 99, any_proven=False)
 
 
 def test_unchanged_data_is_skipped_for_a_day():
-    assert schedule.unchanged((1, 5), (1, 5), NOW - HOUR, NOW)
-    assert not schedule.unchanged((1, 5), (1, 6), NOW - HOUR, NOW)
-    assert not schedule.unchanged((2, 5), (1, 5), NOW - HOUR, NOW)
-    assert not schedule.unchanged(None, (1, 5), NOW, NOW)
-    assert not schedule.unchanged((1, 5), (1, 5), NOW - DAY, NOW)
-    assert not schedule.unchanged((1, 5), (1, 5), NOW + DAY, NOW), "from the future is no last one"
+    assert schedule.can_skip_backup((1, 5), (1, 5), NOW - HOUR, NOW)
+    assert not schedule.can_skip_backup((1, 5), (1, 6), NOW - HOUR, NOW)
+    assert not schedule.can_skip_backup((2, 5), (1, 5), NOW - HOUR, NOW)
+    assert not schedule.can_skip_backup(None, (1, 5), NOW, NOW)
+    assert not schedule.can_skip_backup((1, 5), (1, 5), NOW - DAY, NOW)
+    assert not schedule.can_skip_backup((1, 5), (1, 5), NOW + DAY, NOW), (
+        "from the future is no last one"
+    )
 
 
 def test_future_times_are_ignored():
-    assert schedule.last((NOW - HOUR, NOW + HOUR, 0.0), NOW) == NOW - HOUR
-    assert schedule.last((NOW + 10, NOW), NOW) == NOW + 10, "two clocks are never one"
-    assert schedule.last((NOW + HOUR, 0.0), NOW) is None
-    assert schedule.due(schedule.last((NOW + HOUR,), NOW), 30, "x") == 0
+    assert schedule.latest_past_time((NOW - HOUR, NOW + HOUR, 0.0), NOW) == NOW - HOUR
+    assert schedule.latest_past_time((NOW + 10, NOW), NOW) == NOW + 10, "two clocks are never one"
+    assert schedule.latest_past_time((NOW + HOUR, 0.0), NOW) is None
+    assert schedule.next_backup_time(schedule.latest_past_time((NOW + HOUR,), NOW), 30, "x") == 0

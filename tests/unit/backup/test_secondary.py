@@ -14,7 +14,7 @@ from backup.remote import error_map, selection
 from backup.remote.error_map import RemoteError
 from backup.remote.selection import Choice
 from backup.remote.settings import Settings
-from backup.secondary import Changes
+from backup.secondary import ArchiveDiff
 from support import memory_store
 from unit.backup.admin.test_operations import Folder
 from unit.backup.catalog.test_catalog import NOW, manifest
@@ -45,29 +45,29 @@ def test_missing_verified_backups_are_copied():
     one, two, three = backups()
     new = manifest(NOW + 60, revision=200)
     first = listed(new, one, two, three)
-    assert secondary.missing(first, listed(), ALL, NOW, True) == (one, two, three)
-    assert secondary.missing(first, listed(two), ALL, NOW, True) == (one, three)
+    assert secondary.backups_to_copy(first, listed(), ALL, NOW, True) == (one, two, three)
+    assert secondary.backups_to_copy(first, listed(two), ALL, NOW, True) == (one, three)
     last = schedule.Retention(last=2)
-    assert secondary.missing(first, listed(), last, NOW, True) == (one, two)
-    assert secondary.missing(first, listed(one, two), last, NOW, True) == ()
+    assert secondary.backups_to_copy(first, listed(), last, NOW, True) == (one, two)
+    assert secondary.backups_to_copy(first, listed(one, two), last, NOW, True) == ()
     pinned = dataclasses.replace(first, pins={three.id: pins.Pin("why", "etcd/0", NOW)})
-    assert secondary.missing(pinned, listed(one, two), last, NOW, True) == (three,)
+    assert secondary.backups_to_copy(pinned, listed(one, two), last, NOW, True) == (three,)
 
 
 def test_unsigned_backups_are_not_copied():
     one, two, _ = backups()
     first = dataclasses.replace(listed(one, two), authentic=frozenset({two.id}))
-    assert secondary.missing(first, listed(), ALL, NOW, True) == (two,)
+    assert secondary.backups_to_copy(first, listed(), ALL, NOW, True) == (two,)
     forged = dataclasses.replace(first, authentic=frozenset())
-    assert secondary.missing(forged, listed(), ALL, NOW, True) == ()
-    assert secondary.missing(forged, listed(), ALL, NOW, False) == (one, two)
+    assert secondary.backups_to_copy(forged, listed(), ALL, NOW, True) == ()
+    assert secondary.backups_to_copy(forged, listed(), ALL, NOW, False) == (one, two)
 
 
 def test_merged_listing_has_each_backup_once():
     one, two, three = backups()
     found = secondary.read(Folder(listed(one, two)), Folder(listed(two, three)))
     assert found.manifests == (one, two, three)
-    assert [found.copy_of(m.id) for m in found.manifests] == ["no", "yes", "only"]
+    assert [found.copy_state(m.id) for m in found.manifests] == ["no", "yes", "only"]
     locked = dataclasses.replace(found, locked=frozenset({three.id}))
     assert [each["copy"] for each in operations.records(locked)] == ["no", "yes", "locked"]
     assert "| COPY " in operations.table(found)
@@ -77,7 +77,7 @@ def test_merged_listing_has_each_backup_once():
 def test_copies_need_an_id_while_primary_is_down():
     one, two, _ = backups()
     found = secondary.read(Silent(listed()), Folder(listed(one, two)))
-    assert found.manifests == (one, two) and found.unseen == "far cannot be reached"
+    assert found.manifests == (one, two) and found.primary_error == "far cannot be reached"
     told = {each["copy"] for each in operations.records(found)}
     assert told == {"yes"}, "a remote that does not answer has lost nothing"
     assert listing.select(found, two.id) == two
@@ -92,7 +92,7 @@ def test_copies_count_when_primary_is_empty():
     pin = {two.id: pins.Pin("why", "etcd/0", NOW)}
     copied = dataclasses.replace(listed(one, two), pins=pin)
     found = secondary.read(Folder(Listing(())), Folder(copied))
-    assert found.proven == one and found.pins == pin
+    assert found.newest_verified == one and found.pins == pin
 
 
 class Elsewhere(memory_store.Store):
@@ -106,19 +106,23 @@ def test_unmounted_remote_is_not_taken_as_empty():
     """Otherwise an empty cluster would be bootstrapped although backups exist."""
     one, two, _ = backups()
     there, away = memory_store.Store(), Elsewhere()
-    nothing, copy_alone = Listing(()), secondary.joined(listed(), listed(two))
+    nothing, copy_alone = Listing(()), secondary.merge_listings(listed(), listed(two))
     for found, first, copy in (
         (nothing, away, None), (copy_alone, away, there), (nothing, there, away)
     ):  # fmt: skip
         with pytest.raises(RemoteError, match="not mounted"):
-            secondary.refuse_unseen(found, first, copy)
-    secondary.refuse_unseen(secondary.joined(listed(one), listed(two)), away, away)
+            secondary.check_visible(found, first, copy)
+    secondary.check_visible(secondary.merge_listings(listed(one), listed(two)), away, away)
 
 
 def test_unreachable_secondary_is_reported():
     one, two, _ = backups()
     found = secondary.read(Folder(listed(one, two)), Silent(listed()))
-    assert found.manifests == (one, two) and found.copy_of(one.id) == "" and not found.unseen
+    assert (
+        found.manifests == (one, two)
+        and found.copy_state(one.id) == ""
+        and not found.primary_error
+    )
     assert "which backups have a copy" in found.problems[0]
     with pytest.raises(RemoteError):
         secondary.read(Silent(listed()), Silent(listed()))
@@ -127,17 +131,17 @@ def test_unreachable_secondary_is_reported():
 def test_archive_is_copied_in_batches_and_pruned():
     old, *recorded = [segment(first, first + 9) for first in range(51, 451, 10)]
     copied = Listing((base(100), base(50)))
-    found = secondary.changes((old, *recorded), (old,), copied, 0.0)
+    found = secondary.diff_archives((old, *recorded), (old,), copied, 0.0)
     assert found.missing == tuple(recorded) and found.old == ()
-    assert found.needed == {base(50).id} and found.next == (tuple(recorded),)
-    later = secondary.changes((old, *recorded), (old, recorded[0]), copied, 200.0)
+    assert found.needed == {base(50).id} and found.next_batches == (tuple(recorded),)
+    later = secondary.diff_archives((old, *recorded), (old, recorded[0]), copied, 200.0)
     assert later.needed == {base(100).id} and later.old == (old, recorded[0])
     assert later.missing == tuple(s for s in recorded if s.first > 100)
     other = dataclasses.replace(recorded[0], cluster_id=8)
     large = dataclasses.replace(recorded[1], size=1 << 30)
     for missing in ((recorded[0], large), (large, old)):
-        assert Changes(frozenset(), missing, ()).next == (missing[:1],)
-    assert Changes(frozenset(), (old, other), ()).next == ((old,), (other,))
+        assert ArchiveDiff(frozenset(), missing, ()).next_batches == (missing[:1],)
+    assert ArchiveDiff(frozenset(), (old, other), ()).next_batches == ((old,), (other,))
 
 
 def test_partial_segment_is_copied_again():
@@ -145,14 +149,14 @@ def test_partial_segment_is_copied_again():
     whole = segment(51, 60)
     for size, missing in ((4, (whole,)), (10, ()), (-1, ())):  # some stores report no size
         there = dataclasses.replace(whole, size=size)
-        found = secondary.changes((whole,), (there,), Listing((base(50),)), 0.0)
+        found = secondary.diff_archives((whole,), (there,), Listing((base(50),)), 0.0)
         assert found.missing == missing
 
 
 def test_secondary_keeps_archive_lost_by_primary():
     recorded = tuple(segment(first, first + 9) for first in range(51, 451, 10))
     copied = Listing((base(50),))
-    assert secondary.changes((), recorded, copied, 0.0) == (frozenset({base(50).id}), (), ())
+    assert secondary.diff_archives((), recorded, copied, 0.0) == (frozenset({base(50).id}), (), ())
 
 
 RCLONE = "[near]\ntype = sftp\n[far]\ntype = sftp\n"
@@ -183,7 +187,7 @@ NEAR = alone("near:etcd")
 def test_invalid_secondary_remote_is_rejected(first, path, config, sentence):
     chosen = selection.choose_copy(first, alone(path, config))
     assert chosen.settings is None
-    assert chosen.sentence.startswith(f"Backups are not copied: {sentence}")
+    assert chosen.message.startswith(f"Backups are not copied: {sentence}")
 
 
 def test_secondary_works_with_the_s3_relation():

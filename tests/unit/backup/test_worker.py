@@ -13,7 +13,7 @@ import types
 import pytest
 
 from backup import verify, worker
-from backup.verify import Limits, Proof
+from backup.verify import Limits, Verification
 from machine import processes
 from support import memory_store
 from tls import pem_files
@@ -51,13 +51,13 @@ def test_verification_compares_with_the_majority(tmp_path, monkeypatch):
 
     def prove(*given):
         compared.append(given[3](10))
-        return Proof(10, 1, 1, -1, matched=None, seconds=1.0, memory=0)
+        return Verification(10, 1, 1, -1, matched=None, seconds=1.0, memory=0)
 
     online = contextlib.nullcontext(types.SimpleNamespace(observe=lambda: "members"))
     monkeypatch.setattr(worker.consistency, "majority_hash", lambda _, *asked: asked)
     monkeypatch.setattr(worker.Cluster, "client", lambda _: online)
     monkeypatch.setattr(worker.os, "nice", lambda _: None)
-    monkeypatch.setattr(verify, "prove", prove)
+    monkeypatch.setattr(verify, "verify_snapshot", prove)
     monkeypatch.setattr(worker, "_fetch", lambda *_: tmp_path)
     manifest = memory_store.add(memory_store.Store(), 0, 10, size=8 << 30)
     request = {"work": "prove", "path": str(tmp_path), "tls": ("", "", ""), "local": "here"}

@@ -8,7 +8,7 @@ import pytest
 
 from cluster import plan
 from cluster.model import generation, steps
-from cluster.model.generation import Detail, Founder, LocalFile
+from cluster.model.generation import Founder, LocalFile, SourceDetail
 from cluster.model.view import Disk, DiskFacts, Failure, Policy, Service, Unit, View
 from unit.cluster.test_plan import (
     STOPPED,
@@ -111,7 +111,7 @@ def test_older_generation_is_not_recovered():
 
 def test_recovery_waits_for_possible_old_disks():
     """Two of three old disks would have quorum, and serve clients alongside the survivor."""
-    detail = Detail(previous_token="one", previous_number=1)
+    detail = SourceDetail(previous_token="one", previous_number=1)
     made = record(0, number=2, token="two", source=SURVIVOR, confirmed=False, detail=detail)
     own = unit(0, token=None, voters=("etcd/0", "etcd/1", "etcd/2"), voters_of="one")
     new = (Unit("etcd/7"), Unit("etcd/8"))
@@ -132,7 +132,7 @@ def test_no_rollback_without_old_data():
 
 def restored_from_nothing(me: int = 0) -> View:
     """Return a view after a total loss, in which the restored members cannot reach each other."""
-    detail = Detail(previous_token="one", previous_number=1)
+    detail = SourceDetail(previous_token="one", previous_number=1)
     made = record(0, 1, 2, number=2, token="two", source=BACKUP, confirmed=False, detail=detail)
     units = tuple(unit(n, token="two", heard="two", last_started=2) for n in range(3))
     since = (("confirm:2", 10_000.0 - 301), ("silent:2", 10_000.0 - 301))
@@ -166,7 +166,7 @@ def test_restore_continues_past_failed_founder():
 
 def test_confirmed_restore_repairs_member():
     """A confirmed restore is never rolled back, because clients have written to it."""
-    detail = Detail(previous_token="zero", previous_number=1)
+    detail = SourceDetail(previous_token="zero", previous_number=1)
     made = record(0, 1, 2, number=2, source=BACKUP, detail=detail)
     listed = etcd(1, 0, member(1, healthy=False), 2, service=Service.FAILED)
     v = view(1, generation=made, disk=Disk(token="one", broken="bad WAL"), etcd=listed)
@@ -194,9 +194,9 @@ def test_outdated_proposal_is_withdrawn():
 
 
 def test_leaving_unit_keeps_rollback_data():
-    detail = Detail(previous_token="one", previous_number=1)
+    detail = SourceDetail(previous_token="one", previous_number=1)
     made = record(0, 1, 2, number=2, token="two", source=BACKUP, confirmed=False, detail=detail)
     v = changed(view(1, generation=made, dying=True, etcd=silent()), 1, alive=False)
-    assert plan.plan(v).steps == (steps.Wake(1.0),)
+    assert plan.plan(v).steps == (steps.ScheduleReconcile(1.0),)
     confirmed = dataclasses.replace(made, confirmed=True)
     assert do(dataclasses.replace(v, generation=confirmed)) == ["Stop"]

@@ -73,7 +73,7 @@ class Events:
     def note(self, name: str) -> None:
         plan = self.world.ended.get(name)
         for step in plan.steps if plan else ():
-            if isinstance(step, steps.Wake):
+            if isinstance(step, steps.ScheduleReconcile):
                 self.wakes[name] = self.world.now + step.seconds
         machine = self.world.machines.get(name)
         failed = machine is not None and not machine.alive  # Juju runs such a hook again

@@ -13,7 +13,7 @@ from cluster.model import generation, steps
 from cluster.model.generation import Generation
 from cluster.plan import Plan
 
-WAITS = Plan((steps.Wake(1.0),), plan.State.LEAVING, "leaving the cluster; it waits")
+WAITS = Plan((steps.ScheduleReconcile(1.0),), plan.State.LEAVING, "leaving the cluster; it waits")
 STOP = steps.Stop()
 WELL = Plan((), plan.State.HEALTHY, "Healthy")
 
@@ -33,7 +33,7 @@ class Machine:
     said: list[str] = dataclasses.field(default_factory=list)
     again: list[tuple[float, bool]] = dataclasses.field(default_factory=list)
 
-    def run(self, *, leaves: bool = False, leader: bool = False) -> loop.Ended:
+    def run(self, *, leaves: bool = False, leader: bool = False) -> loop.Outcome:
         hook = loop.run(
             leaves=leaves,
             leader=leader,
@@ -49,50 +49,54 @@ class Machine:
 
     def answer(self, request: loop.Request) -> Any:
         match request:
-            case loop.Look():
+            case loop.Observe():
                 self.looks += 1
                 plan = self.plans.pop(0) if len(self.plans) > 1 else self.plans[0]
                 return types.SimpleNamespace(now=5.0, plan=plan, leader=self.leads)
-            case loop.Time():
+            case loop.ReadClock():
                 return self.now
-            case loop.Say(message=message):
+            case loop.ShowStatus(message=message):
                 self.said.append(message)
-            case loop.Again(seconds=seconds, exactly=exactly):
+            case loop.ScheduleHook(seconds=seconds, exactly=exactly):
                 self.again.append((seconds, exactly))
-            case loop.Do(step=step):
+            case loop.Execute(step=step):
                 self.done.append(step)
                 self.now += self.seconds
                 return self.fails.get(step, "")
 
 
-@pytest.mark.parametrize(("leader", "most"), [(False, loop.STAY), (True, loop.LEAD)])
+@pytest.mark.parametrize(
+    ("leader", "most"), [(False, loop.LEAVE_WAIT), (True, loop.LEADER_LEAVE_WAIT)]
+)
 def test_needed_unit_stays_after_waiting(leader: bool, most: float):
     machine = Machine([WAITS], seconds=1.0)
-    assert machine.run(leaves=True, leader=leader) == loop.Ended(WAITS, stays=True)
+    assert machine.run(leaves=True, leader=leader) == loop.Outcome(WAITS, stays=True)
     assert machine.said == [WAITS.message], "said once, while it waits"
     assert machine.now == 1000 + most
-    assert machine.again[-1] == (loop.RETRY, True), "a look between two writes what it owes"
+    assert machine.again[-1] == (loop.RETRY_DELAY, True), "a look between two writes what it owes"
 
 
 def test_slow_leave_with_progress_succeeds():
     goes = [Plan((step,), plan.State.LEAVING, "") for step in (steps.MoveLeader(7), STOP)]
-    machine = Machine([*goes, Plan((), plan.State.LEAVING, "")], seconds=loop.LEAD + 1)
+    machine = Machine(
+        [*goes, Plan((), plan.State.LEAVING, "")], seconds=loop.LEADER_LEAVE_WAIT + 1
+    )
     assert not machine.run(leaves=True, leader=True).stays
     assert machine.done == [steps.MoveLeader(7), STOP]
 
 
 def test_endless_leave_ends_the_hook():
     goes = Plan((steps.MoveLeader(7),), plan.State.LEAVING, "")
-    machine = Machine([goes], seconds=loop.LEAD + 1)
+    machine = Machine([goes], seconds=loop.LEADER_LEAVE_WAIT + 1)
     assert machine.run(leaves=True, leader=True).stays
-    assert len(machine.done) == loop.ROUNDS
+    assert len(machine.done) == loop.MAX_ROUNDS
 
 
 def test_failing_leave_stays_after_timeout():
     goes = Plan((steps.MoveLeader(7),), plan.State.LEAVING, "")
     machine = Machine([goes], seconds=4.0, fails={steps.MoveLeader(7): "nobody answers"})
     assert machine.run(leaves=True, leader=True).stays
-    assert machine.now < 1000 + loop.LEAD + 4
+    assert machine.now < 1000 + loop.LEADER_LEAVE_WAIT + 4
 
 
 def test_extra_hook_of_leaver_does_not_wait():
@@ -103,7 +107,9 @@ def test_extra_hook_of_leaver_does_not_wait():
     assert machine.said == machine.again == []
 
 
-@pytest.mark.parametrize(("seconds", "done"), [(0.0, 2), (plan.VALID, 2), (plan.VALID + 1, 1)])
+@pytest.mark.parametrize(
+    ("seconds", "done"), [(0.0, 2), (plan.VIEW_MAX_AGE, 2), (plan.VIEW_MAX_AGE + 1, 1)]
+)
 def test_old_view_is_planned_again(seconds: float, done: int):
     planned = Plan((steps.MoveLeader(7), steps.Disarm(None)), plan.State.HEALTHY, "")  # type: ignore
     machine = Machine([planned, WELL], seconds)
@@ -112,8 +118,8 @@ def test_old_view_is_planned_again(seconds: float, done: int):
 
 
 def test_schedule_after_slow_step_ends_hook():
-    planned = Plan((steps.Start(), steps.Wake(10.0)), plan.State.HEALTHY, "")
-    machine = Machine([planned, WELL], plan.VALID + 1)
+    planned = Plan((steps.Start(), steps.ScheduleReconcile(10.0)), plan.State.HEALTHY, "")
+    machine = Machine([planned, WELL], plan.VIEW_MAX_AGE + 1)
     assert machine.run().plan == planned
     assert machine.done == list(planned.steps)
 
@@ -129,21 +135,21 @@ def test_final_step_is_checked_again():
 BEGINS = Plan((steps.Start(),), plan.State.DOWN, "etcd is down")
 
 
-@pytest.mark.parametrize(("old", "begun"), [(0.0, True), (loop.RECORD + 1, False)])
+@pytest.mark.parametrize(("old", "begun"), [(0.0, True), (loop.RECORD_MAX_AGE + 1, False)])
 def test_old_record_defers_start(old: float, begun: bool):
     machine = Machine([BEGINS, WELL])
     machine.read_at -= old
     machine.run()
     assert machine.done == (list(BEGINS.steps) if begun else [])
-    assert machine.again == ([] if begun else [(loop.RETRY, True)])
+    assert machine.again == ([] if begun else [(loop.RETRY_DELAY, True)])
 
 
 def test_slow_download_defers_start():
     fetches = Plan((steps.Discard("t"),), plan.State.RESTORING, "fetching")
-    machine = Machine([fetches, BEGINS], seconds=loop.RECORD + 1)
+    machine = Machine([fetches, BEGINS], seconds=loop.RECORD_MAX_AGE + 1)
     machine.run()
     assert machine.done == list(fetches.steps)
-    assert machine.again == [(loop.RETRY, True)]
+    assert machine.again == [(loop.RETRY_DELAY, True)]
 
 
 @pytest.mark.parametrize(
@@ -151,16 +157,16 @@ def test_slow_download_defers_start():
 )
 def test_only_starting_steps_check_record_age(step: type[steps.Step]):
     begin = (steps.Bootstrap, steps.Join, steps.Adopt, steps.PutBack, steps.Start)
-    assert step.by_record == (step in begin)
+    assert step.starts_data == (step in begin)
 
 
 @pytest.mark.parametrize("leaves", [False, True])
 def test_failed_step_is_reported_and_retried(leaves: bool):
-    planned = Plan((steps.Start(), steps.Wake(10.0)), plan.State.HEALTHY, "starting")
+    planned = Plan((steps.Start(), steps.ScheduleReconcile(10.0)), plan.State.HEALTHY, "starting")
     machine = Machine([planned, WELL], fails={steps.Start(): "no room"})
     ended = machine.run(leaves=leaves)
     assert machine.done == [steps.Start()], "what follows it is not done"
-    assert machine.again[0] == (loop.RETRY, False)
+    assert machine.again[0] == (loop.RETRY_DELAY, False)
     assert ended.plan.message == ("Healthy" if leaves else "no room")
 
 
@@ -178,17 +184,17 @@ def test_leader_follows_up_on_own_record(source: generation.Source, confirmed: b
     machine = Machine([planned])
     machine.run(leader=True)
     assert machine.looks == 1, "nobody acts on a record that Juju has not stored"
-    assert machine.again == ([(loop.RETRY, True)] if again else [])
+    assert machine.again == ([(loop.RETRY_DELAY, True)] if again else [])
 
 
 def test_round_limit_schedules_another_hook():
     machine = Machine([Plan((steps.Start(),), plan.State.HEALTHY, "")])
     machine.run()
-    assert len(machine.done) == loop.ROUNDS
-    assert machine.again == [(loop.RETRY, False)]
+    assert len(machine.done) == loop.MAX_ROUNDS
+    assert machine.again == [(loop.RETRY_DELAY, False)]
 
 
 def test_lost_leadership_schedules_hook():
     machine = Machine([WELL], leads=False)
     assert not machine.run(leader=True).stays
-    assert machine.again == [(loop.RETRY, False)]
+    assert machine.again == [(loop.RETRY_DELAY, False)]

@@ -13,7 +13,7 @@ from cluster.analysis import queries, quorum_loss
 from cluster.model import generation as generation_model
 from cluster.model import steps
 from cluster.model import view as view_model
-from cluster.model.generation import Detail, Founder, Generation, LocalFile, Survivor
+from cluster.model.generation import Founder, Generation, LocalFile, SourceDetail, Survivor
 from cluster.model.view import (
     Alarm,
     Disk,
@@ -24,8 +24,8 @@ from cluster.model.view import (
     KnownVoters,
     Member,
     Policy,
+    RestartLock,
     Service,
-    Turn,
     Unit,
     View,
 )
@@ -108,7 +108,11 @@ def silent(service: Service = RUNNING, **values: Any) -> Etcd:
 
 def do(v: View) -> list[str]:
     """Return the names of the planned steps, except for scheduled reconciles."""
-    return [type(x).__name__ for x in planner.plan(v).steps if not isinstance(x, steps.Wake)]
+    return [
+        type(x).__name__
+        for x in planner.plan(v).steps
+        if not isinstance(x, steps.ScheduleReconcile)
+    ]
 
 
 def changed(v: View, number: int, **values: Any) -> View:
@@ -194,7 +198,7 @@ class TestBootstrap:
     def test_leader_waits_for_missing_unit(self) -> None:
         v = changed(fresh(), 2, peer_url=None)
         assert do(v) == []
-        assert planner.plan(v).clocks == ("founding",)
+        assert planner.plan(v).timers == ("founding",)
         assert "2 of 3" in planner.plan(v).message
 
     def test_bootstraps_without_late_unit(self) -> None:
@@ -244,7 +248,8 @@ class TestBootstrap:
         assert do(v) == []
         for waited, planned in ((200, []), (301, ["Propose"])):
             assert (
-                do(dataclasses.replace(v, since=((bootstrap.RETRY, v.now - waited),))) == planned
+                do(dataclasses.replace(v, since=((bootstrap.RETRY_TIMER, v.now - waited),)))
+                == planned
             )
 
     def test_existing_backups_block_bootstrap(self) -> None:
@@ -290,7 +295,7 @@ class TestJoining:
         assert join.initial_cluster == ",".join(f"etcd-{n}={url(n)}" for n in range(4))
 
     def test_no_promotion_during_restart(self) -> None:
-        v = self.joiner(turn=Turn("etcd/1", 1))
+        v = self.joiner(turn=RestartLock("etcd/1", 1))
         assert do(v) == ["AddLearner", "Join"]
 
     def test_no_join_during_restore(self) -> None:
@@ -337,7 +342,7 @@ class TestJoining:
     def test_join_waits_for_cleared_flag(self) -> None:
         said = self.joiner(said_unanswered=True)
         assert do(said) == []
-        assert planner.plan(said).steps == (steps.Wake(2.0),)
+        assert planner.plan(said).steps == (steps.ScheduleReconcile(2.0),)
         assert "AddLearner" in do(dataclasses.replace(said, said_unanswered=False))
 
     def test_member_with_moved_storage_stays(self) -> None:
@@ -361,7 +366,7 @@ class TestJoining:
         listed = etcd(0, 0, 1, 2, blank(3))
         v = view(etcd=listed)
         assert do(v) == []
-        assert "learner:103:0" in planner.plan(v).clocks
+        assert "learner:103:0" in planner.plan(v).timers
         v = dataclasses.replace(v, since=(("learner:103:0", 10_000.0 - 901),))
         assert do(v) == ["RemoveMember"]
 
@@ -437,7 +442,7 @@ class TestRestore:
             token="two",
             source=generation_model.Source.BACKUP,
             confirmed=False,
-            detail=Detail(previous_token="one", previous_number=1),
+            detail=SourceDetail(previous_token="one", previous_number=1),
         )
         base = view(me, generation=generation, etcd=silent())
         return dataclasses.replace(base, **values)
@@ -448,17 +453,17 @@ class TestRestore:
         unseen = dataclasses.replace(
             record(0, 1, 2, number=2, token="two", source=generation_model.Source.BACKUP),
             confirmed=confirmed,
-            detail=Detail(previous_token="one", previous_number=1),
+            detail=SourceDetail(previous_token="one", previous_number=1),
         )
         third = dataclasses.replace(
-            unseen, number=3, token="three", detail=Detail(), confirmed=False
+            unseen, number=3, token="three", detail=SourceDetail(), confirmed=False
         )
         disk = Disk(token="one", prepared=("two", "three"))
         v = view(generation=unseen, proposal=third, etcd=silent(STOPPED), disk=disk)
         v = dataclasses.replace(v, units=tuple(unit(n, prepared="three") for n in range(3)))
         (commit,) = planner.plan(v).steps
         assert isinstance(commit, steps.Commit)
-        assert commit.generation.detail == Detail(
+        assert commit.generation.detail == SourceDetail(
             previous_token="two" if confirmed else "one", previous_number=2 if confirmed else 1
         )
 
@@ -481,7 +486,7 @@ class TestRestore:
         v = dataclasses.replace(v, units=tuple(unit(n, prepared="two") for n in range(3)))
         (commit,) = planner.plan(v).steps
         assert isinstance(commit, steps.Commit)
-        assert commit.generation.detail == Detail()
+        assert commit.generation.detail == SourceDetail()
 
     def test_founder_prepares_proposal(self) -> None:
         assert do(self.proposed(1)) == ["Prepare"]
@@ -507,11 +512,11 @@ class TestRestore:
         """At a `backup-bandwidth` of 1024, 6 GB take longer than an hour."""
         v = self.proposed(since=(("proposal:two", 10_000.0 - 6000),))
         assert v.proposal is not None
-        large = dataclasses.replace(v.proposal, detail=Detail(size=6 * 10**9))
+        large = dataclasses.replace(v.proposal, detail=SourceDetail(size=6 * 10**9))
         assert do(dataclasses.replace(v, proposal=large)) == ["Prepare"]
         v = changed(dataclasses.replace(v, proposal=large), 1, prepared="two")
         for since, steps_ in ((5900.0, ["Propose"]), (1000.0, ["Prepare"])):
-            ready = (*v.since, ("ready:two", 10_000.0 - since))
+            ready = (*v.timers, ("ready:two", 10_000.0 - since))
             assert do(dataclasses.replace(v, since=ready)) == steps_, "scaled by the first founder"
 
     def lagging(self, **values: Any) -> View:
@@ -559,22 +564,28 @@ class TestRestore:
 
     def test_started_founder_may_serve_old_data(self) -> None:
         v = changed(view(2, etcd=silent()), 0, token=None, last_started=0)
-        assert quorum_loss.may_serve_beside(v, "one", founders(2))
+        assert quorum_loss.old_cluster_may_serve(v, "one", founders(2))
         v = changed(v, 0, last_started=1)  # it lost its data, and may have joined again since
-        assert quorum_loss.may_serve_beside(v, "one", founders(2))
-        assert not quorum_loss.may_serve_beside(changed(v, 0, unanswered=True), "one", founders(2))
+        assert quorum_loss.old_cluster_may_serve(v, "one", founders(2))
+        assert not quorum_loss.old_cluster_may_serve(
+            changed(v, 0, unanswered=True), "one", founders(2)
+        )
         all_three = ("etcd/0", "etcd/1", "etcd/2")
         v = changed(v, 1, voters=all_three, voters_of="one")
         later = dataclasses.replace(v, generation=record(2, number=2, token="two"))
-        assert quorum_loss.may_serve_beside(later, "one", founders(2))
-        assert not quorum_loss.may_serve_beside(changed(later, 0, heard="two"), "one", founders(2))
+        assert quorum_loss.old_cluster_may_serve(later, "one", founders(2))
+        assert not quorum_loss.old_cluster_may_serve(
+            changed(later, 0, heard="two"), "one", founders(2)
+        )
 
     def test_learner_may_complete_old_quorum(self) -> None:
         v = changed(view(2, etcd=silent()), 0, voters=("etcd/1", "etcd/2"), voters_of="one")
         for number in (1, 2):
             v = changed(v, number, voters=("etcd/1", "etcd/2"), voters_of="one")
-        assert quorum_loss.may_serve_beside(v, "one", founders(2))
-        assert not quorum_loss.may_serve_beside(changed(v, 0, token="two"), "one", founders(2))
+        assert quorum_loss.old_cluster_may_serve(v, "one", founders(2))
+        assert not quorum_loss.old_cluster_may_serve(
+            changed(v, 0, token="two"), "one", founders(2)
+        )
 
     def test_slow_first_founder_extends_lag(self) -> None:
         since = (("proposal:two", 10_000.0 - 700), ("ready:two", 10_000.0 - 310))
@@ -675,7 +686,7 @@ class TestRestore:
         """Only the operator can say that they have stopped. Otherwise the recovery times out."""
         survivor = record(
             0, number=2, token="two", source=generation_model.Source.SURVIVOR, confirmed=False,
-            detail=Detail(previous_token="one", previous_number=1),
+            detail=SourceDetail(previous_token="one", previous_number=1),
         )  # fmt: skip
         disk = Disk(prepared=("two",), kept=("one",))
         v = view(generation=survivor, disk=disk, etcd=silent(STOPPED))
@@ -759,19 +770,19 @@ class TestLeaving:
         members = [member(n, raft_index=90_000) for n in range(3)]
         members[2] = dataclasses.replace(members[2], raft_index=7)
         plan = planner.plan(self.leaving(etcd=etcd(0, *members)))
-        assert [type(x) for x in plan.steps] == [steps.Wake]
+        assert [type(x) for x in plan.steps] == [steps.ScheduleReconcile]
         assert "etcd-2" in plan.message
 
     def test_removed_member_stops(self) -> None:
         assert do(self.leaving(etcd=etcd(0, 1, 2))) == ["Stop"]
 
     def test_needed_data_stays_without_quorum(self) -> None:
-        gave_up = (Service.FAILED, (steps.Start(), steps.Wake(10.0)))
-        still = ((RUNNING, (steps.Wake(1.0),)), (STOPPED, (steps.Start(),)), gave_up)
+        gave_up = (Service.FAILED, (steps.Start(), steps.ScheduleReconcile(10.0)))
+        still = ((RUNNING, (steps.ScheduleReconcile(1.0),)), (STOPPED, (steps.Start(),)), gave_up)
         for service, later in still:
             v = self.leaving(etcd=silent(service))
             plan = planner.plan(v)
-            assert plan.steps == (steps.Wake(1.0),)
+            assert plan.steps == (steps.ScheduleReconcile(1.0),)
             assert "Start the machines" in plan.message
             assert planner.plan(dataclasses.replace(v, since=(("silent:1", 0.0),))).steps == later
         for number in (1, 2):
@@ -800,7 +811,7 @@ class TestLeaving:
 
     def test_last_member_waits_for_successor(self) -> None:
         plan = planner.plan(self.leaving(etcd=etcd(0, 0)))
-        assert plan.steps == (steps.Wake(1.0),)
+        assert plan.steps == (steps.ScheduleReconcile(1.0),)
         assert "`juju add-unit etcd`" in plan.message
 
     def test_one_of_two_members_leaves(self) -> None:
@@ -809,7 +820,7 @@ class TestLeaving:
     def test_leave_waits_if_quorum_needs_it(self) -> None:
         listed = etcd(0, 0, 1, member(2, healthy=False))
         plan = planner.plan(self.leaving(etcd=listed))
-        assert plan.steps == (steps.Wake(1.0),)
+        assert plan.steps == (steps.ScheduleReconcile(1.0),)
         assert "1 of etcd-2" in plan.message
         joined = etcd(0, 0, 1, member(2, healthy=False), member(3))
         assert do(self.leaving(etcd=joined)) == ["MoveLeader", "RemoveMember"]
@@ -923,13 +934,16 @@ class TestRepair:
         assert planner.plan(v).status == "blocked"
 
     def test_unattributed_alarm_is_compared(self) -> None:
-        v = view(etcd=etcd(0, 0, 1, 2, alarms=(view_model.UNNAMED,)))
+        v = view(etcd=etcd(0, 0, 1, 2, alarms=(view_model.UNATTRIBUTED_CORRUPT,)))
         assert planner.plan(v).steps == (steps.Compare(),)
         assert planner.plan(v).state is planner.State.DIFFERENT
         assert do(dataclasses.replace(v, me="etcd/1", leader=False)) == []
 
     def test_alarm_does_not_trigger_open(self) -> None:
-        v = view(generation=record(0, 1, 2), etcd=etcd(0, 0, 1, 2, alarms=(view_model.UNNAMED,)))
+        v = view(
+            generation=record(0, 1, 2),
+            etcd=etcd(0, 0, 1, 2, alarms=(view_model.UNATTRIBUTED_CORRUPT,)),
+        )
         assert "Open" not in do(v)
 
     def test_differing_from_majority_rejoins(self) -> None:
@@ -1006,7 +1020,7 @@ class TestQuorumLost:
     def test_partition_never_recovers(self) -> None:
         v = dataclasses.replace(self.lost(), units=tuple(unit(n) for n in range(3)))
         assert do(v) == []
-        assert not quorum_loss.lost_by_juju(v)
+        assert not quorum_loss.majority_removed(v)
 
     def test_new_addresses_are_reported(self) -> None:
         v = view(1, leader=False, etcd=silent(), since=(("silent:1", 1.0),))
@@ -1031,7 +1045,7 @@ class TestQuorumLost:
     def test_one_list_with_quorum_blocks_recovery(self) -> None:
         v = self.lost()
         other = unit(1, voters=("etcd/0", "etcd/1"), voters_of="one")
-        assert not quorum_loss.lost_by_juju(dataclasses.replace(v, units=(*v.units, other)))
+        assert not quorum_loss.majority_removed(dataclasses.replace(v, units=(*v.units, other)))
 
     def test_newer_voter_list_counts(self) -> None:
         old = ("etcd/0", "etcd/1", "etcd/2")
@@ -1039,7 +1053,7 @@ class TestQuorumLost:
         left += [unit(n, voters=tuple(f"etcd/{v}" for v in range(n + 1))) for n in (3, 4)]
         left = [dataclasses.replace(u, voters_of="one") for u in left]
         v = view(1, units=tuple(left), etcd=silent())
-        assert not quorum_loss.lost_by_juju(v)
+        assert not quorum_loss.majority_removed(v)
 
     def two(self, **other: Any) -> View:
         """Return a view of two stopped survivors of five. The other unit has newer data."""
@@ -1142,12 +1156,12 @@ class TestQuorumLost:
         v = self.two(failure=Failure("old", "no space left"))
         assert do(v) == []
         plan = planner.plan(v)
-        assert "retry" in plan.clocks
+        assert "retry" in plan.timers
         assert plan.state is planner.State.NOT_RECOVERED
         assert "no space left" in plan.message
         assert "`juju run etcd/leader recover unit=UNIT`" in plan.message
         (again,) = planner.plan(
-            dataclasses.replace(v, since=(*v.since, ("retry", 10_000.0 - 61)))
+            dataclasses.replace(v, since=(*v.timers, ("retry", 10_000.0 - 61)))
         ).steps
         assert isinstance(again, steps.Propose)
         assert again.proposal is not None
@@ -1173,7 +1187,7 @@ class TestQuorumLost:
         assert "Start" not in do(dataclasses.replace(v, proposal=self.survivor()))
 
     def test_survivor_waits_for_unknown_voters(self) -> None:
-        generation = self.survivor(detail=Detail(previous_token="one"))
+        generation = self.survivor(detail=SourceDetail(previous_token="one"))
         v = view(generation=generation, etcd=silent(STOPPED), disk=Disk(prepared=("two",)))
         v = dataclasses.replace(v, units=(unit(0, token=None, started=False), unit(3)))
         assert do(v) == []
@@ -1276,7 +1290,7 @@ class TestRestartLock:
     def test_lock_is_granted_to_one_unit(self) -> None:
         v = changed(changed(view(), 1, stale=True), 2, stale=True)
         assert planner.plan(v).steps == (steps.Grant("etcd/1", 1),)
-        v = dataclasses.replace(v, turn=Turn("etcd/1", 1))
+        v = dataclasses.replace(v, turn=RestartLock("etcd/1", 1))
         assert do(v) == []
         v = changed(v, 1, stale=False, turn_done=1)
         assert planner.plan(v).steps == (steps.Grant("etcd/2", 2),)
@@ -1291,7 +1305,7 @@ class TestRestartLock:
 
     def test_holder_transfers_then_restarts(self) -> None:
         v = changed(view(etcd=etcd(0, 0, 1, 2, stale=True)), 0, stale=True)
-        v = dataclasses.replace(v, turn=Turn("etcd/0", 4))
+        v = dataclasses.replace(v, turn=RestartLock("etcd/0", 4))
         assert do(v) == ["MoveLeader"]
         assert do(changed(v, 0, turn_done=4)) == ["Grant"]
         handed = dataclasses.replace(v.etcd, leader=member(1).id)
@@ -1302,7 +1316,7 @@ class TestRestartLock:
         assert "Restart" not in do(dataclasses.replace(v, etcd=broken))
 
     def test_holder_yields_to_leaving_unit(self) -> None:
-        v = view(1, turn=Turn("etcd/1", 4), etcd=etcd(1, 0, 1, 2, stale=True))
+        v = view(1, turn=RestartLock("etcd/1", 4), etcd=etcd(1, 0, 1, 2, stale=True))
         v = changed(changed(v, 1, stale=True), 2, alive=False)
         assert planner.plan(v).steps == (steps.ReleaseLock(),)
         leaver = dataclasses.replace(v, me="etcd/2", dying=True, etcd=etcd(2, 0, 1, 2))
@@ -1319,36 +1333,36 @@ class TestRestartLock:
         unreached = etcd(2, 0, member(1, healthy=False), 2)
         assert do(dataclasses.replace(leaver, etcd=unreached)) == []
         assert planner.plan(v).steps == (steps.Grant("etcd/1", 1),)
-        mine = dataclasses.replace(v, me="etcd/1", leader=False, turn=Turn("etcd/1", 1))
+        mine = dataclasses.replace(v, me="etcd/1", leader=False, turn=RestartLock("etcd/1", 1))
         assert do(dataclasses.replace(mine, etcd=etcd(1, 0, 1, 2))) == ["UpdateMember", "Restart"]
         assert do(changed(v, 1, peer_url=url(1), stale=True)) == []
 
     def test_unused_lock_is_revoked(self) -> None:
-        v = changed(view(turn=Turn("etcd/1", 4)), 1, stale=True)
+        v = changed(view(turn=RestartLock("etcd/1", 4)), 1, stale=True)
         v = changed(v, 2, alive=False)
         assert do(v) == []
-        late = dataclasses.replace(v, since=((queries.turn_key(v), v.now - 901),))
+        late = dataclasses.replace(v, since=((queries.lock_timer_key(v), v.now - 901),))
         assert planner.plan(late).steps == (steps.Grant("", 5),)
-        assert do(dataclasses.replace(v, turn=Turn("", 5))) == []
+        assert do(dataclasses.replace(v, turn=RestartLock("", 5))) == []
 
     def test_needless_lock_is_released(self) -> None:
-        v = view(1, turn=Turn("etcd/1", 5))
+        v = view(1, turn=RestartLock("etcd/1", 5))
         assert planner.plan(v).steps == (steps.ReleaseLock(),)
         assert do(changed(v, 1, turn_done=5)) == []
         assert do(changed(v, 1, peer_url="https://198.18.9.9:2380")) == ["UpdateMember", "Restart"]
 
     def test_released_lock_has_no_timer(self) -> None:
         """A running timer would disable the fast path of `update-status`."""
-        v = view(turn=Turn("etcd/1", 5))
-        assert planner.plan(v).clocks == (queries.turn_key(v),)
-        assert planner.plan(changed(v, 1, turn_done=5)).clocks == ()
-        gone = dataclasses.replace(v, turn=Turn("etcd/7", 5))
-        assert planner.plan(gone).clocks == ()
+        v = view(turn=RestartLock("etcd/1", 5))
+        assert planner.plan(v).timers == (queries.lock_timer_key(v),)
+        assert planner.plan(changed(v, 1, turn_done=5)).timers == ()
+        gone = dataclasses.replace(v, turn=RestartLock("etcd/7", 5))
+        assert planner.plan(gone).timers == ()
 
     def test_leader_polls_for_held_lock(self) -> None:
-        v = changed(view(turn=Turn("etcd/1", 5)), 0, stale=True)
-        assert [type(x) for x in planner.plan(v).steps] == [steps.Wake]
-        late = dataclasses.replace(v, since=((queries.turn_key(v), v.now - 61),))
+        v = changed(view(turn=RestartLock("etcd/1", 5)), 0, stale=True)
+        assert [type(x) for x in planner.plan(v).steps] == [steps.ScheduleReconcile]
+        late = dataclasses.replace(v, since=((queries.lock_timer_key(v), v.now - 61),))
         assert planner.plan(late).steps == (steps.Grant("etcd/0", 6),)
         other = dataclasses.replace(v, me="etcd/2", leader=False)
         assert planner.plan(other).steps == (), "it gets an event"
@@ -1363,7 +1377,7 @@ class TestRestartLock:
         assert do(v) == ["Restart"]
 
     def test_new_address_is_registered_first(self) -> None:
-        v = changed(view(1, turn=Turn("etcd/1", 1)), 1, peer_url="https://198.18.9.9:2380")
+        v = changed(view(1, turn=RestartLock("etcd/1", 1)), 1, peer_url="https://198.18.9.9:2380")
         planned = planner.plan(v).steps
         assert planned == (steps.UpdateMember(101, "https://198.18.9.9:2380"), steps.Restart())
 
@@ -1372,7 +1386,7 @@ class TestRestartLock:
         v = dataclasses.replace(v, units=v.units[:2])
         v = changed(v, 1, peer_url="https://198.18.9.9:2380")
         assert planner.plan(v).steps == (steps.Grant("etcd/1", 1),)
-        mine = dataclasses.replace(v, me="etcd/1", leader=False, turn=Turn("etcd/1", 1))
+        mine = dataclasses.replace(v, me="etcd/1", leader=False, turn=RestartLock("etcd/1", 1))
         mine = dataclasses.replace(mine, etcd=etcd(1, 0, member(1, healthy=False)))
         assert do(mine) == ["UpdateMember", "Restart"]
 
@@ -1421,7 +1435,7 @@ class TestVoterList:
     def now(self, *voters: int, token: str = "one", me: int = 0, answered: bool = True) -> bool:
         """Return whether the unit publishes these voters instead of its previous list."""
         seen = KnownVoters(tuple(f"etcd/{n}" for n in voters), token)
-        account = queries.known_voters(self.told, seen, f"etcd/{me}", answered=answered)
+        account = queries.voters_to_publish(self.told, seen, f"etcd/{me}", answered=answered)
         assert account in (self.told, seen)
         return account == seen
 
@@ -1445,14 +1459,14 @@ class TestVoterList:
 
     def test_empty_observation_keeps_list(self) -> None:
         unseen = KnownVoters()
-        assert queries.known_voters(self.told, unseen, "etcd/0", answered=False) == self.told
+        assert queries.voters_to_publish(self.told, unseen, "etcd/0", answered=False) == self.told
 
 
 class TestStates:
     def test_only_leader_polls_for_new_unit(self) -> None:
         v = view(units=(*view().units, unit(3, token=None, started=False, last_started=0)))
         assert planner.plan(v).state is planner.State.DEGRADED
-        assert planner.plan(v).steps == (steps.Wake(planner.SLOW),)
+        assert planner.plan(v).steps == (steps.ScheduleReconcile(planner.SLOW),)
         assert (
             planner.plan(
                 dataclasses.replace(v, me="etcd/1", leader=False, etcd=etcd(1, 0, 1, 2))
@@ -1464,7 +1478,7 @@ class TestStates:
         proposal = record(0, 1, 2, number=2, token="two", source=generation_model.Source.BACKUP)
         ready = Disk(token="one", member="etcd-0", prepared=("two",))
         v = dataclasses.replace(view(), proposal=proposal, disk=ready)
-        assert planner.plan(v).steps == (steps.Wake(planner.SLOW),)
+        assert planner.plan(v).steps == (steps.ScheduleReconcile(planner.SLOW),)
 
     def test_old_token_is_reported(self) -> None:
         v = changed(view(), 2, token="zero")
@@ -1474,7 +1488,9 @@ class TestStates:
 
     def test_unhealthy_voter_is_polled(self) -> None:
         sick = member(2, healthy=False)
-        assert planner.plan(view(1, etcd=etcd(1, 0, 1, sick))).steps == (steps.Wake(planner.SLOW),)
+        assert planner.plan(view(1, etcd=etcd(1, 0, 1, sick))).steps == (
+            steps.ScheduleReconcile(planner.SLOW),
+        )
 
     @pytest.mark.parametrize("me", [0, 1])
     def test_lost_leaving_unit_is_not_polled(self, me: int) -> None:
@@ -1485,7 +1501,7 @@ class TestStates:
         assert planner.plan(v).steps == ()
         units = (*v.units, unit(3, token=None, started=False))
         coming = dataclasses.replace(v, units=units, planned=3)
-        assert planner.plan(coming).steps == (steps.Wake(planner.SLOW),)
+        assert planner.plan(coming).steps == (steps.ScheduleReconcile(planner.SLOW),)
 
     @pytest.mark.parametrize(
         "broken",
@@ -1494,7 +1510,7 @@ class TestStates:
             view(etcd=etcd(0, 0, 1, member(2, healthy=False))),
             view(etcd=etcd(0, 0, 1, member(2, learner=True))),
             view(etcd=etcd(0, 0, 1, 2, alarms=(Alarm(101, "NOSPACE"),))),
-            view(etcd=etcd(0, 0, 1, 2, alarms=(view_model.UNNAMED,))),
+            view(etcd=etcd(0, 0, 1, 2, alarms=(view_model.UNATTRIBUTED_CORRUPT,))),
             view(etcd=etcd(0, 0, 1, 2, leader=None)),
             changed(view(), 2, token="zero"),
         ],
@@ -1524,7 +1540,7 @@ def test_unusable_restore_fails_once() -> None:
         number=2,
         source=generation_model.Source.BACKUP,
         confirmed=False,
-        detail=Detail(previous_token="old", previous_number=1),
+        detail=SourceDetail(previous_token="old", previous_number=1),
     )
     disk = Disk(token=restored.token, broken="its database is corrupt")
     broken = view(1, generation=restored, disk=disk, etcd=silent(Service.FAILED))
@@ -1558,7 +1574,7 @@ class TestCutOff:
         plan = planner.plan(v)
         assert plan.state is planner.State.DEGRADED
         assert "etcd/1 cannot dial" in plan.message
-        assert any(isinstance(step, steps.Wake) for step in plan.steps)
+        assert any(isinstance(step, steps.ScheduleReconcile) for step in plan.steps)
 
 
 def test_founder_may_hold_two_preparations() -> None:
@@ -1596,7 +1612,7 @@ def test_large_survivor_extends_confirm(started: bool) -> None:
     committed = dataclasses.replace(
         step.proposal, detail=dataclasses.replace(step.proposal.detail, previous_token="one")
     )
-    since = ((queries.confirm_key(committed), v.now - 600),)
+    since = ((queries.confirm_timer_key(committed), v.now - 600),)
     starting = view(units=units, generation=committed, etcd=silent(), since=since)
     assert "Commit" not in do(starting)
 

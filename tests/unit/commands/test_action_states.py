@@ -28,13 +28,13 @@ from etcd import protowire
 from etcd.admin import membership
 from etcd.client import api, grpc_channel, responses
 from etcd.client.api import Client
-from etcd.datadir.root import Root
+from etcd.datadir.root import DataRoot
 from etcd.server import service
 from hook.backups import fencing
 from hook.context.unit import Node
 from hook.lifecycle import admin_command
-from hook.lifecycle.admin_command import Place
-from keeper.fencing import Known
+from hook.lifecycle.admin_command import AdminConfig
+from keeper.fencing import KnownPeers
 from machine import juju_exec
 from relations.peer import goal_state, schema
 
@@ -111,7 +111,7 @@ SITUATIONS: dict[messages.State, tuple[Situation, ...]] = {
     S.NOT_RECOVERED: (NOBODY,),
     S.LEAVING: (Situation(), Situation(answers=False)),
     S.CORRUPT: (Situation(alarms=(Alarm(11, "CORRUPT"),)), Situation((), None, facts=None)),
-    S.DIFFERENT: (Situation(answers=False, alarms=(view.UNNAMED,)),),
+    S.DIFFERENT: (Situation(answers=False, alarms=(view.UNATTRIBUTED_CORRUPT,)),),
     S.CLOCK: (NOBODY,),
     S.DOWN: (Situation(MEMBERS[1:]), NOBODY),
     S.HUNG: (Situation((dataclasses.replace(MEMBERS[0], healthy=False), *MEMBERS[1:])),),
@@ -192,16 +192,20 @@ def enter(monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path):
     def put(found: Situation) -> None:
         goals = {f"etcd/{number}": "active" for number in range(3)}
         monkeypatch.setattr(goal_state, "goal_state", lambda: goals)
-        monkeypatch.setattr(goal_state, "told_ahead", lambda *_: {})
-        monkeypatch.setattr(juju_exec, "wake", lambda *_: None)
+        monkeypatch.setattr(goal_state, "read_unjoined_databag", lambda *_: {})
+        monkeypatch.setattr(juju_exec, "schedule_hook", lambda *_: None)
         monkeypatch.setattr(api, "_retry_while_unstable", lambda attempt, _: attempt())
         monkeypatch.setattr(service, "DATA_ROOT", tmp_path / "data")
         monkeypatch.setattr(admin_command, "ensure", lambda *_: False)
-        monkeypatch.setattr(Root, "disk", lambda *_, **__: Disk("two", facts=found.facts))
+        monkeypatch.setattr(
+            DataRoot, "inspect_disk", lambda *_, **__: Disk("two", facts=found.facts)
+        )
         named = {url: m.name or "a new member" for m in found.members for url in m.peer_urls}
-        known = Known("/", "/", named, {})
-        monkeypatch.setattr(Known, "read", lambda *_: known)
-        monkeypatch.setattr(fencing, "ask", lambda *_: dict.fromkeys(list(named)[:1]))
+        known = KnownPeers("/", "/", named, {})
+        monkeypatch.setattr(KnownPeers, "read", lambda *_: known)
+        monkeypatch.setattr(
+            fencing, "query_generations", lambda *_: dict.fromkeys(list(named)[:1])
+        )
         if found.record is None:
             return  # the unit itself knows that there is nobody to ask
         monkeypatch.setattr(Node, "client", lambda *_, **__: contextlib.nullcontext(Etcd(found)))
@@ -212,7 +216,7 @@ def enter(monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path):
 def told(found: Situation) -> testing.State:
     """The unit's state in Juju; it is the leader, which is refused nothing for what it is."""
     bag = {
-        name: schema.record_text(record)
+        name: schema.encode_generation(record)
         for name, record in (("generation", found.record), ("proposal", found.proposal))
         if record
     }
@@ -295,9 +299,9 @@ def test_actions_return_valid_keys_or_one_line(
     assert answered or SITUATIONS[state][0].record is None
 
 
-def typed(words: str) -> operations.Answer:
+def typed(words: str) -> operations.CommandResult:
     """What etcd-admin answers."""
-    return etcd_admin._run_command(etcd_admin.parser().parse_args(words.split()))
+    return etcd_admin._run_command(etcd_admin.build_parser().parse_args(words.split()))
 
 
 @pytest.mark.parametrize("found", [*SITUATIONS[S.HEALTHY], *SITUATIONS[S.DEGRADED]], ids=str)
@@ -306,14 +310,14 @@ def test_admin_and_action_agree(found: Situation, enter: Any, monkeypatch: pytes
     archived = archiver_status.Status(at=time.time())
     monkeypatch.setattr(archiver_status.Status, "read", lambda *_: archived)
     context = charm_context.context()
-    living = Place(URLS, units=(Unit("etcd/0"),))
-    monkeypatch.setattr(Place, "read", lambda: living)
-    monkeypatch.setattr(Place, "client", lambda _: contextlib.nullcontext(Etcd(found)))
+    living = AdminConfig(URLS, units=(Unit("etcd/0"),))
+    monkeypatch.setattr(AdminConfig, "read", lambda: living)
+    monkeypatch.setattr(AdminConfig, "client", lambda _: contextlib.nullcontext(Etcd(found)))
     (given, *_) = params("endpoint-status", pathlib.Path("/"))
     context.run(context.on.action("endpoint-status", params=given), told(found))
     results = context.action_results or {}
     twin = typed("endpoint status")
-    words = action_base.printable(twin.words)
+    words = action_base.sanitize_results(twin.text)
     assert results == {"endpoints": words, "cluster-version": "3.5.0"}
     assert {each.get("cluster_version", "3.5.0") for each in twin.data} == {"3.5.0"}
     context.run(context.on.action("health"), told(found))
@@ -334,7 +338,7 @@ def test_admin_and_action_agree(found: Situation, enter: Any, monkeypatch: pytes
 def test_health_reports_expired_certificate():
     """`ends in 0 days` reads as if there was time until the evening."""
     found = operations.health(Etcd(Situation()), 0, {"server": time.time() - 3600})
-    assert "the server certificate has expired" in found.words
+    assert "the server certificate has expired" in found.text
     assert found.data["certificate-days.server"] == "-1"
 
 
@@ -345,8 +349,8 @@ def test_health_exit_code(
 ):
     """So does etcdctl's."""
     online = Etcd(Situation(answers=answers))
-    monkeypatch.setattr(Place, "read", lambda: Place(URLS))
-    monkeypatch.setattr(Place, "client", lambda _: contextlib.nullcontext(online))
+    monkeypatch.setattr(AdminConfig, "read", lambda: AdminConfig(URLS))
+    monkeypatch.setattr(AdminConfig, "client", lambda _: contextlib.nullcontext(online))
     assert etcd_admin.main(typed.split()) == code
     told = capsys.readouterr()
     assert told.out and not told.err

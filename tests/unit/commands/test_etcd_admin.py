@@ -24,10 +24,10 @@ from backup.remote.settings import Settings
 from cluster.model.view import Unit
 from commands import etcd_admin
 from commands import operations as commands_operations
-from commands.operations import Answer
+from commands.operations import CommandResult
 from hook.backups.manager import Backups
 from hook.lifecycle import admin_command
-from hook.lifecycle.admin_command import Place
+from hook.lifecycle.admin_command import AdminConfig
 from machine import juju_exec
 from support import fake_unit
 from tls import store
@@ -73,7 +73,7 @@ def test_every_local_action_has_a_command():
     actions = set(yaml.safe_load((ROOT / "actions.yaml").read_text()))
     assert actions >= JUJU_ONLY
     expected = {TWINS.get(name, name) for name in actions - JUJU_ONLY}
-    assert verbs(etcd_admin.parser()) >= expected
+    assert verbs(etcd_admin.build_parser()) >= expected
 
 
 class Nobody:
@@ -104,25 +104,27 @@ def test_command_accepts_its_arguments(
     config = types.SimpleNamespace(unit="etcd/0", charm_dir="/charm")
     monkeypatch.setattr(etcd_admin, "_keeper_config", lambda: config)
     monkeypatch.setattr(etcd_admin, "_backups", Nobody)
-    monkeypatch.setattr(juju_exec, "ask", ask)
+    monkeypatch.setattr(juju_exec, "run_hook", ask)
     monkeypatch.setattr(store, "Store", Nobody)
-    monkeypatch.setattr(Place, "read", lambda: Place(()))
-    monkeypatch.setattr(Place, "client", lambda _: contextlib.nullcontext(Nobody()))
+    monkeypatch.setattr(AdminConfig, "read", lambda: AdminConfig(()))
+    monkeypatch.setattr(AdminConfig, "client", lambda _: contextlib.nullcontext(Nobody()))
     assert etcd_admin.main(typed.split()) == 1
     assert "nobody answers" in capsys.readouterr().err
 
 
 def test_place_round_trips(tmp_path):
     units = (Unit("etcd/0", peer_url="https://a:2380", member_id=(1 << 63) + 1),)
-    place = Place(("https://127.0.0.1:2379",), 5, "etcd-0", units)
+    place = AdminConfig(("https://127.0.0.1:2379",), 5, "etcd-0", units)
     (tmp_path / "admin.json").write_text(place.to_json())
-    assert Place.read(tmp_path / "admin.json") == place
+    assert AdminConfig.read(tmp_path / "admin.json") == place
 
 
 def test_closed_pipe_is_not_an_error(monkeypatch: pytest.MonkeyPatch, capsys):
     """`etcd-admin history | head` ended in a traceback."""
-    monkeypatch.setattr(Place, "read", lambda: Place(()))
-    monkeypatch.setattr(commands_operations, "certificates", lambda _: Answer("x" * 100_000, {}))
+    monkeypatch.setattr(AdminConfig, "read", lambda: AdminConfig(()))
+    monkeypatch.setattr(
+        commands_operations, "certificates", lambda _: CommandResult("x" * 100_000, {})
+    )
     reader, writer = os.pipe()
     os.close(reader)
     with os.fdopen(writer, "w") as left:
@@ -135,7 +137,7 @@ def test_interrupt_prints_one_line(monkeypatch: pytest.MonkeyPatch, capsys):
     def interrupted(_: object) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(Place, "read", lambda: Place(()))
+    monkeypatch.setattr(AdminConfig, "read", lambda: AdminConfig(()))
     monkeypatch.setattr(commands_operations, "certificates", interrupted)
     assert etcd_admin.main(["certificates"]) == 130
     assert len(capsys.readouterr().err.splitlines()) == 1
@@ -145,8 +147,8 @@ def test_interrupt_prints_one_line(monkeypatch: pytest.MonkeyPatch, capsys):
     "chosen",
     [
         selection.OFF,
-        Choice(selection.State.WRONG, sentence="Two places for backups: ..."),
-        Choice(selection.State.UNREAD, sentence="The secret cannot be read"),
+        Choice(selection.State.INVALID, message="Two places for backups: ..."),
+        Choice(selection.State.UNREADABLE, message="The secret cannot be read"),
     ],
     ids=lambda each: each.state.value,
 )
@@ -156,7 +158,7 @@ def test_missing_remote_fails_like_the_action(
     """The keeper may still use the remote of before, from which nobody means to delete."""
     mine = Backups(fake_unit.made(tmp_path), chosen, "here")
     with pytest.raises(operations.BackupError) as refused:
-        mine.manual()
+        mine.build_operations()
     (tmp_path / "remote.json").write_text(Settings("", str(tmp_path)).to_json())
     told = dataclasses.replace(mine._config(), remote=str(tmp_path / "remote.json"))
     told = keeper_files.Config.from_json(told.to_json())
@@ -178,22 +180,22 @@ def test_missing_remote_fails_like_the_action(
 def test_place_reads_old_and_rejects_broken(tmp_path, text, told):
     (tmp_path / "admin.json").write_text(text)
     if told is not None:
-        assert Place.read(tmp_path / "admin.json").member == told
+        assert AdminConfig.read(tmp_path / "admin.json").member == told
         return
     with pytest.raises(errors.EtcdError, match="as root"):
-        Place.read(tmp_path / "admin.json")
+        AdminConfig.read(tmp_path / "admin.json")
 
 
 @pytest.mark.parametrize("prefix", ["/app/", "/it's app #2"])
 def test_undelete_suggests_exact_revision(monkeypatch: pytest.MonkeyPatch, prefix: str):
     """Ten minutes ago is another moment by then."""
-    shown = Answer("1 would come back", {"revision": "5"}, {"revision": "5"})
+    shown = CommandResult("1 would come back", {"revision": "5"}, {"revision": "5"})
     monkeypatch.setattr(commands_operations, "undelete", lambda *_, **__: shown)
     monkeypatch.setattr(etcd_admin, "_backups", Nobody)
-    monkeypatch.setattr(Place, "read", lambda: Place(()))
-    parser = etcd_admin.parser()
+    monkeypatch.setattr(AdminConfig, "read", lambda: AdminConfig(()))
+    parser = etcd_admin.build_parser()
     answer = etcd_admin._run_command(parser.parse_args(["undelete", prefix, "--time", "10m"]))
-    assert answer.words.endswith(f"`{answer.data['run']}`")
+    assert answer.text.endswith(f"`{answer.data['run']}`")
     sudo, command, *words = shlex.split(answer.data["run"])
     asked = parser.parse_args(words)
     assert (sudo, command, asked.prefix) == ("sudo", "etcd-admin", prefix)
@@ -229,11 +231,11 @@ def test_restore_sends_only_given_sources(monkeypatch: pytest.MonkeyPatch, typed
     answer = '{"results": {"generation": "2", "revision": "5", "message": ""}}'
     config = types.SimpleNamespace(unit="etcd/0", charm_dir="/charm")
     monkeypatch.setattr(etcd_admin, "_keeper_config", lambda: config)
-    monkeypatch.setattr(juju_exec, "ask", lambda *asked: told.update(asked[2]) or answer)
-    monkeypatch.setattr(Place, "read", lambda: Place(()))
-    etcd_admin._run_command(etcd_admin.parser().parse_args(["restore", *typed]))
+    monkeypatch.setattr(juju_exec, "run_hook", lambda *asked: told.update(asked[2]) or answer)
+    monkeypatch.setattr(AdminConfig, "read", lambda: AdminConfig(()))
+    etcd_admin._run_command(etcd_admin.build_parser().parse_args(["restore", *typed]))
     usual = {"cluster-name": "", "target": "", "skip-backup": False, "allow-missing-hash": False}
-    assert json.loads(told[admin_command.RESTORE]) == {**usual, **given}
+    assert json.loads(told[admin_command.REQUEST_VARIABLE]) == {**usual, **given}
 
 
 def test_restore_timeout_grows_with_file_size(
@@ -244,13 +246,15 @@ def test_restore_timeout_grows_with_file_size(
     answer = '{"results": {"generation": "2", "revision": "5", "message": ""}}'
     config = types.SimpleNamespace(unit="etcd/0", charm_dir="/charm")
     monkeypatch.setattr(etcd_admin, "_keeper_config", lambda: config)
-    monkeypatch.setattr(juju_exec, "ask", lambda *asked: given.append(asked[3]) or answer)
-    monkeypatch.setattr(Place, "read", lambda: Place(()))
+    monkeypatch.setattr(juju_exec, "run_hook", lambda *asked: given.append(asked[3]) or answer)
+    monkeypatch.setattr(AdminConfig, "read", lambda: AdminConfig(()))
     file = tmp_path / "snapshot.db"
     file.touch()
     for size in (0, 8 * 10**9):
         os.truncate(file, size)
-        etcd_admin._run_command(etcd_admin.parser().parse_args(["restore", "--path", str(file)]))
+        etcd_admin._run_command(
+            etcd_admin.build_parser().parse_args(["restore", "--path", str(file)])
+        )
     assert given == [600, 600 + 6 * 400]
 
 
@@ -266,5 +270,5 @@ def test_restore_timeout_grows_with_file_size(
 def test_invalid_argument_is_rejected(typed, capsys):
     """`history --count -1` ended in a traceback."""
     with pytest.raises(SystemExit):
-        etcd_admin.parser().parse_args(typed.split())
+        etcd_admin.build_parser().parse_args(typed.split())
     assert "etcd-admin" in capsys.readouterr().err

@@ -13,7 +13,7 @@ from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
 from backup.pitr import archive
 from backup.pitr.history import Change
-from backup.pitr.recovery_points import Moments
+from backup.pitr.recovery_points import RecoveryPoints
 from commands import operations
 
 
@@ -33,7 +33,7 @@ def test_backup_list_has_windows_gaps_and_problems():
     segment = archive.Segment(
         cluster_id=7, first=11, last=20, began=1000.0, ended=1100.0, digest="ab"
     )
-    found = Moments(listing, (segment,))
+    found = RecoveryPoints(listing, (segment,))
     answer = operations.backup_list(types.SimpleNamespace(moments=lambda _: found), "")
     records = json.loads(answer.as_results("json")["backups"])
     assert [record["id"] for record in records] == [m.id for m in taken]
@@ -42,7 +42,7 @@ def test_backup_list_has_windows_gaps_and_problems():
     ]
     assert windows == [(10, 20), (50, 50)]
     (gap,) = records[0]["gaps"]
-    assert gap in answer.words and records[0]["problems"] == ["a problem"]
+    assert gap in answer.text and records[0]["problems"] == ["a problem"]
 
 
 @pytest.mark.parametrize(("count", "truncated"), [(2, True), (3, False), (4, False)])

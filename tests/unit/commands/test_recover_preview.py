@@ -10,14 +10,16 @@ from cluster.model.view import DiskFacts, Service, Unit
 from commands import recover_preview
 from etcd.server import service
 from hook.backups import fencing
-from keeper.fencing import Known
+from keeper.fencing import KnownPeers
 from support import fake_unit
 
 
 def test_new_leader_lists_members_from_databags(tmp_path, monkeypatch):
     """No quorum ever told it of them, and a majority of them may run where nobody looks."""
-    monkeypatch.setattr(Known, "read", lambda: None)
-    monkeypatch.setattr(fencing, "ask", lambda _, urls: {"https://b:2380": None, "": urls})
+    monkeypatch.setattr(KnownPeers, "read", lambda: None)
+    monkeypatch.setattr(
+        fencing, "query_generations", lambda _, urls: {"https://b:2380": None, "": urls}
+    )
     founders = (
         Founder("etcd/1", "https://b:2380"),
         Founder("etcd/2", "https://c:2380"),
@@ -26,12 +28,12 @@ def test_new_leader_lists_members_from_databags(tmp_path, monkeypatch):
     voters = ("etcd/1", "etcd/2", "etcd/3")
     old = Unit("etcd/1", peer_url="https://b:2380", voters=voters, voters_of="one")
     peers = fake_unit.Peers(name="etcd/7", told=Unit("etcd/7"), record=record, others=(old,))
-    told, words = recover_preview.left_behind_by(fake_unit.made(tmp_path, peers))
+    told, words = recover_preview.check_other_members(fake_unit.made(tmp_path, peers))
     assert list(told.values()) == ["https://b:2380 answers", "https://c:2380 cannot be reached"]
     assert "etcd/7 cannot reach etcd/2 at c:2380, etcd/3." in words
     assert "etcd/1 at b:2380 can be reached" in words
     peers.others = (Unit("etcd/1"),)
-    assert "etcd/3" not in recover_preview.left_behind_by(fake_unit.made(tmp_path, peers))[1]
+    assert "etcd/3" not in recover_preview.check_other_members(fake_unit.made(tmp_path, peers))[1]
 
 
 @pytest.mark.parametrize(("state", "warns"), [(Service.FAILED, True), (Service.RUNNING, False)])

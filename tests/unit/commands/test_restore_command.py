@@ -29,7 +29,7 @@ from hook.backups import restore as backups_restore
 from hook.backups.restore import QuotaError
 from hook.context.settings import Settings
 from hook.lifecycle import admin_command, install
-from hook.lifecycle.admin_command import Place, Progress
+from hook.lifecycle.admin_command import AdminConfig, Progress
 from hook.reconcile import fast_path
 from machine import juju_exec
 from support import fake_unit
@@ -65,7 +65,7 @@ def charm(tmp_path, monkeypatch):
     )
     made.file = tmp_path / "given.db"
     made.file.write_bytes(SNAPSHOT)
-    monkeypatch.setattr(install, "resource", lambda *_: made.file)
+    monkeypatch.setattr(install, "fetch_resource", lambda *_: made.file)
     monkeypatch.setattr(fast_path, "FILE", tmp_path / "idle.json")
     monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
     monkeypatch.setattr(snapshot, "_status", lambda _: {})
@@ -151,7 +151,7 @@ def test_file_over_quota_is_rejected(charm, content, quota):
     charm.node().state.settings = Settings(quota_bytes=quota)
     with pytest.raises(QuotaError):
         run(charm, {})
-    assert charm.peers.proposal() is None and not charm.node().fetched.exists()
+    assert charm.peers.proposal() is None and not charm.node().download_dir.exists()
 
 
 @pytest.mark.parametrize("has_data", [True, False])
@@ -174,10 +174,10 @@ def test_dry_run_proposes_nothing(charm):
 
 
 def test_source_changed_after_confirmation_is_rejected(charm):
-    confirmed = run(charm, {"backup-id": "latest", admin_command.ASKING: True})["fingerprint"]
+    confirmed = run(charm, {"backup-id": "latest", admin_command.PREVIEW_KEY: True})["fingerprint"]
     charm.detail = dataclasses.replace(charm.detail, sha256="other")
     with pytest.raises(RefusedError):
-        run(charm, {"backup-id": "latest", admin_command.CONFIRMED: confirmed})
+        run(charm, {"backup-id": "latest", admin_command.CONFIRMED_KEY: confirmed})
     assert charm.peers.proposal() is None
 
 
@@ -192,7 +192,7 @@ def admin(charm, monkeypatch):
     charm.requests, charm.progress = [], Progress()
 
     def ask(_unit, _charm_dir, environment, _timeout) -> str:
-        charm.requests.append(json.loads(environment[admin_command.RESTORE]))
+        charm.requests.append(json.loads(environment[admin_command.REQUEST_VARIABLE]))
         return json.dumps({"results": restore.run(charm, charm.requests[-1])})
 
     def main(command: str, answer: str | None = None) -> int:
@@ -203,10 +203,10 @@ def admin(charm, monkeypatch):
 
     config = types.SimpleNamespace(unit="etcd/0", charm_dir="/charm")
     monkeypatch.setattr(etcd_admin, "_keeper_config", lambda: config)
-    monkeypatch.setattr(juju_exec, "ask", ask)
-    monkeypatch.setattr(service, "is_closed", lambda: False)
-    monkeypatch.setattr(Place, "read", lambda: Place((), progress=charm.progress))
-    monkeypatch.setattr(Place, "client", lambda _: charm.node().client())
+    monkeypatch.setattr(juju_exec, "run_hook", ask)
+    monkeypatch.setattr(service, "blocks_clients", lambda: False)
+    monkeypatch.setattr(AdminConfig, "read", lambda: AdminConfig((), progress=charm.progress))
+    monkeypatch.setattr(AdminConfig, "client", lambda _: charm.node().client())
     return main
 
 
@@ -268,10 +268,10 @@ def test_wait_times_out(charm, admin):
 def test_progress_of_a_rollback_survives_the_file(charm, tmp_path):
     detail = Rollback(reason="etcd/1: it did not\nstart")
     charm.peers.record = Generation(3, "one", generation.Source.PREVIOUS, (), detail)
-    place = Place((), progress=Progress.of(charm.node()))
+    place = AdminConfig((), progress=Progress.from_node(charm.node()))
     (tmp_path / "admin.json").write_text(place.to_json())
     with pytest.raises(restore_wait.NotRestoredError, match="etcd/1"):
-        restore_wait.is_confirmed(Place.read(tmp_path / "admin.json").progress, 2)
+        restore_wait.is_confirmed(AdminConfig.read(tmp_path / "admin.json").progress, 2)
 
 
 @pytest.mark.parametrize(
@@ -279,7 +279,7 @@ def test_progress_of_a_rollback_survives_the_file(charm, tmp_path):
     ["-o json backup list", "backup -o json list", "backup list -o JSON", "-o json snapshot save"],
 )
 def test_output_option_is_accepted_anywhere(typed):
-    assert etcd_admin.parser().parse_args(typed.split()).output == "json"
+    assert etcd_admin.build_parser().parse_args(typed.split()).output == "json"
 
 
 @pytest.mark.parametrize(
@@ -296,4 +296,4 @@ def test_output_option_is_accepted_anywhere(typed):
 )
 def test_diff_path_is_the_snapshot_without_a_point_in_time(given, paths):
     with contextlib.nullcontext() if paths else pytest.raises(errors.Error):
-        assert operations.diff_paths(*given) == paths
+        assert operations.resolve_diff_paths(*given) == paths

@@ -18,7 +18,7 @@ from commands import rotate_ca_preview
 from support import fake_unit
 from tls import issued
 from tls.ca import Authorities
-from tls.issued import Handed
+from tls.issued import IssuedCertificate
 
 RECORD = Generation(1, "one", generation.Source.NEW, (), confirmed=True)
 
@@ -58,7 +58,7 @@ def unit(folder: pathlib.Path, **known: Any) -> fake_unit.Unit:
 
 
 def test_peer_rotation_affects_no_clients(tmp_path):
-    effects = rotate_ca_preview.plan(unit(tmp_path), "peer")
+    effects = rotate_ca_preview.describe_rotation(unit(tmp_path), "peer")
     assert effects["certificates"].startswith("peer, founder on each of 3 units")
     assert effects["restarts"].startswith("6:")
     assert effects["clients"].startswith("none:")
@@ -66,13 +66,13 @@ def test_peer_rotation_affects_no_clients(tmp_path):
 
 def test_client_rotation_lists_issued(tmp_path):
     now, ours = int(time.time()), Authorities.create("etcd")
-    known, other = rotation_record.mark(ours.client.fingerprint), "0123456789abcdef"
+    known, other = rotation_record.short_fingerprint(ours.client.fingerprint), "0123456789abcdef"
     handed = [
-        Handed("ab", "operator", now - 12 * 86400 - 60, now + 86400, "etcd/0", known),
-        Handed("cd", "gone", now - 60, now + 86400, "etcd/1", other),
+        IssuedCertificate("ab", "operator", now - 12 * 86400 - 60, now + 86400, "etcd/0", known),
+        IssuedCertificate("cd", "gone", now - 60, now + 86400, "etcd/1", other),
     ]
     node = unit(tmp_path, ours=ours, handed=issued.to_text(handed))
-    found = rotate_ca_preview.plan(node, "client")
+    found = rotate_ca_preview.describe_rotation(node, "client")
     assert found["certificates"].startswith("server, client, gateway on each of 3 units")
     first, *people = found["clients"].splitlines()
     assert "24 hours" in first
@@ -80,7 +80,9 @@ def test_client_rotation_lists_issued(tmp_path):
 
 
 def test_client_rotation_without_issued(tmp_path):
-    assert rotate_ca_preview.plan(unit(tmp_path), "client")["clients"].startswith("none:")
+    assert rotate_ca_preview.describe_rotation(unit(tmp_path), "client")["clients"].startswith(
+        "none:"
+    )
 
 
 @pytest.mark.parametrize(
@@ -96,6 +98,6 @@ def test_client_rotation_without_issued(tmp_path):
     ],
 )
 def test_rotation_blocking_reasons(tmp_path, known, why):
-    found = rotate_ca_preview.why_not(unit(tmp_path, **known), "client")
+    found = rotate_ca_preview.blocking_reason(unit(tmp_path, **known), "client")
     assert why in found
     assert bool(why) is bool(found)

@@ -96,10 +96,10 @@ def test_comparison_detects_a_loss(written):
 # Files on a unit, and objects on a remote.
 
 READERS = {
-    "admin.json": admin_command.Place.read,
+    "admin.json": admin_command.AdminConfig.read,
     "archive.json": archiver_status.Status.read,
     "backup-keys.json": lambda path: signing.Keys.from_json(path.read_text()),
-    "fence.json": fencing.Known.read,
+    "fence.json": fencing.KnownPeers.read,
     "fenced.json": lambda path: stamp.Fence.from_json(path.read_text()),
     "keeper.json": keeper_files.Config.read,
     "owner.json": lambda path: owner.Owner.from_json(path.read_text()),
@@ -141,7 +141,7 @@ def test_manifest(path):
 
 @samples("backup-keys.json")
 def test_manifest_signature(path):
-    assert keys_beside(path).holds(manifest.KIND, load(path.with_name("manifest.json")))
+    assert keys_beside(path).verify(manifest.KIND, load(path.with_name("manifest.json")))
 
 
 @samples("segment.seg")
@@ -162,10 +162,10 @@ def test_segment(path, tmp_path):
 
 @samples("segment-name.txt")
 def test_segment_name(path):
-    found = archive.Segment.read(path.read_text())
+    found = archive.Segment.parse(path.read_text())
     assert found is not None
     assert found.name == path.read_text()
-    assert found.authentic(keys_beside(path))
+    assert found.is_authentic(keys_beside(path))
 
 
 @samples("facts.json")
@@ -187,9 +187,9 @@ def test_signing_request(path, tmp_path):
 
 @samples("etcd-0.json")
 def test_local_state(path, monkeypatch):
-    monkeypatch.setattr(local_state, "LOCAL", path.parent)
-    state = local_state.Notes("etcd/0")
-    assert state.numbers() == load(path)
+    monkeypatch.setattr(local_state, "STATE_DIR", path.parent)
+    state = local_state.LocalState("etcd/0")
+    assert state.read_counters() == load(path)
     voters = state.known_voters()
     assert dataclasses.astuple(voters) == (("etcd/0", "etcd/1"), "token-1")
 
@@ -199,16 +199,16 @@ def test_timers(path, monkeypatch):
     stored = load(path)
     boot_time = time.time() - time.monotonic()
     clock_change = boot_time - stored.pop("began", boot_time)
-    monkeypatch.setattr(local_state, "SINCE", path)
-    timers = local_state.Notes("etcd/0").since()
+    monkeypatch.setattr(local_state, "TIMERS_FILE", path)
+    timers = local_state.LocalState("etcd/0").read_timers()
     assert timers == pytest.approx({k: at + clock_change for k, at in stored.items()}, abs=5)
 
 
 @samples("joins.json")
 def test_join_attempts(path, monkeypatch):
-    monkeypatch.setattr(local_state, "JOINS", path)
+    monkeypatch.setattr(local_state, "JOINS_FILE", path)
     monkeypatch.setattr(time, "time", lambda: load(path)[0] + 1)
-    assert local_state.Notes("etcd/0").joins() == 1
+    assert local_state.LocalState("etcd/0").count_joins() == 1
 
 
 # Databags and secrets.
@@ -247,7 +247,9 @@ def as_kind(text: str, kind: str) -> str:
 @pytest.mark.parametrize("kind", DETAIL_KINDS)
 def test_generation_record_of_each_kind(kind):
     stored = as_kind(load(SAMPLES / "efea249/databag-cluster-app.json")["generation"], kind)
-    assert_kept({"record": stored}, {"record": schema.record_text(schema.read_record(stored))})
+    assert_kept(
+        {"record": stored}, {"record": schema.encode_generation(schema.decode_generation(stored))}
+    )
 
 
 def read_peers(charm: ops.CharmBase) -> dict[str, Any]:
@@ -256,22 +258,22 @@ def read_peers(charm: ops.CharmBase) -> dict[str, Any]:
         "generation": peers.generation(),
         "proposal": peers.proposal(),
         "restored": peers.restored(),
-        "lock": peers.turn(),
+        "lock": peers.restart_lock(),
         "upgrade": peers.upgrade(),
         "unit": peers.me(),
         "cas": peers.authorities(),
-        "cas_fingerprint": peers.authorities_mark(),
+        "cas_fingerprint": peers.authorities_fingerprint(),
         "rotations": peers.rotations(),
         "overlap": peers.overlap(0.0),
         "keys": peers.ensure_backup_keys(signing.Keys()) if peers.upgrade() else None,
-        "addresses": peers.reached("etcd/0"),
-        "serials": revocation.of_unit(peers.certificates()["etcd/0"]),
+        "addresses": peers.cross_model_addresses("etcd/0"),
+        "serials": revocation.parse_unit_serials(peers.certificates()["etcd/0"]),
         "chain": peers.chains()["etcd/0"],
-        "advertised": peers.published_authorities("etcd/0"),
+        "advertised": peers.advertised_cas("etcd/0"),
         "issued": peers.issued(),
-        "revoked": revocation.of_all(peers.revoked()),
-        "clients": [issued.read(text) for text in peers.handed_out()],
-        "external_cas": peers.noted_authorities(),
+        "revoked": revocation.parse_revoked_serials(peers.revoked()),
+        "clients": [issued.read(text) for text in peers.client_certificates()],
+        "external_cas": peers.external_cas(),
         "state": peers.state(),
     }
 
@@ -280,11 +282,11 @@ def write_peers(charm: ops.CharmBase, read: dict[str, Any]) -> None:
     peers = Peers(charm)
     peers.set_generation(read["generation"])
     peers.set_proposal(read["proposal"])
-    peers.set_turn(read["lock"])
+    peers.set_restart_lock(read["lock"])
     peers.publish(read["unit"])
     peers.set_secret("authorities", read["cas"].to_secret())
     peers.ensure_authorities()
-    assert peers.authorities_mark() == read["cas_fingerprint"]
+    assert peers.authorities_fingerprint() == read["cas_fingerprint"]
     assert peers.rotations() == read["rotations"]
     peers.set_state("withdrawn", read["state"]["withdrawn"])
     if read["upgrade"] is None:
@@ -294,15 +296,15 @@ def write_peers(charm: ops.CharmBase, read: dict[str, Any]) -> None:
     peers.end_overlap(read["overlap"].ended)
     peers.set_secret(signing.SECRET, {"keys": read["keys"].to_json()})
     peers.ensure_backup_keys(signing.Keys())
-    peers.tell_reached(read["addresses"])
-    peers.tell_certificates(revocation.to_text(read["serials"]))
-    peers.tell_chain(read["chain"])
-    peers.tell_published_authorities(read["advertised"])
+    peers.publish_cross_model_addresses(read["addresses"])
+    peers.publish_certificates(revocation.to_text(read["serials"]))
+    peers.publish_chain(read["chain"])
+    peers.publish_advertised_cas(read["advertised"])
     peers.set_issued(read["issued"])
     peers.set_revoked(revocation.to_text(read["revoked"]))
-    peers.remember_handed_out(issued.to_text(read["clients"][0]))
-    peers.tell_handed_out(issued.to_text(read["clients"][1]))
-    peers.note_authorities(recode(ca_migration, read["external_cas"]))
+    peers.record_client_certificates(issued.to_text(read["clients"][0]))
+    peers.publish_client_certificates(issued.to_text(read["clients"][1]))
+    peers.set_external_cas(recode(ca_migration, read["external_cas"]))
     for key in ("consumers", "consumers-had"):
         peers.set_state(key, recode(db_clients, read["state"][key]))
 
@@ -347,5 +349,7 @@ def test_certificate_request_is_unchanged(path):
 @samples("databag-db-unit.json")
 def test_db_credentials(path):
     relation = testing.Relation("db", local_unit_data=load(path))
-    read, _ = run_hook(testing.State(relations=[relation]), lambda c: db.Db(c).told(relation.id))
+    read, _ = run_hook(
+        testing.State(relations=[relation]), lambda c: db.Db(c).published(relation.id)
+    )
     assert_kept(load(path), read.to_databag())

@@ -16,15 +16,15 @@ from ops import testing
 
 from backup import keeper_files
 from cluster import leadership, plan
-from cluster.model.view import Turn
+from cluster.model.view import RestartLock
 from etcd.release import install
 from hook import run
 from hook.backups.manager import Problem
 from hook.certificates import operator_clients
-from hook.certificates.manager import Trust
+from hook.certificates.manager import CertificateStatus
 from hook.context import config_rollout
 from hook.lifecycle import admin_command
-from hook.lifecycle.admin_command import Place
+from hook.lifecycle.admin_command import AdminConfig
 from hook.reconcile.driver import Reconciler
 from relations.peer import databags, goal_state
 from support import fake_unit
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 def leader(monkeypatch: pytest.MonkeyPatch) -> Iterator[charm.EtcdCharm]:
     """Yield the charm of the Juju leader."""
     monkeypatch.setattr(admin_command, "ensure", lambda *_: False)
-    monkeypatch.setattr(Place, "of", lambda _: None)
+    monkeypatch.setattr(AdminConfig, "from_node", lambda _: None)
     state = testing.State(relations=[testing.PeerRelation("cluster")], leader=True)
     context = charm_context.context()
     with context(context.on.update_status(), state) as manager:
@@ -51,14 +51,14 @@ def leader(monkeypatch: pytest.MonkeyPatch) -> Iterator[charm.EtcdCharm]:
 def wait(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
     """Return a function that takes longer than Juju guarantees leadership for."""
     now, asked = [100.0], threading.Event()
-    monkeypatch.setattr(leadership, "HELD", 0.03)
+    monkeypatch.setattr(leadership, "LEASE", 0.03)
     monkeypatch.setattr(goal_state, "is_leader", lambda: asked.set() or True)
     monkeypatch.setattr(databags.time, "monotonic", lambda: now[0])
 
     def passes() -> None:
         for _ in range(4):
             asked.clear()
-            now[0] += 0.45 * leadership.HELD
+            now[0] += 0.45 * leadership.LEASE
             assert asked.wait(60)
 
     return passes
@@ -74,9 +74,9 @@ def node(peers: Any) -> fake_unit.Unit:
 def test_slow_remote_keeps_leadership(wait, leader, monkeypatch):
     """Otherwise every hook of the leader would fail until the remote was back."""
     backups: Any = types.SimpleNamespace(ensure=wait)
-    assert leader.peers.set_turn(Turn("etcd/0", 1))
+    assert leader.peers.set_turn(RestartLock("etcd/0", 1))
     assert run._configure_tools(node(leader.peers), backups) is None
-    leader.peers.check_lead()
+    leader.peers.check_leadership()
 
 
 @pytest.mark.parametrize("founded", [False, True])
@@ -99,15 +99,15 @@ def test_cos_waits_for_cluster_and_keeper(leader, monkeypatch, tmp_path, founded
 
 def test_slow_reconcile_keeps_leadership(wait, leader, monkeypatch):
     """Otherwise a cluster that is slow to observe could never be bootstrapped or recovered."""
-    keyring = types.SimpleNamespace(ensure=lambda: Trust(True))
+    keyring = types.SimpleNamespace(ensure=lambda: CertificateStatus(True))
     monkeypatch.setattr(run, "_build_keyring", lambda *_: keyring)
     monkeypatch.setattr(install, "await_packages", lambda: True)
-    monkeypatch.setattr(config_rollout, "put_in_place", lambda *_, **__: None)
+    monkeypatch.setattr(config_rollout, "apply_options", lambda *_, **__: None)
 
     def act(*_: Any, **__: Any) -> None:
         wait()
-        assert leader.peers.set_turn(Turn("etcd/0", 1))
-        leader.peers.check_lead()
+        assert leader.peers.set_turn(RestartLock("etcd/0", 1))
+        leader.peers.check_leadership()
         raise InterruptedError
 
     monkeypatch.setattr(Reconciler, "reconcile", act)
@@ -119,21 +119,21 @@ def test_slow_reconcile_keeps_leadership(wait, leader, monkeypatch):
 def test_only_transient_problem_schedules_retry(monkeypatch: pytest.MonkeyPatch, passing: bool):
     """Wrong credentials must not cause a full reconcile every minute."""
     woken: list[float] = []
-    keyring = types.SimpleNamespace(is_fresh=lambda: True, heed=lambda: Trust(True))
+    keyring = types.SimpleNamespace(is_fresh=lambda: True, heed=lambda: CertificateStatus(True))
     healthy = plan.Plan((), plan.State.HEALTHY, "Healthy")
     monkeypatch.setattr(run, "_build_keyring", lambda *_: keyring)
     monkeypatch.setattr(install, "await_packages", lambda: True)
-    monkeypatch.setattr(config_rollout, "put_in_place", lambda *_, **__: None)
-    monkeypatch.setattr(config_rollout, "try_again", lambda _: None)
+    monkeypatch.setattr(config_rollout, "apply_options", lambda *_, **__: None)
+    monkeypatch.setattr(config_rollout, "retry_rejected", lambda _: None)
     monkeypatch.setattr(Reconciler, "reconcile", lambda *_, **__: healthy)
-    problem = Problem("Backups are not taken: why", passing=passing)
+    problem = Problem("Backups are not taken: why", transient=passing)
     monkeypatch.setattr(run, "_configure_tools", lambda *_: problem)
     peers: Any = fake_unit.Peers()
     peers.leads, peers.leading = lambda: False, contextlib.nullcontext
     unit = node(peers)
-    unit.wake = woken.append
+    unit.schedule_reconcile = woken.append
     host: Any = types.SimpleNamespace(peers=peers, unit=None, backups=lambda _: None)
     tick = ops.UpdateStatusEvent(None)  # type: ignore[arg-type]
     found = run.run(host, unit, event=tick)
-    assert found.sentence == problem.sentence
+    assert found.message == problem.message
     assert bool(woken) is passing

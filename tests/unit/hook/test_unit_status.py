@@ -13,16 +13,16 @@ from cluster.plan import Plan
 from cluster.status import reasons
 from hook import unit_status
 from hook.backups.manager import Problem
-from hook.certificates.manager import Trust
-from hook.lifecycle.machine_owner import ForeignError
-from hook.unit_status import Shown
+from hook.certificates.manager import CertificateStatus
+from hook.lifecycle.machine_owner import ForeignEtcdError
+from hook.unit_status import UnitStatus
 
 WELL = Plan((), plan.State.HEALTHY, "Healthy")
 LOST = Plan((), plan.State.QUORUM_LOST, "no quorum")
-TRUST = Trust(True)
-LATE = Trust(True, "waiting for another certificate")
-NONE = Trust(False, "no certificate yet")
-WRONG = Trust(True, "the certificate is another's", wrong=True)
+TRUST = CertificateStatus(True)
+LATE = CertificateStatus(True, "waiting for another certificate")
+NONE = CertificateStatus(False, "no certificate yet")
+WRONG = CertificateStatus(True, "the certificate is another's", blocked=True)
 FAILS = Problem("Backups fail")
 AWAITED = Problem("waiting for the bucket", waiting=True)
 OPTIONS = Problem("etcd cannot start with it", reason="configuration")
@@ -42,31 +42,33 @@ OPTIONS = Problem("etcd cannot start with it", reason="configuration")
     ],
 )
 def test_most_serious_problem_wins(plan, trust, problem, reason, status, sentence):
-    assert unit_status.of(plan, trust, problem, "") == Shown(reason, status, sentence)
+    assert unit_status.choose_status(plan, trust, problem, "") == UnitStatus(
+        reason, status, sentence
+    )
     assert reason in reasons.REASONS
 
 
 def test_reason_is_saved_unless_machine_foreign():
-    unit_status.of(LOST, TRUST, None, "").tell()
-    assert keeper_files.reason() == "quorum-lost"
-    unit_status.fault(ForeignError("another's")).tell()
-    Shown("", "maintenance", "removed").tell()
-    assert keeper_files.reason() == "quorum-lost"
-    unit_status.fault(errors.ToolError("no room")).tell()
-    assert keeper_files.reason() == "machine-tool"
+    unit_status.choose_status(LOST, TRUST, None, "").save_reason()
+    assert keeper_files.read_reason() == "quorum-lost"
+    unit_status.from_error(ForeignEtcdError("another's")).save_reason()
+    UnitStatus("", "maintenance", "removed").save_reason()
+    assert keeper_files.read_reason() == "quorum-lost"
+    unit_status.from_error(errors.ToolError("no room")).save_reason()
+    assert keeper_files.read_reason() == "machine-tool"
 
 
 @pytest.mark.parametrize(
     "error",
     [
-        errors.UnreadError("/var/lib/etcd-charm/etcd-0.json cannot be read now: I/O error"),
+        errors.UnreadableError("/var/lib/etcd-charm/etcd-0.json cannot be read now: I/O error"),
         errors.DataError("This unit's storage is not mounted at /mnt. Nothing was changed"),
     ],
 )
 def test_disk_errors_match_documented_status(error):
     """A reader of the status reference picks the most specific pattern that matches."""
-    found = unit_status.fault(error)
-    rows = [(key, each) for key, reason in reasons.REASONS.items() for each in reason.says]
-    fit = [row for row in rows if fnmatch.fnmatch(found.sentence, row[1].replace("…", "*"))]
+    found = unit_status.from_error(error)
+    rows = [(key, each) for key, reason in reasons.REASONS.items() for each in reason.messages]
+    fit = [row for row in rows if fnmatch.fnmatch(found.message, row[1].replace("…", "*"))]
     closest = max(fit, key=lambda row: len(row[1]))
     assert closest[0] == found.reason and closest[1] != "…"

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from backup import keeper_files
-from keeper.backups.scheduler import Keeper
+from keeper.backups.scheduler import BackupScheduler
 from support import memory_store
 
 if TYPE_CHECKING:
@@ -23,6 +23,6 @@ def store(monkeypatch: pytest.MonkeyPatch) -> memory_store.Store:
 
 
 @pytest.fixture
-def keeper(store: memory_store.Store, tmp_path: pathlib.Path) -> Keeper:
+def keeper(store: memory_store.Store, tmp_path: pathlib.Path) -> BackupScheduler:
     """Return a scheduler that has no configuration yet."""
-    return Keeper(status=tmp_path / "status", cache=tmp_path / "cache", wake=lambda: None)
+    return BackupScheduler(status=tmp_path / "status", cache=tmp_path / "cache", wake=lambda: None)

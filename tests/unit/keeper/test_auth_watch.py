@@ -36,7 +36,7 @@ class Etcd:
 def leader(tmp_path, monkeypatch):
     """A leader whose keeper triggers a hook that runs at once."""
     etcd = Etcd()
-    monkeypatch.setattr(worker, "reach", lambda _: etcd)
+    monkeypatch.setattr(worker, "cluster_from_config", lambda _: etcd)
     for name in ("AUTH_CHANGED", "AUTH_RECORDED"):
         monkeypatch.setattr(keeper_files, name, tmp_path / name)
     (config := tmp_path / "keeper.json").write_text(keeper_config.told(leads=True).to_json())

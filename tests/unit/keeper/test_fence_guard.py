@@ -23,16 +23,16 @@ from cluster.model import generation, rotation_record, view
 from cluster.model.generation import Founder, Generation
 from cluster.model.view import Fenced, Member
 from etcd.datadir import stamp
-from etcd.datadir.root import Root
+from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Fence, Stamp
 from hook.backups import fencing
 from keeper import fencing as keeper_fencing
 from keeper import systemd_unit
-from keeper.fencing import Guard, Known
+from keeper.fencing import FenceGuard, KnownPeers
 from support import keeper_config
 from tls import ca, generation_uri, store
 from tls.ca import Authorities, Authority
-from tls.generation_uri import Served
+from tls.generation_uri import GenerationId
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -90,7 +90,7 @@ def peers(tmp_path: pathlib.Path) -> Iterator[list[Peer]]:
 
 def serving(peers: list[Peer], tmp_path: pathlib.Path, number: int, token: str, **signer) -> Peer:
     """Start peers that serve a given generation. With 0, the certificate names none."""
-    uris = [Served.of(number, token).uri] if number else []
+    uris = [GenerationId.of(number, token).uri] if number else []
     peers.append(Peer(certificate(tmp_path / f"peer-{len(peers)}", *uris, **signer)))
     return peers[-1]
 
@@ -101,25 +101,25 @@ def serving(peers: list[Peer], tmp_path: pathlib.Path, number: int, token: str, 
 @pytest.mark.parametrize(
     ("uris", "found"),
     [
-        ([], Served()),
-        (["https://example.org/1"], Served()),
-        (["urn:etcd-charm:generation:x:01"], Served()),
-        (["xurn:etcd-charm:generation:7:01"], Served()),
-        (["urn:other", "urn:etcd-charm:generation:7:01234567"], Served(7, "01234567")),
+        ([], GenerationId()),
+        (["https://example.org/1"], GenerationId()),
+        (["urn:etcd-charm:generation:x:01"], GenerationId()),
+        (["xurn:etcd-charm:generation:7:01"], GenerationId()),
+        (["urn:other", "urn:etcd-charm:generation:7:01234567"], GenerationId(7, "01234567")),
     ],
 )
 def test_generation_is_parsed_from_uris(uris, found):
-    assert Served.read(uris) == found
+    assert GenerationId.read(uris) == found
 
 
 def test_only_newer_other_data_replaces():
-    first, later = Served.of(7, TOKEN), Served.of(8, LATER)
-    assert Served.read([first.uri]) == first
+    first, later = GenerationId.of(7, TOKEN), GenerationId.of(8, LATER)
+    assert GenerationId.read([first.uri]) == first
     assert later.replaces(first)
     assert not first.replaces(later)
     assert not first.replaces(first)
-    assert not Served.of(9, TOKEN).replaces(first)  # rolled back: the same data
-    assert not Served().replaces(first)
+    assert not GenerationId.of(9, TOKEN).replaces(first)  # rolled back: the same data
+    assert not GenerationId().replaces(first)
 
 
 def test_only_trusted_peers_are_counted(peers, tmp_path):
@@ -129,13 +129,13 @@ def test_only_trusted_peers_are_counted(peers, tmp_path):
     with socket.create_server(("127.0.0.1", 0)) as deaf:  # a paused machine: it only accepts
         paused = f"https://127.0.0.1:{deaf.getsockname()[1]}"
         began = time.monotonic()
-        found = generation_uri.ask_all(
+        found = generation_uri.probe_peers(
             [later.url, silent.url, foreign.url, paused, "https://127.0.0.1:1", "https://[::"],
             own,
             timeout=0.5,
         )
         assert time.monotonic() - began < 5
-    assert found == {later.url: Served.of(8, LATER), silent.url: Served()}
+    assert found == {later.url: GenerationId.of(8, LATER), silent.url: GenerationId()}
 
 
 def rotated(ca: Authority, times: int) -> Authority:
@@ -155,8 +155,8 @@ TLS_VERSIONS = pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.T
 def test_generation_is_read_across_ca_rotations(peers, tmp_path, rotations, version):
     later = serving(peers, tmp_path, 8, LATER, signer=rotated(OURS, rotations))
     later.context.maximum_version = version
-    found = generation_uri.ask_all([later.url], certificate(tmp_path / "own"))
-    assert found == {later.url: Served.of(8, LATER)}
+    found = generation_uri.probe_peers([later.url], certificate(tmp_path / "own"))
+    assert found == {later.url: GenerationId.of(8, LATER)}
     assert later.asked == 0, "the peer rejected the old certificate"
 
 
@@ -172,14 +172,14 @@ def test_unverified_certificate_is_ignored(peers, tmp_path, version):
     for signer in signers:
         serving(peers, tmp_path, 8, LATER, signer=signer).context.maximum_version = version
     own = certificate(tmp_path / "own", signer=current)
-    assert generation_uri.ask_all([peer.url for peer in peers], own) == {}
+    assert generation_uri.probe_peers([peer.url for peer in peers], own) == {}
 
 
 def test_alert_without_certificate_is_ignored(peers, tmp_path):
     later = serving(peers, tmp_path, 8, LATER)
     later.context.maximum_version = ssl.TLSVersion.TLSv1_2
     later.context.set_ciphers("ECDHE-RSA-AES128-GCM-SHA256")  # unusable with its EC key
-    assert generation_uri.ask_all([later.url], certificate(tmp_path / "own")) == {}
+    assert generation_uri.probe_peers([later.url], certificate(tmp_path / "own")) == {}
 
 
 # The keeper
@@ -191,29 +191,29 @@ class Unit:
     def __init__(self, at: pathlib.Path) -> None:
         self.home = at / "unit-etcd-0"
         self.home.mkdir()
-        self.root = Root(at / "data", owner=None)
-        self.root.new_current(Stamp(TOKEN, 7, None, "etcd-0"))
+        self.root = DataRoot(at / "data", owner=None)
+        self.root.create_current(Stamp(TOKEN, 7, None, "etcd-0"))
         self.runs, self.woken = True, 0
         self.known, self.config = at / "fence.json", at / "keeper.json"
         self.tell()
         self.config.write_text(
             keeper_config.told(local="https://127.0.0.1:1", generation=7, token=TOKEN).to_json()
         )
-        self.guard = Guard(
+        self.guard = FenceGuard(
             self.wake, self.known, self.config, certificate(at / "own"), lambda: self.runs,
             self.stop,
         )  # fmt: skip
 
     def tell(self, *urls: str, former: tuple[str, ...] = ()) -> None:
         members, old = dict.fromkeys(urls, "etcd/1"), dict.fromkeys(former, "etcd/2")
-        told = Known(str(self.home), str(self.root.path), members, old)
+        told = KnownPeers(str(self.home), str(self.root.path), members, old)
         self.known.write_text(told.to_json())
 
     def wake(self) -> None:
         self.woken += 1
 
     def stop(self) -> None:
-        assert self.root.fenced(), "systemd would start it again"
+        assert self.root.read_fence(), "systemd would start it again"
         self.runs = False
 
 
@@ -225,7 +225,7 @@ def unit(tmp_path: pathlib.Path) -> Unit:
 def test_newer_generation_stops_etcd(unit, peers, tmp_path):
     later = serving(peers, tmp_path, 8, LATER)
     unit.tell("https://127.0.0.1:1", former=(later.url,))
-    assert unit.guard.look() == keeper_fencing.ALERT
+    assert unit.guard.look() == keeper_fencing.DEGRADED_INTERVAL
     assert not unit.runs
     assert unit.woken == 1
     found = unit.root.fenced()
@@ -242,13 +242,13 @@ def test_newer_generation_stops_etcd(unit, peers, tmp_path):
 )
 def test_etcd_runs_without_newer_generation(unit, peers, tmp_path, number, token):
     unit.tell(serving(peers, tmp_path, number, token).url)
-    assert unit.guard.look() == keeper_fencing.ALERT
+    assert unit.guard.look() == keeper_fencing.DEGRADED_INTERVAL
     assert unit.runs
     assert unit.root.fenced() is None
 
 
 def test_rolled_back_data_is_not_fenced(unit, peers, tmp_path):
-    rolled_back = Served.of(9, TOKEN)
+    rolled_back = GenerationId.of(9, TOKEN)
     certificate(tmp_path / "own", rolled_back.uri)
     unit.tell(serving(peers, tmp_path, 8, LATER).url)
     unit.guard.look()
@@ -265,7 +265,7 @@ def test_connected_cluster_probes_no_peer(unit, peers, tmp_path, monkeypatch):
     monkeypatch.setattr(
         keeper_fencing.connected.https, "get", lambda *_: f"# TYPE x gauge\n{line} 1\n"
     )
-    assert unit.guard.look() == keeper_fencing.CALM
+    assert unit.guard.look() == keeper_fencing.NORMAL_INTERVAL
     assert later.asked == 0
     monkeypatch.setattr(
         keeper_fencing.connected.https, "get", lambda *_: f"# TYPE x gauge\n{line} 0\n"
@@ -276,14 +276,14 @@ def test_connected_cluster_probes_no_peer(unit, peers, tmp_path, monkeypatch):
 
 def test_newly_installed_data_is_not_fenced(unit, peers, tmp_path, monkeypatch):
     unit.tell(serving(peers, tmp_path, 8, LATER).url)
-    ask = generation_uri.ask_all
+    ask = generation_uri.probe_peers
 
     def swap(*arguments):
-        unit.root.set_aside("replaced")
-        unit.root.new_current(Stamp(LATER, 8, None, "etcd-0"))
+        unit.root.move_aside("replaced")
+        unit.root.create_current(Stamp(LATER, 8, None, "etcd-0"))
         return ask(*arguments)
 
-    monkeypatch.setattr(generation_uri, "ask_all", swap)
+    monkeypatch.setattr(generation_uri, "probe_peers", swap)
     unit.guard.look()
     assert unit.runs
     assert unit.root.fenced() is None
@@ -292,13 +292,13 @@ def test_newly_installed_data_is_not_fenced(unit, peers, tmp_path, monkeypatch):
 def test_data_being_replaced_is_not_fenced(unit, peers, tmp_path, monkeypatch):
     """The old data has been moved aside, and the new data is not in place yet."""
     unit.tell(serving(peers, tmp_path, 8, LATER).url)
-    fenced, stopped = Root.fence, []
+    fenced, stopped = DataRoot.fence, []
 
     def fence_late(root, *told):
-        root.set_aside("replaced")
+        root.move_aside("replaced")
         return fenced(root, *told)
 
-    monkeypatch.setattr(Root, "fence", fence_late)
+    monkeypatch.setattr(DataRoot, "fence", fence_late)
     unit.guard._stop_etcd = lambda: stopped.append(True)
     unit.guard.look()
     assert not stopped
@@ -308,9 +308,9 @@ def test_removed_unit_stops_etcd_and_keeper(unit, monkeypatch):
     now = 100.0
     monkeypatch.setattr(time, "monotonic", lambda: now)
     unit.home.rmdir()
-    assert unit.guard.look() == keeper_fencing.GONE
+    assert unit.guard.look() == keeper_fencing.REMOVAL_GRACE
     assert unit.runs
-    now += keeper_fencing.GONE
+    now += keeper_fencing.REMOVAL_GRACE
     assert unit.guard.look() == 0.0
     assert not unit.runs
     found = unit.root.fenced()
@@ -326,7 +326,7 @@ def test_returning_directory_keeps_etcd_running(unit, monkeypatch):
     unit.home.mkdir()
     unit.guard.look()
     unit.home.rmdir()
-    now += keeper_fencing.GONE
+    now += keeper_fencing.REMOVAL_GRACE
     unit.guard.look()
     assert unit.runs
     assert unit.root.fenced() is None
@@ -342,7 +342,7 @@ def test_unreadable_directory_is_not_removal(unit, monkeypatch):
 
     monkeypatch.setattr(os, "stat", stumbles)
     monkeypatch.setattr(pathlib.Path, "is_dir", os.path.isdir)  # as from Python 3.14 on
-    monkeypatch.setattr(keeper_fencing, "GONE", 0.0)
+    monkeypatch.setattr(keeper_fencing, "REMOVAL_GRACE", 0.0)
     for _ in range(2):
         with pytest.raises(OSError, match="Input/output error"):
             unit.guard.look()
@@ -350,8 +350,8 @@ def test_unreadable_directory_is_not_removal(unit, monkeypatch):
 
 
 def test_removed_unit_sets_stop_event(unit, monkeypatch):
-    monkeypatch.setattr(keeper_fencing, "GONE", 0.05)
-    monkeypatch.setattr(keeper_fencing, "ALERT", 0.01)
+    monkeypatch.setattr(keeper_fencing, "REMOVAL_GRACE", 0.05)
+    monkeypatch.setattr(keeper_fencing, "DEGRADED_INTERVAL", 0.01)
     unit.home.rmdir()
     stop = threading.Event()
     watching = threading.Thread(target=unit.guard.run, args=(stop,))
@@ -366,7 +366,7 @@ def test_etcd_stops_if_fence_file_fails(unit, peers, tmp_path, monkeypatch):
         raise OSError(28, "No space left on device")
 
     stopped = []
-    monkeypatch.setattr(Root, "fence", refuse)
+    monkeypatch.setattr(DataRoot, "fence", refuse)
     unit.guard._stop_etcd = lambda: stopped.append(True)
     unit.tell(serving(peers, tmp_path, 8, LATER).url)
     unit.guard.look()
@@ -376,16 +376,16 @@ def test_etcd_stops_if_fence_file_fails(unit, peers, tmp_path, monkeypatch):
 @pytest.mark.parametrize("text", ["", "{", "[]", '{"home": 1}'])
 def test_unconfigured_guard_does_nothing(unit, text):
     unit.known.write_text(text)
-    assert unit.guard.look() == keeper_fencing.CALM
+    assert unit.guard.look() == keeper_fencing.NORMAL_INTERVAL
     unit.known.unlink()
-    assert unit.guard.look() == keeper_fencing.CALM
+    assert unit.guard.look() == keeper_fencing.NORMAL_INTERVAL
     assert unit.runs
 
 
 # The data
 
 
-def began(root: Root) -> None:
+def began(root: DataRoot) -> None:
     """Make the data look as if etcd has run on it."""
     wal = root.etcd_dir / "member" / "wal"
     wal.mkdir(parents=True)
@@ -403,14 +403,14 @@ def test_fence_is_reported_until_next_start(unit):
 
 def test_empty_fence_file_still_fences(unit):
     began(unit.root)
-    (unit.root.current / stamp.FENCED).touch()
+    (unit.root.current / stamp.FENCE_FILE).touch()
     assert unit.root.disk().fenced == Fenced(8, "")
 
 
 def test_replacement_data_is_not_fenced(unit):
     unit.root.fence(TOKEN, Fence(8, "", ""))
-    assert unit.root.set_aside("replaced")
-    unit.root.new_current(Stamp(LATER, 8, None, "etcd-0"))
+    assert unit.root.move_aside("replaced")
+    unit.root.create_current(Stamp(LATER, 8, None, "etcd-0"))
     assert unit.root.fenced() is None
 
 
@@ -423,7 +423,7 @@ class Node:
     member, unit, peer_url = "etcd-0", "etcd/0", "https://a:2380"
 
     def __init__(self, at: pathlib.Path) -> None:
-        self.root = Root(at)
+        self.root = DataRoot(at)
         self.peers = self
         self.others: tuple[view.Unit, ...] = ()
         self.state = types.SimpleNamespace(members=None, unreachable=set())
@@ -447,17 +447,17 @@ def test_former_members_are_remembered(tmp_path, monkeypatch):
     monkeypatch.setattr(keeper_fencing, "FILE", tmp_path / "fence.json")
     node = Node(tmp_path)
     node.sees(("etcd-0", "https://a:2380"), ("etcd-1", "https://b:2380"), ("", "https://d:2380"))
-    assert fencing.tell(node)
-    assert not fencing.tell(node)
-    known = Known.read()
+    assert fencing.write_fence_config(node)
+    assert not fencing.write_fence_config(node)
+    known = KnownPeers.read()
     assert known is not None
     assert known.members == {"https://b:2380": "etcd/1", "https://d:2380": "a new member"}
     assert known.former == {"https://c:2380": "etcd/2"}
     node.sees(("etcd-0", "https://a:2380"))
-    fencing.tell(node)
+    fencing.write_fence_config(node)
     node.state.members = None  # without quorum, the last member list stays
-    assert not fencing.tell(node)
-    known = Known.read()
+    assert not fencing.write_fence_config(node)
+    known = KnownPeers.read()
     assert known is not None
     assert not known.members
     assert set(known.peers) == {"https://b:2380", "https://c:2380", "https://d:2380"}
@@ -466,7 +466,7 @@ def test_former_members_are_remembered(tmp_path, monkeypatch):
 def test_read_error_keeps_former_members(tmp_path, monkeypatch):
     """Former members may still run, and a restored cluster admits clients only if none does."""
     monkeypatch.setattr(keeper_fencing, "FILE", tmp_path / "fence.json")
-    before = Known("/home", "/root", {}, {"https://z:2380": "etcd/9"})
+    before = KnownPeers("/home", "/root", {}, {"https://z:2380": "etcd/9"})
     keeper_fencing.FILE.write_text(before.to_json())
     read = pathlib.Path.read_text
 
@@ -476,11 +476,11 @@ def test_read_error_keeps_former_members(tmp_path, monkeypatch):
         return read(path, *given)
 
     monkeypatch.setattr(pathlib.Path, "read_text", stumbles)
-    for look in (fencing.tell, fencing.beside):
-        with contextlib.suppress(errors.UnreadError):
+    for look in (fencing.write_fence_config, fencing.old_members_still_serving):
+        with contextlib.suppress(errors.UnreadableError):
             assert look(Node(tmp_path)) is None, "taken for nothing"
     monkeypatch.setattr(pathlib.Path, "read_text", read)
-    assert Known.read() == before
+    assert KnownPeers.read() == before
 
 
 def test_newest_former_members_are_kept(tmp_path, monkeypatch):
@@ -489,8 +489,8 @@ def test_newest_former_members_are_kept(tmp_path, monkeypatch):
     node.sees(("etcd-0", "https://a:2380"))
     for number in range(1, 60):
         node.others = (view.Unit(f"etcd/{number}", peer_url=f"https://n{number}:2380"),)
-        fencing.tell(node)
-    known = Known.read()
+        fencing.write_fence_config(node)
+    known = KnownPeers.read()
     assert known is not None
     assert "https://n59:2380" in known.former
     assert len(known.former) <= 24
@@ -500,27 +500,29 @@ def test_old_member_is_named_until_it_stops(tmp_path, peers, monkeypatch):
     monkeypatch.setattr(keeper_fencing, "FILE", tmp_path / "fence.json")
     old, new = serving(peers, tmp_path, 7, TOKEN), serving(peers, tmp_path, 8, LATER)
     unknown = serving(peers, tmp_path, 0, "")
-    told = Known("/home", "/root", {}, dict.fromkeys([old.url, new.url, unknown.url], "o/1"))
+    told = KnownPeers("/home", "/root", {}, dict.fromkeys([old.url, new.url, unknown.url], "o/1"))
     keeper_fencing.FILE.write_text(told.to_json())
     node = Node(tmp_path)
     node.certificates = store.Store(tmp_path / "own", owner=None)
     certificate(tmp_path / "own")
     record = Generation(8, LATER, generation.Source.SURVIVOR, ())
     monkeypatch.setattr(node, "generation", lambda: record)
-    assert fencing.beside(node) == (f"o/1 at {old.url.removeprefix('https://')}",)
+    assert fencing.old_members_still_serving(node) == (
+        f"o/1 at {old.url.removeprefix('https://')}",
+    )
     old.close()
     peers.remove(old)
-    assert fencing.beside(node) == ()
+    assert fencing.old_members_still_serving(node) == ()
     assert node.state.unreachable == {old.url}, "a dead machine is asked once in a hook"
 
 
 def test_no_certificate_finds_no_member(tmp_path, monkeypatch):
     monkeypatch.setattr(keeper_fencing, "FILE", tmp_path / "fence.json")
-    told = Known("/home", "/root", {"https://127.0.0.1:1": "o/1"}, {})
+    told = KnownPeers("/home", "/root", {"https://127.0.0.1:1": "o/1"}, {})
     keeper_fencing.FILE.write_text(told.to_json())
     node = Node(tmp_path)
     node.certificates = store.Store(tmp_path / "none", owner=None)
-    assert fencing.beside(node) == ()
+    assert fencing.old_members_still_serving(node) == ()
 
 
 # systemd
@@ -561,7 +563,7 @@ def test_guard_survives_any_error(unit, monkeypatch, error):
             raise error
         return 0.0
 
-    monkeypatch.setattr(keeper_fencing, "ALERT", 0.01)
+    monkeypatch.setattr(keeper_fencing, "DEGRADED_INTERVAL", 0.01)
     monkeypatch.setattr(unit.guard, "look", look)
     stop = threading.Event()
     unit.guard.run(stop)
@@ -571,9 +573,9 @@ def test_guard_survives_any_error(unit, monkeypatch, error):
 def test_odd_member_name_is_accepted(tmp_path):
     peers = {"https://198.18.0.2:2380": "two\nlines", "https://198.18.0.3:2380": "etcd/1"}
     for known in (
-        Known("/home", "/root", peers, {}),
-        Known("/home", "/root", {}, peers),
+        KnownPeers("/home", "/root", peers, {}),
+        KnownPeers("/home", "/root", {}, peers),
     ):
         (tmp_path / "fence.json").write_text(known.to_json())
-        read = Known.read(tmp_path / "fence.json")
+        read = KnownPeers.read(tmp_path / "fence.json")
         assert read and read.peers.keys() == peers.keys()

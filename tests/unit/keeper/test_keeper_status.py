@@ -20,15 +20,15 @@ def changed(**changes) -> keeper_files.Status:
 
 
 def test_healthy_status_is_summarised():
-    assert WELL.trouble(NOW) == ""
-    assert WELL.words(NOW) == (
+    assert WELL.problem_message(NOW) == ""
+    assert WELL.summary(NOW) == (
         "Newest backup 10 min old, 10 revisions behind; newest proven 2 h old; "
         "at most 60 min can be lost"
     )
 
 
 def test_unchanged_cluster_is_mentioned():
-    assert ", nothing was written since;" in changed(newest_revision=100).words(NOW)
+    assert ", nothing was written since;" in changed(newest_revision=100).summary(NOW)
 
 
 @pytest.mark.parametrize(
@@ -47,7 +47,7 @@ def test_unchanged_cluster_is_mentioned():
     ],
 )
 def test_problem_message_for_each_state(changes, sentence):
-    assert changed(**changes).trouble(NOW) == sentence
+    assert changed(**changes).problem_message(NOW) == sentence
 
 
 def test_status_round_trips(tmp_path):
@@ -80,14 +80,14 @@ def test_silent_keeper_is_not_reported_as_off(tmp_path, monkeypatch, role, inter
     keeper_files.CONFIG.write_text(told.to_json())
     if role:
         keeper_files.STATUS.write_text(keeper_files.Status(at=1.0, role=role).to_json())
-    sentence = keeper_files.silence(keeper_files.CONFIG.stat().st_mtime + later)
+    sentence = keeper_files.unresponsive_message(keeper_files.CONFIG.stat().st_mtime + later)
     assert sentence.startswith("Backups are not taken") is said
 
 
 def test_missing_backup_is_mentioned():
-    assert keeper_files.Status().words(NOW) == "Backups are off"
-    assert changed(newest="", error="full").words(NOW) == "No backup yet: full"
-    assert changed(newest="", role="candidate", holder="etcd-1").words(NOW) == (
+    assert keeper_files.Status().summary(NOW) == "Backups are off"
+    assert changed(newest="", error="full").summary(NOW) == "No backup yet: full"
+    assert changed(newest="", role="candidate", holder="etcd-1").summary(NOW) == (
         "etcd-1 takes the backups; this unit has seen none on the remote so far"
     )
 
@@ -105,7 +105,7 @@ def test_unit_runs_keeper_from_charm(tmp_path):
     python = f"{tmp_path}/venv/bin/python"
     assert f" {python} -I {tmp_path}/src/launch.py keeper.service\n" in text
     assert "Restart=always" in text
-    assert f"RestartPreventExitStatus={systemd_unit.ORPHANED} 203" in text
+    assert f"RestartPreventExitStatus={systemd_unit.ORPHANED_EXIT_CODE} 203" in text
 
 
 def test_unit_does_not_wait_for_etcd(tmp_path):
@@ -149,13 +149,13 @@ def test_sandbox_allows_what_remote_needs(tmp_path, remote, config, lines):
 def test_local_remotes_list_their_folders():
     union = "[u]\ntype = union\nupstreams = /a d:/b:ro s3:c d:e\n"
     config = union + "[d]\ntype = local\n[s3]\ntype = s3\n"
-    assert remote_settings.from_config("u:", config).folders == ("/a", "/b", "/e")
+    assert remote_settings.from_config("u:", config).local_folders == ("/a", "/b", "/e")
     odd = "/srv/etcd backups:1"
-    assert remote_settings.from_config(odd, "").folders == (odd,)
+    assert remote_settings.from_config(odd, "").local_folders == (odd,)
     crypt = "[c]\ntype = crypt\nremote = /srv/etcd backups:1\n"
-    assert remote_settings.from_config("c:", crypt).folders == (odd,)
+    assert remote_settings.from_config("c:", crypt).local_folders == (odd,)
     combined = "[c]\ntype = combine\nupstreams = one=/a two=s3:b\n"
-    assert remote_settings.from_config("c:one", combined).folders == ("/a",)
+    assert remote_settings.from_config("c:one", combined).local_folders == ("/a",)
 
 
 def test_config_accepts_ca_from_before_1970():

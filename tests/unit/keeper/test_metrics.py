@@ -17,7 +17,7 @@ import yaml
 from backup import keeper_files
 from cluster.model.view import Fault
 from keeper import metrics
-from keeper.monitor import Sight
+from keeper.monitor import Reachability
 from support import keeper_config, memory_store
 
 NOW = 1_795_000_000.0
@@ -29,7 +29,7 @@ CONFIG = keeper_config.told(
     certificates_from={"peer": NOW - 60 * 86400, "server": NOW - 9 * 86400},
 )
 STATUS = keeper_config.well(NOW, count=4, unchanged_at=NOW - 60)
-SEEN = metrics.Seen("etcd_server_has_leader 1\n", 3, 1, {"CORRUPT": 0, "NOSPACE": 2})
+SEEN = metrics.EtcdMetrics("etcd_server_has_leader 1\n", 3, 1, {"CORRUPT": 0, "NOSPACE": 2})
 
 
 def page(config=CONFIG, status=STATUS, seen=SEEN) -> dict[str, float]:
@@ -59,7 +59,7 @@ def test_values_match_status():
 
 def test_unreachable_member_is_exported():
     answers = {"etcd-0": True, "etcd-1": False, "etcd-2": True}
-    sight = Sight(answers, ("etcd-1",), 3, 2)
+    sight = Reachability(answers, ("etcd-1",), 3, 2)
     lines = metrics.render(CONFIG, STATUS, SEEN, NOW, sight=sight).splitlines()
     assert 'etcd_charm_member_answers{member="etcd-1"} 0' in lines
     assert 'etcd_charm_member_answers{member="etcd-2"} 1' in lines
@@ -162,7 +162,7 @@ def test_every_fault_is_exported_as_0_or_1(present):
 class Silent:
     """The part of an exporter that the server uses before a request arrives."""
 
-    def context(self) -> ssl.SSLContext:
+    def tls_context(self) -> ssl.SSLContext:
         return ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
 
 

@@ -11,7 +11,7 @@ import errors
 from backup import keeper_files
 from cluster.model.view import Member
 from keeper import monitor
-from keeper.monitor import Sight, Watch
+from keeper.monitor import ClusterMonitor, Reachability
 from support import keeper_config
 
 
@@ -27,17 +27,17 @@ class World:
         self.answers = True
         self.refused = False
         self.woken: list[float] = []
-        monkeypatch.setattr(monitor, "see", self.see)
-        self.watch = Watch(self.wake, self.path, lambda: self.now)
+        monkeypatch.setattr(monitor, "probe_members", self.see)
+        self.watch = ClusterMonitor(self.wake, self.path, lambda: self.now)
 
     def lead(self, leads: bool) -> None:
         self.path.write_text(keeper_config.told(leads=leads).to_json())
 
-    def see(self, _: keeper_files.Config) -> Sight:
+    def see(self, _: keeper_files.Config) -> Reachability:
         if not self.answers:
             raise errors.UnreachableError("nobody answers")
         names = {f"etcd-{number}": f"etcd-{number}" not in self.silent for number in range(3)}
-        return Sight(names, self.silent, 3, sum(names.values()), self.reported)
+        return Reachability(names, self.silent, 3, sum(names.values()), self.reported)
 
     def wake(self) -> None:
         if self.refused:
@@ -47,7 +47,7 @@ class World:
     def run(self, seconds: float) -> None:
         until = self.now + seconds
         while self.now < until:
-            self.now += self.watch.look()
+            self.now += self.watch.poll()
 
 
 @pytest.fixture
@@ -148,10 +148,10 @@ def test_return_is_reported_during_rechecks(tmp_path, monkeypatch):
 
 def test_old_result_expires(world):
     world.run(10)
-    assert world.watch.sight is not None
+    assert world.watch.reachability is not None
     world.answers = False
     world.run(60)
-    assert world.watch.sight is None
+    assert world.watch.reachability is None
     assert world.woken == []
 
 
@@ -160,7 +160,7 @@ def test_old_result_expires(world):
     [(1, 1, 0), (2, 2, 0), (2, 1, -1), (3, 3, 1), (3, 2, 0), (3, 1, -1), (5, 5, 2), (5, 3, 0)],
 )
 def test_quorum_margin_counts_spare_voters(voters, answering, margin):
-    assert Sight({}, (), voters, answering).margin == margin
+    assert Reachability({}, (), voters, answering).quorum_margin == margin
 
 
 def test_syncing_learner_is_not_missing(monkeypatch):
@@ -176,19 +176,19 @@ def test_syncing_learner_is_not_missing(monkeypatch):
         statuses=lambda *_: (types.SimpleNamespace(status=types.SimpleNamespace(member_id=2)),),
     )
     monkeypatch.setattr(monitor, "Client", lambda *_: contextlib.nullcontext(online))
-    seen = monitor.see(keeper_config.told())
-    assert seen.answers == {"etcd-1": True, "etcd-2": True, "etcd-3": False}
+    seen = monitor.probe_members(keeper_config.told())
+    assert seen.responds == {"etcd-1": True, "etcd-2": True, "etcd-3": False}
 
 
 def test_monitor_survives_thread_limit(world, monkeypatch):
     seen: list[object] = []
 
-    def see(config: keeper_files.Config) -> Sight:
+    def see(config: keeper_files.Config) -> Reachability:
         seen.append(config)
         if len(seen) == 1:
             raise RuntimeError("can't start new thread")
         return world.see(config)
 
-    monkeypatch.setattr(monitor, "see", see)
+    monkeypatch.setattr(monitor, "probe_members", see)
     world.watch.run(types.SimpleNamespace(wait=lambda _: len(seen) == 2))
-    assert world.watch.sight
+    assert world.watch.reachability

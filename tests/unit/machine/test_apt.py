@@ -46,7 +46,7 @@ def archive(monkeypatch: pytest.MonkeyPatch) -> Archive:
     made = Archive()
     monkeypatch.setattr(apt, "_fetch", lambda: made)
     monkeypatch.setattr(apt, "_installed", lambda name: name in made.installed)
-    monkeypatch.setattr(apt, "known", lambda _: True)
+    monkeypatch.setattr(apt, "is_available", lambda _: True)
     monkeypatch.setattr(apt, "_LOCKS", ())
     monkeypatch.setattr(apt, "_finish", lambda: None)
     apt.update.cache_clear()

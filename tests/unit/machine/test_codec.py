@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from machine import codec
-from machine.untrusted import OutsideError
+from machine.untrusted import InputError
 
 
 class Colour(enum.Enum):
@@ -45,7 +45,7 @@ class Size:
     x: int = 3
 
 
-FORMS = {"id": codec.Form(hexadecimal=True), "last": codec.Form(listed=True)}
+FORMS = {"id": codec.Form(hexadecimal=True), "last": codec.Form(as_list=True)}
 CODEC = codec.Codec(Record, FORMS)
 SPARSE = codec.Codec(Record, FORMS, sparse=True)
 NUMBERS = st.integers(0, 2**64 - 1)
@@ -112,21 +112,21 @@ def test_given_a_record_of_a_later_revision_when_read_then_what_is_new_is_passed
     ],
 )
 def test_given_a_value_that_is_none_when_read_then_its_field_is_named(raw, words):
-    with pytest.raises(OutsideError, match=f"^{words}$"):
+    with pytest.raises(InputError, match=f"^{words}$"):
         CODEC.read(raw)
 
 
 def test_given_a_secret_that_is_garbled_when_read_then_the_sentence_does_not_tell_it():
-    with pytest.raises(OutsideError) as refused:
+    with pytest.raises(InputError) as refused:
         CODEC.read({"name": "hunter2\n"})
     assert "hunter2" not in str(refused.value)
 
 
 def test_given_forms_when_read_then_texts_and_numbers_are_held_to_them():
     forms = {
-        "name": codec.Form(re.compile("[a-z]+"), empty=True),
-        "note": codec.Form(told=True, longest=5),
-        "at": codec.Form(least=-5, most=5),
+        "name": codec.Form(re.compile("[a-z]+"), allow_empty=True),
+        "note": codec.Form(sanitize=True, max_length=5),
+        "at": codec.Form(minimum=-5, maximum=5),
     }
     strict = codec.Codec(Record, forms)
     assert (
@@ -134,11 +134,11 @@ def test_given_forms_when_read_then_texts_and_numbers_are_held_to_them():
     )
     assert strict.read({"name": "abc", "note": "abcdefgh"}).note == "abcd…"
     for raw in ({"name": "a1"}, {"name": "a\n"}, {"name": "a", "at": 6}):
-        with pytest.raises(OutsideError):
+        with pytest.raises(InputError):
             strict.read(raw)
-    free = codec.Codec(Record, otherwise=codec.Form(free=True, longest=8))
+    free = codec.Codec(Record, otherwise=codec.Form(any_text=True, max_length=8))
     assert free.read({"name": "a\nb"}).name == "a\nb"
-    with pytest.raises(OutsideError):
+    with pytest.raises(InputError):
         free.read({"name": "a" * 9})
 
 
@@ -149,11 +149,13 @@ class Holder:
 
 
 def test_given_numbers_written_as_texts_when_read_then_only_decimal_ones_pass():
-    outer = codec.Codec(Holder, {"inner": codec.Form(sparse=True, texts=True)}, without=("owner",))
+    outer = codec.Codec(
+        Holder, {"inner": codec.Form(sparse=True, ints_as_strings=True)}, without=("owner",)
+    )
     assert json.loads(outer.to_json(Holder(Point(7), "me"))) == {"inner": {"x": "7"}}
     assert outer.read({"inner": {"x": "7"}}, owner="me") == Holder(Point(7), "me")
     for wrong in (7, "-7", "7.0", "", "0x7", "\N{ARABIC-INDIC DIGIT SEVEN}"):
-        with pytest.raises(OutsideError, match="garbles x"):
+        with pytest.raises(InputError, match="garbles x"):
             outer.read({"inner": {"x": wrong}}, owner="me")
 
 

@@ -17,7 +17,7 @@ def test_given_a_woken_charm_when_it_fails_then_a_signal_ends_the_shell(tmp_path
     dispatch.write_text(f"#!/bin/sh\n[ $JUJU_HOOK_NAME = update-status ] && {fate}\n")
     dispatch.chmod(0o755)
     script = tmp_path / "script.sh"
-    script.write_text(juju_exec.wake_script(tmp_path))
+    script.write_text(juju_exec.dispatch_script(tmp_path))
     assert subprocess.run(["/bin/bash", script], check=False).returncode == code
 
 
@@ -31,5 +31,5 @@ def test_given_a_hook_that_takes_long_when_the_charm_is_asked_then_nobody_hears_
 
     monkeypatch.setattr(processes, "run", late)
     with pytest.raises(errors.ToolError, match="may still have it do what was asked") as caught:
-        juju_exec.ask("etcd/0", tmp_path, {})
+        juju_exec.run_hook("etcd/0", tmp_path, {})
     assert "could not be run" not in str(caught.value)

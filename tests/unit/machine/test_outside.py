@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from machine import untrusted
-from machine.untrusted import OutsideError
+from machine.untrusted import InputError
 
 VALUES = st.recursive(
     st.none()
@@ -34,7 +34,7 @@ def test_given_any_json_of_ours_when_read_then_it_is_the_same(value):
 def test_given_any_text_when_read_then_a_value_or_our_error(text):
     try:
         found = untrusted.json_value(text, depth=5)
-    except OutsideError:
+    except InputError:
         return
     assert found == json.loads(text)
 
@@ -56,7 +56,7 @@ def test_given_any_text_when_read_then_a_value_or_our_error(text):
 )
 def test_given_json_out_of_bounds_when_read_then_refused_soon_in_a_sentence(text, sentence):
     began = time.process_time()  # others may have the processor
-    with pytest.raises(OutsideError, match=sentence):
+    with pytest.raises(InputError, match=sentence):
         untrusted.json_value(text)
     assert time.process_time() - began < 2
 
@@ -69,13 +69,13 @@ def test_given_brackets_in_a_string_when_read_then_they_do_not_count():
     ("text", "read"), [("{}", untrusted.json_list), ("[]", untrusted.json_object)]
 )
 def test_given_another_kind_of_value_when_read_then_refused(text, read):
-    with pytest.raises(OutsideError, match="not a JSON"):
+    with pytest.raises(InputError, match="not a JSON"):
         read(text, 5)
 
 
 def test_given_a_longer_list_than_allowed_when_read_then_refused():
     assert untrusted.json_list("[1,2]", 2) == [1, 2]
-    with pytest.raises(OutsideError, match="more than 2 entries"):
+    with pytest.raises(InputError, match="more than 2 entries"):
         untrusted.json_list("[1,2,3]", 2)
 
 
@@ -92,7 +92,7 @@ def test_given_a_foreign_text_when_logged_then_nothing_in_it_steers_a_terminal()
     root = logging.getLogger()
     root.addHandler(handler)
     try:
-        untrusted.guard_logs()
+        untrusted.sanitize_logs()
         logging.getLogger("x").warning("the remote says %s", "\x1b]0;owned\x07\u202e")
     finally:
         root.removeHandler(handler)

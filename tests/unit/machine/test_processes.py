@@ -16,7 +16,7 @@ from backup import worker
 from backup.restore import peer_transfer
 from etcd.release import install
 from hook.lifecycle import admin_command, removal
-from hook.lifecycle.admin_command import Place
+from hook.lifecycle.admin_command import AdminConfig
 from keeper import systemd_unit
 from machine import juju_exec, processes, systemd, users
 from tls import pem_files
@@ -126,8 +126,8 @@ def test_given_a_poisonous_caller_when_it_asks_etcd_admin_then_only_the_charms_m
         (charm / name).symlink_to(ROOT / target)
     (charm / "venv").symlink_to(pathlib.Path(sys.prefix))
     monkeypatch.setattr(admin_command, "COMMAND", tmp_path / "etcd-admin")
-    monkeypatch.setattr(admin_command, "PLACE", tmp_path / "etc" / "admin.json")
-    admin_command.ensure(charm, Place(()))
+    monkeypatch.setattr(admin_command, "CONFIG_FILE", tmp_path / "etc" / "admin.json")
+    admin_command.ensure(charm, AdminConfig(()))
     done = subprocess.run(
         [str(tmp_path / "etcd-admin"), "backup", "list"],
         capture_output=True,
@@ -148,8 +148,8 @@ def test_given_a_person_when_etcd_admin_is_asked_then_nothing_of_the_caller_is_k
     python.write_text("#!/bin/sh\nexec /usr/bin/env\n")
     python.chmod(0o755)
     monkeypatch.setattr(admin_command, "COMMAND", tmp_path / "etcd-admin")
-    monkeypatch.setattr(admin_command, "PLACE", tmp_path / "etc" / "admin.json")
-    admin_command.ensure(tmp_path, Place(()))
+    monkeypatch.setattr(admin_command, "CONFIG_FILE", tmp_path / "etc" / "admin.json")
+    admin_command.ensure(tmp_path, AdminConfig(()))
     given = {"HTTPS_PROXY": "http://a proxy:1/$(touch x)", "NO_PROXY": "", "ETCDCTL_USER": "x"}
     given |= person  # whom a pin names
     done = subprocess.run(
@@ -179,13 +179,13 @@ def test_given_a_unit_of_ours_when_systemd_starts_it_then_its_environment_is_its
         return False
 
     monkeypatch.setattr(systemd, "ensure_services", ensure)
-    juju_exec.ensure_wakes("etcd/0", tmp_path)
+    juju_exec.ensure_trigger_units("etcd/0", tmp_path)
     removal.ensure_services(tmp_path, "etcd/0")
     texts["keeper"] = systemd_unit.unit_text(tmp_path, 1 << 20, str(tmp_path / "backup"))
     ran = []
     for name in ("checked", "completed"):
         monkeypatch.setattr(processes, name, lambda command, *_: ran.append(list(command)))
-    juju_exec.wake(1, "etcd/0", tmp_path)
+    juju_exec.schedule_hook(1, "etcd/0", tmp_path)
     monkeypatch.setattr(users, "ensure_user", lambda *_: None)
     monkeypatch.setattr(install, "_BEGUN", tmp_path / "begun")
     install.begin_install(None, tmp_path)
@@ -205,7 +205,7 @@ def test_given_a_unit_of_ours_when_systemd_starts_it_then_its_environment_is_its
         for command in ran
         if command[0] == "systemd-run"
     ]
-    assert len(starts) == 7 + len(list(removal.commands()))
+    assert len(starts) == 7 + len(list(removal.cleanup_commands()))
     for start in starts:
         assert start.startswith(("/usr/bin/env -i ", "/usr/bin/env PATH=")), start
     for name in ("LD_PRELOAD", "LD_LIBRARY_PATH"):
@@ -223,7 +223,7 @@ def test_given_a_process_that_was_killed_when_ended_then_what_it_started_ends_to
     leader.kill()
     leader.wait()
     assert left.exists()
-    processes.end(leader)
+    processes.kill_session(leader)
     deadline = time.monotonic() + 10
     while left.exists() and "(zombie)" not in (left / "status").read_text():
         assert time.monotonic() < deadline

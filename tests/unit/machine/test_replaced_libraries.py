@@ -33,7 +33,7 @@ def test_needrestart_rule_excludes_only_our_services():
         juju_exec.WAKE_UNIT,
         juju_exec.FAILED_UNIT,
         peer_transfer.SHARE_UNIT,
-        peer_transfer.LOAN_UNIT,
+        peer_transfer.RELEASE_UNIT,
         "etcd-wake-etcd-0-1700000000.service",
         "etcd-trial-0123abcd.service",
     ]
@@ -65,7 +65,7 @@ def test_etcd_is_stale_after_a_library_is_replaced(tmp_path, monkeypatch, name, 
     path.write_bytes(b"old")
     update.write_bytes(b"new")
     with path.open("rb") as file, mmap.mmap(file.fileno(), 0, mmap.MAP_PRIVATE, protection):
-        assert not service.stale()
+        assert not service.needs_restart()
         update.replace(path)
-        assert service.stale() is stale
-    assert not service.stale()
+        assert service.needs_restart() is stale
+    assert not service.needs_restart()

@@ -57,5 +57,7 @@ class Juju:
 def juju(monkeypatch: pytest.MonkeyPatch) -> Juju:
     made = Juju()
     monkeypatch.setattr(goal_state, "goal_state", lambda: made.goals)
-    monkeypatch.setattr(goal_state, "told_ahead", lambda _, unit: made.ahead.get(unit, {}))
+    monkeypatch.setattr(
+        goal_state, "read_unjoined_databag", lambda _, unit: made.ahead.get(unit, {})
+    )
     return made

@@ -63,9 +63,9 @@ def relation(asked: bool = True, **bags: dict[str, str]) -> testing.Relation:
     )
 
 
-def ask(juju, *relations: testing.Relation) -> certificates.Answer:
+def ask(juju, *relations: testing.Relation) -> certificates.Response:
     with juju.hook(testing.State(relations=relations)) as charm:
-        return certificates.Certificates(charm).answer(NAME, SANS)
+        return certificates.Certificates(charm).response(NAME, SANS)
 
 
 def test_given_no_relation_when_asked_then_not_related(juju):
@@ -73,7 +73,7 @@ def test_given_no_relation_when_asked_then_not_related(juju):
         ours = certificates.Certificates(charm)
         assert not ours.related
         assert not ours.request(NAME, SANS)
-        assert ours.answer(NAME, SANS).state is State.NOT_RELATED
+        assert ours.response(NAME, SANS).state is State.NOT_RELATED
         assert ours.client_ca() == b""
 
 
@@ -84,7 +84,7 @@ def test_given_a_relation_whose_application_juju_does_not_name_when_asked_then_w
         ].app = None  # as ops has it for a relation that is half removed
         ours = certificates.Certificates(charm)
         assert ours.client_ca() == b""
-        found = ours.answer(NAME, SANS)
+        found = ours.response(NAME, SANS)
     assert (found.state, found.message) == (
         State.WAITING,
         "Waiting for a certificate from certificates",
@@ -95,7 +95,7 @@ def test_given_a_relation_when_requested_then_the_older_protocol_is_spoken(juju)
     wanted = relation(asked=False)
     with juju.hook(testing.State(relations=[wanted])) as charm:
         ours = certificates.Certificates(charm)
-        assert ours.answer(NAME, SANS).state is State.WAITING
+        assert ours.response(NAME, SANS).state is State.WAITING
         assert ours.request(NAME, ["etcd-0", "198.18.0.10", "etcd-0"])
         assert not ours.request(NAME, SANS)
     assert juju.bag(wanted) == {
@@ -110,7 +110,7 @@ def test_given_a_request_when_the_addresses_change_then_it_is_changed_and_waited
     wanted = relation(u0=answer())
     with juju.hook(testing.State(relations=[wanted])) as charm:
         ours = certificates.Certificates(charm)
-        assert ours.answer(NAME, ["198.18.0.11"]).state is State.WAITING
+        assert ours.response(NAME, ["198.18.0.11"]).state is State.WAITING
         assert ours.request(NAME, ["198.18.0.11"])
 
 
@@ -127,7 +127,7 @@ def test_given_a_request_when_the_addresses_change_then_it_is_changed_and_waited
 )
 def test_given_an_answer_that_is_not_whole_when_asked_then_waiting(juju, bag):
     found = ask(juju, relation(u0=bag))
-    assert found == certificates.Answer(State.WAITING, "Waiting for a certificate from easyrsa")
+    assert found == certificates.Response(State.WAITING, "Waiting for a certificate from easyrsa")
 
 
 def test_given_an_authority_without_units_yet_when_asked_then_waiting(juju):
@@ -173,16 +173,19 @@ def test_given_garbage_when_asked_then_wrong_and_the_command_that_ends_it(
     juju, key, what, garbage
 ):
     found = ask(juju, relation(u0={**answer(), key: garbage}))
-    assert found.state is State.WRONG
+    assert found.state is State.FAILED
     assert what in found.message
-    assert (found.mend, found.leave) == ("mend easyrsa", "`juju remove-relation etcd easyrsa`")
+    assert (found.remedy, found.remove_command) == (
+        "mend easyrsa",
+        "`juju remove-relation etcd easyrsa`",
+    )
 
 
 def test_given_a_garbled_authority_when_asked_then_wrong_and_not_believed(juju):
     garbled = "-----BEGIN CERTIFICATE-----\nMIIBB=AAA\n-----END CERTIFICATE-----"
     with juju.hook(testing.State(relations=[relation(u0={**answer(), "ca": garbled})])) as charm:
         ours = certificates.Certificates(charm)
-        assert ours.answer(NAME, SANS).state is State.WRONG
+        assert ours.response(NAME, SANS).state is State.FAILED
         assert ours.client_ca() == b""
 
 
@@ -200,7 +203,7 @@ def test_given_a_relation_that_is_broken_when_asked_then_not_related(juju):
         ours = certificates.Certificates(manager.charm)
         assert not ours.related
         assert not ours.request(NAME, SANS)
-        assert ours.answer(NAME, SANS).state is State.NOT_RELATED
+        assert ours.response(NAME, SANS).state is State.NOT_RELATED
 
 
 @settings(max_examples=1000, deadline=None)

@@ -60,20 +60,20 @@ def test_given_certificates_that_were_handed_out_when_asked_then_known_and_taken
     people,
 ):
     for name in ("operator", "backup-job", "operator"):
-        people(lambda node, name=name: operator_clients.hand_out(node, name, 30))
-    there = people(operator_clients.handed)
+        people(lambda node, name=name: operator_clients.issue_certificate(node, name, 30))
+    there = people(operator_clients.issued_certificates)
     assert sorted(one.name for one in there) == ["backup-job", "operator", "operator"]
     assert {one.unit for one in there} == {"etcd/0"}
     assert all(29 * 86400 < one.until - one.made <= 31 * 86400 for one in there)
     job = next(one for one in there if one.name == "backup-job")
     spelled = f"0{job.serial}".upper()
-    assert people(lambda node: operator_clients.take_back(node, spelled, "")) == (job,)
-    assert job.serial in people(operator_clients.refused)
-    gone = people(lambda node: operator_clients.take_back(node, "", "operator"))
+    assert people(lambda node: operator_clients.revoke_certificates(node, spelled, "")) == (job,)
+    assert job.serial in people(operator_clients.revoked_serials)
+    gone = people(lambda node: operator_clients.revoke_certificates(node, "", "operator"))
     assert {one.name for one in gone} == {"operator"}
     assert len(gone) == 2
     told = people(lambda node: node.peers.revoked())
-    assert set(revocation.of_all(told)) == {one.serial for one in there}
+    assert set(revocation.parse_revoked_serials(told)) == {one.serial for one in there}
 
 
 @pytest.mark.parametrize(
@@ -86,9 +86,9 @@ def test_given_certificates_that_were_handed_out_when_asked_then_known_and_taken
     ],
 )
 def test_given_none_to_take_back_when_asked_then_one_sentence(people, serial, name, words):
-    people(lambda node: operator_clients.hand_out(node, "operator", 30))
+    people(lambda node: operator_clients.issue_certificate(node, "operator", 30))
     with pytest.raises(client_archive.BundleError, match=words):
-        people(lambda node: operator_clients.take_back(node, serial, name))
+        people(lambda node: operator_clients.revoke_certificates(node, serial, name))
     assert people(lambda node: node.peers.revoked()) == ""
 
 
@@ -96,15 +96,15 @@ def test_given_an_authority_that_is_replaced_when_certificates_are_listed_then_e
     people,
 ):
     def listed() -> dict[str, str]:
-        return {one.name: state for one, state in people(operator_clients.states)}
+        return {one.name: state for one, state in people(operator_clients.certificate_states)}
 
-    people(lambda node: operator_clients.hand_out(node, "early", 30))
+    people(lambda node: operator_clients.issue_certificate(node, "early", 30))
     people(lambda node: node.peers.rotate("client"))
-    people(lambda node: operator_clients.hand_out(node, "while", 30))
+    people(lambda node: operator_clients.issue_certificate(node, "while", 30))
     people(lambda node: node.peers.rotate("client", Stage.TRUST))
-    people(lambda node: operator_clients.hand_out(node, "late", 30))
-    people(lambda node: operator_clients.hand_out(node, "lost", 30))
-    people(lambda node: operator_clients.take_back(node, "", "lost"))
+    people(lambda node: operator_clients.issue_certificate(node, "late", 30))
+    people(lambda node: operator_clients.issue_certificate(node, "lost", 30))
+    people(lambda node: operator_clients.revoke_certificates(node, "", "lost"))
     assert listed() == dict.fromkeys(("early", "while", "late"), "believed") | {"lost": "revoked"}
     for done in (Stage.LEARN, Stage.SHOW, Stage.FORGET):
         people(lambda node, done=done: node.peers.rotate("client", done))
@@ -130,7 +130,7 @@ def test_given_a_unit_without_what_it_takes_when_asked_for_then_nothing_is_hande
         if lacks == "databag":
             monkeypatch.setattr(Peers, "extras", unread)
         with pytest.raises((PeerError, client_archive.BundleError)):
-            operator_clients.hand_out(node, "operator", 30)
+            operator_clients.issue_certificate(node, "operator", 30)
 
     people(ask)
     assert not written
@@ -139,10 +139,10 @@ def test_given_a_unit_without_what_it_takes_when_asked_for_then_nothing_is_hande
 def test_given_a_unit_that_handed_out_when_the_leader_remembers_then_it_is_known_without_it(
     people, juju
 ):
-    people(lambda node: operator_clients.hand_out(node, "operator", 30))
-    people(operator_clients.remember)
-    assert people(lambda node: node.peers.tell_handed_out(""))
-    assert [one.name for one in people(operator_clients.handed)] == ["operator"]
+    people(lambda node: operator_clients.issue_certificate(node, "operator", 30))
+    people(operator_clients.record_issued)
+    assert people(lambda node: node.peers.publish_client_certificates(""))
+    assert [one.name for one in people(operator_clients.issued_certificates)] == ["operator"]
 
 
 @pytest.mark.parametrize(("name", "told"), [(123, "123"), (1e3, "1000.0"), (True, "true")])
@@ -153,7 +153,7 @@ def test_given_a_name_that_juju_read_as_none_when_asked_for_then_how_to_give_it_
     assert not actions.problems(schema, name)  # Juju hands it on
     node = types.SimpleNamespace(unit="etcd/3")
     with pytest.raises(client_archive.BundleError) as refused:
-        operator_clients.hand_out(node, name, 7, "rsa")
+        operator_clients.issue_certificate(node, name, 7, "rsa")
     assert str(refused.value) == (
         f"Juju read common-name as {told}, not as a string. No certificate was issued. "
         "Run `juju run etcd/3 "
@@ -163,6 +163,6 @@ def test_given_a_name_that_juju_read_as_none_when_asked_for_then_how_to_give_it_
 
 def test_revoke_by_subject_covers_both_spellings(people):
     for typed in ("CN=CN=alice", "/CN=alice", "bob"):
-        people(lambda node, typed=typed: operator_clients.hand_out(node, typed, 30))
-    revoked = people(lambda node: operator_clients.take_back(node, "", "CN=alice"))
+        people(lambda node, typed=typed: operator_clients.issue_certificate(node, typed, 30))
+    revoked = people(lambda node: operator_clients.revoke_certificates(node, "", "CN=alice"))
     assert {each.name for each in revoked} == {"CN=alice", "alice"}

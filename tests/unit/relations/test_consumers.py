@@ -67,7 +67,7 @@ class Unit:
                 ),
             )
             db_clients.publish(node, db.Db(charm), leader=leader)
-            self.revoked = set(revocation.of_all(node.peers.revoked()))
+            self.revoked = set(revocation.parse_revoked_serials(node.peers.revoked()))
         out = self._juju.out
         self._peers = out.get_relation(self._peers.id)
         self.relations = {n: out.get_relation(n) for n in self.relations}
@@ -224,7 +224,7 @@ def test_given_a_certificate_that_all_share_when_refreshed_then_it_is_refused_a_
     assert serial(unit.hook()[12]) != shared
     unit.hook()
     assert unit.revoked == set()
-    later = time.time() + db_clients.LEARN + 5
+    later = time.time() + db_clients.SHARED_GRACE + 5
     monkeypatch.setattr(db_clients.time, "time", lambda: later)
     told = unit.hook()[12]
     assert unit.revoked == {shared}

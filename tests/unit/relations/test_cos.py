@@ -14,7 +14,7 @@ from ops import testing
 
 from backup import keeper_files
 from keeper import metrics
-from keeper.monitor import Sight
+from keeper.monitor import Reachability
 from relations import cos
 from support import keeper_config
 
@@ -101,8 +101,10 @@ def test_given_the_rules_when_made_then_each_is_of_this_application_alone():
 def test_given_the_rules_and_the_dashboard_when_they_name_our_metrics_then_there_are_such():
     config = keeper_config.told(interval=60.0, copy="x", certificates={"peer": 1.0})
     status = keeper_files.Status(error="x", proof_error="y")
-    seen = metrics.Seen('etcd_server_version{server_version="3.5.16"} 1', 1, 0, {"NOSPACE": 0})
-    sight = Sight({"etcd-0": True}, (), 1, 1)
+    seen = metrics.EtcdMetrics(
+        'etcd_server_version{server_version="3.5.16"} 1', 1, 0, {"NOSPACE": 0}
+    )
+    sight = Reachability({"etcd-0": True}, (), 1, 1)
     page = metrics.render(config, status, seen, 2.0, sight=sight, reason="healthy", free=1)
     known = set(re.findall(r"^# TYPE (\w+)", page, re.MULTILINE))
     texts = [rule["expr"] for rule in rules()]

@@ -46,7 +46,7 @@ def test_given_consumers_when_published_twice_then_each_has_all_and_the_second_i
     with juju.hook(testing.State(relations=[one, two])) as charm:
         ours = db.Db(charm)
         assert ours.related
-        assert ours.numbers == tuple(sorted((one.id, two.id)))
+        assert ours.relation_ids == tuple(sorted((one.id, two.id)))
         for each in (one, two):
             assert ours.publish(GOOD, each.id)
             assert not ours.publish(GOOD, each.id)
@@ -69,13 +69,13 @@ def test_given_consumers_in_other_models_when_asked_then_each_has_the_way_that_j
         )
     ]
     with juju.hook(testing.State(relations=relations)) as charm:
-        assert db.Db(charm).reached() == {"12": "203.0.113.7"}
+        assert db.Db(charm).cross_model_addresses() == {"12": "203.0.113.7"}
 
 
 def test_given_a_consumer_whom_juju_does_not_name_when_asked_then_no_hook_fails(juju):
     with juju.hook(testing.State(relations=[relation()])) as charm:
         charm.model.relations["db"][0].app = None  # as ops has it for one that is half removed
-        assert db.Db(charm).reached() == {}
+        assert db.Db(charm).cross_model_addresses() == {}
 
 
 def test_given_no_consumer_when_published_then_nothing_happens(juju):
@@ -93,4 +93,4 @@ def test_cross_model_relations_are_recognised(juju):
     remote = testing.Relation("db", id=5, remote_app_name=f"remote-{'0a' * 16}")
     local = testing.Relation("db", id=6, remote_app_name="remote-control")
     with juju.hook(testing.State(relations=[remote, local])) as charm:
-        assert db.Db(charm).cross_model_numbers == (5,)
+        assert db.Db(charm).cross_model_relation_ids == (5,)

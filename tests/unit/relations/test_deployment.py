@@ -14,7 +14,7 @@ from relations.peer.relation import Peers
 from relations.peer.schema import PeerError
 from tls import issued as tls_issued
 from tls.ca import Authorities, Authority
-from tls.issued import Handed
+from tls.issued import IssuedCertificate
 
 RELATION = 7
 OPTION = deployment.TRUST_OPTION
@@ -34,7 +34,7 @@ class Application:
         self._juju = juju
         self.cas = cas
         now = int(time.time())
-        records = [Handed("ab", name, now, now + 9999, "etcd/0") for name in issued]
+        records = [IssuedCertificate("ab", name, now, now + 9999, "etcd/0") for name in issued]
         mark = {"authorities-mark": cas.mark} if cas else {}
         bag = {"state": json.dumps({**mark, **(state or {})})}
         bag |= {"handed-out": tls_issued.to_text(records)} if records else {}

@@ -19,7 +19,7 @@ from ops import testing
 from cluster.model import generation, rotation_record
 from cluster.model.generation import Generation
 from hook.certificates import manager as certificate_manager
-from hook.certificates.manager import Keyring, Trust
+from hook.certificates.manager import CertificateStatus, Keyring
 from relations import certificates
 from relations.peer import schema
 from relations.peer.relation import Peers
@@ -48,7 +48,7 @@ def issued(name: str, sans: tuple[str, ...]) -> Pair:
 
 
 def sans(address: str) -> tuple[str, ...]:
-    return certificate.normal_sans((address, *certificate_manager.LOOPBACK, "etcd-0"))
+    return certificate.normalize_sans((address, *certificate_manager.LOOPBACK, "etcd-0"))
 
 
 def network(name: str, address: str) -> testing.Network:
@@ -122,7 +122,7 @@ class Unit:
         others: dict[int, bytes] | None = None,
         extra: tuple[str, ...] = (),
         ended: float = 0.0,
-    ) -> Trust:
+    ) -> CertificateStatus:
         """Run one hook.
 
         Args:
@@ -139,7 +139,7 @@ class Unit:
             extra: names of the server certificate that Juju does not know.
             ended: when an operator ran `finish-rotation`.
         """
-        bag = {"generation": schema.record_text(record)} if record else {}
+        bag = {"generation": schema.encode_generation(record)} if record else {}
         bag |= {"state": json.dumps({"overlap-ended": str(ended)})} if ended else {}
         told = {
             number: {"extras": json.dumps({"serves-with": pem.decode()})}
@@ -180,7 +180,7 @@ class Unit:
                 extra,
             )
             if announce:
-                keyring.announce()
+                keyring.announce_generation()
             self.known = keyring.is_fresh()
             found = keyring.ensure()
             self.fresh = keyring.is_fresh()
@@ -192,7 +192,7 @@ class Unit:
             assert asked["common_name"] == NAME
             (entry,) = json.loads(asked["certificate_signing_requests"])
             self.csr = entry["certificate_signing_request"]
-            wanted = certificate.normal_sans((*sans(address), *extra))
+            wanted = certificate.normalize_sans((*sans(address), *extra))
             assert tuple(json.loads(asked["sans"])) == wanted
         return found
 
@@ -214,12 +214,12 @@ def unit(juju, tmp_path: pathlib.Path) -> Unit:
 
 def test_given_no_authorities_yet_when_settled_then_not_ready_and_nothing_is_written(unit):
     found = unit.ensure(made=False)
-    assert (found.ready, found.wrong) == (False, False)
+    assert (found.ready, found.blocked) == (False, False)
     assert unit.disk.load("peer") is None
 
 
 def test_given_no_relation_when_settled_then_our_own_authorities_sign_all(unit):
-    assert unit.ensure() == Trust(True)
+    assert unit.ensure() == CertificateStatus(True)
     assert unit.facts("peer").signer == cluster().peer.fingerprint
     assert unit.facts("server").signer == cluster().client.fingerprint
     assert unit.facts("client").signer == cluster().client.fingerprint
@@ -289,7 +289,7 @@ def test_given_a_provider_with_garbage_for_an_authority_when_settled_then_what_s
     assert time.process_time() - began < 5
     assert found.ready
     if "END" in ca or field == "ca":
-        assert found.wrong and "easyrsa answered with a certificate that cannot" in found.message
+        assert found.blocked and "easyrsa answered with a certificate that cannot" in found.message
     assert unit.facts("server") == served
     assert set(unit.believed("client")) >= set(believed) - {easyrsa().cert}
 
@@ -305,7 +305,7 @@ def test_given_an_authority_that_signs_with_garbage_beside_it_when_settled_then_
     (entry,) = json.loads(signed(unit.csr)["certificates"])
     says = {"certificates": json.dumps([{**entry, **change}])}
     found = unit.ensure("nothing", says=says)
-    assert found.wrong or found.ready
+    assert found.blocked or found.ready
     assert "\n" not in found.message
 
 
@@ -332,7 +332,7 @@ def test_given_a_member_in_another_network_when_it_comes_then_the_peer_certifica
 ):
     unit.ensure()
     assert unit.fresh
-    monkeypatch.setattr(Peers, "sources", lambda _: ("198.51.100.7",))
+    monkeypatch.setattr(Peers, "source_addresses", lambda _: ("198.51.100.7",))
     unit.ensure()
     assert not unit.known and unit.fresh
     assert "198.51.100.7" in unit.facts("peer").sans
@@ -341,7 +341,7 @@ def test_given_a_member_in_another_network_when_it_comes_then_the_peer_certifica
 
 def test_given_all_in_order_hours_ago_when_asked_again_then_not_fresh(unit, monkeypatch):
     unit.ensure()
-    later = certificate_manager.time.time() + certificate_manager.FRESH + 1
+    later = certificate_manager.time.time() + certificate_manager.RECHECK_INTERVAL + 1
     monkeypatch.setattr(certificate_manager.time, "time", lambda: later)
     unit.ensure()
     assert unit.fresh  # looked at again, and noted
@@ -412,17 +412,17 @@ def test_given_an_old_unit_when_its_address_moves_then_its_certificate_names_wha
 @pytest.mark.parametrize("kind", ["nothing", "ca"])
 def test_given_related_before_the_start_when_settled_then_it_waits_for_its_certificate(unit, kind):
     found = unit.ensure(kind)
-    assert (found.ready, found.wrong) == (False, False)
+    assert (found.ready, found.blocked) == (False, False)
     assert "easyrsa" in found.message
     assert unit.disk.load("server") is None
-    assert unit.ensure("answer") == Trust(True)
+    assert unit.ensure("answer") == CertificateStatus(True)
     assert unit.facts("server").signer == easyrsa().fingerprint
 
 
 @pytest.mark.parametrize("kind", ["wrong-name", "wrong-key", "garbage"])
 def test_given_a_wrong_answer_before_the_start_when_settled_then_blocked_and_no_start(unit, kind):
     found = unit.ensure(kind)
-    assert (found.ready, found.wrong) == (False, True)
+    assert (found.ready, found.blocked) == (False, True)
     assert "`juju remove-relation etcd easyrsa`" in found.message
     assert unit.disk.load("server") is None
 
@@ -435,7 +435,7 @@ def test_given_a_certificate_in_use_when_a_wrong_one_comes_then_blocked_and_it_g
     unit.ensure(before)
     served = unit.disk.read("server")
     found = unit.ensure(kind)
-    assert (found.ready, found.wrong) == (True, True)
+    assert (found.ready, found.blocked) == (True, True)
     assert found.message.endswith(": mend easyrsa")  # no word of taking the good one away
     assert ("is valid until 20" in found.message) == bool(before)
     assert served is not None
@@ -530,7 +530,7 @@ def test_given_the_gateways_certificate_when_read_then_it_is_a_clients_and_has_n
 
 def test_given_the_relation_is_removed_when_settled_then_we_sign_and_forget_the_authority(unit):
     unit.ensure("answer")
-    assert unit.ensure(None) == Trust(True)
+    assert unit.ensure(None) == CertificateStatus(True)
     assert unit.facts("server").signer == cluster().client.fingerprint
     assert unit.believed("server") == [cluster().client.cert]
     unit.ensure(None)
@@ -572,10 +572,10 @@ def test_given_an_outside_authority_when_ours_was_replaced_then_nobody_believes_
 
 def test_given_an_authority_that_signs_requests_when_answered_then_the_key_never_left(unit):
     assert not unit.ensure("nothing").ready
-    assert unit.ensure("nothing", says=signed(unit.csr)) == Trust(True)
+    assert unit.ensure("nothing", says=signed(unit.csr)) == CertificateStatus(True)
     assert unit.facts("server").signer == easyrsa().fingerprint
     before = unit.csr
-    assert unit.ensure("nothing", says=signed(unit.csr)) == Trust(True)
+    assert unit.ensure("nothing", says=signed(unit.csr)) == CertificateStatus(True)
     assert unit.csr == before
 
 
@@ -587,7 +587,7 @@ def test_given_an_authority_that_renews_nothing_when_its_certificate_ends_then_o
     monkeypatch.setattr(certificate_manager.time, "time", lambda: later)
     for _ in range(3):
         found = unit.ensure("answer")
-        assert (found.ready, found.wrong) == (True, True)
+        assert (found.ready, found.blocked) == (True, True)
         assert "UTC, and no replacement has arrived: mend easyrsa" in found.message
         assert unit.facts("server").signer == cluster().client.fingerprint
 
@@ -614,14 +614,14 @@ def test_given_an_authority_that_ends_before_its_certificate_when_it_does_then_o
     short = Authority.create("easyrsa", days=100)
     unit.ensure("nothing")
     says = signed(unit.csr)
-    assert unit.ensure("nothing", says=says) == Trust(True)
+    assert unit.ensure("nothing", says=says) == CertificateStatus(True)
     facts = unit.facts("server")
     assert facts.signer == short.fingerprint
     for seconds, words in ((-600, "its CA expires at 20"), (600, "authority 'easyrsa' expired")):
         now = facts.chain_ends + seconds
         monkeypatch.setattr(certificate_manager.time, "time", lambda now=now: now)
         found = unit.ensure("nothing", says=says)
-        assert (found.ready, found.wrong) == (True, True)
+        assert (found.ready, found.blocked) == (True, True)
         assert words in found.message
         assert unit.facts("server").signer == cluster().client.fingerprint
 
@@ -639,8 +639,8 @@ def test_given_a_signed_certificate_that_ends_soon_when_settled_then_asked_anew_
     second = unit.csr
     assert unit.ensure("nothing", says=says).ready
     assert unit.csr == second
-    assert unit.ensure("nothing", says=signed(second)) == Trust(True)
-    assert not renewal.ends_soon(unit.facts("server"), time.time())
+    assert unit.ensure("nothing", says=signed(second)) == CertificateStatus(True)
+    assert not renewal.is_due(unit.facts("server"), time.time())
 
 
 STEPS = st.lists(
@@ -665,9 +665,9 @@ def test_given_any_history_when_it_ends_well_then_the_certificates_are_right(
     for kind, address in history:
         found = unit.ensure(kind, address)
         assert found.ready == (unit.disk.load("server") is not None)
-        assert found.wrong == (kind in ("wrong-name", "wrong-key", "garbage"))
+        assert found.blocked == (kind in ("wrong-name", "wrong-key", "garbage"))
     unit.ensure(last)
-    assert unit.ensure(last) == Trust(True)
+    assert unit.ensure(last) == CertificateStatus(True)
     signer = easyrsa() if last else cluster().client
     assert unit.facts("server").signer == signer.fingerprint
     assert unit.facts("peer").signer == cluster().peer.fingerprint

@@ -19,13 +19,13 @@ from cluster.model import generation
 from cluster.model.generation import Generation
 from etcd.server import service
 from hook.certificates import ca_migration, operator_clients
-from hook.certificates.manager import Keyring, Trust
+from hook.certificates.manager import CertificateStatus, Keyring
 from relations import certificates, db
 from relations.peer import schema
 from relations.peer.relation import Peers
 from tls import ca, certificate, issued, store
 from tls.ca import Authorities, Authority
-from tls.issued import Handed
+from tls.issued import IssuedCertificate
 
 UUID = "1a2b3c4d-0000-4000-8000-000000000000"
 UNITS = (0, 1, 2)
@@ -100,7 +100,7 @@ class Cluster:
         self.bags: dict[int, dict[str, str]] = {n: {} for n in UNITS}
         self.asked: dict[int, dict[str, str]] = {n: {} for n in UNITS}
         self.published: dict[int, dict[str, str]] = {n: {} for n in UNITS}
-        self.app: dict[str, str] = {"generation": schema.record_text(FOUNDED)}
+        self.app: dict[str, str] = {"generation": schema.encode_generation(FOUNDED)}
         self.provider: Provider | None = None
         self.answers: dict[str, dict[str, object]] = {}  # by request
         self.days = 365.0
@@ -112,7 +112,7 @@ class Cluster:
         monkeypatch.setattr(ca_migration.time, "time", lambda: self.now)
         monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
 
-    def hook(self, number: int, *, dies: bool = False) -> Trust:
+    def hook(self, number: int, *, dies: bool = False) -> CertificateStatus:
         """One hook of a unit, which is not written down where it dies."""
         self._juju.become(number)
         others = {n: bag for n, bag in self.bags.items() if n != number}
@@ -165,7 +165,7 @@ class Cluster:
                 bundle = operator_clients.server_ca(node).decode()
                 told = db.Credentials("cert", "key", bundle, "https://a:2379", "3.5")
                 consumers.publish(told, consumer.id)
-            ca_migration.tell(node, consumers)
+            ca_migration.report_published_cas(node, consumers)
         if not dies:
             self.bags[number] = self._juju.bag(peer)
             self.app = self._juju.bag(peer, "local_app_data")
@@ -188,9 +188,9 @@ class Cluster:
                 if csr not in self.answers:
                     self.answers[csr] = self.provider.answer(csr, self.days)
 
-    def round(self) -> list[Trust]:
+    def round(self) -> list[CertificateStatus]:
         """One hook of each; whoever believes what any unit publishes verifies all after each."""
-        found: list[Trust] = []
+        found: list[CertificateStatus] = []
         for number in UNITS:
             if number not in self.dead:
                 found.append(self.hook(number))
@@ -219,7 +219,7 @@ class Cluster:
 
     def learn(self) -> None:
         """Applications have had their minute."""
-        self.now += migration.LEARN + 1
+        self.now += migration.RELATION_DELAY + 1
 
 
 def is_root(text: bytes) -> bool:
@@ -236,7 +236,7 @@ def units(juju, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Clus
     return made
 
 
-def move(units: Cluster, provider: Provider | None) -> list[Trust]:
+def move(units: Cluster, provider: Provider | None) -> list[CertificateStatus]:
     """Relate an authority and let it answer; what the units say of it."""
     units.relate(provider)
     units.round()
@@ -249,7 +249,7 @@ def test_given_a_cluster_when_an_authority_answers_then_shown_after_all_believe_
     ours = units.signers()
     said = move(units, Provider("vault"))
     assert units.signers() == ours
-    assert all(each.ready and not each.wrong for each in said)
+    assert all(each.ready and not each.blocked for each in said)
     assert all("Etcd shows the new certificate once" in each.message for each in said)
     said = units.round()
     assert "applications had a minute to learn its authority" in said[-1].message
@@ -290,7 +290,7 @@ def test_given_an_authority_whose_clock_is_ahead_when_it_signs_then_shown_once_t
     said = units.sign() or units.round() if what == "renews" else move(units, provider)
     units.settle()
     assert {disk.load("server").fingerprint for disk in units.disks.values()} == before
-    assert all(each.ready and not each.wrong for each in said)
+    assert all(each.ready and not each.blocked for each in said)
     assert "is not valid until" in units.round()[0].message
     units.now += 3600
     units.round()
@@ -374,7 +374,7 @@ def test_given_a_dead_unit_when_an_authority_answers_then_the_others_name_it(uni
 def test_given_a_person_with_a_client_certificate_when_an_authority_answers_then_waits_a_day(
     units,
 ):
-    made = Handed("ab", "me", int(units.now) - 5, int(units.now) + 90 * DAY, "etcd/1")
+    made = IssuedCertificate("ab", "me", int(units.now) - 5, int(units.now) + 90 * DAY, "etcd/1")
     units.app["handed-out"] = issued.to_text([made])
     ours = units.signers()
     move(units, Provider("vault"))
@@ -393,7 +393,9 @@ def test_given_a_persons_certificate_that_was_replaced_when_an_authority_answers
     units,
 ):
     """No member believes it since rotate-ca, so that it verifies none either."""
-    made = Handed("ab", "me", int(units.now) - 5, int(units.now) + 90 * DAY, "etcd/1", "0" * 16)
+    made = IssuedCertificate(
+        "ab", "me", int(units.now) - 5, int(units.now) + 90 * DAY, "etcd/1", "0" * 16
+    )
     units.app["handed-out"] = issued.to_text([made])
     move(units, Provider("vault"))
     units.settle()
@@ -403,7 +405,7 @@ def test_given_a_persons_certificate_that_was_replaced_when_an_authority_answers
 def test_given_a_short_certificate_when_it_is_held_back_to_its_end_then_another_is_asked_for(
     units,
 ):
-    made = Handed("ab", "me", int(units.now) - 5, int(units.now) + 90 * DAY, "etcd/1")
+    made = IssuedCertificate("ab", "me", int(units.now) - 5, int(units.now) + 90 * DAY, "etcd/1")
     units.app["handed-out"] = issued.to_text([made])
     units.days = 0.5
     move(units, Provider("vault"))

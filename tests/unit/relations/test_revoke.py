@@ -46,8 +46,8 @@ class Application:
         node = types.SimpleNamespace(
             state=types.SimpleNamespace(members=seen), peers=self, wake_in=self.wake_in
         )
-        self.waits = certificate_manager.revoke(node)  # type: ignore[arg-type]
-        return set(revocation.of_all(self._revoked))
+        self.waits = certificate_manager.revoke_departed_units(node)  # type: ignore[arg-type]
+        return set(revocation.parse_revoked_serials(self._revoked))
 
     def wake_in(self, _: float) -> None:
         self.woken += 1
@@ -145,12 +145,14 @@ def test_given_a_certificate_that_has_ended_when_the_leader_looks_then_it_is_lis
     "bag", ["", "x", "zz:1", "1" * 41 + ":1", "a:-1", "a:1:2", "0:5", "a:" + "9" * 13]
 )
 def test_given_what_is_no_serial_number_when_read_then_it_is_left_out(bag: str):
-    assert revocation.of_unit(f"{bag} ab:7") == {"ab": 7}
+    assert revocation.parse_unit_serials(f"{bag} ab:7") == {"ab": 7}
 
 
 def test_given_more_certificates_than_are_remembered_when_read_then_those_that_end_last():
     many = {f"{n:x}": n for n in range(1, 100)}
-    assert set(revocation.of_unit(revocation.to_text(many)).values()) < set(range(1, 100))
+    assert set(revocation.parse_unit_serials(revocation.to_text(many)).values()) < set(
+        range(1, 100)
+    )
     kept = revocation.merged(many, {"abc": 1000})
     assert len(kept) == 32
     assert "abc" in kept

@@ -72,7 +72,7 @@ def test_given_a_silent_provider_when_asked_then_waiting():
 def test_given_schema_0_when_asked_then_ready_with_values_untouched(leader, event):
     chain = json.dumps([PEM])
     found = see(relation(**V0, **{"tls-ca-chain": chain, "region": "1"}), event, leader)
-    assert found.state is selection.State.READY, found.sentence
+    assert found.state is selection.State.READY, found.message
     assert "access_key_id = 123e4" in found.settings.config
     assert "region = 1" in found.settings.config
     assert found.settings.ca == PEM
@@ -85,7 +85,7 @@ def test_given_schema_1_when_asked_then_the_secret_is_read(leader):
     )
     data = {"version": "1", "secret-extra": secret.id, "bucket": "b", "s3-uri-style": "host"}
     found = see(relation(**data), leader=leader, secrets=[secret])
-    assert found.state is selection.State.READY, found.sentence
+    assert found.state is selection.State.READY, found.message
     assert "secret_access_key = SK" in found.settings.config
     assert "force_path_style = false" in found.settings.config
 
@@ -114,8 +114,8 @@ def test_given_a_garbled_answer_when_it_comes_then_the_hook_goes_on(change):
 )
 def test_given_an_unusable_answer_when_asked_then_wrong_in_one_sentence(change):
     found = s3.read({**V0, **change}, "s3-integrator")
-    assert found.state is selection.State.WRONG
-    assert "s3-integrator" in found.sentence and "\n" not in found.sentence
+    assert found.state is selection.State.INVALID
+    assert "s3-integrator" in found.message and "\n" not in found.message
 
 
 @pytest.mark.parametrize("end", ["\x85", "\u2028", "\u2029"])
@@ -124,8 +124,8 @@ def test_given_an_option_hidden_behind_another_line_end_when_read_then_it_comes_
     hidden = end.join(("eu", "type = sftp", "ssh = reboot"))
     found = s3.read({**V0, "region": hidden}, "s3-integrator")
     if found.settings:
-        assert remote_settings.encrypted(found.settings, "AES256").type == "s3"
-    assert found.state is selection.State.WRONG
+        assert remote_settings.with_encryption(found.settings, "AES256").type == "s3"
+    assert found.state is selection.State.INVALID
 
 
 def test_given_base64_certificates_when_read_then_pem():
@@ -136,13 +136,13 @@ def test_given_base64_certificates_when_read_then_pem():
 
 def test_given_both_places_when_chosen_then_wrong():
     related = s3.read(V0, "s3-integrator")
-    assert selection.choose(related, "x:y", "[x]\ntype = local\n").state is selection.State.WRONG
+    assert selection.choose(related, "x:y", "[x]\ntype = local\n").state is selection.State.INVALID
     assert selection.choose(related, "", None, 512).settings.bandwidth == "512K"
     assert selection.choose(selection.OFF, "", None) == selection.OFF
-    assert selection.choose(selection.OFF, "x:y", "").state is selection.State.UNREAD
+    assert selection.choose(selection.OFF, "x:y", "").state is selection.State.UNREADABLE
     assert (
         selection.choose(selection.OFF, "x:y", "[z]\ntype = local\n").state
-        is selection.State.WRONG
+        is selection.State.INVALID
     )
     ready = selection.choose(selection.OFF, "x:y", "[x]\ntype = local\n")
     assert ready.state is selection.State.READY and ready.settings.path == "x:y"
@@ -162,7 +162,7 @@ def settings_with(**databag: str) -> Settings:
     """Return the settings for a provider that sends these keys, with `_` for `-`."""
     more = {key.replace("_", "-"): value for key, value in databag.items()}
     found = s3.read({**V0, **more}, "s3-integrator")
-    assert found.settings is not None, found.sentence
+    assert found.settings is not None, found.message
     assert Settings.from_json(found.settings.to_json()) == found.settings
     return found.settings
 
@@ -234,7 +234,7 @@ def test_explicit_path_style_avoids_the_provider_that_ignores_it(endpoint, style
     "databag", [{"storage-class": "GLACIER"}, {"attributes": "x-amz-storage-class=DEEP_ARCHIVE"}]
 )
 def test_archive_storage_class_is_rejected_at_aws(databag):
-    assert s3.read({**V0, **databag, "endpoint": ""}, "s3").state is selection.State.WRONG
+    assert s3.read({**V0, **databag, "endpoint": ""}, "s3").state is selection.State.INVALID
     assert settings_with(endpoint="", storage_class="GLACIER_IR")
 
 

@@ -74,16 +74,16 @@ def relation(*entries: object, raw: str | None = None, **arguments) -> testing.R
         remote_app_name="vault",
         local_unit_data={
             "common_name": NAME,
-            "sans": json.dumps(certificate.normal_sans(SANS)),
+            "sans": json.dumps(certificate.normalize_sans(SANS)),
         },
         remote_app_data={"certificates": text} if text else {},
         **arguments,
     )
 
 
-def ask(juju, wanted: testing.Relation) -> certificates.Answer:
+def ask(juju, wanted: testing.Relation) -> certificates.Response:
     with juju.hook(testing.State(relations=[wanted])) as charm:
-        return certificates.Certificates(charm).answer(NAME, SANS, ASKED)
+        return certificates.Certificates(charm).response(NAME, SANS, ASKED)
 
 
 def test_given_a_relation_when_requested_then_both_protocols_are_spoken(juju):
@@ -124,7 +124,7 @@ def test_given_only_answers_to_others_when_asked_then_waiting_but_the_ca_is_know
 def test_given_a_revoked_answer_when_asked_then_another_is_waited_for(juju):
     revoked = AUTHORITY.answer(ASKED.csr, revoked=True)
     found = ask(juju, relation(revoked))
-    assert found == certificates.Answer(
+    assert found == certificates.Response(
         State.WAITING,
         "Waiting for another certificate from vault, which revoked the one of before",
     )
@@ -147,23 +147,23 @@ def deny(juju, *errors: object, answers: tuple[object, ...] = (), raw: str = "")
 @pytest.mark.parametrize("code", [101, 102, 103, 999, 0])
 def test_given_a_denied_request_when_asked_then_who_denied_it_why_and_what_to_do(juju, code):
     found = deny(juju, error(ASKED.csr, code))
-    assert found.state is State.WRONG
+    assert found.state is State.FAILED
     assert found.message == (
         "vault denied this unit's request for a certificate: etcd-0 is no name of ours"
     )
-    assert found.mend == "configure vault to sign for 198.18.0.10, 2001:db8::10, etcd-0"
+    assert found.remedy == "configure vault to sign for 198.18.0.10, 2001:db8::10, etcd-0"
 
 
 def test_given_a_server_that_is_away_when_asked_then_it_waits_and_says_for_what(juju):
     found = deny(juju, error(ASKED.csr, 201, message="", reason="no route to the server"))
-    assert found == certificates.Answer(
+    assert found == certificates.Response(
         State.WAITING, "Waiting for vault, which cannot sign now: no route to the server"
     )
 
 
 def test_given_an_error_of_another_request_when_asked_then_it_waits_as_before(juju):
     other = csr.make("etcd-1", SANS).csr
-    waits = certificates.Answer(State.WAITING, "Waiting for a certificate from vault")
+    waits = certificates.Response(State.WAITING, "Waiting for a certificate from vault")
     assert deny(juju, error(other, 102)) == waits
 
 
@@ -190,12 +190,12 @@ def test_given_an_error_that_says_nothing_when_asked_then_one_sentence_all_the_s
     found = deny(juju, {"csr": ASKED.csr.decode(), "error": said})
     assert found.message.isprintable()
     assert "None" not in found.message
-    assert found.state is (State.WRONG if isinstance(said, dict) else State.WAITING)
+    assert found.state is (State.FAILED if isinstance(said, dict) else State.WAITING)
 
 
 @pytest.mark.parametrize("key", ["certificate", "ca"])
 def test_given_garbage_when_asked_then_wrong(juju, key):
-    assert ask(juju, relation(AUTHORITY.answer(ASKED.csr, **{key: "x"}))).state is State.WRONG
+    assert ask(juju, relation(AUTHORITY.answer(ASKED.csr, **{key: "x"}))).state is State.FAILED
 
 
 @settings(max_examples=1000, deadline=None)
@@ -263,7 +263,7 @@ def test_request_is_rsa_until_another_type_is_chosen(tmp_path):
 @pytest.mark.parametrize("signed", [True, False])
 def test_request_of_earlier_revision_is_kept_only_if_signed(juju, tmp_path, signed):
     old = csr.make(NAME, SANS, KeyType.EC)
-    names = [NAME, list(certificate.normal_sans(SANS))]
+    names = [NAME, list(certificate.normalize_sans(SANS))]
     path = tmp_path / "request.json"
     path.write_text(json.dumps({"for": names, "csr": old.csr.decode(), "key": old.key.decode()}))
     answers = {"certificates": json.dumps([AUTHORITY.answer(old.csr)] if signed else [])}

@@ -37,7 +37,7 @@ def test_given_a_rotation_when_stored_in_a_secret_then_both_authorities_are_beli
     new_leaf = back.peer.sign("etcd-0")
     assert certificate.parse(old_leaf.cert, back.peer.ca).signer == ours().peer.fingerprint
     assert certificate.parse(new_leaf.cert, back.peer.ca).signer == new.fingerprint
-    assert back.mark != ours().mark
+    assert back.fingerprint != ours().fingerprint
 
 
 @pytest.mark.parametrize("missing", ["peer-ca-cert", "client-ca-key"])

@@ -74,7 +74,7 @@ def test_given_any_names_when_signed_then_the_certificate_says_exactly_them(sans
     signer = ours().peer
     leaf = signer.sign("etcd-0", sans, usage, days, uris=["urn:one", "urn:two"])
     facts = certificate.parse(leaf.cert, signer.ca)
-    assert facts.sans == certificate.normal_sans(sans)
+    assert facts.sans == certificate.normalize_sans(sans)
     assert facts.common_name == "etcd-0"
     assert facts.uris == ("urn:one", "urn:two")
     assert facts.signer == signer.fingerprint
@@ -90,8 +90,8 @@ def test_given_any_names_when_signed_then_the_certificate_says_exactly_them(sans
 @settings(max_examples=500, deadline=None)
 @given(sans=SANS)
 def test_given_names_when_normalized_twice_or_shuffled_then_they_stay_the_same(sans):
-    once = certificate.normal_sans(sans)
-    assert certificate.normal_sans(once) == once == certificate.normal_sans(sans[::-1])
+    once = certificate.normalize_sans(sans)
+    assert certificate.normalize_sans(once) == once == certificate.normalize_sans(sans[::-1])
 
 
 @settings(max_examples=500, deadline=None)
@@ -214,9 +214,9 @@ def test_given_an_authority_of_the_same_name_when_parsed_then_refused():
 
 def test_given_text_before_the_block_when_cut_then_only_the_block_is_left():
     text = b"Certificate:\n    Data:\n" + pair().cert + b"\n\n"
-    assert certificate.cut(text) == pair().cert
-    assert certificate.cut(text.decode()) == pair().cert
-    assert certificate.cut("nothing") == b""
+    assert certificate.strip_preamble(text) == pair().cert
+    assert certificate.strip_preamble(text.decode()) == pair().cert
+    assert certificate.strip_preamble("nothing") == b""
 
 
 def test_given_bundles_when_joined_then_each_authority_is_there_once_and_in_order():
@@ -248,11 +248,11 @@ def test_given_an_authority_on_a_curve_that_go_lacks_when_united_then_it_is_left
     other = made(key, key, subject="other", issuer="other", ca=True)
     assert certificate.union(ours().client.cert, other) == ours().client.cert
     with pytest.raises(certificate.CertificateError, match="its key is of no kind or size in use"):
-        certificate.authorities(other)
+        certificate.checked_ca_bundle(other)
 
 
 def test_given_more_than_etcd_should_read_when_united_then_the_first_and_what_fits():
     own = Authority.create("root").cert
     many = [Authority.create(f"root {n}").cert for n in range(3)]
-    with mock.patch.object(certificate, "LARGEST", len(own) * 2 + 200):
+    with mock.patch.object(certificate, "MAX_PEM_BYTES", len(own) * 2 + 200):
         assert certificate.split(certificate.union(own, *many)) == [own, min(many)]

@@ -57,21 +57,21 @@ OTHER = made("other")
 
 @pytest.mark.parametrize("order", list(itertools.permutations((ROOT, UPPER, LOWER, OTHER, LEAF))))
 def test_given_any_order_when_arranged_then_each_is_signed_by_the_next(order):
-    found = chain.arranged(LEAF.pem, b"".join(each.pem for each in order))
-    assert found.sent == LEAF.pem + LOWER.pem + UPPER.pem
-    assert found.above == LOWER.pem + UPPER.pem + ROOT.pem
+    found = chain.build(LEAF.pem, b"".join(each.pem for each in order))
+    assert found.presented == LEAF.pem + LOWER.pem + UPPER.pem
+    assert found.issuers == LOWER.pem + UPPER.pem + ROOT.pem
     assert found.root == certificate.fingerprint(ROOT.pem)
     chain.check(found, time.time())
 
 
 def test_given_what_stands_between_behind_the_certificate_when_arranged_then_found_there():
-    found = chain.arranged(LEAF.pem + LOWER.pem + UPPER.pem, ROOT.pem)
+    found = chain.build(LEAF.pem + LOWER.pem + UPPER.pem, ROOT.pem)
     assert found.root == certificate.fingerprint(ROOT.pem)
 
 
 def test_given_no_root_when_arranged_then_the_last_that_came_is_what_clients_believe():
-    found = chain.arranged(LEAF.pem, LOWER.pem)
-    assert found.sent == LEAF.pem + LOWER.pem
+    found = chain.build(LEAF.pem, LOWER.pem)
+    assert found.presented == LEAF.pem + LOWER.pem
     assert found.root == certificate.fingerprint(LOWER.pem)
 
 
@@ -89,7 +89,7 @@ def test_given_a_root_that_another_one_signed_too_when_arranged_then_it_ends_at_
     )
     for others in ((crossed, ROOT), (ROOT, crossed)):
         pems = b"".join(each.pem for each in (OTHER, *others))
-        assert chain.arranged(made("x", ROOT, ca=False).pem, pems).above == ROOT.pem
+        assert chain.build(made("x", ROOT, ca=False).pem, pems).issuers == ROOT.pem
 
 
 @pytest.mark.parametrize(
@@ -106,7 +106,7 @@ def test_given_an_answer_that_does_not_hang_together_when_arranged_then_one_sent
     cert, others, words
 ):
     with pytest.raises(certificate.CertificateError, match=words):
-        chain.arranged(cert, others)
+        chain.build(cert, others)
 
 
 @pytest.mark.parametrize(
@@ -119,6 +119,6 @@ def test_given_an_answer_that_does_not_hang_together_when_arranged_then_one_sent
     ],
 )
 def test_given_an_authority_that_clients_refuse_when_checked_then_it_is_named(signer, words):
-    found = chain.arranged(made("leaf", signer, ca=False).pem, signer.pem)
+    found = chain.build(made("leaf", signer, ca=False).pem, signer.pem)
     with pytest.raises(certificate.CertificateError, match=words):
         chain.check(found, time.time())

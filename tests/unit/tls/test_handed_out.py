@@ -10,12 +10,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tls import issued
-from tls.issued import Handed
+from tls.issued import IssuedCertificate
 
-ONE = Handed("ab12", "operator", 1000, 2000, "etcd/0")
+ONE = IssuedCertificate("ab12", "operator", 1000, 2000, "etcd/0")
 
 handed = st.builds(
-    Handed,
+    IssuedCertificate,
     st.from_regex(re.compile("[1-9a-f][0-9a-f]{0,39}"), fullmatch=True),
     st.text(st.characters(categories=("L", "N", "P")), min_size=1, max_size=64),
     st.integers(0, 10**11),
@@ -33,7 +33,7 @@ def test_given_certificates_when_written_and_read_then_the_same(each):
 def test_given_as_many_as_are_remembered_with_the_longest_names_when_read_then_the_same():
     """Else none of them could be revoked any more."""
     each = [
-        Handed(f"{(1 << 159) + n:x}", "\u0436" * 32, n, 10**10, "etcd/0", "f" * 16)
+        IssuedCertificate(f"{(1 << 159) + n:x}", "\u0436" * 32, n, 10**10, "etcd/0", "f" * 16)
         for n in range(500)
     ]
     assert set(issued.read(issued.to_text(each))) == set(each)
@@ -67,9 +67,9 @@ def test_given_a_name_that_steers_a_terminal_when_read_then_it_is_printable():
 
 
 def test_given_many_when_one_is_added_then_those_stay_that_end_last():
-    known = [Handed(f"{n:x}", "x", n, 5000 + n, "etcd/0") for n in range(1, 200)]
-    new = Handed("ffff", "new", 4000, 9000, "etcd/0")
-    kept = issued.added(known, new)
+    known = [IssuedCertificate(f"{n:x}", "x", n, 5000 + n, "etcd/0") for n in range(1, 200)]
+    new = IssuedCertificate("ffff", "new", 4000, 9000, "etcd/0")
+    kept = issued.with_entry(known, new)
     assert len(kept) == 100
     assert kept[0] == new
     assert min(one.until for one in kept) == 5101

@@ -24,7 +24,7 @@ from hypothesis import strategies as st
 
 from backup import schedule
 from backup.pitr import history
-from backup.pitr.recovery_points import MomentError
+from backup.pitr.recovery_points import RecoveryPointError
 from cluster.model import view
 from etcd.admin import membership
 from etcd.server import config as etcd_config
@@ -131,9 +131,9 @@ def meaning(parsed, retention_class) -> dict:
     found = {name.removeprefix("auto_"): value for name, value in found.items()}
     retention = dataclasses.asdict(retention_class.parse(parsed.backup_retention))
     found["backup_retention"] = {
-        rule: min(value, durations.LONGEST) for rule, value in retention.items() if value
+        rule: min(value, durations.MAX_SECONDS) for rule, value in retention.items() if value
     }
-    found["backup_interval"] = min(parsed.backup_interval, durations.LONGEST)
+    found["backup_interval"] = min(parsed.backup_interval, durations.MAX_SECONDS)
     found["extra_sans"] = {san.strip("[]").lower() for san in found.get("extra_sans", ())}
     return found
 
@@ -235,12 +235,12 @@ def test_time_keeps_meaning(releases, text):
         before = old.time_of(text, NOW)
     except old.moments.MomentError:
         return
-    assert history.time_of(text, NOW) == before
+    assert history.parse_time(text, NOW) == before
 
 
 def test_time_with_a_dot_for_a_colon_is_no_longer_misread():
-    with pytest.raises(MomentError):
-        history.time_of("2026-12-27T12.30Z", NOW)
+    with pytest.raises(RecoveryPointError):
+        history.parse_time("2026-12-27T12.30Z", NOW)
 
 
 @pytest.mark.parametrize("commit", MODULES)

@@ -166,7 +166,7 @@ def test_cron_matches_a_calendar(minutes, hours, weekdays, offset):
         for week, day, hour, minute in itertools.product(range(3), weekdays, hours, minutes)
     )
     last = sunday + offset
-    due = schedule.due(last, parsed.interval, "seed", parsed.cron)
+    due = schedule.next_backup_time(last, parsed.interval, "seed", parsed.cron)
     assert due == next(run for run in runs if run > last)
     gaps = [b - a for a, b in itertools.pairwise(runs)]
     assert (parsed.shortest_gap, parsed.interval) == (min(gaps), max(gaps))
@@ -212,7 +212,7 @@ def test_retention_invalid(text):
 
 def test_retention_yearly_keeps_the_newest_of_each_year():
     points = [schedule.Point(str(age), NOON - age * DAY) for age in (0, 100, 400, 500, 800)]
-    assert schedule.Retention(yearly=2).doomed(points, NOON) == {"100", "500", "800"}
+    assert schedule.Retention(yearly=2).select_expired(points, NOON) == {"100", "500", "800"}
 
 
 @pytest.mark.parametrize(
@@ -226,7 +226,7 @@ def test_retention_yearly_keeps_the_newest_of_each_year():
     ],
 )
 def test_retention_names_the_rules_that_age_overrides(text, rules):
-    assert schedule.Retention.parse(text).overridden(HOUR) == rules
+    assert schedule.Retention.parse(text).rules_overridden_by_age(HOUR) == rules
 
 
 @pytest.mark.parametrize(

@@ -28,7 +28,7 @@ NOW = keys(b="1", c="2", d="1")
 
 
 def test_differences_are_in_key_order():
-    found = [(each.key.decode(), each.what) for each in diff.differences(THEN, NOW)]
+    found = [(each.key.decode(), each.change) for each in diff.differences(THEN, NOW)]
     assert found == [
         ("a", "deleted"), ("c", "changed"), ("d", "added"), ("leased", "deleted"),
         ("raced", "deleted"), ("z", "deleted"),
@@ -41,5 +41,5 @@ def test_undelete_overwrites_nothing():
     assert (counted.deleted, counted.newer, counted.leased) == (3, 1, 1)
     cluster = Cluster()
     done = diff.undelete(diff.differences(THEN, NOW), cluster)  # type: ignore[arg-type]
-    assert (done.deleted, done.newer, done.leased, done.named) == (2, 2, 1, [b"a", b"z"])
+    assert (done.deleted, done.newer, done.leased, done.first_keys) == (2, 2, 1, [b"a", b"z"])
     assert cluster.held == {b"raced": b"theirs", b"a": b"1", b"z": b"1"}

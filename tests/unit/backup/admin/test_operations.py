@@ -19,7 +19,7 @@ from backup.catalog.signing import Keys
 from backup.catalog.write_access import Claimant
 from backup.remote import lsjson
 from backup.restore import fetch
-from backup.verify import Proof
+from backup.verify import Verification
 from support import memory_store
 from unit.backup.catalog.test_catalog import NOW, manifest, sealed
 
@@ -62,11 +62,11 @@ def ours(monkeypatch: pytest.MonkeyPatch):
 
 def test_delete_is_rejected_in_a_foreign_folder(ours):
     asked, folder = ours
-    folder.listing = Listing((manifest(), manifest(NOW - 60)), owner=THEIRS, claimed=True)
+    folder.listing = Listing((manifest(), manifest(NOW - 60)), owner=THEIRS, has_owner_file=True)
     with pytest.raises(operations.BackupError, match="belongs to application etcd of model stage"):
         asked.delete("latest")
     assert folder.deleted == []
-    folder.listing = dataclasses.replace(folder.listing, owner=CLAIMANT.owner(1))
+    folder.listing = dataclasses.replace(folder.listing, owner=CLAIMANT.to_owner(1))
     asked.delete("latest")
     assert folder.deleted == [folder.listing.manifests[0].id]
 
@@ -82,11 +82,11 @@ def test_undeleted_backups_are_reported_after_a_delay(ours):
 
 def test_listing_shows_which_backups_are_authentic(ours):
     one, other = manifest(NOW, revision=9), manifest(NOW - 60, revision=8)
-    keys = Keys().renewed(NOW)
+    keys = Keys().rotated(NOW)
     there = [lsjson.Entry(m.file, m.stored_size, NOW) for m in (one, other)]
     there += [lsjson.Entry(f"{m.id}.json", 500, NOW) for m in (one, other)]
-    found = sealed(one, keys=keys) | sealed(other, keys=Keys().renewed(NOW))
-    listing = backup_listing.judge(there, found, NOW, keys)
+    found = sealed(one, keys=keys) | sealed(other, keys=Keys().rotated(NOW))
+    listing = backup_listing.build_listing(there, found, NOW, keys)
     shown = operations.table(listing)
     (ours,) = (line for line in shown.splitlines() if one.id in line)
     (others,) = (line for line in shown.splitlines() if other.id in line)
@@ -97,7 +97,7 @@ def test_listing_shows_which_backups_are_authentic(ours):
 
 def test_verify_keeps_the_archive_verification(tmp_path, monkeypatch):
     """Otherwise EtcdArchiveNotProven would fire until the next write."""
-    store, keys = memory_store.Store(), Keys().renewed(NOW)
+    store, keys = memory_store.Store(), Keys().rotated(NOW)
     made = memory_store.add(store, 0, 30, keys, proven_at=None)
     asked = operations.Operations(
         remote=store,  # type: ignore[arg-type]
@@ -108,12 +108,14 @@ def test_verify_keeps_the_archive_verification(tmp_path, monkeypatch):
         keys=keys,
     )
 
-    def prove(*_: object) -> Proof:
-        memory_store.folder(store, keys).describe(dataclasses.replace(made, archive_proven_at=5.0))
-        return Proof(30, 1, 7, 1, None, 1.0, 1)
+    def prove(*_: object) -> Verification:
+        memory_store.folder(store, keys).write_manifest(
+            dataclasses.replace(made, archive_proven_at=5.0)
+        )
+        return Verification(30, 1, 7, 1, None, 1.0, 1)
 
     monkeypatch.setattr(fetch, "fetch", lambda *_: fetch.Fetched(tmp_path, 1, ""))
-    monkeypatch.setattr(verify, "prove", prove)
+    monkeypatch.setattr(verify, "verify_snapshot", prove)
     asked.verify("latest")
     (found,) = memory_store.folder(store, keys).read().manifests
     assert found.archive_proven_at and found.proven_at and found.hash == 7

@@ -49,12 +49,12 @@ def test_old_manifest_has_no_high_revision():
     raw = json.loads(manifest(revision=40).to_json())
     del raw["high"]
     old = Manifest.from_json(json.dumps(raw))
-    assert old.high == 0 and Listing((old,)).high == 40
-    assert Listing((old, manifest(revision=30, high=9000))).high == 9000
-    assert Listing(()).high == 0
+    assert old.high == 0 and Listing((old,)).highest_revision == 40
+    assert Listing((old, manifest(revision=30, high=9000))).highest_revision == 9000
+    assert Listing(()).highest_revision == 0
     ours = manifest(revision=50, high=60)
     both = (manifest(revision=30, high=9000), ours)
-    assert Listing(both, authentic=frozenset({ours.id})).high == 60
+    assert Listing(both, authentic=frozenset({ours.id})).highest_revision == 60
 
 
 @pytest.mark.parametrize("took", [-0.4, 50 * 365 * 86400.0])
@@ -144,21 +144,21 @@ def test_arbitrary_text_raises_value_error(text):
     st.lists(st.text(max_size=40), max_size=8), st.dictionaries(st.text(max_size=9), st.text())
 )
 def test_arbitrary_listing_never_raises(names, found):
-    listing = backup_listing.judge([lsjson.Entry(n, 1, NOW) for n in names], found, NOW)
+    listing = backup_listing.build_listing([lsjson.Entry(n, 1, NOW) for n in names], found, NOW)
     assert listing.manifests == () and listing.leftovers == ()
 
 
 def test_listing_is_newest_first():
     old, new = manifest(NOW - 60), manifest(NOW)
-    listing = backup_listing.judge(entries(old, new), texts(old, new), NOW)
+    listing = backup_listing.build_listing(entries(old, new), texts(old, new), NOW)
     assert listing.manifests == (new, old)
     assert listing.problems == ()
-    assert listing.newest == new and listing.proven is None
+    assert listing.newest == new and listing.newest_verified is None
 
 
 def test_incomplete_backups_are_not_listed():
     one = manifest()
-    listing = backup_listing.judge(entries(one)[1:], texts(one), NOW)
+    listing = backup_listing.build_listing(entries(one)[1:], texts(one), NOW)
     assert listing.manifests == () and "is missing" in listing.problems[0]
 
 
@@ -167,13 +167,13 @@ def test_truncated_backup_is_not_listed(size, whole):
     """Some stores report no size, which must not count as truncation."""
     before, one = manifest(NOW - 60, revision=6), manifest()
     there = [*entries(before), *entries(dataclasses.replace(one, stored_size=size))]
-    listing = backup_listing.judge(there, texts(before, one), NOW)
+    listing = backup_listing.build_listing(there, texts(before, one), NOW)
     assert backup_listing.select(listing, "latest") == (one if whole else before)
 
 
 def test_misnamed_manifest_is_rejected():
     one, two = manifest(revision=1), manifest(revision=2)
-    listing = backup_listing.judge(
+    listing = backup_listing.build_listing(
         entries(one, two), {f"{n.id}.json": one.to_json() for n in (one, two)}, NOW
     )
     assert listing.manifests == (one,)
@@ -184,7 +184,9 @@ def test_newer_format_is_reported_and_kept():
     one = manifest()
     text = json.dumps({**json.loads(one.to_json()), "format": 2})
     later = lsjson.Entry("y", 1, NOW + 1e6)
-    listing = backup_listing.judge([*entries(one), later], {f"{one.id}.json": text}, NOW + 1e6)
+    listing = backup_listing.build_listing(
+        [*entries(one), later], {f"{one.id}.json": text}, NOW + 1e6
+    )
     assert listing.leftovers == () and "format is 2" in listing.problems[0]
 
 
@@ -229,12 +231,14 @@ PARTS = pytest.mark.parametrize("part", ["1a2b3c4d.partial", "1a2b3c4d.partial.5
 def test_partial_upload_is_leftover_after_a_day(part):
     one = manifest()
     partials = [lsjson.Entry(f"{name}.{part}", 1, NOW) for name in (one.file, "x")]
-    young = backup_listing.judge([*entries(one), *partials], texts(one), NOW)
+    young = backup_listing.build_listing([*entries(one), *partials], texts(one), NOW)
     assert young.manifests == (one,) and young.leftovers == () and len(young.problems) == 2
-    ahead = backup_listing.judge([*entries(one), *partials], texts(one), NOW + 2 * 86400)
+    ahead = backup_listing.build_listing([*entries(one), *partials], texts(one), NOW + 2 * 86400)
     assert ahead.leftovers == (), "the clock of this unit may be wrong: it may be under way"
     later = lsjson.Entry("y", 1, NOW + 2 * 86400)
-    old = backup_listing.judge([*entries(one), *partials, later], texts(one), NOW + 2 * 86400)
+    old = backup_listing.build_listing(
+        [*entries(one), *partials, later], texts(one), NOW + 2 * 86400
+    )
     assert old.leftovers == (f"snapshots/{one.file}.{part}",)
 
 
@@ -242,14 +246,14 @@ def test_partial_upload_is_leftover_after_a_day(part):
 def test_partial_owner_file_is_leftover_after_a_day(part):
     one, name = manifest(), f"{owner.FILE}.{part}"
     listed = [*entries(one), lsjson.Entry(name, 1, NOW)]
-    assert backup_listing.judge(listed, texts(one), NOW).leftovers == ()
+    assert backup_listing.build_listing(listed, texts(one), NOW).leftovers == ()
     later = lsjson.Entry("y", 1, NOW + 2 * 86400)
-    old = backup_listing.judge([*listed, later], texts(one), NOW + 2 * 86400)
+    old = backup_listing.build_listing([*listed, later], texts(one), NOW + 2 * 86400)
     assert old.leftovers == (f"snapshots/{name}",)
     assert not [told for told in old.problems if "ignored" in told and "owner" in told]
 
 
-KEYS = Keys().renewed(NOW)
+KEYS = Keys().rotated(NOW)
 
 
 def sealed(*manifests: Manifest, keys: Keys = KEYS) -> dict[str, str]:
@@ -262,12 +266,12 @@ def test_only_signed_manifests_are_authentic():
     found[f"{forged.id}.json"] = found[f"{forged.id}.json"].replace(
         '"proven_at": null', f'"proven_at": {NOW}'
     )
-    found |= sealed(others, keys=Keys().renewed(NOW)) | texts(old)
-    listing = backup_listing.judge(entries(ours, forged, others, old), found, NOW, KEYS)
+    found |= sealed(others, keys=Keys().rotated(NOW)) | texts(old)
+    listing = backup_listing.build_listing(entries(ours, forged, others, old), found, NOW, KEYS)
     assert [m.id for m in listing.manifests] == [ours.id, forged.id, others.id, old.id]
     assert listing.authentic == {ours.id}
-    assert listing.manifests[1].proven_at and listing.proven is None
-    assert backup_listing.judge(entries(ours), sealed(ours), NOW).authentic == frozenset()
+    assert listing.manifests[1].proven_at and listing.newest_verified is None
+    assert backup_listing.build_listing(entries(ours), sealed(ours), NOW).authentic == frozenset()
     with pytest.raises(LookupError, match="verify-backup"):
         backup_listing.select(listing.without({forged.id}), "proven")
     assert backup_listing.select(listing, "proven").id == forged.id, "by hand, an operator may"
@@ -276,9 +280,11 @@ def test_only_signed_manifests_are_authentic():
 def test_signed_verification_beats_unsigned():
     ours = manifest(NOW - 60, revision=5, proven_at=NOW)
     forged = manifest(NOW, revision=6, proven_at=NOW)
-    listing = backup_listing.judge(entries(ours, forged), sealed(ours) | texts(forged), NOW, KEYS)
+    listing = backup_listing.build_listing(
+        entries(ours, forged), sealed(ours) | texts(forged), NOW, KEYS
+    )
     assert listing.newest == forged
-    assert listing.proven == ours == backup_listing.select(listing, "proven")
+    assert listing.newest_verified == ours == backup_listing.select(listing, "proven")
 
 
 def test_wrong_clock_is_reported_and_keeps_order():
@@ -287,54 +293,58 @@ def test_wrong_clock_is_reported_and_keeps_order():
     for modified, word in ((NOW - 3600, "after its upload"), (0.0, "in the future")):
         there = [lsjson.Entry(e.name, e.size, modified) for e in entries(ahead)]
         there += entries(later)
-        listing = backup_listing.judge(there, texts(ahead, later), NOW)
+        listing = backup_listing.build_listing(there, texts(ahead, later), NOW)
         assert listing.newest == later == backup_listing.select(listing, "latest")
         assert [word in problem for problem in listing.problems] == [True]
         assert ahead.taken_by in listing.problems[0]
     there = [lsjson.Entry(e.name, e.size, NOW - 3600) for e in entries(ahead)]
-    assert backup_listing.judge(there, texts(ahead), NOW).at(ahead) == NOW - 3600
+    assert backup_listing.build_listing(there, texts(ahead), NOW).time_of(ahead) == NOW - 3600
 
 
 def test_future_time_sorts_as_oldest():
     ahead, now = manifest(NOW + 30 * 86400), manifest(NOW)
     there = [lsjson.Entry(e.name, e.size, 0.0) for e in entries(ahead, now)]
-    assert backup_listing.judge(there, texts(ahead, now), NOW).newest == now
+    assert backup_listing.build_listing(there, texts(ahead, now), NOW).newest == now
 
 
 def test_restored_cluster_sorts_first():
     before = manifest(NOW - 60, revision=900)
     after = manifest(NOW, revision=7, cluster_id=5)
-    listing = backup_listing.judge(entries(before, after), texts(before, after), NOW)
+    listing = backup_listing.build_listing(entries(before, after), texts(before, after), NOW)
     assert listing.manifests == (after, before)
 
 
 def test_fast_clock_expires_nothing():
     old, new = manifest(NOW - 3600, revision=8), manifest(NOW - 60, revision=9)
-    listing = backup_listing.judge(entries(old, new), texts(old, new), NOW)
+    listing = backup_listing.build_listing(entries(old, new), texts(old, new), NOW)
     rule = schedule.Retention(age=86400.0)
-    assert listing.doomed(rule, NOW + 365 * 86400) == frozenset()
-    assert listing.doomed(rule, NOW) == frozenset()
-    assert listing.doomed(schedule.Retention(last=1), NOW) == {old.id}
+    assert listing.expired_ids(rule, NOW + 365 * 86400) == frozenset()
+    assert listing.expired_ids(rule, NOW) == frozenset()
+    assert listing.expired_ids(schedule.Retention(last=1), NOW) == {old.id}
 
 
 def test_future_backup_displaces_no_newer_one():
     ahead = manifest(NOW + 30 * 86400, revision=8)
     later = [manifest(NOW - 60 * n, revision=20 - n) for n in range(3)]
     there = [lsjson.Entry(e.name, e.size, 0.0) for e in entries(ahead, *later)]
-    listing = backup_listing.judge(there, texts(ahead, *later), NOW)
-    assert listing.doomed(schedule.Retention(last=3), NOW) == {ahead.id}
+    listing = backup_listing.build_listing(there, texts(ahead, *later), NOW)
+    assert listing.expired_ids(schedule.Retention(last=3), NOW) == {ahead.id}
 
 
 def test_unsigned_verified_backup_is_protected():
     old, new = manifest(NOW - 60, revision=5, proven_at=NOW), manifest(NOW, revision=6)
     rule = schedule.Retention(last=1)
     assert (
-        backup_listing.judge(entries(old, new), texts(old, new), NOW, KEYS).doomed(rule, NOW)
+        backup_listing.build_listing(entries(old, new), texts(old, new), NOW, KEYS).expired_ids(
+            rule, NOW
+        )
         == set()
     )
     ours = dataclasses.replace(new, proven_at=NOW)
-    listing = backup_listing.judge(entries(old, ours), texts(old) | sealed(ours), NOW, KEYS)
-    assert listing.doomed(rule, NOW) == {old.id}
+    listing = backup_listing.build_listing(
+        entries(old, ours), texts(old) | sealed(ours), NOW, KEYS
+    )
+    assert listing.expired_ids(rule, NOW) == {old.id}
 
 
 def test_listing_reports_the_owner():
@@ -342,10 +352,10 @@ def test_listing_reports_the_owner():
     mine = owner.Owner("etcd", "prod", "0123", "cd", "t")
     there = [*entries(one), lsjson.Entry(owner.FILE, 9, NOW)]
     found = texts(one) | {owner.FILE: mine.to_json()}
-    listing = backup_listing.judge(there, found, NOW)
-    assert (listing.owner, listing.problems, listing.claimed) == (mine, (), True)
-    garbled = backup_listing.judge(there, {**found, owner.FILE: "{"}, NOW)
-    assert garbled.owner is None and garbled.claimed and owner.FILE in garbled.problems[0]
+    listing = backup_listing.build_listing(there, found, NOW)
+    assert (listing.owner, listing.problems, listing.has_owner_file) == (mine, (), True)
+    garbled = backup_listing.build_listing(there, {**found, owner.FILE: "{"}, NOW)
+    assert garbled.owner is None and garbled.has_owner_file and owner.FILE in garbled.problems[0]
 
 
 def test_verifying_deleted_backup_leaves_no_manifest():
@@ -354,10 +364,10 @@ def test_verifying_deleted_backup_leaves_no_manifest():
     kept, gone = (memory_store.add(store, days, 5, proven_at=None) for days in (0, 1))
     folder.delete(gone)
     with pytest.raises(RemoteError, match="was deleted"):
-        folder.mark_proven(gone, NOW)
-    folder.mark_proven(kept, NOW)
+        folder.mark_verified(gone, NOW)
+    folder.mark_verified(kept, NOW)
     found = folder.read()
-    assert found.problems == () and found.proven is None and found.guarded
+    assert found.problems == () and found.newest_verified is None and found.protected_backup
 
 
 def test_publish_is_atomic_when_connection_drops(
@@ -398,8 +408,8 @@ def test_retention_finds_protected_backup_once(
     """Without a verified backup each search scans all of them, which would take minutes."""
     listing = Listing(tuple(manifest(NOW - n * 3600) for n in range(50)))
     searched: list[None] = []
-    monkeypatch.setattr(Listing, "guarded", property(lambda _: searched.append(None)))
-    assert len(listing.doomed(schedule.Retention(last=20), NOW)) == 30
+    monkeypatch.setattr(Listing, "protected_backup", property(lambda _: searched.append(None)))
+    assert len(listing.expired_ids(schedule.Retention(last=20), NOW)) == 30
     assert len(searched) == 1
 
 

@@ -21,11 +21,11 @@ NOBODYS = Listing(())
 
 
 def listed(*manifests: Manifest, by: owner.Owner | None = None) -> Listing:
-    return Listing(manifests, owner=by, claimed=by is not None)
+    return Listing(manifests, owner=by, has_owner_file=by is not None)
 
 
 def test_foreign_folder_suggests_take_over():
-    refused = OURS.refused(listed(by=THEIRS), "shared", 0xDEF)
+    refused = OURS.denial_reason(listed(by=THEIRS), "shared", 0xDEF)
     assert "application etcd of model stage (76543210)" in refused
     assert "juju run etcd/leader create-backup take-over=true" in refused
     assert "cluster-name" in refused
@@ -42,33 +42,33 @@ def test_foreign_folder_suggests_take_over():
 def test_own_or_continued_folder_is_writable(changes):
     heir = dataclasses.replace(OURS, continues="c0de")
     by = dataclasses.replace(THEIRS, **changes)
-    assert heir.refused(listed(by=by), "shared", 0xDEF) == ""
+    assert heir.denial_reason(listed(by=by), "shared", 0xDEF) == ""
 
 
 def test_newest_backup_decides_without_owner_file():
     other = manifest(NOW, token="x")
-    assert OURS.refused(NOBODYS, "shared", 1) == ""
-    assert "another cluster" in OURS.refused(listed(other), "shared", 1)
-    assert OURS.refused(listed(other), "prod-01234567/etcd", 1) == "", "named after us"
-    assert OURS.refused(listed(other), "shared", other.cluster_id) == ""
-    assert OURS.refused(listed(dataclasses.replace(other, token="token")), "shared", 1) == ""
+    assert OURS.denial_reason(NOBODYS, "shared", 1) == ""
+    assert "another cluster" in OURS.denial_reason(listed(other), "shared", 1)
+    assert OURS.denial_reason(listed(other), "prod-01234567/etcd", 1) == "", "named after us"
+    assert OURS.denial_reason(listed(other), "shared", other.cluster_id) == ""
+    assert OURS.denial_reason(listed(dataclasses.replace(other, token="token")), "shared", 1) == ""
     sealed = dataclasses.replace(listed(other), authentic=frozenset({other.id}))
-    assert OURS.refused(sealed, "shared", 1) == ""
+    assert OURS.denial_reason(sealed, "shared", 1) == ""
     continuing = dataclasses.replace(OURS, continues=f"{other.cluster_id:x}")
-    assert continuing.refused(listed(other), "shared", 1) == ""
+    assert continuing.denial_reason(listed(other), "shared", 1) == ""
 
 
 def test_unreadable_owner_file_denies_access():
-    unknown = Listing((), claimed=True)
-    assert OURS.refused(unknown, "shared", 1)
+    unknown = Listing((), has_owner_file=True)
+    assert OURS.denial_reason(unknown, "shared", 1)
 
 
 def test_unknown_application_is_not_checked():
-    assert Claimant().refused(listed(by=THEIRS), "shared", 1) == ""
+    assert Claimant().denial_reason(listed(by=THEIRS), "shared", 1) == ""
 
 
 def test_owner_round_trip():
-    mine = OURS.owner(0xABC)
+    mine = OURS.to_owner(0xABC)
     assert owner.Owner.from_json(mine.to_json()) == mine
     assert mine.cluster_id == "abc"
 
@@ -105,5 +105,5 @@ def test_new_owner_is_read_without_modification_times(
     folder = Catalog(store, "shared", tmp_path)  # type: ignore[arg-type]
     heir = dataclasses.replace(THEIRS, model="store", token="thiers")
     for claimed in (THEIRS, heir):
-        folder.claim(claimed)
+        folder.write_owner(claimed)
         assert folder.read().owner == claimed

@@ -38,11 +38,11 @@ def test_invalid_label_is_rejected(ours, label):
 def test_retention_ignores_pinned_backups(rule):
     backups = [manifest(NOW - 3600 * n, revision=99 - n) for n in range(6)]
     there, texts_there = pinned(backups[0], backups[5])
-    listing = backup_listing.judge(
+    listing = backup_listing.build_listing(
         [*entries(*backups), *there], {**texts(*backups), **texts_there}, NOW
     )
     assert listing.problems == () and len(listing.manifests) == 6
-    doomed = listing.doomed(schedule.Retention.parse(rule), NOW)
+    doomed = listing.expired_ids(schedule.Retention.parse(rule), NOW)
     kept = [n for n, each in enumerate(backups) if each.id not in doomed]
     assert kept == ([0, 1, 5] if "age" in rule else [0, 1, 2, 5])
 
@@ -51,10 +51,10 @@ def test_retention_ignores_pinned_backups(rule):
 def test_unreadable_pin_still_protects(text):
     new, old = manifest(NOW, revision=9), manifest(NOW - 60)
     there, texts_there = pinned(old, text=text)
-    listing = backup_listing.judge(
+    listing = backup_listing.build_listing(
         [*entries(new, old), *there], {**texts(new, old), **texts_there}, NOW
     )
-    assert listing.doomed(schedule.Retention.parse("last=1"), NOW) == frozenset()
+    assert listing.expired_ids(schedule.Retention.parse("last=1"), NOW) == frozenset()
     assert "its pin cannot be read" in operations.table(listing)
 
 
@@ -62,9 +62,11 @@ def test_pinned_snapshot_is_never_a_leftover():
     one = manifest()
     there, found = pinned(one)
     later = lsjson.Entry("y", 1, NOW + 9 * 86400)
-    listing = backup_listing.judge([entries(one)[0], *there, later], found, NOW + 9 * 86400)
+    listing = backup_listing.build_listing(
+        [entries(one)[0], *there, later], found, NOW + 9 * 86400
+    )
     assert listing.leftovers == () and "unpin-backup" in listing.problems[1]
-    listing = backup_listing.judge([entries(one)[0], later], {}, NOW + 9 * 86400)
+    listing = backup_listing.build_listing([entries(one)[0], later], {}, NOW + 9 * 86400)
     assert listing.leftovers == (f"snapshots/{one.file}",)
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from backup.catalog.listing import Listing
 from backup.pitr import archive, auth_history
-from backup.pitr.recovery_points import MomentError, Moments
+from backup.pitr.recovery_points import RecoveryPointError, RecoveryPoints
 from etcd.changelog import segment
 from support import memory_store
 
@@ -38,12 +38,12 @@ def header(*readings: tuple[int, int, bool], **fields) -> segment.Header:
 @pytest.mark.parametrize(
     ("revision", "expected"),
     [
-        (15, auth_history.Target(3, False, False)),
-        (20, auth_history.Target(3, False, False)),
-        (21, auth_history.Target(3, False, True)),  # a user changed
-        (31, auth_history.Target(4, True, True)),  # authentication was enabled
-        (45, auth_history.Target(4, True, False)),
-        (55, auth_history.Target(4, True, True)),  # authentication was disabled
+        (15, auth_history.AuthTarget(3, False, False)),
+        (20, auth_history.AuthTarget(3, False, False)),
+        (21, auth_history.AuthTarget(3, False, True)),  # a user changed
+        (31, auth_history.AuthTarget(4, True, True)),  # authentication was enabled
+        (45, auth_history.AuthTarget(4, True, False)),
+        (55, auth_history.AuthTarget(4, True, True)),  # authentication was disabled
     ],
 )
 def test_target_uses_earlier_users_and_keeps_auth_enabled(revision, expected):
@@ -63,7 +63,7 @@ def test_target_follows_time_on_idle_cluster():
     idle = tuple(segment.AuthReading(t * SECOND, 9, n, False, 9, t * SECOND) for t, n in times)
     headers = [dataclasses.replace(header(), auth=idle)]
     targets = [auth_history.target_at(9, at, [], headers) for at in (150.0, 250.0)]
-    assert targets == [auth_history.Target(3), auth_history.Target(4)]
+    assert targets == [auth_history.AuthTarget(3), auth_history.AuthTarget(4)]
 
 
 def test_target_from_segments_without_readings_uses_previous_segment():
@@ -71,28 +71,28 @@ def test_target_from_segments_without_readings_uses_previous_segment():
         header(auth_revision=3, last=20, ended=20 * SECOND),
         header(auth_revision=4, last=30, ended=30 * SECOND),
     ]
-    assert auth_history.target_at(25, None, [], old) == auth_history.Target(3, False, True)
+    assert auth_history.target_at(25, None, [], old) == auth_history.AuthTarget(3, False, True)
 
 
 def test_target_from_segments_without_readings_takes_flag_from_backups():
     old = [header(auth_revision=3, last=30, ended=30 * SECOND)]
     backups = [backup(10, 3), backup(40, 3, enabled=True)]
-    assert auth_history.target_at(25, None, backups, old) == auth_history.Target(3, True, True)
+    assert auth_history.target_at(25, None, backups, old) == auth_history.AuthTarget(3, True, True)
 
 
 @pytest.mark.parametrize(
     ("target", "expected"),
     [
-        (auth_history.Target(3), 3),
-        (auth_history.Target(4), 3),  # no backup has these users: take the earlier ones
-        (auth_history.Target(5), 5),
-        (auth_history.Target(7), 6),
+        (auth_history.AuthTarget(3), 3),
+        (auth_history.AuthTarget(4), 3),  # no backup has these users: take the earlier ones
+        (auth_history.AuthTarget(5), 5),
+        (auth_history.AuthTarget(7), 6),
     ],
 )
 def test_way_prefers_matching_then_earlier_users(target, expected):
     backups = (backup(100, 6), backup(100, 5), backup(50, 3), backup(50, 2))
     changes = (archive.Segment(7, 51, 99, 51.0, 99.0, "0" * 32, size=10),)
-    way = Moments(Listing(backups), changes).way(70, auth=target)
+    way = RecoveryPoints(Listing(backups), changes).plan_rebuild(70, auth=target)
     assert way.base.auth_revision == expected
     assert bool(target.remarks(way.base)) is (expected != target.revision)
 
@@ -100,12 +100,12 @@ def test_way_prefers_matching_then_earlier_users(target, expected):
 def test_way_avoids_backup_without_users_when_auth_is_enabled():
     backups = (backup(100, 5, enabled=True), backup(50, 1))
     changes = (archive.Segment(7, 51, 99, 51.0, 99.0, "0" * 32, size=10),)
-    found = Moments(Listing(backups), changes)
-    assert found.way(70, auth=auth_history.Target(4, enabled=True)).base == backups[0]
+    found = RecoveryPoints(Listing(backups), changes)
+    assert found.plan_rebuild(70, auth=auth_history.AuthTarget(4, enabled=True)).base == backups[0]
 
 
 def test_remarks_report_uncertainty_even_if_backup_matches():
-    assert auth_history.Target(3, uncertain=True).remarks(backup(50, 3))
+    assert auth_history.AuthTarget(3, uncertain=True).remarks(backup(50, 3))
 
 
 def test_last_enabled_follows_latest_state():
@@ -118,6 +118,6 @@ def test_last_enabled_follows_latest_state():
 def test_time_after_archive_suggests_last_restorable_revision():
     reachable = archive.Segment(7, 51, 60, 51.0, 60.0, "0" * 32)
     after_gap = archive.Segment(7, 71, 80, 71.0, 80.0, "0" * 32)
-    found = Moments(Listing((backup(50, 1),)), (reachable, after_gap))
-    with pytest.raises(MomentError, match="pass revision 60 "):
-        found.recorded_at(90.0)
+    found = RecoveryPoints(Listing((backup(50, 1),)), (reachable, after_gap))
+    with pytest.raises(RecoveryPointError, match="pass revision 60 "):
+        found.segment_at(90.0)

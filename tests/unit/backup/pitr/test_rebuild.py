@@ -33,12 +33,12 @@ class Recorded(archive.Archive):
 @pytest.mark.parametrize("known", [True, False])
 def test_rebuild_uses_only_planned_segments(tmp_path: pathlib.Path, known: bool):
     """This also holds if the plan was made before the application had signing keys."""
-    keys, size = Keys().renewed(1.0), shutil.disk_usage(tmp_path).free
-    ours = archive.Segment(7, 11, 16, 1.0, 2.0, "0" * 32, size=size).sealed(keys, 2.0)
+    keys, size = Keys().rotated(1.0), shutil.disk_usage(tmp_path).free
+    ours = archive.Segment(7, 11, 16, 1.0, 2.0, "0" * 32, size=size).signed(keys, 2.0)
     forged = archive.Segment(7, 11, 99, 1.0, 2.0, "0" * 32, size=size)
-    base, digest = memory_store.add(memory_store.Store(), 3, 10), archive.digest([ours])
+    base, digest = memory_store.add(memory_store.Store(), 3, 10), archive.chain_digest([ours])
     if not known:
-        digest = archive.digest([forged])
+        digest = archive.chain_digest([forged])
     with pytest.raises(RemoteError, match="Free some space"):
         rebuild.rebuild(tmp_path / "db", base, 16, digest, Recorded(ours, forged), keys)
 
@@ -50,5 +50,5 @@ def test_full_disk_fails_before_download(
     way = [archive.Segment(7, n, n, 1.0, 2.0, "0" * 32, size=free // 4) for n in range(11, 17)]
     base = memory_store.add(memory_store.Store(), 3, 10)
     with pytest.raises(RemoteError, match="Free some space") as refused:
-        rebuild.rebuild(tmp_path / "db", base, 16, archive.digest(way), Recorded(*way))
+        rebuild.rebuild(tmp_path / "db", base, 16, archive.chain_digest(way), Recorded(*way))
     assert refused.value.kind is error_map.Kind.FULL

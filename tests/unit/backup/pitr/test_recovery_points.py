@@ -12,13 +12,13 @@ import pytest
 import errors
 from backup import schedule
 from backup.admin import operations, restore_target
-from backup.admin.restore_target import Chosen
+from backup.admin.restore_target import RestoreTarget
 from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
 from backup.catalog.signing import Keys
 from backup.pitr import archive, history, recovery_points
-from backup.pitr.history import Found, Records
-from backup.pitr.recovery_points import MomentError, Moments, Way
+from backup.pitr.history import HistoryReader, RecoveryPoint
+from backup.pitr.recovery_points import RebuildPlan, RecoveryPointError, RecoveryPoints
 from support import memory_store
 
 CLUSTER = 7
@@ -43,11 +43,11 @@ def segment(first: int, last: int, began: float = 0.0, ended: float = 0.0, clust
     return archive.Segment(cluster_id, first, last, began, ended, "0" * 32, size=10)
 
 
-def held(*parts: Manifest | archive.Segment) -> Moments:
+def held(*parts: Manifest | archive.Segment) -> RecoveryPoints:
     """Return recovery points for backups, newest first, and segments in any order."""
     bases = [part for part in parts if isinstance(part, Manifest)]
     found = tuple(part for part in parts if isinstance(part, archive.Segment))
-    return Moments(Listing(tuple(bases)), found)
+    return RecoveryPoints(Listing(tuple(bases)), found)
 
 
 def recorded_with(*segments: archive.Segment, keys: Keys) -> tuple[archive.Segment, ...]:
@@ -55,18 +55,18 @@ def recorded_with(*segments: archive.Segment, keys: Keys) -> tuple[archive.Segme
     store = memory_store.Store()
     for each in segments:
         store.put_bytes(f"here/archive/{each.name}", bytes(10))
-    return archive.Archive(store, "here", keys=keys).read()  # type: ignore[arg-type]
+    return archive.Archive(store, "here", keys=keys).list_segments()  # type: ignore[arg-type]
 
 
 def test_forged_segments_are_ignored():
     """Otherwise anyone who can add objects could override the archived history."""
-    keys = Keys().renewed(1.0)
-    ours = [segment(n, n + 9).sealed(keys, 2.0) for n in (51, 61, 71)]
+    keys = Keys().rotated(1.0)
+    ours = [segment(n, n + 9).signed(keys, 2.0) for n in (51, 61, 71)]
     further, foreign = segment(51, 10**6), segment(1, 9, 75.0, 99.0, cluster_id=8)
     found = held(base(50), *recorded_with(*ours, further, foreign, keys=keys))
-    assert found.way(75).segments == tuple(ours) and found.windows[-1].last == 80
-    assert found.recorded_at(76) == ours[-1]
-    assert set(found.needed(0.0)[1]).isdisjoint(ours)
+    assert found.plan_rebuild(75).segments == tuple(ours) and found.windows[-1].last == 80
+    assert found.segment_at(76) == ours[-1]
+    assert set(found.plan_pruning(0.0)[1]).isdisjoint(ours)
 
 
 def test_forged_backups_are_not_used_as_base():
@@ -74,72 +74,78 @@ def test_forged_backups_are_not_used_as_base():
     ours, changes = base(50), (segment(51, 70), segment(71, 90))
     nearer = (base(80, 75, size=1), base(70, size=1), base(99, 1, cluster_id=8))
     listing = Listing((*reversed(nearer), ours), authentic=frozenset({ours.id}))
-    found = Moments(listing, changes)
-    assert found.way(75) == Way(75, ours, changes)
-    assert found.needed(80.0) == (frozenset({ours.id}), ())
+    found = RecoveryPoints(listing, changes)
+    assert found.plan_rebuild(75) == RebuildPlan(75, ours, changes)
+    assert found.plan_pruning(80.0) == (frozenset({ours.id}), ())
     alone = dataclasses.replace(found, segments=())
-    assert alone.way(75, CLUSTER).base == nearer[0], "better than none: who restores is told"
+    assert alone.plan_rebuild(75, CLUSTER).base == nearer[0], (
+        "better than none: who restores is told"
+    )
 
 
 def test_predecessor_archive_stays_restorable():
     """The predecessor had no signing keys, or different keys."""
-    keys = Keys().renewed(1.0)
-    old, new = segment(51, 60), segment(901, 920, 1100, 1120, cluster_id=8).sealed(keys, 2.0)
+    keys = Keys().rotated(1.0)
+    old, new = segment(51, 60), segment(901, 920, 1100, 1120, cluster_id=8).signed(keys, 2.0)
     assert recorded_with(old, new, keys=keys) == (old, new)
     assert recorded_with(old, keys=keys) == recorded_with(old, keys=Keys()) == (old,)
 
 
 def test_segment_name_round_trips():
-    keys = Keys().renewed(1.0)
-    named = segment(5, 9, 1797622743.034, 1797622744.151).sealed(keys, 2.0)
-    read = archive.Segment.read(named.name, 10)
-    assert read == named and read.authentic(keys)
+    keys = Keys().rotated(1.0)
+    named = segment(5, 9, 1797622743.034, 1797622744.151).signed(keys, 2.0)
+    read = archive.Segment.parse(named.name, 10)
+    assert read == named and read.is_authentic(keys)
     assert len(named.name.rpartition("/")[2]) < 143  # what rclone's crypt can hide in a name
     forged = named.name.replace("0000000000000009", "0000000000000008")
-    assert not archive.Segment.read(forged).authentic(keys)
-    assert archive.Segment.read("7/owner.json") is None
+    assert not archive.Segment.parse(forged).is_authentic(keys)
+    assert archive.Segment.parse("7/owner.json") is None
 
 
 def test_backups_and_segments_form_one_window():
     found = held(base(100, 60), base(50), segment(51, 70), segment(71, 99), segment(100, 130))
     (window,) = found.windows
     assert (window.first, window.last, window.ended) == (50, 130, 130.0) and found.gaps == ()
-    assert "(revision 50)" in found.words and "(revision 130), no gap" in found.words
+    assert "(revision 50)" in found.summary and "(revision 130), no gap" in found.summary
 
 
 def test_later_backup_fills_gap():
     holed = (base(50), segment(51, 60), segment(81, 130))
     assert len(held(base(100, 100), *holed).windows) == 2
     assert len(held(base(100, 61), *holed).windows) == 1
-    with pytest.raises(MomentError, match=r"revision 70 cannot .*130\), 1 gap"):
-        held(base(100, 100), *holed).way(70)
+    with pytest.raises(RecoveryPointError, match=r"revision 70 cannot .*130\), 1 gap"):
+        held(base(100, 100), *holed).plan_rebuild(70)
 
 
 def test_cheapest_plan_is_chosen():
     before, after, changes = base(50), base(100, 50), segment(51, 99)
-    cut = held(after, before, changes).way(70)
-    assert cut.base == after and cut.segments == () and "truncated from revision 100" in cut.words
+    cut = held(after, before, changes).plan_rebuild(70)
+    assert (
+        cut.base == after
+        and cut.segments == ()
+        and "truncated from revision 100" in cut.description
+    )
     large = base(100, 50, size=100_000)
-    rolled = held(large, before, changes).way(70)
+    rolled = held(large, before, changes).plan_rebuild(70)
     assert rolled.base == before and rolled.segments == (changes,)
-    assert held(after, before).way(50).base == before  # as it is
+    assert held(after, before).plan_rebuild(50).base == before  # as it is
 
 
 def test_chain_prefers_longest_overlap():
     parts = (segment(51, 60), segment(51, 80), segment(61, 70), segment(75, 90), segment(99, 110))
-    found = recovery_points.chain(parts, 50, 200)
+    found = recovery_points.segment_chain(parts, 50, 200)
     assert [(s.first, s.last) for s in found] == [(51, 80), (75, 90)]
-    assert [(s.first, s.last) for s in recovery_points.chain(parts, 50, 60)] == [(51, 80)]
-    assert recovery_points.chain(parts, 40, 60) == ()
+    assert [(s.first, s.last) for s in recovery_points.segment_chain(parts, 50, 60)] == [(51, 80)]
+    assert recovery_points.segment_chain(parts, 40, 60) == ()
 
 
 def test_time_uses_segment_that_covers_it():
     """The replaced unit's last segment started later and ended earlier."""
     longer, late = segment(51, 80, 1000, 1060), segment(61, 70, 1010, 1020)
     found = held(base(50, at=990), longer, late)
-    assert found.recorded_at(1015) == late and found.recorded_at(1050) == longer
-    with pytest.raises(MomentError, match="does not cover"):
-        found.recorded_at(1070)
+    assert found.segment_at(1015) == late and found.segment_at(1050) == longer
+    with pytest.raises(RecoveryPointError, match="does not cover"):
+        found.segment_at(1070)
 
 
 def test_time_ignores_clock_that_was_ahead():
@@ -148,54 +154,57 @@ def test_time_ignores_clock_that_was_ahead():
     right = (segment(51, 60, 1000, 1010), segment(81, 90, 1030, 1040), segment(91, 99, 1040, 4625))
     later = segment(100, 110, 4615, 4635)
     found = held(base(50, at=990), *ahead, *right, later)
-    assert found.recorded_at(1035) == right[1] and found.recorded_at(4625) == later
+    assert found.segment_at(1035) == right[1] and found.segment_at(4625) == later
 
 
 def test_time_uses_timeline_current_then():
     old, new = segment(51, 60, 1000, 1060), segment(901, 920, 1100, 1120, cluster_id=8)
     found = held(base(900, at=1099, cluster_id=8), base(50, at=990), old, new)
-    assert found.recorded_at(1030) == old and found.recorded_at(1101) == new
-    with pytest.raises(MomentError, match="does not cover"):
-        found.recorded_at(1080)
+    assert found.segment_at(1030) == old and found.segment_at(1101) == new
+    with pytest.raises(RecoveryPointError, match="does not cover"):
+        found.segment_at(1080)
     assert "cluster 7 was replaced" in found.gaps[0]
-    assert found.way(55).base.cluster_id == 7 and found.way(910).base.cluster_id == 8
+    assert (
+        found.plan_rebuild(55).base.cluster_id == 7
+        and found.plan_rebuild(910).base.cluster_id == 8
+    )
 
 
 def test_time_without_archive_names_backup():
     found = held(base(90), base(70), base(50))
-    with pytest.raises(MomentError, match="pass revision 70 "):
-        found.recorded_at(80)
-    with pytest.raises(MomentError, match=r"^(?!.*pass revision)"):
-        found.recorded_at(40)
+    with pytest.raises(RecoveryPointError, match="pass revision 70 "):
+        found.segment_at(80)
+    with pytest.raises(RecoveryPointError, match=r"^(?!.*pass revision)"):
+        found.segment_at(40)
 
 
 def test_idle_time_resolves_unless_in_gap():
     """The writes in a gap are unknown, so the wrong data could be restored."""
     quiet = segment(51, 60, 1000, 1010)
     after, behind = segment(61, 70, 1030, 1040), segment(63, 70, 1030, 1040)
-    assert held(base(50, at=990), quiet, after).recorded_at(1020) == quiet
+    assert held(base(50, at=990), quiet, after).segment_at(1020) == quiet
     idle, changed = base(60, at=1025), base(62, at=1025)
-    assert held(idle, base(50, at=990), quiet, behind).recorded_at(1020) == quiet
-    with pytest.raises(MomentError, match="does not cover"):
-        held(changed, base(50, at=990), quiet, behind).recorded_at(1020)
+    assert held(idle, base(50, at=990), quiet, behind).segment_at(1020) == quiet
+    with pytest.raises(RecoveryPointError, match="does not cover"):
+        held(changed, base(50, at=990), quiet, behind).segment_at(1020)
 
 
 def test_revision_stays_in_requested_timeline():
     """The requested time selects the timeline."""
     newer, older = base(100, 50, cluster_id=8), base(90, 50)
-    assert held(newer, older).way(70, CLUSTER).base == older
-    assert held(newer, older).way(70).base == newer
-    with pytest.raises(MomentError):
-        held(newer, older).way(95, CLUSTER)
+    assert held(newer, older).plan_rebuild(70, CLUSTER).base == older
+    assert held(newer, older).plan_rebuild(70).base == newer
+    with pytest.raises(RecoveryPointError):
+        held(newer, older).plan_rebuild(95, CLUSTER)
 
 
 def test_redeployment_resolves_own_timeline():
     """The new deployment uses the same folder, and its revisions start at 1 again."""
     old, new = segment(51, 900, 1000, 1060), segment(5, 90, 1100, 1120, cluster_id=8)
     found = held(base(4, at=1099, cluster_id=8), base(50, at=990), old, new)
-    assert found.recorded_at(1110) == new and found.recorded_at(1030) == old
-    assert found.around(70, 3) == found.around(70, 3, 8) == (new,)
-    assert found.around(70, 3, CLUSTER) == (old,)
+    assert found.segment_at(1110) == new and found.segment_at(1030) == old
+    assert found.segments_around(70, 3) == found.segments_around(70, 3, 8) == (new,)
+    assert found.segments_around(70, 3, CLUSTER) == (old,)
 
 
 def test_history_spans_redeployment(monkeypatch, tmp_path):
@@ -214,7 +223,7 @@ def test_history_spans_redeployment(monkeypatch, tmp_path):
 
     monkeypatch.setattr(history.segment, "read", read)
     place = types.SimpleNamespace(get=get)
-    found = Records(held(new, old), place, tmp_path).history(b"k", 0.0, 9)  # type: ignore
+    found = HistoryReader(held(new, old), place, tmp_path).recent_changes(b"k", 0.0, 9)  # type: ignore
     assert [change.revision for change in found] == [51, 5]
 
 
@@ -228,17 +237,17 @@ def test_time_before_redeployment_uses_old_data(monkeypatch, tmp_path):
         workdir=tmp_path,
         cluster=types.SimpleNamespace(client=client),
     )
-    then = Found(70, CLUSTER)
-    monkeypatch.setattr(Records, "at", lambda *_: then)
+    then = RecoveryPoint(70, CLUSTER)
+    monkeypatch.setattr(HistoryReader, "point_at", lambda *_: then)
     assert restore_target.choose(own, 0, "10m").way.base == base(90, 50)
 
 
 def test_unsigned_changes_are_not_authentic():
-    keys = Keys().renewed(1.0)
-    ours, forged = segment(51, 60).sealed(keys, 2.0), segment(61, 70)
-    found = Moments(Listing((base(50),), authentic=frozenset({base(50).id})))
+    keys = Keys().rotated(1.0)
+    ours, forged = segment(51, 60).signed(keys, 2.0), segment(61, 70)
+    found = RecoveryPoints(Listing((base(50),), authentic=frozenset({base(50).id})))
     for way, believed in (((ours,), True), ((ours, forged), False)):
-        moment = Chosen(Way(70, base(50), way), found, 0)
+        moment = RestoreTarget(RebuildPlan(70, base(50), way), found, 0)
         assert moment.authentic(keys) is believed
         assert not dataclasses.replace(moment, found=held(base(50))).authentic(keys)
 
@@ -252,13 +261,13 @@ def test_exactly_one_target_is_required(revision, named):
 
 def test_unlimited_retention_keeps_all():
     found = held(base(90), base(50), *(segment(n, n + 9) for n in range(51, 91, 10)))
-    assert found.needed(found.kept_since(0))[1] == ()
-    assert found.needed(found.kept_since(86400))[1] == found.segments
+    assert found.plan_pruning(found.retention_cutoff(0))[1] == ()
+    assert found.plan_pruning(found.retention_cutoff(86400))[1] == found.segments
 
 
 def test_pruning_keeps_oldest_base():
     parts = [segment(n, n + 9) for n in range(51, 151, 10)]
-    needed, old = held(base(140), base(85), base(50), *parts).needed(since=105)
+    needed, old = held(base(140), base(85), base(50), *parts).plan_pruning(since=105)
     assert needed == {base(85).id}
     assert [s.last for s in old] == [60, 70, 80]
 
@@ -275,7 +284,7 @@ def test_pruning_keeps_oldest_base():
     ],
 )
 def test_time_with_zone_or_age_is_parsed(text, at):
-    assert history.time_of(text, 1797622000.0) == at
+    assert history.parse_time(text, 1797622000.0) == at
 
 
 @pytest.mark.parametrize(
@@ -289,39 +298,39 @@ def test_time_with_zone_or_age_is_parsed(text, at):
     ],
 )
 def test_unusable_time_is_rejected(text):
-    with pytest.raises(MomentError, match=r"Use a time such as|Add UTC|in the future"):
-        history.time_of(text, 1797622000.0)
+    with pytest.raises(RecoveryPointError, match=r"Use a time such as|Add UTC|in the future"):
+        history.parse_time(text, 1797622000.0)
 
 
 def test_pruning_keeps_backup_after_gap():
     parts = (segment(51, 80), segment(101, 120), segment(121, 150))
     bases = (base(140), base(130), base(110), base(50))
-    assert held(*bases, *parts).needed(since=0)[0] == {base(50).id, base(110).id}
-    assert held(*bases, *parts).needed(since=110)[0] == {base(110).id}
+    assert held(*bases, *parts).plan_pruning(since=0)[0] == {base(50).id, base(110).id}
+    assert held(*bases, *parts).plan_pruning(since=110)[0] == {base(110).id}
 
 
 def test_pruning_keeps_base_between_gaps():
     """These changes can only be restored by truncating a later backup."""
     parts = (segment(46, 54), segment(64, 70))
     bases = (base(105, 101), base(62, 42), base(42))
-    assert held(*bases, *parts).way(50).base == base(62, 42)
-    assert held(*bases, *parts).needed(since=44)[0] == {base(62, 42).id}
+    assert held(*bases, *parts).plan_rebuild(50).base == base(62, 42)
+    assert held(*bases, *parts).plan_pruning(since=44)[0] == {base(62, 42).id}
 
 
 def test_revisions_lost_with_backup_are_listed():
     parts = (segment(51, 80), segment(101, 120))
     found = held(base(110, 90), base(50, 30), *parts)
-    assert found.lost_without(base(50, 30)) == "30 to 80"
-    assert found.lost_without(base(110, 90)) == "90 to 120"
+    assert found.revisions_lost_without(base(50, 30)) == "30 to 80"
+    assert found.revisions_lost_without(base(110, 90)) == "90 to 120"
     closed = held(base(110, 70), base(90, 40), base(50, 30), *parts)
-    assert closed.lost_without(base(50, 30)) == "30 to 39"
-    assert closed.lost_without(base(90, 40)) == ""
+    assert closed.revisions_lost_without(base(50, 30)) == "30 to 39"
+    assert closed.revisions_lost_without(base(90, 40)) == ""
 
 
 def test_segment_limit_expires_oldest(monkeypatch):
-    monkeypatch.setattr(recovery_points, "MOST", 3)
+    monkeypatch.setattr(recovery_points, "MAX_SEGMENTS", 3)
     parts = [segment(n, n + 9) for n in range(51, 111, 10)]
-    _, old = held(base(50), base(80), *parts).needed(since=0)
+    _, old = held(base(50), base(80), *parts).plan_pruning(since=0)
     assert [s.last for s in old] == [60, 70, 80]
 
 
@@ -337,31 +346,31 @@ def test_archive_is_bounded_with_few_backups(
         parts = [segment(at - 99 + n, at - 90 + n) for n in range(0, 100, 10)]
         backups = (base(at), *found.listing.manifests)
         found = held(*backups, *found.segments, *parts)
-        needed, old = found.needed(since=max(at - 2000, 0))
+        needed, old = found.plan_pruning(since=max(at - 2000, 0))
         listing = dataclasses.replace(found.listing, needed=needed)
-        listing = listing.without(listing.doomed(retention, at))
-        found = Moments(listing, tuple(s for s in found.segments if s not in old))
+        listing = listing.without(listing.expired_ids(retention, at))
+        found = RecoveryPoints(listing, tuple(s for s in found.segments if s not in old))
         counts.append(len(found.segments))
-        assert len(found.way(max(at - 1950, 100)).segments) <= 110
+        assert len(found.plan_rebuild(max(at - 1950, 100)).segments) <= 110
     assert max(counts) <= 200 + 110 and len(found.listing.manifests) < 10
 
 
 def test_reported_range_ends_are_restorable():
     """A backup with no newer revision shows that nothing was written until it was taken."""
     found = held(base(70, at=1065.0), base(50, at=1000.5), segment(51, 70, 1000.5, 1060.2))
-    told = re.findall(r"from (\S+) .* to (\S+) ", found.words)[0]
+    told = re.findall(r"from (\S+) .* to (\S+) ", found.summary)[0]
     assert told == ("1970-01-01T00:16:41Z", "1970-01-01T00:17:45Z")
     for text in told:
-        assert found.recorded_at(history.time_of(text, 2000.0)) == found.segments[0]
+        assert found.segment_at(history.parse_time(text, 2000.0)) == found.segments[0]
 
 
 def test_first_point_lists_following_changes():
     """The archive's starting revision is in a backup but in no segment."""
     found = held(base(50), segment(51, 70), segment(71, 90))
-    assert [s.first for s in found.around(50, 3)] == [51]
-    assert [s.first for s in found.around(70, 3)] == [51, 71]
-    with pytest.raises(MomentError, match="does not have revision 49"):
-        found.around(49, 3)
+    assert [s.first for s in found.segments_around(50, 3)] == [51]
+    assert [s.first for s in found.segments_around(70, 3)] == [51, 71]
+    with pytest.raises(RecoveryPointError, match="does not have revision 49"):
+        found.segments_around(49, 3)
 
 
 def test_damaged_segment_falls_back_to_backup(

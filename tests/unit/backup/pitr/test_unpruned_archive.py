@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from backup.pitr import archive, recovery_points
-from backup.pitr.recovery_points import Moments
+from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote import rclone
 from backup.remote import settings as remote_settings
 from backup.remote.error_map import RemoteError
@@ -16,7 +16,7 @@ SEGMENTS = [archive.Segment(7, n, n, n, n + 1, "0" * 32) for n in range(2, 102)]
 
 @pytest.fixture
 def store(monkeypatch: pytest.MonkeyPatch) -> memory_store.Store:
-    monkeypatch.setattr(recovery_points, "MOST", 15)
+    monkeypatch.setattr(recovery_points, "MAX_SEGMENTS", 15)
     monkeypatch.setattr(archive, "NEWEST_LISTED", 20)
     monkeypatch.setattr(archive, "OLDEST_LISTED", 5)
     made = memory_store.Store()
@@ -26,10 +26,10 @@ def store(monkeypatch: pytest.MonkeyPatch) -> memory_store.Store:
     return made
 
 
-def prune(store: memory_store.Store) -> Moments:
+def prune(store: memory_store.Store) -> RecoveryPoints:
     recorded = archive.Archive(store, "here")
-    found = Moments(memory_store.folder(store).read(), recorded.read())
-    recorded.delete(found.needed(0.0)[1])
+    found = RecoveryPoints(memory_store.folder(store).read(), recorded.list_segments())
+    recorded.delete(found.plan_pruning(0.0)[1])
     return found
 
 
@@ -39,7 +39,7 @@ def remaining(store: memory_store.Store) -> list[int]:
 
 def test_newest_revision_stays_restorable_while_deletes_are_refused(store):
     store.locked.append(".seg")
-    assert prune(store).way(101).segments == tuple(SEGMENTS[-16:])
+    assert prune(store).plan_rebuild(101).segments == tuple(SEGMENTS[-16:])
     assert len(remaining(store)) == len(SEGMENTS)
 
 

@@ -49,7 +49,7 @@ def test_error_text_is_classified(code, said, kind):
 def test_folder_name_does_not_affect_the_kind(place):
     """Otherwise cleanup after a failed upload stops at the manifest and leaves the snapshot."""
     said = f"Failed to deletefile: {place}/a.json is a directory or doesn't exist"
-    assert error_map.refusal(place, 1, said, "").kind is error_map.Kind.NOT_FOUND
+    assert error_map.to_error(place, 1, said, "").kind is error_map.Kind.NOT_FOUND
 
 
 def test_host_name_is_not_a_status_code():
@@ -72,10 +72,10 @@ def test_long_reason_is_shortened():
 def test_secrets_are_redacted():
     config = "[vault]\ntype = s3\nsecret_access_key = hunter22\nregion = eu-west\n"
     said = "Failed to rcat: InvalidToken: hunter22 of eu-west"
-    error = error_map.refusal("vault:b", 1, said, config)
+    error = error_map.to_error("vault:b", 1, said, config)
     assert str(error) == "vault:b refuses the credentials: InvalidToken: *** of eu-west"
     assert error.kind is error_map.Kind.CREDENTIALS
-    assert not error.passing
+    assert not error.transient
 
 
 NOT_SAVED = "Failed to save config after 4 tries: open /proc/self/fd/x: no such file or directory"
@@ -95,7 +95,7 @@ GLACIER = 'Failed to copy: Object in GLACIER, restore first: bucket="b", key="a.
     ],
 )
 def test_folder_is_absent_only_by_exit_code(code, said, listed, absent):
-    assert error_map.refusal("box:", code, said, "", listed=listed).folder_absent is absent
+    assert error_map.to_error("box:", code, said, "", listed=listed).folder_absent is absent
 
 
 @pytest.mark.parametrize(

@@ -28,7 +28,7 @@ done
 @pytest.fixture
 def slow(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch):
     """Return a remote whose rclone runs for longer than the request timeout."""
-    monkeypatch.setattr(remote_process, "SHORT", 0.25)
+    monkeypatch.setattr(remote_process, "REQUEST_TIMEOUT", 0.25)
     (tmp_path / "got").mkdir()
 
     def made(work: str) -> rclone.Remote:
@@ -110,7 +110,7 @@ def test_partial_download_is_not_a_damaged_segment(slow, tmp_path):
     """The caller would delete the segment, which is the newest in the archive."""
     segment = archive.Segment(7, 1, 5, 1.0, 2.0, "0" * 32, size=100)
     with pytest.raises(RemoteError, match="6 of 100 bytes"):
-        archive.Archive(slow("printf x"), "here").is_whole(segment, tmp_path / "segment")
+        archive.Archive(slow("printf x"), "here").is_intact(segment, tmp_path / "segment")
 
 
 def test_endless_segment_of_unknown_size_is_aborted(tmp_path, monkeypatch):
@@ -123,11 +123,11 @@ def test_endless_segment_of_unknown_size_is_aborted(tmp_path, monkeypatch):
     remote = rclone.Remote(remote_settings.from_config(str(tmp_path), ""), program)
     segment = archive.Segment(7, 1, 5, 1.0, 2.0, "0" * 32, size=-1)
     with pytest.raises(RemoteError, match="expected 100 bytes"):
-        archive.Archive(remote, "here").is_whole(segment, tmp_path / "segment")
+        archive.Archive(remote, "here").is_intact(segment, tmp_path / "segment")
 
 
 def test_segments_of_unknown_size_are_downloaded(slow, tmp_path):
     digest = hashlib.sha256(b"more\n" * 6).hexdigest()[:32]
     segment = archive.Segment(7, 1, 5, 1.0, 2.0, digest, size=-1)
     recorded = archive.Archive(slow(f'echo more >>"$target/{segment.file}"'), "here")
-    assert recorded.get([segment], tmp_path / "got") == [tmp_path / "got" / segment.file]
+    assert recorded.download([segment], tmp_path / "got") == [tmp_path / "got" / segment.file]

@@ -79,7 +79,7 @@ def test_encryption_reaches_the_configuration():
     asked = remote_settings.from_s3(s3(encryption="aws:kms", kms_key="arn:aws:kms:eu:1:key/a"))
     assert "server_side_encryption = aws:kms" in asked.config.splitlines()
     assert "sse_kms_key_id = arn:aws:kms:eu:1:key/a" in asked.config.splitlines()
-    instead = remote_settings.encrypted(asked, "AES256")
+    instead = remote_settings.with_encryption(asked, "AES256")
     assert "server_side_encryption = AES256" in instead.config.splitlines()
     assert "kms" not in instead.config
     assert "server_side_encryption" not in remote_settings.from_s3(s3()).config
@@ -132,10 +132,10 @@ def test_secret_key_is_not_taken_for_a_path():
     related = remote_settings.from_s3(s3(secret_key="/bPxRfi", region="/etc/shadow"))
     config = "[s3]\ntype = s3\nsecret_access_key = /bPxRfi\n"
     named = remote_settings.from_config("s3:b", config, environment="AWS_SECRET_ACCESS_KEY=/b")
-    assert (related.files, named.files) == ((), ())
+    assert (related.local_files, named.local_files) == ((), ())
     config = "[box]\ntype = sftp\nkey_file = /root/.ssh/id\n"
     named = remote_settings.from_config("box:b", config, environment="AWS_CONFIG_FILE=/root/aws")
-    assert named.files == ("/root/aws", "/root/.ssh/id")
+    assert named.local_files == ("/root/aws", "/root/.ssh/id")
 
 
 LOCAL = Choice(selection.State.READY, Settings("[a]\ntype = local\n", "a:/x"))

@@ -37,7 +37,7 @@ def test_revoked_certificate_is_rejected(
     serial = certificate.parse((theirs / "cert.pem").read_bytes(), SIGNER.ca).serial
     listed = tmp_path / "revoked.crl"
     listed.write_bytes(revocation.render(SIGNER, {serial: 1} if revoked else {}))
-    monkeypatch.setattr(etcd_config, "REVOKED", listed)
+    monkeypatch.setattr(etcd_config, "CRL", listed)
     (tmp_path / "snapshot.db").write_bytes(b"all keys")
     given = os.open(tmp_path / "snapshot.db", os.O_RDONLY)
     monkeypatch.setattr(peer_server, "_INPUT", given)

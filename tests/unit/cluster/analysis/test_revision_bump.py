@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from cluster import plan
 from cluster.analysis import revision_bump
 from cluster.model import generation, steps
-from cluster.model.generation import Detail, Generation
+from cluster.model.generation import Generation, SourceDetail
 from cluster.model.view import Disk, DiskFacts, Failure, Policy, View
 from unit.cluster import test_plan
 
@@ -20,7 +20,7 @@ REVISIONS = st.integers(0, revision_bump.LIMIT - 1)
 
 def record(**detail: int | str) -> Generation:
     made = test_plan.record(0, number=4, token="four", source=generation.Source.BACKUP)
-    return dataclasses.replace(made, detail=Detail(**detail))
+    return dataclasses.replace(made, detail=SourceDetail(**detail))
 
 
 @given(REVISIONS, REVISIONS, st.lists(st.none() | REVISIONS), REVISIONS, REVISIONS)
@@ -28,7 +28,7 @@ def test_first_revision_exceeds_all_inputs(
     snapshot: int, live: int, disks: list[int | None], high: int, backups: int
 ) -> None:
     told = [None if each is None else DiskFacts(9, 9, each) for each in disks]
-    begins = revision_bump.begin(
+    begins = revision_bump.first_revision(
         snapshot=snapshot, live=live, disks=told, record=record(high=high), backups=backups
     )
     known = [snapshot, live, high, backups, *(each for each in disks if each is not None)]
@@ -50,11 +50,11 @@ def test_limit_allows_a_century_of_restores() -> None:
     ],
 )
 def test_highest_revision_of_record(detail: dict[str, int | str], high: int) -> None:
-    assert revision_bump.high(record(**detail)) == high
-    assert revision_bump.high(None) == 0
+    assert revision_bump.highest_known(record(**detail)) == high
+    assert revision_bump.highest_known(None) == 0
 
 
-def detail_of(view: View) -> Detail:
+def detail_of(view: View) -> SourceDetail:
     (step,) = plan.plan(view).steps
     made = step.proposal if isinstance(step, steps.Propose) else None
     made = step.generation if isinstance(step, steps.Commit) else made
@@ -69,7 +69,7 @@ def silent(**changes: object) -> View:
 
 
 def test_repeated_restore_reuses_no_revision() -> None:
-    backup = Detail(high=70, revision=50)
+    backup = SourceDetail(high=70, revision=50)
     policy = Policy(recover_total_loss=True)
     lost = test_plan.view(
         generation=test_plan.record(0, 1, 2),
@@ -92,7 +92,7 @@ def test_repeated_restore_reuses_no_revision() -> None:
 
 
 def test_recovery_counts_all_disks() -> None:
-    made = dataclasses.replace(test_plan.record(0, 1, 2), detail=Detail(high=9000))
+    made = dataclasses.replace(test_plan.record(0, 1, 2), detail=SourceDetail(high=9000))
     v = test_plan.view(
         generation=made,
         recover="etcd/0",

@@ -13,7 +13,7 @@ import random
 import pytest
 
 from cluster.ca import migration
-from cluster.ca.migration import Authority, Scene
+from cluster.ca.migration import Context, TrackedCA
 from cluster.model import overlap
 
 OURS = "ours"
@@ -29,7 +29,7 @@ class Unit:
 
     shown: str | None = None
     disk: frozenset[str] = frozenset()
-    writes: tuple[migration.Unit, dict[str, Authority] | None] | None = None
+    writes: tuple[migration.Unit, dict[str, TrackedCA] | None] | None = None
     reported: migration.Unit | None = None
     bundle: frozenset[str] = frozenset()
     alive: bool = True
@@ -50,7 +50,7 @@ class World:
     def __init__(self, units: int = 3, *, applications: int = 2, lasts: float = DAY) -> None:
         self.now = 1_000_000.0
         self.units = {f"etcd/{n}": Unit() for n in range(units)}
-        self.noted: dict[str, Authority] = {}
+        self.noted: dict[str, TrackedCA] = {}
         self.answers: dict[str, str] = {}  # unit to the root of what it was answered with
         self.root: str | None = None
         self.leader = "etcd/0"
@@ -68,10 +68,10 @@ class World:
         if root is None:
             self.answers.clear()
 
-    def scene(self) -> Scene:
+    def scene(self) -> Context:
         reported = tuple(u.reported for u in self.units.values() if u.reported and u.kept)
         made = tuple(at for at, _ in self.people)
-        return Scene(reported, bool(self.applications), made, self.overlap, self.now)
+        return Context(reported, bool(self.applications), made, self.overlap, self.now)
 
     def begin(self, name: str) -> None:
         """Run a unit's certificate logic, without publishing its writes yet."""
@@ -84,12 +84,12 @@ class World:
         answered = set(self.answers.values()) if self.root else set[str]()
         if leads:
             needed = {root: root for root in sorted(published | answered)}
-            noted = migration.review(noted, needed, scene)
+            noted = migration.update_tracked(noted, needed, scene)
         above = None if unit.shown is None else {unit.shown} - {OURS}
         if answer is None:
             if self.root is None or unit.shown is None:
                 unit.shown = OURS
-        elif migration.may_show(answer, above, noted, scene.units, founded=self.founded):
+        elif migration.may_present(answer, above, noted, scene.units, founded=self.founded):
             unit.shown = answer
         elif unit.shown is None:
             unit.shown = OURS
@@ -236,15 +236,15 @@ def test_no_history_breaks_a_client(block: int):
 TRUSTED_AT = migration._trusted_at
 
 
-def ignore_applications(since: int, scene: migration.Scene) -> float:
+def ignore_applications(since: int, scene: migration.Context) -> float:
     return TRUSTED_AT(since, dataclasses.replace(scene, applications=False))
 
 
 @pytest.mark.parametrize(
     ("rule", "bug"),
     [
-        (migration.may_show, lambda *_, **__: True),
-        (migration.silent, lambda *_: []),
+        (migration.may_present, lambda *_, **__: True),
+        (migration.unpublished_units, lambda *_: []),
         (migration._count_issued_before, lambda *_: 0),
         (TRUSTED_AT, ignore_applications),
     ],
@@ -278,7 +278,7 @@ def test_finish_rotation_skips_the_overlap():
     world.people.append((world.now, frozenset({OURS})))
     related(world, "easyrsa", 3600)
     assert world.shown() == {OURS}
-    reported = migration.sentence("easyrsa", world.noted, world.scene(), "etcd/leader")
+    reported = migration.describe_wait("easyrsa", world.noted, world.scene(), "etcd/leader")
     assert "`juju run etcd/leader generate-client-certificates`" in reported
     assert "`juju run etcd/leader finish-rotation`" in reported
     world.people.clear()  # who is refused from here on was announced
@@ -291,12 +291,12 @@ def test_finish_rotation_skips_dead_unit():
     world = World()
     world.units["etcd/2"].alive = False
     related(world, "easyrsa", 200)
-    reported = migration.sentence("easyrsa", world.noted, world.scene(), "etcd/leader")
+    reported = migration.describe_wait("easyrsa", world.noted, world.scene(), "etcd/leader")
     assert "etcd/2" in reported and "finish-rotation" not in reported
     world.overlap = overlap.Overlap(DAY, ended=world.now)
     world.calm(random.Random(1), 200)
     assert world.shown() == {OURS}, "it may only be slow"
-    reported = migration.sentence("easyrsa", world.noted, world.scene(), "etcd/leader")
+    reported = migration.describe_wait("easyrsa", world.noted, world.scene(), "etcd/leader")
     assert "`juju run etcd/leader finish-rotation`" in reported
     world.overlap = overlap.Overlap(DAY, ended=world.now)
     world.applications.clear()  # one may read the dead unit's databag: that is what is confirmed
@@ -322,13 +322,13 @@ def test_expiring_certificate_is_replaced(left, due):
         not_before: float = 0.0
         usable_until: float = 365 * DAY
 
-    assert migration.ends(Dates(), Dates.usable_until - left) is due
+    assert migration.is_expiring(Dates(), Dates.usable_until - left) is due
 
 
 def test_future_timestamp_is_clamped():
-    noted = {"vault": Authority("vault", begun=9000, everywhere=9000)}
+    noted = {"vault": TrackedCA("vault", begun=9000, everywhere=9000)}
     unit = migration.Unit("etcd/0", believes=frozenset({"vault"}))
-    scene = Scene((unit,), True, (), overlap.Overlap(), 1000.0)
-    noted = migration.review(noted, {"vault": "vault"}, scene)
+    scene = Context((unit,), True, (), overlap.Overlap(), 1000.0)
+    noted = migration.update_tracked(noted, {"vault": "vault"}, scene)
     assert noted["vault"].everywhere == 1000
-    assert migration.next_look(noted, scene) == migration.LEARN + 1
+    assert migration.next_change_in(noted, scene) == migration.RELATION_DELAY + 1

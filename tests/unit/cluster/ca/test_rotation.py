@@ -68,7 +68,7 @@ def test_stage_waits_for_every_unit(record, stage):
     leaving = dataclasses.replace(silent.units[1], alive=False, believes=(), shows=())
     units = (silent.units[0], leaving, silent.units[2])
     assert rotation.advance(dataclasses.replace(silent, units=units)) is None
-    assert rotation.late(dataclasses.replace(silent, units=units), there) == ["etcd/1"]
+    assert rotation.pending_units(dataclasses.replace(silent, units=units), there) == ["etcd/1"]
 
 
 @pytest.mark.parametrize(
@@ -116,17 +116,17 @@ def test_expiring_ca_is_rotated_once():
 
 
 def test_learn_stage_needs_no_restarts():
-    assert not rotation.under_way(view(None))
-    assert [rotation.under_way(view(at(CLIENT, stage))) for stage in Stage] == [
+    assert not rotation.needs_restarts(view(None))
+    assert [rotation.needs_restarts(view(at(CLIENT, stage))) for stage in Stage] == [
         True, False, True, True,
     ]  # fmt: skip
 
 
 def test_raft_leader_restarts_last():
     rotating = view(PEER)
-    names = [unit.name for unit in rotation.in_order(rotating, list(rotating.units))]
+    names = [unit.name for unit in rotation.restart_order(rotating, list(rotating.units))]
     assert names == ["etcd/1", "etcd/2", "etcd/0"]
-    assert rotation.in_order(view(None), list(rotating.units)) == list(rotating.units)
+    assert rotation.restart_order(view(None), list(rotating.units)) == list(rotating.units)
 
 
 def test_status_shows_stage_and_command():

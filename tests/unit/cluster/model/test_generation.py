@@ -40,7 +40,7 @@ REPLACED = {"high": "99", "previous_token": "one", "previous_number": "1"}
 @pytest.mark.parametrize(
     ("source", "stored", "kind"),
     [
-        (Source.NEW, {}, generation.Detail),
+        (Source.NEW, {}, generation.SourceDetail),
         (Source.BACKUP, FILE | REPLACED, generation.LocalFile),
         (Source.BACKUP, FILE | {"source": "share", "url": "https://a:1/b"}, generation.SharedFile),
         (Source.BACKUP, BACKUP | {"source": "remote", "bump": "7"}, generation.RemoteBackup),

@@ -27,13 +27,13 @@ from cluster.model import versions
     ],
 )
 def test_outdated_version_is_reported(version: str, words: str):
-    assert versions.outdated(version) == words
-    assert versions.advice(version).startswith(words)
-    assert bool(versions.advice(version)) is bool(words)
+    assert versions.outdated_warning(version) == words
+    assert versions.upgrade_advice(version).startswith(words)
+    assert bool(versions.upgrade_advice(version)) is bool(words)
 
 
 def test_advice_names_the_safe_release():
-    assert "attach etcd 3.5.34 or later" in versions.advice("3.5.16")
+    assert "attach etcd 3.5.34 or later" in versions.upgrade_advice("3.5.16")
 
 
 @pytest.mark.parametrize(
@@ -54,21 +54,21 @@ def test_path_includes_every_step(
     wanted: versions.MinorVersion,
     stops: list[versions.Version | versions.MinorVersion],
 ):
-    assert versions.stops(installed, wanted) == stops
+    assert versions.upgrade_path(installed, wanted) == stops
 
 
 def test_instructions_list_releases_in_order():
-    assert versions.road((3, 5, 32), (3, 6)) == (
+    assert versions.upgrade_instructions((3, 5, 32), (3, 6)) == (
         "attach etcd 3.6.15 or later as the etcd resource"
     )
-    named = re.findall(r"3\.\d+\.\d+", versions.road((3, 5, 16), (3, 7)))
+    named = re.findall(r"3\.\d+\.\d+", versions.upgrade_instructions((3, 5, 16), (3, 7)))
     assert named == ["3.5.34", "3.6.15", "3.7.3"]
 
 
 def test_empty_cluster_needs_no_path():
     direct = "attach etcd 3.7.3 or later as the etcd resource"
-    assert versions.road_to_restore((3, 5, 16), (3, 7), empty=True) == direct
-    assert versions.road_to_restore((3, 6, 15), (3, 7), empty=False) == direct
-    told = versions.road_to_restore((3, 5, 16), (3, 7), empty=False)
-    assert told.startswith(versions.road((3, 5, 16), (3, 7)))
+    assert versions.restore_instructions((3, 5, 16), (3, 7), empty=True) == direct
+    assert versions.restore_instructions((3, 6, 15), (3, 7), empty=False) == direct
+    told = versions.restore_instructions((3, 5, 16), (3, 7), empty=False)
+    assert told.startswith(versions.upgrade_instructions((3, 5, 16), (3, 7)))
     assert "new application" in told

@@ -10,7 +10,7 @@ from cluster import plan
 from cluster.analysis import queries
 from cluster.model import steps
 from cluster.model import view as view_model
-from cluster.model.view import Alarm, Turn, Unit, View
+from cluster.model.view import Alarm, RestartLock, Unit, View
 from cluster.rules import alarms, stalls
 from model import check
 from unit.cluster.test_plan import changed, do, etcd, member, silent, view
@@ -32,11 +32,13 @@ def test_hung_member_gets_lock_first():
 
 def test_hung_member_waits_for_lock():
     assert do(stalled(1)) == []
-    assert plan.plan(stalled(1, turn=Turn("etcd/1", 1))).steps == (steps.Restart(hung=True),)
+    assert plan.plan(stalled(1, turn=RestartLock("etcd/1", 1))).steps == (
+        steps.Restart(hung=True),
+    )
 
 
 def test_hung_leader_yields_before_restart():
-    locked = stalled(1, raft_leader=101, turn=Turn("etcd/1", 1))
+    locked = stalled(1, raft_leader=101, turn=RestartLock("etcd/1", 1))
     assert do(locked) == ["YieldLeadership", "Restart"]
 
 
@@ -49,14 +51,14 @@ def test_slow_member_yields_but_is_not_restarted(fault):
 
 def test_restarts_are_bounded():
     for me in (0, 1):
-        spent = stalled(me, turn=Turn("etcd/1", me))
+        spent = stalled(me, turn=RestartLock("etcd/1", me))
         spent = changed(spent, 1, hung_restarts=stalls.RESTART_LIMIT)
         assert not {"Grant", "Restart"} & set(do(spent))
     assert plan.plan(spent).state is plan.State.HUNG
 
 
 def test_hung_member_needed_for_quorum_is_not_restarted():
-    needed = stalled(1, other=member(2, healthy=False), turn=Turn("etcd/1", 1))
+    needed = stalled(1, other=member(2, healthy=False), turn=RestartLock("etcd/1", 1))
     assert do(needed) == []
     assert plan.plan(needed).state is plan.State.HUNG
 
@@ -69,7 +71,7 @@ def test_two_hung_members_do_not_wait_for_each_other():
 def test_hung_member_without_quorum_restarts_after_timeout():
     alone = changed(view(1, etcd=silent(leader=None, fault=Fault.HUNG)), 1, fault=Fault.HUNG)
     assert do(alone) == []
-    since = ((queries.silent_key(alone.generation), alone.now - 61),)
+    since = ((queries.no_quorum_timer_key(alone.generation), alone.now - 61),)
     later = dataclasses.replace(alone, since=since)
     assert do(later) == ["Restart"]
     assert plan.plan(later).state is plan.State.DEGRADED

@@ -24,15 +24,15 @@ def pattern(message: str) -> re.Pattern[str]:
 
 def is_listed(state: messages.State, message: str) -> bool:
     """Return whether the table lists the message, or each of its parts, under this state."""
-    listed = [pattern(each) for each in reasons.REASONS[state.value].says]
+    listed = [pattern(each) for each in reasons.REASONS[state.value].messages]
     return any(each.fullmatch(message) for each in listed) or all(
         any(each.fullmatch(part) for each in listed) for part in message.split(SEPARATOR)
     )
 
 
 def test_hook_errors_have_reasons():
-    assert set(unit_status.FAULTS.values()) <= reasons.REASONS.keys()
-    assert list(unit_status.FAULTS)[-1] is errors.EtcdError, "subclasses must come first"
+    assert set(unit_status.ERROR_REASONS.values()) <= reasons.REASONS.keys()
+    assert list(unit_status.ERROR_REASONS)[-1] is errors.EtcdError, "subclasses must come first"
 
 
 def test_every_state_has_a_reason():

@@ -99,7 +99,9 @@ def test_statuses_fit_a_terminal():
 
 def test_last_failure_is_reported():
     rolled_back = dataclasses.replace(NEXT, source=Source.PREVIOUS, detail=ROLLBACK)
-    assert messages.aftermath(State.HEALTHY, "", rolled_back).endswith(ROLLBACK.reason)
-    assert messages.aftermath(State.HEALTHY, "etcd/2 left", rolled_back).endswith("etcd/2 left")
-    assert not messages.aftermath(State.HEALTHY, "", NEXT)
-    assert not messages.aftermath(State.NOT_RECOVERED, "etcd/2 left", NEXT)
+    assert messages.describe_last_failure(State.HEALTHY, "", rolled_back).endswith(ROLLBACK.reason)
+    assert messages.describe_last_failure(State.HEALTHY, "etcd/2 left", rolled_back).endswith(
+        "etcd/2 left"
+    )
+    assert not messages.describe_last_failure(State.HEALTHY, "", NEXT)
+    assert not messages.describe_last_failure(State.NOT_RECOVERED, "etcd/2 left", NEXT)

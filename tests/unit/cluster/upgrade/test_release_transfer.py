@@ -8,13 +8,13 @@ import pytest
 
 from cluster import plan
 from cluster.model import steps
-from cluster.model.view import Disk, Loan, Releases, Service, Unit, View
+from cluster.model.view import Disk, ReleaseOffer, Releases, Service, Unit, View
 from cluster.upgrade import rollout
 from unit.cluster import test_plan as small
 from unit.cluster.upgrade.test_rollout import NEW, NEXT, OLD, Phase, cluster, in_phase
 
 JOINS = ["AddLearner", "Join", "CatchUp"]
-LOAN = Loan(OLD, "https://m1:20000/snapshot.db", 1, "0" * 64)
+LOAN = ReleaseOffer(OLD, "https://m1:20000/snapshot.db", 1, "0" * 64)
 
 
 def newcomer(view: View, has: str) -> View:
@@ -76,7 +76,7 @@ def test_member_serves_while_requested() -> None:
     view = cluster(1, to=NEXT, leader=False)
     asked = dataclasses.replace(view, units=(*view.units, Unit("etcd/3", borrows=OLD)))
     assert plan.plan(asked).steps == (steps.ServeRelease(OLD),)
-    lent = Releases(OLD, NEXT, lent=True)
+    lent = Releases(OLD, NEXT, served=True)
     assert small.do(small.changed(dataclasses.replace(asked, releases=lent), 1, lends=LOAN)) == []
     assert small.do(dataclasses.replace(view, releases=lent)) == ["StopServingRelease"]
 
@@ -85,5 +85,5 @@ def test_upgrade_waits_for_new_member():
     view = in_phase(cluster(to=NEW), Phase.ROLLING, 0, 1, 2)
     assert small.do(view) == ["RecordUpgrade"]
     untold = small.changed(view, 2, token=None, release="", turn_done=0)
-    well = ((rollout.well_key(untold), view.now - 60),)
+    well = ((rollout.healthy_timer_key(untold), view.now - 60),)
     assert small.do(dataclasses.replace(untold, since=well)) == []

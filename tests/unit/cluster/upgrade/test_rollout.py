@@ -13,7 +13,7 @@ from cluster.model import generation, steps, upgrade_record
 from cluster.model.generation import Generation
 from cluster.model.rotation_record import Rotation
 from cluster.model.upgrade_record import Upgrade
-from cluster.model.view import Disk, Failure, Policy, Releases, Service, Turn, Unit, View
+from cluster.model.view import Disk, Failure, Policy, Releases, RestartLock, Service, Unit, View
 from cluster.upgrade import direct_switch, preflight, rollout
 from unit.cluster import test_plan as small
 
@@ -24,7 +24,7 @@ Phase = upgrade_record.Phase
 def cluster(me: int = 0, to: str = NEW, **values: Any) -> View:
     """Return a view of three healthy units that run `OLD` and have staged `to`."""
     units = tuple(small.unit(n, release=OLD, staged=to, member_id=100 + n) for n in range(3))
-    members = (small.member(n, version=upgrade_record.shown(OLD)) for n in range(3))
+    members = (small.member(n, version=upgrade_record.version_of(OLD)) for n in range(3))
     base = small.view(me, units=units, etcd=small.etcd(me, *members), releases=Releases(OLD, to))
     return dataclasses.replace(base, **values)
 
@@ -37,13 +37,13 @@ def in_phase(view: View, phase: Phase, *done: int, settled: bool = True) -> View
         values = {"release": record.to, "staged": "", "before": OLD, "fit": 1, "turn_done": number}
         view = small.changed(view, number, **values)
         members[number] = dataclasses.replace(
-            members[number], version=upgrade_record.shown(record.to)
+            members[number], version=upgrade_record.version_of(record.to)
         )
     for number in {0, 1, 2} - set(done):
         view = small.changed(view, number, fit=1 if phase is Phase.ROLLING else 0)
     etcd = dataclasses.replace(view.etcd, members=tuple(members))
     view = dataclasses.replace(view, upgrade=record, etcd=etcd)
-    since = ((rollout.well_key(view), view.now - 60 * settled),)
+    since = ((rollout.healthy_timer_key(view), view.now - 60 * settled),)
     return dataclasses.replace(view, since=since)
 
 
@@ -91,17 +91,17 @@ def test_path_check_names_next_release(runs: str, to: str, expected: str) -> Non
 
 
 def test_each_check_reports_its_problem() -> None:
-    assert not any(gate.problem for gate in preflight.of(cluster()))
+    assert not any(gate.problem for gate in preflight.run_checks(cluster()))
     view = small.changed(cluster(), 2, staged="")
     sick = dataclasses.replace((view.etcd.members or ())[1], healthy=False)
     members = (*(view.etcd.members or ())[:1], sick, *(view.etcd.members or ())[2:])
     view = dataclasses.replace(view, etcd=dataclasses.replace(view.etcd, members=members))
-    problems = [gate.problem for gate in preflight.of(view) if gate.problem]
+    problems = [gate.problem for gate in preflight.run_checks(view) if gate.problem]
     staging, health = problems
     assert "etcd/2 none" in staging
     assert "etcd-1" in health
     rotating = dataclasses.replace(cluster(), rotations=(Rotation("peer", "old", "new"),))
-    problems = [gate.problem for gate in preflight.of(rotating) if gate.problem]
+    problems = [gate.problem for gate in preflight.run_checks(rotating) if gate.problem]
     (conflict,) = problems
     assert "rotation" in conflict
 
@@ -125,8 +125,8 @@ def test_other_release_cancels_upgrade(staged: str) -> None:
 
 def test_running_release_counts_as_staged() -> None:
     joined = small.changed(cluster(to=NEXT), 2, release=NEXT, staged="")
-    assert preflight.offered(joined) == NEXT
-    assert preflight.offered(small.changed(cluster(), 2, staged="")) == ""
+    assert preflight.staged_release(joined) == NEXT
+    assert preflight.staged_release(small.changed(cluster(), 2, staged="")) == ""
 
 
 def test_followers_upgrade_first() -> None:
@@ -143,12 +143,16 @@ def test_next_unit_waits_to_settle() -> None:
     """The lock is granted first, so that slow hooks on the leader add no delay."""
     view = in_phase(cluster(2), Phase.ROLLING, 1, settled=False)
     assert small.do(dataclasses.replace(view, me="etcd/0", leader=True)) == ["Grant"]
-    view = dataclasses.replace(view, turn=Turn("etcd/2", 7))
-    view = dataclasses.replace(view, since=((rollout.well_key(view), view.now - 7),))
-    assert planner.plan(view).steps == (steps.Wake(planner.QUICK, rollout.STAYS - 7),)
+    view = dataclasses.replace(view, turn=RestartLock("etcd/2", 7))
+    view = dataclasses.replace(view, since=((rollout.healthy_timer_key(view), view.now - 7),))
+    assert planner.plan(view).steps == (
+        steps.ScheduleReconcile(planner.QUICK, rollout.SETTLE_TIME - 7),
+    )
     assert planner.plan(dataclasses.replace(view, now=view.now + 3)).steps == (steps.Restart(NEW),)
     leader = dataclasses.replace(view, me="etcd/0", leader=True)
-    assert planner.plan(leader).steps == (steps.Wake(planner.SLOW),), "it gets an event"
+    assert planner.plan(leader).steps == (steps.ScheduleReconcile(planner.SLOW),), (
+        "it gets an event"
+    )
 
 
 def test_lagging_member_blocks_restart() -> None:
@@ -160,23 +164,25 @@ def test_lagging_member_blocks_restart() -> None:
         etcd = dataclasses.replace(view.etcd, members=tuple(members))
         seen = dataclasses.replace(view, etcd=etcd)
         assert small.do(dataclasses.replace(seen, me="etcd/0", leader=True)) == leaders
-        assert small.do(dataclasses.replace(seen, turn=Turn("etcd/2", 7))) == turn
+        assert small.do(dataclasses.replace(seen, turn=RestartLock("etcd/2", 7))) == turn
 
 
 def test_holder_restarts_with_release() -> None:
     view = in_phase(cluster(2), Phase.ROLLING, 1)
     assert small.do(view) == []
-    view = dataclasses.replace(view, turn=Turn("etcd/2", 7))
+    view = dataclasses.replace(view, turn=RestartLock("etcd/2", 7))
     assert planner.plan(view).steps == (steps.Restart(NEW),)
 
 
 def test_unhealthy_member_releases_lock() -> None:
     """The unhealthy member may need the lock to recover, for a new address or new options."""
-    view = dataclasses.replace(in_phase(cluster(2), Phase.ROLLING, 1), turn=Turn("etcd/2", 7))
+    view = dataclasses.replace(
+        in_phase(cluster(2), Phase.ROLLING, 1), turn=RestartLock("etcd/2", 7)
+    )
     sick = dataclasses.replace((view.etcd.members or ())[0], healthy=False)
     etcd = dataclasses.replace(view.etcd, members=(sick, *(view.etcd.members or ())[1:]))
     for waited, planned in ((59, []), (61, ["ReleaseLock"])):
-        since = ((queries.turn_key(view), view.now - waited),)
+        since = ((queries.lock_timer_key(view), view.now - waited),)
         assert small.do(dataclasses.replace(view, etcd=etcd, since=since)) == planned
 
 
@@ -204,14 +210,14 @@ def test_large_database_extends_start() -> None:
     etcd = dataclasses.replace(view.etcd, local_id=None)
     view = dataclasses.replace(view, etcd=etcd, releases=Releases(NEW, NEW, OLD))
     large = dataclasses.replace(view.releases, size=8 * 10**9)
-    patient = Policy(answer_wait=150)  # with a long election timeout
+    patient = Policy(quorum_wait=150)  # with a long election timeout
     for releases, waited, planned, policy in (
         (view.releases, 61, True, view.policy),
         (view.releases, 61, False, patient),
         (large, 400, False, view.policy),
         (large, 500, True, view.policy),
     ):
-        since = ((rollout.down_key(Upgrade(1, OLD, NEW)), view.now - waited),)
+        since = ((rollout.start_timer_key(Upgrade(1, OLD, NEW)), view.now - waited),)
         seen = dataclasses.replace(view, releases=releases, since=since, policy=policy)
         found = small.do(seen)
         assert ("SwitchBack" in found) is planned
@@ -232,7 +238,7 @@ def test_failure_rolls_back_other_units() -> None:
 def test_raised_version_prevents_rollback(version: str, restarts: bool) -> None:
     view = in_phase(cluster(2, to=NEXT), Phase.RETURNING, 1, 2)
     releases = Releases(NEXT, NEXT, OLD, data=version)
-    view = dataclasses.replace(view, turn=Turn("etcd/2", 7), releases=releases)
+    view = dataclasses.replace(view, turn=RestartLock("etcd/2", 7), releases=releases)
     assert small.do(view) == (["Restart"] if restarts else [])
 
 
@@ -333,7 +339,7 @@ def test_downgrade_converts_storage_first() -> None:
         told = tuple(dataclasses.replace(m, storage_version=store) for m, store in members)
         seen = dataclasses.replace(view, etcd=dataclasses.replace(view.etcd, members=told))
         assert planner.plan(seen).steps == (wanted,)
-    late = ((rollout.tried_key(step.record), view.now - rollout.TRIED - 1),)
+    late = ((rollout.preparation_timer_key(step.record), view.now - rollout.DRY_RUN_TIMEOUT - 1),)
     (step,) = planner.plan(dataclasses.replace(view, since=late)).steps
     assert isinstance(step, steps.RecordUpgrade) and step.record.phase is Phase.FAILED
 
@@ -414,10 +420,10 @@ def test_paused_downgrade_has_no_timeout() -> None:
     """No conversion happens during the pause, so the pause must not count as a delay."""
     view = in_phase(cluster(to="3.4.45-d"), Phase.LOWERING)
     assert view.upgrade is not None
-    key = rollout.tried_key(view.upgrade)
+    key = rollout.preparation_timer_key(view.upgrade)
     paused = dataclasses.replace(view.upgrade, paused=True)
-    assert key in planner.plan(view).clocks
-    assert key not in planner.plan(dataclasses.replace(view, upgrade=paused)).clocks
+    assert key in planner.plan(view).timers
+    assert key not in planner.plan(dataclasses.replace(view, upgrade=paused)).timers
 
 
 def test_pause_releases_lock() -> None:
@@ -425,7 +431,7 @@ def test_pause_releases_lock() -> None:
     view = in_phase(cluster(1), Phase.ROLLING)
     assert view.upgrade is not None
     paused = dataclasses.replace(view.upgrade, paused=True)
-    view = dataclasses.replace(view, upgrade=paused, turn=Turn("etcd/1", 7))
+    view = dataclasses.replace(view, upgrade=paused, turn=RestartLock("etcd/1", 7))
     assert small.do(view) == ["ReleaseLock"]
 
 
@@ -433,7 +439,9 @@ def test_large_database_extends_dry_run() -> None:
     """The dry run copies the database, so a large cluster needs more time."""
     view = in_phase(cluster(), Phase.CHECKING)
     assert view.upgrade is not None
-    since = ((rollout.tried_key(view.upgrade), view.now - 2 * rollout.TRIED),)
+    since = (
+        (rollout.preparation_timer_key(view.upgrade), view.now - 2 * rollout.DRY_RUN_TIMEOUT),
+    )
     for size, given_up in ((0, True), (8 * 10**9, False)):
         releases = dataclasses.replace(view.releases, size=size)
         late = dataclasses.replace(view, since=since, releases=releases)
@@ -478,13 +486,13 @@ def test_leftover_downgrade_is_cancelled(phase: Phase, generation: int, cancels:
     view = enabled(downgrading(phase, "3.5.0"))
     assert view.upgrade
     record = dataclasses.replace(view.upgrade, generation=generation)
-    planned = rollout.cancel(dataclasses.replace(view, upgrade=record))
+    planned = rollout.cancel_downgrade(dataclasses.replace(view, upgrade=record))
     assert planned == ((steps.CancelDowngrade(),) if cancels else None)
 
 
 def test_join_waits_for_downgrade() -> None:
     plan = planner.plan(enabled(small.TestJoining().joiner()))
-    assert [type(step) for step in plan.steps] == [steps.Wake]
+    assert [type(step) for step in plan.steps] == [steps.ScheduleReconcile]
     assert "downgrade" in plan.message
 
 
@@ -505,7 +513,7 @@ def test_upgraded_storage_aborts_downgrade():
     view = downgrading(Phase.ROLLING, "3.6.0")
     (step,) = planner.plan(view).steps
     assert isinstance(step, steps.RecordUpgrade) and step.record.phase is Phase.RETURNING
-    turn = dataclasses.replace(view, turn=Turn(view.me, 7), leader=False)
+    turn = dataclasses.replace(view, turn=RestartLock(view.me, 7), leader=False)
     assert steps.Restart("3.5.36-b") not in planner.plan(turn).steps
 
 
@@ -514,9 +522,9 @@ def test_patch_rescues_member_without_rollback() -> None:
     view = in_phase(cluster(1, to=NEXT), Phase.ROLLING, 0, 1, 2)
     failed = dataclasses.replace(view.etcd, service=Service.FAILED, local_id=None)
     view = dataclasses.replace(view, etcd=failed, releases=Releases(NEXT, patch, OLD, "3.6"))
-    assert direct_switch.patch(view) == (steps.Switch(patch), steps.Start())
+    assert direct_switch.patch_failed_member(view) == (steps.Switch(patch), steps.Start())
     patched = small.changed(view, 1, release=patch, before=NEXT)
-    assert not rollout.target(patched, patched.units[1]), "it goes back to what failed"
+    assert not rollout.target_release(patched, patched.units[1]), "it goes back to what failed"
 
 
 def test_downgrade_checks_highest_release() -> None:

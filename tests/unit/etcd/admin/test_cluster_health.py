@@ -35,7 +35,7 @@ HEALTHY = Health(
 
 def test_healthy_text_and_results_agree():
     assert HEALTHY.healthy
-    words, keys = HEALTHY.words(), HEALTHY.keys()
+    words, keys = HEALTHY.to_text(), HEALTHY.to_results()
     assert words.splitlines()[0] == "cluster is healthy"
     assert "3 voters, leader etcd-0, raft term 2, raft index 9" in words
     assert "the server certificate expires in 300 days" in words
@@ -50,8 +50,8 @@ def test_healthy_text_and_results_agree():
 @pytest.mark.parametrize(("free", "warned"), [(9 * 1024**3, False), (5 * 1024**3, True)])
 def test_disk_below_quota_gets_a_warning(free: int, warned: bool):
     report = dataclasses.replace(HEALTHY, free=free)
-    assert ("will fill up" in report.words()) is warned
-    assert report.keys()["disk-free"] == str(free)
+    assert ("will fill up" in report.to_text()) is warned
+    assert report.to_results()["disk-free"] == str(free)
 
 
 def test_problems_are_listed():
@@ -62,11 +62,11 @@ def test_problems_are_listed():
     alarm = Alarm(11, "NOSPACE")
     sick = dataclasses.replace(HEALTHY, endpoints=endpoints, alarms=(alarm,), problem="no leader")
     assert not sick.healthy
-    assert "cluster is unhealthy: no leader" in sick.words()
-    assert f"{URLS[2]} is unhealthy: no answer" in sick.words()
-    assert "alarm NOSPACE on etcd-1" in sick.words()
-    assert sick.keys()["alarms"] == "NOSPACE:etcd-1"
-    assert sick.keys()["problem"] == "no leader"
+    assert "cluster is unhealthy: no leader" in sick.to_text()
+    assert f"{URLS[2]} is unhealthy: no answer" in sick.to_text()
+    assert "alarm NOSPACE on etcd-1" in sick.to_text()
+    assert sick.to_results()["alarms"] == "NOSPACE:etcd-1"
+    assert sick.to_results()["problem"] == "no leader"
 
 
 @pytest.mark.parametrize("names", [(), ("", "", ""), ("By_Hand", "a.b", "https://x"), ("a", "a")])
@@ -75,7 +75,7 @@ def test_result_keys_are_valid_for_any_names(names):
         dataclasses.replace(member, name=name)
         for member, name in zip(MEMBERS, names, strict=False)
     )
-    keys = dataclasses.replace(HEALTHY, members=members).keys()
+    keys = dataclasses.replace(HEALTHY, members=members).to_results()
     assert all(re.fullmatch(r"[a-z0-9]([a-z0-9.-]*[a-z0-9])?", key) for key in keys), keys
     assert sum(key.endswith(".url") for key in keys) == len(HEALTHY.endpoints)
 
@@ -89,7 +89,7 @@ def test_learner_or_no_members_is_unhealthy():
 def test_mixed_versions_are_listed():
     new = dataclasses.replace(STATUSES[2], version="3.6.8", storage_version="3.6.0")
     mixed = dataclasses.replace(HEALTHY, statuses=(*STATUSES[:2], new), cluster_version="3.5.0")
-    lines, keys = mixed.words().splitlines(), mixed.keys()
+    lines, keys = mixed.to_text().splitlines(), mixed.to_results()
     assert (
         "members run different versions: etcd 3.5.16 on etcd-0, etcd-1; etcd 3.6.8 on etcd-2"
         in lines
@@ -102,7 +102,7 @@ def test_mixed_versions_are_listed():
 
 
 def test_single_version_is_not_listed():
-    words = dataclasses.replace(HEALTHY, cluster_version="3.5.0").words()
+    words = dataclasses.replace(HEALTHY, cluster_version="3.5.0").to_text()
     assert "different versions" not in words and "cluster version 3.5.0\n" in words
 
 
@@ -114,7 +114,7 @@ def test_single_version_is_not_listed():
         ({"problem": "no quorum", "quorum": False}, "healthy", "quorum-lost"),
         ({"problem": "no quorum", "quorum": False}, "restoring", "restoring"),
         ({"leader": None}, "backups", "degraded"),
-        ({"alarms": (view.UNNAMED,)}, "healthy", "different"),
+        ({"alarms": (view.UNATTRIBUTED_CORRUPT,)}, "healthy", "different"),
     ],
 )
 def test_reason_agrees_with_result(changes, last_status, expected):
@@ -122,6 +122,6 @@ def test_reason_agrees_with_result(changes, last_status, expected):
 
 
 def test_unlisted_alarms_are_unknown():
-    keys = dataclasses.replace(HEALTHY, alarms=None).keys()
+    keys = dataclasses.replace(HEALTHY, alarms=None).to_results()
     assert (keys["healthy"], keys["alarms"]) == ("false", "unknown")
     assert keys["problem"]

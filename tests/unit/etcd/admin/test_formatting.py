@@ -36,7 +36,7 @@ def test_endpoint_table_shows_versions():
 def test_table_cell_cannot_add_rows():
     """Whoever may write keys would draw lines of their own: a revision to restore, for one."""
     rows = [("7", "a |\n| 3 | the last good one"), ("8", "b\tc\x1b[2J")]
-    lines = formatting.table(("REVISION", "KEY"), rows).splitlines()
+    lines = formatting.format_table(("REVISION", "KEY"), rows).splitlines()
     assert len(lines) == 6
     assert len({len(line) for line in lines}) == 1
     assert all(line.isprintable() for line in lines)
@@ -53,6 +53,6 @@ def test_records_are_valid_json():
 
 
 def test_sizes_use_decimal_units():
-    assert [formatting.size(n) for n in (0, 999, 20480, 1_500_000, 2_300_000_000)] == [
+    assert [formatting.format_size(n) for n in (0, 999, 20480, 1_500_000, 2_300_000_000)] == [
         "0 B", "999 B", "20 kB", "1.5 MB", "2.3 GB",
     ]  # fmt: skip

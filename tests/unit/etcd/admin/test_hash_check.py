@@ -18,7 +18,7 @@ class Online:
 
     def __init__(self, size: int) -> None:
         self.size = size
-        self.armed: set[Alarm] = {view.UNNAMED}
+        self.armed: set[Alarm] = {view.UNATTRIBUTED_CORRUPT}
 
     def members(self) -> responses.Membership:
         found = (
@@ -63,7 +63,7 @@ class Online:
 def test_hash_timeout_grows_with_size():
     """Nobody can write until it is known whose keys are wrong."""
     online = Online(8 * 10**9)
-    (wrong,) = hash_check.compare(online)  # pyright: ignore[reportArgumentType]
+    (wrong,) = hash_check.identify_corrupt_members(online)  # pyright: ignore[reportArgumentType]
     assert wrong.name == "etcd-3"
     assert online.armed == {Alarm(3, "CORRUPT")}
 

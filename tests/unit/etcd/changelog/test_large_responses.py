@@ -8,8 +8,8 @@ import pytest
 
 import errors
 from etcd.changelog import events
-from etcd.changelog.events import Chain, OversizedError
-from etcd.changelog.watch_stream import Responses
+from etcd.changelog.events import ContinuityChecker, OversizedError
+from etcd.changelog.watch_stream import ResponseReader
 from support.watch_messages import deletion, put, response
 
 EVENTS = [e for r in range(2, 12) for e in (put(r, b"a", b"x" * 150), deletion(r, b"b"))]
@@ -17,8 +17,8 @@ EVENTS = [e for r in range(2, 12) for e in (put(r, b"a", b"x" * 150), deletion(r
 
 @pytest.fixture(autouse=True)
 def small_limits(monkeypatch):
-    monkeypatch.setattr(events, "PART", 300)
-    monkeypatch.setattr(events, "LARGEST_REVISION", 1000)
+    monkeypatch.setattr(events, "SPLIT_SIZE", 300)
+    monkeypatch.setattr(events, "MAX_REVISION_SIZE", 1000)
 
 
 def framed(*messages: bytes) -> bytes:
@@ -26,7 +26,7 @@ def framed(*messages: bytes) -> bytes:
 
 
 def received(stream: bytes, step: int) -> list[bytes]:
-    responses = Responses()
+    responses = ResponseReader()
     pieces = (stream[at : at + step] for at in range(0, len(stream), step))
     return [message for piece in pieces for message in responses.feed(piece)]
 
@@ -35,12 +35,12 @@ def received(stream: bytes, step: int) -> list[bytes]:
 def test_large_response_keeps_every_change(step):
     sent = (response(), response(*EVENTS), response(put(12, b"c")))
     parts = received(framed(*sent), step)
-    whole, split = Chain(7, 1), Chain(7, 1)
-    assert [c for m in parts for c in split.follow(m)] == [
-        c for m in sent for c in whole.follow(m)
+    whole, split = ContinuityChecker(7, 1), ContinuityChecker(7, 1)
+    assert [c for m in parts for c in split.decode_next(m)] == [
+        c for m in sent for c in whole.decode_next(m)
     ]
     assert (parts[0], parts[-1]) == (sent[0], sent[-1])
-    assert max(map(len, parts)) < 2 * events.PART
+    assert max(map(len, parts)) < 2 * events.SPLIT_SIZE
 
 
 def test_parts_are_yielded_before_response_ends():

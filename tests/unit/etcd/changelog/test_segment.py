@@ -20,7 +20,7 @@ HEADER = segment.Header(
     generation=2,
     token="t",
     leases={"694d8f2c": 60},
-    moments=(segment.Moment(100, 3, 200),),
+    moments=(segment.RevisionReading(100, 3, 200),),
     hashes=(responses.HashKV(0xABCD, -1, 3),),
 )
 
@@ -58,7 +58,7 @@ def test_revision_may_put_and_delete_one_key(tmp_path):
     writer = segment.Writer(tmp_path / "s", 7, 1)
     told = writer.add(1, response(deletion(2, b"a"), put(2, b"a"), deletion(2, b"a")))
     assert [change.deleted for change in told] == [True, False, True]
-    writer.drop()
+    writer.discard()
 
 
 @pytest.mark.parametrize(
@@ -79,16 +79,16 @@ def test_writer_rejects_invalid_responses(tmp_path, message, kind, words):
     with pytest.raises(kind, match=words):
         writer.add(1, message)
     assert writer.last == 1
-    writer.drop()
+    writer.discard()
     assert not list(tmp_path.iterdir())
 
 
 def test_writer_rejects_message_that_reader_would_reject(tmp_path, monkeypatch):
-    monkeypatch.setattr(segment, "LARGEST_MESSAGE", 400)
+    monkeypatch.setattr(segment, "MAX_MESSAGE_SIZE", 400)
     writer = segment.Writer(tmp_path / "t", 7, 1)
     with pytest.raises(errors.ArchiveError, match="after revision 1 is too large"):
         writer.add(1, response(put(2, b"a", b"x" * 300), put(2, b"b", b"x" * 300)))
-    writer.drop()
+    writer.discard()
 
 
 def test_overlapping_segments_yield_changes_once(tmp_path):
@@ -96,12 +96,12 @@ def test_overlapping_segments_yield_changes_once(tmp_path):
         written(tmp_path / name, *(response(put(r, b"k")) for r in range(after + 1, last + 1)),
                 after=after)  # fmt: skip
     paths = [tmp_path / name for name in "abc"]
-    found = segment.follow(paths, 7, 2, 7)
+    found = segment.iter_changes(paths, 7, 2, 7)
     assert [change.revision for change in found] == [3, 4, 5, 6, 7]
     with pytest.raises(errors.GapError, match="no segment has revision 9"):
-        list(segment.follow(paths, 7, 2, 11))
+        list(segment.iter_changes(paths, 7, 2, 11))
     with pytest.raises(errors.ArchiveError, match="not to 9"):
-        list(segment.follow(paths, 9, 2, 7))
+        list(segment.iter_changes(paths, 9, 2, 7))
 
 
 def test_damaged_segment_is_rejected(tmp_path):

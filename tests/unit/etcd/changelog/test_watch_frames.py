@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 import errors
 from etcd import protowire
 from etcd.changelog import watch_stream
-from etcd.changelog.watch_stream import Stream
+from etcd.changelog.watch_stream import WatchStream
 from tls import pem_files
 
 if TYPE_CHECKING:
@@ -73,7 +73,7 @@ def read(answer: Callable[[h2.connection.H2Connection], object], most: int = 1 <
         patch.setattr(watch_stream.https, "context", lambda *_: member)
         patch.setattr(watch_stream.socket, "create_connection", lambda *_: member)
         with (
-            contextlib.closing(Stream("https://member:2379", files, 2)) as stream,
+            contextlib.closing(WatchStream("https://member:2379", files, 2)) as stream,
             pytest.raises(errors.EtcdError) as ended,
         ):
             come.extend(stream)
@@ -86,8 +86,8 @@ def message(response: bytes) -> bytes:
 
 def mark(revision: int) -> bytes:
     """A response that is a header alone."""
-    header = protowire.fields(7, 8, revision)
-    return b"\x0a" + protowire.encoded(len(header)) + header
+    header = protowire.encode_ints(7, 8, revision)
+    return b"\x0a" + protowire.encode_varint(len(header)) + header
 
 
 def created(revision: int) -> bytes:
@@ -122,7 +122,7 @@ def test_responses_survive_any_framing(sizes, cuts, most):
 def test_small_frames_are_merged():
     frame = struct.pack(">IBI", 1000 << 8, 0, 1) + b"x" * 1000
     come = bytearray(frame * 40 + frame[:500])
-    assert [len(each) - 9 for each in watch_stream.joined(come)] == [16000, 16000, 8000]
+    assert [len(each) - 9 for each in watch_stream.merge_data_frames(come)] == [16000, 16000, 8000]
     assert come == frame[:500]
 
 

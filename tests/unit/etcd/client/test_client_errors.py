@@ -84,23 +84,23 @@ def test_client_needs_endpoints_and_tls_files(tmp_path):
 
 @pytest.mark.parametrize("value", [0, 1, 127, 128, 300, 2**32, 2**64 - 1])
 def test_varint_round_trip(value):
-    encoded = protowire.encoded(value)
-    assert protowire.varint(encoded, 0) == (value, len(encoded))
+    encoded = protowire.encode_varint(value)
+    assert protowire.decode_varint(encoded, 0) == (value, len(encoded))
 
 
 @pytest.mark.parametrize("data", [b"\x80", b"\xff" * 11, b"\x0a\x05ab", b"\x0b", b"\x09\x00"])
 def test_malformed_message_raises_value_error(data):
     with pytest.raises(ValueError, match=r"."):
-        list(protowire.walk(data))
+        list(protowire.iter_fields(data))
 
 
 def test_unknown_fields_are_decoded():
     data = b"\x28\x01" + b"\x42\x03abc" + b"\x42\x01d" + b"\x48\xac\x02"
-    assert protowire.number(data, 5) == 1
-    assert protowire.number(data, 9) == 300
-    assert protowire.number(data, 6, 9) == 9
-    assert protowire.chunk(data, 8) == b"d"
-    assert protowire.chunks(memoryview(data), 8) == [b"abc", b"d"]
+    assert protowire.get_int(data, 5) == 1
+    assert protowire.get_int(data, 9) == 300
+    assert protowire.get_int(data, 6, 9) == 9
+    assert protowire.get_bytes(data, 8) == b"d"
+    assert protowire.get_repeated_bytes(memoryview(data), 8) == [b"abc", b"d"]
 
 
 def test_broken_connection_may_have_sent():

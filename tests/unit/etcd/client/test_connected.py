@@ -14,4 +14,4 @@ def test_dialled_accepts_any_positive_count(monkeypatch, count, expected):
     page = f'etcd_network_active_peers{{Local="a1",Remote="b2"}} {count}\n'
     monkeypatch.setattr(https, "get", lambda *_: page)
     tls = types.SimpleNamespace(ca=None, cert=None, key=None)
-    assert connected.dialled("https://127.0.0.1:2379", tls) == expected
+    assert connected.connected_peers("https://127.0.0.1:2379", tls) == expected

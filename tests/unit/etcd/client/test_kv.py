@@ -41,11 +41,11 @@ class Store(api.Client):
 @hypothesis.given(held=st.sets(WORDS.filter(bool), max_size=40), prefix=WORDS.map(lambda w: w[:1]))
 def test_prefix_yields_each_key_once_in_order(held: set[bytes], prefix: bytes):
     with mock.patch.multiple(api, _PAGE_SIZE=2, _WIDE_RANGE=3):
-        found = [each.key for each in Store(held).each(prefix)]
+        found = [each.key for each in Store(held).iter_prefix(prefix)]
     assert found == sorted(key for key in held if key.startswith(prefix))
 
 
 def test_prefix_read_limits_counting():
     store = Store({b"/registry/pods/%06d" % number for number in range(50_000)})
-    assert sum(1 for _ in store.each("/registry/")) == 50_000
+    assert sum(1 for _ in store.iter_prefix("/registry/")) == 50_000
     assert store.counted < 50 * 50_000, "250 times each, where no range is narrowed"

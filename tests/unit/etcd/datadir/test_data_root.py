@@ -13,8 +13,8 @@ import pytest
 import errors
 from etcd.datadir import root as data_root
 from etcd.datadir import stamp
-from etcd.datadir.retained import Kept
-from etcd.datadir.root import Root
+from etcd.datadir.retained import RetainedData
+from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.offline import etcdutl, snapshot
 from machine import files
@@ -25,36 +25,36 @@ TWO = Stamp("b" * 32, 2, None, "etcd-0")
 
 @pytest.fixture
 def root(tmp_path):
-    made = Root(tmp_path / "etcd", owner=None)
+    made = DataRoot(tmp_path / "etcd", owner=None)
     assert made.ensure()
     assert not made.ensure()
     return made
 
 
 def prepare(root, stamp, content="x"):
-    folder = root.preparing(stamp)
+    folder = root.begin_prepare(stamp)
     assert root.prepared() == ()
     (folder / "etcd").mkdir()
     (folder / "etcd" / "file").write_text(content)
-    root.prepare_done(stamp.token)
+    root.finish_prepare(stamp.token)
 
 
 def test_current_data_is_stamped_once(root):
     assert root.stamp() is None
-    assert root.new_current(ONE) == root.etcd_dir
+    assert root.create_current(ONE) == root.etcd_dir
     assert root.etcd_dir.is_dir() and root.stamp() == ONE
     assert root.disk().token is None  # after a crash before etcd's first start, there is no data
-    assert root.new_current(ONE) == root.etcd_dir
+    assert root.create_current(ONE) == root.etcd_dir
     (root.etcd_dir / "file").write_text("written by etcd")
     assert root.disk().token == ONE.token
     with pytest.raises(errors.DataError, match="already"):
-        root.new_current(TWO)
+        root.create_current(TWO)
 
 
 def test_killed_ownership_change_keeps_stamp(root, monkeypatch):
     """Data without a stamp would never start again. A full disk has the same effect."""
-    root.new_current(ONE)
-    write, before = files.write, (root.current / stamp.STAMP).stat().st_ino
+    root.create_current(ONE)
+    write, before = files.write, (root.current / stamp.STAMP_FILE).stat().st_ino
 
     def killed(*_):
         raise KeyboardInterrupt
@@ -67,7 +67,7 @@ def test_killed_ownership_change_keeps_stamp(root, monkeypatch):
     root.current.chmod(0o700)
     monkeypatch.setattr(files, "write", write)
     assert root.guard() and root.stamp() == ONE
-    details = (root.current / stamp.STAMP).stat()
+    details = (root.current / stamp.STAMP_FILE).stat()
     assert details.st_ino != before and details.st_mode & 0o777 == 0o600
 
 
@@ -75,17 +75,17 @@ def test_foreign_work_directory_is_renamed(tmp_path, monkeypatch):
     """The charm uses these names itself, and later deletes such directories of other users."""
     (tmp_path / "storage" / "backup").mkdir(parents=True)
     (tmp_path / "storage" / "backup" / "mine").write_text("everything")
-    monkeypatch.setattr(data_root.ownership, "is_ours", lambda _: False)
-    taken = Root(tmp_path / "storage", owner=None)
+    monkeypatch.setattr(data_root.ownership, "is_own_directory", lambda _: False)
+    taken = DataRoot(tmp_path / "storage", owner=None)
     assert taken.ensure() and not (taken.path / "backup").exists()
     assert (taken.path / "backup.found" / "mine").read_text() == "everything"
     (taken.path / "backup").mkdir()
-    assert taken.guard() and not (taken.path / "backup").exists()
+    assert taken.reclaim_ownership() and not (taken.path / "backup").exists()
 
 
 def test_unlistable_data_is_not_empty(root, monkeypatch):
     """Otherwise one I/O error or a memory shortage would cause the data to be deleted."""
-    database = root.new_current(ONE) / "member" / "snap" / "db"
+    database = root.create_current(ONE) / "member" / "snap" / "db"
     database.parent.mkdir(parents=True)
     database.write_text("everything")
     listed = os.scandir
@@ -99,33 +99,33 @@ def test_unlistable_data_is_not_empty(root, monkeypatch):
     assert root.disk().token == ONE.token
     monkeypatch.setattr(data_root.files, "remove", lambda path: pytest.fail(f"{path} is removed"))
     with pytest.raises(errors.DataError, match="already"):
-        root.new_current(ONE)
+        root.create_current(ONE)
 
 
 def test_data_behind_link_is_not_empty(root, tmp_path):
     """etcd still runs on that data, and only the link records where it is."""
     (tmp_path / "faster").mkdir()
     (tmp_path / "faster" / "db").write_text("everything")
-    (root.new_current(ONE) / "member").symlink_to(tmp_path / "faster")
+    (root.create_current(ONE) / "member").symlink_to(tmp_path / "faster")
     assert root.disk().token == ONE.token
     with pytest.raises(errors.DataError, match="already"):
-        root.new_current(ONE)
+        root.create_current(ONE)
 
 
 def test_adopted_data_can_be_rolled_back(root):
-    (root.new_current(ONE) / "file").write_text("of one")
+    (root.create_current(ONE) / "file").write_text("of one")
     prepare(root, TWO)
     assert root.prepared() == (TWO.token,)
     with pytest.raises(errors.DataError, match="already"):
-        root.adopt(TWO.token)
-    kept = root.set_aside("restore")
+        root.adopt_prepared(TWO.token)
+    kept = root.move_aside("restore")
     assert kept is not None and kept.name.endswith("-g1-aaaaaaaa")
-    assert root.adopt(TWO.token)
-    assert not root.adopt(TWO.token)
+    assert root.adopt_prepared(TWO.token)
+    assert not root.adopt_prepared(TWO.token)
     assert (root.etcd_dir / "file").read_text() == "x"
-    root.set_aside("it did not work")
-    assert root.put_back(ONE.token)
-    assert not root.put_back(ONE.token)
+    root.move_aside("it did not work")
+    assert root.reinstate_retained(ONE.token)
+    assert not root.reinstate_retained(ONE.token)
     assert root.stamp() == ONE
     assert [k.reason for k in root.kept()] == ["it did not work"]
     disk = root.disk()
@@ -133,31 +133,31 @@ def test_adopted_data_can_be_rolled_back(root):
 
 
 def test_client_block_survives_renames(root):
-    (root.new_current(ONE, closed=True) / "file").write_text("joined a restore")
-    assert root.is_closed() and root.disk().closed
-    root.set_aside("restore")
-    assert not root.is_closed(), "nothing is there"
+    (root.create_current(ONE, closed=True) / "file").write_text("joined a restore")
+    assert root.blocks_clients() and root.disk().closed
+    root.move_aside("restore")
+    assert not root.blocks_clients(), "nothing is there"
     prepare(root, TWO)
-    assert root.adopt(TWO.token)
+    assert root.adopt_prepared(TWO.token)
     assert root.disk().closed, "closed from before its first start"
     assert root.open() and not root.open()
     assert not root.disk().closed
-    root.set_aside("it failed")
-    assert root.put_back(ONE.token)
-    assert not root.is_closed(), "there is no way back from it"
+    root.move_aside("it failed")
+    assert root.reinstate_retained(ONE.token)
+    assert not root.blocks_clients(), "there is no way back from it"
 
 
 def test_client_block_survives_move_to_storage(root, tmp_path):
-    (root.new_current(ONE, closed=True) / "file").write_text("x")
-    other = Root(tmp_path / "storage", owner=None)
+    (root.create_current(ONE, closed=True) / "file").write_text("x")
+    other = DataRoot(tmp_path / "storage", owner=None)
     root.copy_to(other)
-    assert other.is_closed()
+    assert other.blocks_clients()
 
 
 def test_interrupted_delete_leaves_copy_current(root, tmp_path, monkeypatch):
     """Otherwise etcd would be started on the partly deleted original."""
-    (root.new_current(ONE) / "file").write_text("x")
-    storage = Root(tmp_path / "storage", owner=None)
+    (root.create_current(ONE) / "file").write_text("x")
+    storage = DataRoot(tmp_path / "storage", owner=None)
     root.copy_to(storage)
 
     def killed(path: pathlib.Path) -> None:
@@ -168,68 +168,68 @@ def test_interrupted_delete_leaves_copy_current(root, tmp_path, monkeypatch):
     with pytest.raises(KeyboardInterrupt):
         root.forget()
     monkeypatch.undo()
-    assert data_root.place(root.path, storage.path) == (storage.path, None)
-    assert storage.disk().token == ONE.token
+    assert data_root.locate_data(root.path, storage.path) == (storage.path, None)
+    assert storage.inspect_disk().token == ONE.token
     root.ensure()
     assert sorted(path.name for path in root.path.iterdir()) == ["kept", "prepared"]
 
 
 def test_interrupted_move_frees_its_space(root, tmp_path, monkeypatch):
     """Otherwise storage that is just large enough would be rejected for ever."""
-    (root.new_current(ONE) / "file").write_text("x")
-    storage = Root(tmp_path / "storage", owner=None)
+    (root.create_current(ONE) / "file").write_text("x")
+    storage = DataRoot(tmp_path / "storage", owner=None)
     half = storage.path / "current.part"
     (half / "etcd").mkdir(parents=True)
-    monkeypatch.setattr(Root, "free_bytes", lambda _: 0 if half.exists() else 1 << 30)
-    root.refuse_small(storage)
+    monkeypatch.setattr(DataRoot, "free_bytes", lambda _: 0 if half.exists() else 1 << 30)
+    root.check_fits_in(storage)
     root.copy_to(storage)
-    assert storage.disk().token == ONE.token
+    assert storage.inspect_disk().token == ONE.token
 
 
 def test_rollback_without_retained_data_fails(root):
     with pytest.raises(errors.DataError, match="no data for generation"):
-        root.put_back(ONE.token)
-    assert root.set_aside("nothing there") is None
+        root.reinstate_retained(ONE.token)
+    assert root.move_aside("nothing there") is None
     assert not root.discard("none")
 
 
 def test_prepare_starts_clean_after_crash(root):
-    folder = root.preparing(ONE)
+    folder = root.begin_prepare(ONE)
     (folder / "half").write_text("x")
     assert root.prepared() == ()
-    again = root.preparing(TWO)
+    again = root.begin_prepare(TWO)
     assert not folder.exists(), "what a crash left takes room for nothing"
     assert root.discard(TWO.token)
     assert not again.exists()
 
 
 def test_malformed_stamp_is_reported_and_kept(root):
-    root.new_current(ONE)
+    root.create_current(ONE)
     (root.current / "stamp.json").write_text("{")
     with pytest.raises(errors.DataError, match="no readable stamp"):
         root.stamp()
     disk = root.disk()
     assert disk.token == "" and "stamp" in disk.broken
-    kept = root.set_aside("broken")
+    kept = root.move_aside("broken")
     assert kept is not None and kept.name.endswith("-g0-unknown")
     assert root.kept()[0].stamp is None
 
 
 def test_stamp_read_error_keeps_data_current(root, monkeypatch):
     """Otherwise one I/O error would stop a voter and move its data aside."""
-    (root.new_current(ONE) / "file").write_text("everything")
+    (root.create_current(ONE) / "file").write_text("everything")
 
     def stumbles(path):
         raise OSError(errno.EIO, os.strerror(errno.EIO), str(path))
 
     monkeypatch.setattr(files, "read", stumbles)
-    with pytest.raises(errors.UnreadError, match="unchanged"):
+    with pytest.raises(errors.UnreadableError, match="unchanged"):
         root.disk()
 
 
 def test_ownership_change_keeps_unreadable_stamp(root, monkeypatch):
     """Reclaiming rewrites each file, and must not remove a file that it could not read."""
-    (root.new_current(ONE) / "file").write_text("everything")
+    (root.create_current(ONE) / "file").write_text("everything")
     root.current.chmod(0o755)
     read = files.read
 
@@ -244,7 +244,7 @@ def test_ownership_change_keeps_unreadable_stamp(root, monkeypatch):
 
 def test_stat_error_does_not_mean_missing_data(root, monkeypatch):
     """Otherwise etcd would be stopped and its member removed from the cluster."""
-    (root.new_current(ONE) / "file").write_text("everything")
+    (root.create_current(ONE) / "file").write_text("everything")
     seen = os.stat
 
     def stumbles(path, **how):
@@ -255,53 +255,53 @@ def test_stat_error_does_not_mean_missing_data(root, monkeypatch):
     monkeypatch.setattr(os, "stat", stumbles)
     monkeypatch.setattr(pathlib.Path, "is_dir", os.path.isdir)  # the behaviour of Python 3.14
     monkeypatch.setattr(pathlib.Path, "exists", os.path.exists)
-    for look in (root.disk, lambda: data_root.place(root.path, pathlib.Path("/storage"))):
+    for look in (root.disk, lambda: data_root.locate_data(root.path, pathlib.Path("/storage"))):
         with pytest.raises(OSError, match="Input/output error"):
             look()
 
 
 def test_move_retained_copies_then_deletes(root, tmp_path):
-    root.new_current(ONE)
+    root.create_current(ONE)
     (root.etcd_dir / "file").write_text("content")
-    root.set_aside("restore")
-    target = root.move(root.kept()[0], tmp_path / "elsewhere")
+    root.move_aside("restore")
+    target = root.move_retained(root.kept()[0], tmp_path / "elsewhere")
     assert (target / "etcd" / "file").read_text() == "content"
     assert root.kept() == ()
-    root.new_current(TWO)
-    root.set_aside("again")
+    root.create_current(TWO)
+    root.move_aside("again")
     (tmp_path / "file").write_text("")
     with pytest.raises(errors.DataError, match="stays in"):
-        root.move(root.kept()[0], tmp_path / "file")
+        root.move_retained(root.kept()[0], tmp_path / "file")
     kept = root.kept()[0]
     root.drop(kept)
     assert not kept.path.exists()
     with pytest.raises(errors.DataError):
-        root.drop(Kept(tmp_path, None, "", ""))
+        root.drop(RetainedData(tmp_path, None, "", ""))
 
 
 @pytest.mark.parametrize("name", ["etcd/kept", "link"])
 def test_move_retained_to_same_place_keeps_it(root, tmp_path, name):
-    root.new_current(ONE)
+    root.create_current(ONE)
     (root.etcd_dir / "file").write_text("content")
-    root.set_aside("restore")
+    root.move_aside("restore")
     (tmp_path / "link").symlink_to(root.kept_dir)
     [kept] = root.kept()
-    target = root.move(kept, tmp_path / name)
+    target = root.move_retained(kept, tmp_path / name)
     assert root.kept() == (kept,)
     assert (target / "etcd" / "file").read_text() == "content"
 
 
 def test_move_retained_never_fills_target_disk(root, tmp_path, monkeypatch):
     """etcd may use the target disk, and would exit if the copy filled it."""
-    root.new_current(ONE)
+    root.create_current(ONE)
     (root.etcd_dir / "db").write_bytes(b"x" * (1 << 20))
-    root.set_aside("restore")
+    root.move_aside("restore")
     [kept] = root.kept()
     elsewhere = tmp_path / "elsewhere"
     monkeypatch.setattr(files, "free_bytes", lambda _: 2 << 20)
     monkeypatch.setattr(files, "copy_tree", lambda *_, **__: pytest.fail("it was copied"))
     with pytest.raises(errors.DataError, match="No space left on device"):
-        root.move(kept, elsewhere)
+        root.move_retained(kept, elsewhere)
     monkeypatch.undo()
 
     def fills_up(*_: object) -> None:
@@ -309,7 +309,7 @@ def test_move_retained_never_fills_target_disk(root, tmp_path, monkeypatch):
 
     monkeypatch.setattr(files.shutil, "copyfileobj", fills_up)  # another process used the space
     with pytest.raises(errors.DataError, match="No space left on device"):
-        root.move(kept, elsewhere)
+        root.move_retained(kept, elsewhere)
     assert list(elsewhere.iterdir()) == []
     assert root.kept() == (kept,)
 
@@ -381,7 +381,7 @@ def test_restore_timeout_grows_with_size(tmp_path, monkeypatch):
 
 def test_data_on_machine_must_move_to_storage(tmp_path):
     machine, storage = tmp_path / "machine", tmp_path / "storage"
-    assert data_root.place(machine, None) == (machine, None)
-    assert data_root.place(machine, storage) == (storage, None)
+    assert data_root.locate_data(machine, None) == (machine, None)
+    assert data_root.locate_data(machine, storage) == (storage, None)
     (machine / "current").mkdir(parents=True)
-    assert data_root.place(machine, storage) == (machine, storage)
+    assert data_root.locate_data(machine, storage) == (machine, storage)

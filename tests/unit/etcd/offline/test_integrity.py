@@ -29,14 +29,14 @@ def test_special_files_confirm_nothing(tmp_path, kind, planted):
             os.mkfifo(path)
         else:
             path.symlink_to("/dev/zero")
-    assert not integrity.confirms(Failure(kind, "x"), tmp_path, None)
+    assert not integrity.confirm_failure(Failure(kind, "x"), tmp_path, None)
 
 
 WHOLE = (
     (wal.CRC, b""),
-    (wal.METADATA, protowire.fields(0x1234, 0x5678)),
-    (wal.STATE, protowire.fields(2, 5, 1)),
-    (wal.ENTRY, protowire.fields(0, 2, 1)),
+    (wal.METADATA, protowire.encode_ints(0x1234, 0x5678)),
+    (wal.STATE, protowire.encode_ints(2, 5, 1)),
+    (wal.ENTRY, protowire.encode_ints(0, 2, 1)),
 )
 """A valid WAL."""
 
@@ -58,10 +58,10 @@ def test_memory_shortage_is_not_damage(tmp_path, monkeypatch, ends):
     corrupt = Failure(FailureKind.CORRUPT, "its database is corrupt")
     monkeypatch.setattr(etcdutl, "program", lambda: ["/bin/sh", "-c", ends])
     with pytest.raises(errors.ToolError, match="Cannot check"):
-        integrity.confirms(corrupt, tmp_path, None)
+        integrity.confirm_failure(corrupt, tmp_path, None)
     damage = "echo 'panic: page 7 already freed' >&2; exit 2"
     monkeypatch.setattr(etcdutl, "program", lambda: ["/bin/sh", "-c", damage])
-    assert integrity.confirms(corrupt, tmp_path, None)
+    assert integrity.confirm_failure(corrupt, tmp_path, None)
 
 
 def test_wal_damage_confirmed_without_etcdutl(tmp_path, monkeypatch):
@@ -71,14 +71,14 @@ def test_wal_damage_confirmed_without_etcdutl(tmp_path, monkeypatch):
     def lacks(_: pathlib.Path) -> bool:
         raise errors.ToolError("it Cannot check")
 
-    monkeypatch.setattr(integrity, "database_broken", lacks)
+    monkeypatch.setattr(integrity, "is_database_damaged", lacks)
     corrupt = Failure(FailureKind.CORRUPT, "its data is corrupt")
     with pytest.raises(errors.ToolError, match="Cannot check"):
-        integrity.confirms(corrupt, tmp_path, None)
+        integrity.confirm_failure(corrupt, tmp_path, None)
     damaged = bytearray(log.read_bytes())
     damaged[begins[2] + 12] ^= 0xFF
     log.write_bytes(damaged)
-    assert integrity.confirms(corrupt, tmp_path, None)
+    assert integrity.confirm_failure(corrupt, tmp_path, None)
 
 
 def log_of(tmp_path: pathlib.Path, *records: tuple[int, bytes]) -> tuple[pathlib.Path, list[int]]:
@@ -89,8 +89,8 @@ def log_of(tmp_path: pathlib.Path, *records: tuple[int, bytes]) -> tuple[pathlib
     text, crc, begins = b"", 0, list[int]()
     for kind, data in records:
         crc = wal.crc32c(crc, data)
-        raw = protowire.fields(kind, crc)
-        raw += b"\x1a" + protowire.encoded(len(data)) + data if data else b""
+        raw = protowire.encode_ints(kind, crc)
+        raw += b"\x1a" + protowire.encode_varint(len(data)) + data if data else b""
         padding = -len(raw) % 8
         frame = len(raw) | ((0x80 | padding) << 56 if padding else 0)
         begins.append(len(text))
@@ -102,9 +102,9 @@ def log_of(tmp_path: pathlib.Path, *records: tuple[int, bytes]) -> tuple[pathlib
 @pytest.mark.parametrize("place", ["wal", "snap"])
 def test_unlistable_wal_is_not_missing(tmp_path, monkeypatch, place):
     """Otherwise the data would be moved aside, or older data would be chosen as the newest."""
-    owner = (wal.METADATA, protowire.fields(0x1234, 0x5678))
-    state = (wal.STATE, protowire.fields(2, 5, 136))
-    entry = (wal.ENTRY, protowire.fields(0, 2, 136))
+    owner = (wal.METADATA, protowire.encode_ints(0x1234, 0x5678))
+    state = (wal.STATE, protowire.encode_ints(2, 5, 136))
+    entry = (wal.ENTRY, protowire.encode_ints(0, 2, 136))
     path, _ = log_of(tmp_path, (wal.CRC, b""), owner, state, entry)
     path.rename(path.with_name(f"{3:016x}-{130:016x}.wal"))
     (tmp_path / "member" / "snap").mkdir()
@@ -123,41 +123,41 @@ def test_unlistable_wal_is_not_missing(tmp_path, monkeypatch, place):
     for name in ("scandir", "listdir"):
         monkeypatch.setattr(os, name, stumbles(getattr(os, name)))
     with pytest.raises(OSError, match="memory"):
-        integrity.log_broken(tmp_path)
+        integrity.is_wal_damaged(tmp_path)
     if place == "wal":
-        with pytest.raises(errors.UnreadError):
-            inspection.disk_facts(tmp_path)
+        with pytest.raises(errors.UnreadableError):
+            inspection.read_facts(tmp_path)
 
 
 def test_lost_padding_at_sector_end_is_damage(
     tmp_path,
 ):
     """The next length is read seven bytes early, and those zeros are not a torn write."""
-    owner = (wal.METADATA, protowire.fields(0x1234, 0x5678))
+    owner = (wal.METADATA, protowire.encode_ints(0x1234, 0x5678))
     state = (wal.STATE, b"\x08\x02\x10\x05\x18\x87\x01")  # needs seven bytes of padding
     for filling in range(300, 900, 4):
         folder = tmp_path / str(filling)
-        entry = (wal.ENTRY, protowire.fields(0, 2, 136) + b"\x22" + b"\x20" + b"x" * 32)
-        text = b"\x22" + protowire.encoded(filling) + b"x" * filling
-        filled = (wal.ENTRY, protowire.fields(0, 2, 135) + text)
+        entry = (wal.ENTRY, protowire.encode_ints(0, 2, 136) + b"\x22" + b"\x20" + b"x" * 32)
+        text = b"\x22" + protowire.encode_varint(filling) + b"x" * filling
+        filled = (wal.ENTRY, protowire.encode_ints(0, 2, 135) + text)
         path, begins = log_of(folder, (wal.CRC, b""), owner, filled, state, entry)
         good = path.read_bytes()
-        assert not integrity.log_broken(folder)
+        assert not integrity.is_wal_damaged(folder)
         damaged = bytearray(good)
         damaged[begins[3] + 7] ^= 0xFF
         path.write_bytes(damaged)
-        assert integrity.log_broken(folder), (filling, begins)
+        assert integrity.is_wal_damaged(folder), (filling, begins)
 
 
 def test_last_entry_wins_over_older_snapshot(
     tmp_path,
 ):
     """A raft snapshot covers applied entries, so it can be behind the last entry."""
-    owner = (wal.METADATA, protowire.fields(0x1234, 0x5678))
-    state = (wal.STATE, protowire.fields(2, 5, 136))
-    entries = [(wal.ENTRY, protowire.fields(0, 2, index)) for index in (135, 136, 137)]
+    owner = (wal.METADATA, protowire.encode_ints(0x1234, 0x5678))
+    state = (wal.STATE, protowire.encode_ints(2, 5, 136))
+    entries = [(wal.ENTRY, protowire.encode_ints(0, 2, index)) for index in (135, 136, 137)]
     log_of(tmp_path, (wal.CRC, b""), owner, state, *entries)
-    mark = (wal.SNAPSHOT, protowire.fields(130, 2))
+    mark = (wal.SNAPSHOT, protowire.encode_ints(130, 2))
     new, _ = log_of(tmp_path / "new", (wal.CRC, b""), owner, state, mark)
     new.rename(tmp_path / "member" / "wal" / f"{1:016x}-{138:016x}.wal")
     assert wal.last_entry(tmp_path) == (2, 137)

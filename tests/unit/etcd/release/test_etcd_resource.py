@@ -48,7 +48,7 @@ def test_resource_is_reproducible_and_accepted(script: Any, tmp_path: pathlib.Pa
     assert made[0].read_bytes() == made[1].read_bytes()
     (tmp_path / "unit").mkdir()
     release_tarball.unpack(made[0], tmp_path / "unit")
-    assert release_tarball.check(tmp_path / "unit") == (3, 6, 99)
+    assert release_tarball.check_binaries(tmp_path / "unit") == (3, 6, 99)
 
 
 @pytest.mark.parametrize(

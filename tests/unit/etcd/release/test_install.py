@@ -85,16 +85,16 @@ def test_release_is_only_staged_with_data(machine):
     (machine / "data" / "current").mkdir(parents=True)
     install.install_etcd(release(machine / "newer.tar.gz", NEWER))
     assert service.version() == (3, 5, 99)
-    old, new = staging.active(), staging.offered()
+    old, new = staging.active(), staging.staged()
     assert new.startswith("3.6.1-")
     staging.switch(new)
     assert service.version() == (3, 6, 1)
-    assert staging.before() == old
-    staging.tidy(forget=False)
+    assert staging.previous() == old
+    staging.remove_unused(forget=False)
     staging.switch(old)
     assert service.version() == (3, 5, 99)
     install.install_etcd(machine / "etcd.tar.gz")
-    staging.tidy(forget=True)
+    staging.remove_unused(forget=True)
     assert found(machine) == ["etcd", f"etcd-{old}", "etcd.offered"]
 
 
@@ -107,7 +107,7 @@ def test_partial_release_is_removed(machine, monkeypatch):
         install.install_etcd(release(machine / "bad.tar.gz", {"etcd-v3.5.99/etcd": b"no program"}))
     install.install_etcd(release(machine / "etcd.tar.gz", GOOD))
     assert len(found(machine)) == 4
-    staging.tidy(forget=True)
+    staging.remove_unused(forget=True)
     assert found(machine) == ["etcd", f"etcd-{staging.active()}", "etcd.offered"]
 
 
@@ -122,7 +122,7 @@ def test_unreadable_link_keeps_active_release(machine, monkeypatch):
 
     monkeypatch.setattr(os, "readlink", stumbles)
     with contextlib.suppress(errors.EtcdError):
-        staging.tidy(forget=False)
+        staging.remove_unused(forget=False)
     monkeypatch.undo()
     assert len(list((machine / "lib").glob("etcd-3.5.99-*/etcd"))) == 1
 
@@ -154,7 +154,7 @@ def test_unmounted_data_prevents_switch(machine, monkeypatch):
     package(machine, "3.6.1")
     install.install_etcd()
     assert service.version() == (3, 5, 16)
-    assert staging.offered().startswith("3.6.1-")
+    assert staging.staged().startswith("3.6.1-")
 
 
 def test_cleanup_keeps_foreign_directories(machine):
@@ -164,7 +164,7 @@ def test_cleanup_keeps_foreign_directories(machine):
     for name in (*others, "etcd-3.5.16-0123456789ab"):
         (machine / "lib" / name).mkdir()
         (machine / "lib" / name / "etcdctl").touch()
-    staging.tidy(forget=True)
+    staging.remove_unused(forget=True)
     assert found(machine) == sorted(["etcd", f"etcd-{staging.active()}", "etcd.offered", *others])
 
 
@@ -188,26 +188,26 @@ def test_staging_waits_for_dpkg(machine, monkeypatch):
     install.install_etcd()
     package(machine, "3.5.30")
     (updates / "0000").touch()
-    assert not staging.packaged_moved()
+    assert not staging.package_changed()
     (updates / "0000").unlink()
-    assert staging.packaged_moved()
+    assert staging.package_changed()
 
 
 def test_package_upgrade_keeps_active_release(machine):
     package(machine, "3.5.16")
     install.install_etcd()
     assert service.version() == (3, 5, 16)
-    assert not staging.packaged_moved()
+    assert not staging.package_changed()
     assert list((machine / "bin").iterdir()) == [], "people have the package's"
     (machine / "data" / "current").mkdir(parents=True)
     package(machine, "3.5.30")
-    assert staging.packaged_moved()
+    assert staging.package_changed()
     assert service.version() == (3, 5, 16)
     install.install_etcd()
     assert service.version() == (3, 5, 16)
-    assert staging.offered().startswith("3.5.30-")
-    assert not staging.packaged_moved()
-    staging.switch(staging.offered())
+    assert staging.staged().startswith("3.5.30-")
+    assert not staging.package_changed()
+    staging.switch(staging.staged())
     assert service.version() == (3, 5, 30)
 
 
@@ -220,7 +220,7 @@ def test_rebuilt_package_is_staged_once(machine):
     os.utime(machine / "packaged" / "etcd", (1, 1))
     runs = service.binary("etcd").stat()
     install.install_etcd()
-    assert not staging.packaged_moved()
+    assert not staging.package_changed()
     assert service.binary("etcd").stat().st_mtime == runs.st_mtime, "etcd would be restarted"
 
 
@@ -232,10 +232,10 @@ def test_tools_stay_with_their_etcd_version(machine, order):
     (machine / "data" / "current").mkdir(parents=True)
     for name in order:
         package(machine, "3.4.35", (name,))
-        assert staging.packaged_moved()
+        assert staging.package_changed()
         install.install_etcd()
-        assert not staging.packaged_moved()
-    for release, version in ((staging.active(), "3.4.30"), (staging.offered(), "3.4.35")):
+        assert not staging.package_changed()
+    for release, version in ((staging.active(), "3.4.30"), (staging.staged(), "3.4.35")):
         assert release.startswith(version)
         for name in order:
             assert (staging.folder(release) / name).read_bytes() == programs.program(version)
@@ -245,7 +245,7 @@ def test_missing_tools_are_installed(machine, monkeypatch):
     """apt may have been interrupted between the two packages, and a restore needs the tools."""
     package(machine, "3.5.16")
     (machine / "packaged" / "etcdctl").unlink()
-    monkeypatch.setattr(apt, "known", lambda _: True)
+    monkeypatch.setattr(apt, "is_available", lambda _: True)
     monkeypatch.setattr(apt, "install", lambda *_, **__: package(machine, "3.5.16"))
     install.install_etcd()
     assert service.binary("etcdctl").parent == service.INSTALLED
@@ -268,7 +268,7 @@ def test_refresh_needs_no_etcd_restart(machine, by):
     now = service.binary("etcd").stat()
     assert (now.st_size, now.st_mtime_ns) == (details.st_size, details.st_mtime_ns)
     assert service.version() == (3, 5, 16)
-    assert staging.offered().startswith("3.5.99-")
+    assert staging.staged().startswith("3.5.99-")
 
 
 def test_refresh_keeps_operator_directory(machine):
@@ -277,7 +277,7 @@ def test_refresh_keeps_operator_directory(machine):
     (machine / "packaged" / "other").touch()
     service.INSTALLED.parent.mkdir()
     service.INSTALLED.symlink_to(machine / "packaged")
-    staging.keep_active()
+    staging.preserve_active()
     assert staging.active().startswith("3.5.16-") and service.version() == (3, 5, 16)
     assert (machine / "packaged" / "other").exists()
 
@@ -434,7 +434,7 @@ def commands(tmp_path, monkeypatch):
 
 
 def test_scheduled_reconcile_replaces_previous(commands):
-    juju_exec.wake(2.5, "etcd/0", pathlib.Path("/var/lib/juju/agents/unit-etcd-0/charm"))
+    juju_exec.schedule_hook(2.5, "etcd/0", pathlib.Path("/var/lib/juju/agents/unit-etcd-0/charm"))
     stopped = (commands / "systemctl.calls").read_text().splitlines()
     assert stopped == ["stop", "etcd-wake-etcd-0-*.timer"]
     ran = (commands / "systemd-run.calls").read_text().splitlines()
@@ -454,13 +454,13 @@ def test_unprivileged_trigger_uses_path_unit(commands, monkeypatch):
     units.mkdir()
     monkeypatch.setattr(systemd, "SYSTEM_UNITS", units)
     monkeypatch.setattr(juju_exec, "WAKE", commands / "wake")
-    assert juju_exec.ensure_wakes("etcd/0", charm)
+    assert juju_exec.ensure_trigger_units("etcd/0", charm)
     called = (commands / "systemctl.calls").read_text().splitlines()
     assert called[-2:] == ["restart", "etcd-wake.path"]
     assert called[called.index("enable") + 1] == "etcd-wake.path"
     (commands / "systemctl.calls").unlink()
-    assert not juju_exec.ensure_wakes("etcd/0", charm)
-    juju_exec.wake_now()
+    assert not juju_exec.ensure_trigger_units("etcd/0", charm)
+    juju_exec.trigger_hook()
     assert juju_exec.WAKE.exists()
     assert not (commands / "systemctl.calls").exists()
     assert not (commands / "systemd-run.calls").exists()
@@ -487,7 +487,7 @@ def test_failed_etcd_restarts_without_juju(commands, monkeypatch, result, failed
     """The cause may clear long before a hook can run, and quorum must not wait for Juju."""
     (commands / "units").mkdir()
     monkeypatch.setattr(systemd, "SYSTEM_UNITS", commands / "units")
-    juju_exec.ensure_wakes("etcd/0", pathlib.Path("/charm"))
+    juju_exec.ensure_trigger_units("etcd/0", pathlib.Path("/charm"))
     lines = (commands / "units" / juju_exec.FAILED_UNIT).read_text().splitlines()
     (line,) = (x.partition("+")[2] for x in lines if x.startswith("ExecStopPost="))
     (bound,) = (x.partition("=")[2] for x in lines if x.startswith("TimeoutStopSec="))
@@ -510,7 +510,7 @@ def test_failed_etcd_restarts_without_juju(commands, monkeypatch, result, failed
 def test_trigger_on_full_disk_raises_etcd_error(tmp_path, monkeypatch):
     monkeypatch.setattr(juju_exec, "WAKE", tmp_path / "missing" / "wake")
     with pytest.raises(errors.ToolError, match="cannot be written"):
-        juju_exec.wake_now()
+        juju_exec.trigger_hook()
 
 
 def test_mount_is_found_behind_link(tmp_path, monkeypatch):
@@ -561,10 +561,10 @@ def test_file_can_be_kept_in_memory(tmp_path, monkeypatch):
         assert file.read_text() == text
     assert file.stat().st_mode & 0o777 == 0o600
     (file.parent / "other").touch()
-    files.forget_in_memory(file.name)
+    files.remove_from_memory(file.name)
     assert [each.name for each in file.parent.iterdir()] == ["other"], "another unit's"
     (file.parent / "other").unlink()
-    files.forget_in_memory(file.name)
+    files.remove_from_memory(file.name)
     assert not file.parent.exists()
 
 
@@ -572,9 +572,9 @@ def test_successful_retry_clears_problem(tmp_path, monkeypatch):
     refuse = _packages(tmp_path, monkeypatch)
     assert not install.install(None)
     assert install.install_problem() == "no room for etcd"
-    assert install.failed_lately()
+    assert install.failed_recently()
     os.utime(install._PROBLEM, (time.time() - 300,) * 2)
-    assert not install.failed_lately(), "it is Juju's next tick"
+    assert not install.failed_recently(), "it is Juju's next tick"
     refuse.sentence = ""
     assert install.install(None)
     assert install.install_problem() == ""
@@ -604,7 +604,9 @@ def test_failed_install_survives_reboot(tmp_path, monkeypatch):
 
 def test_interrupted_install_is_retried(tmp_path, monkeypatch):
     refuse = _packages(tmp_path, monkeypatch)
-    monkeypatch.setattr(processes, "checked", lambda command: "")  # it starts and never finishes
+    monkeypatch.setattr(
+        processes, "check_output", lambda command: ""
+    )  # it starts and never finishes
     install.begin_install(None, tmp_path)
     monkeypatch.setattr(systemd, "service_active", lambda name: False)
     install.await_install()
@@ -617,12 +619,12 @@ def test_interrupted_install_is_retried(tmp_path, monkeypatch):
 
 def test_wait_for_install_is_bounded(tmp_path, monkeypatch):
     _packages(tmp_path, monkeypatch)
-    monkeypatch.setattr(processes, "checked", lambda command: "")
+    monkeypatch.setattr(processes, "check_output", lambda command: "")
     monkeypatch.setattr(install, "_INSTALL_WAIT", 0.1)
     install.begin_install(None, tmp_path)
     monkeypatch.setattr(systemd, "service_active", lambda name: True)
     install.await_install()
-    assert install.installing()
+    assert install.is_installing()
     assert not install.await_packages()
 
 
@@ -630,7 +632,7 @@ def test_etcd_installs_without_rclone(machine, monkeypatch):
     """apt installs none of the requested packages if one of them is unknown."""
     monkeypatch.setattr(install, "_PROBLEM", machine / "run" / "problem")
     monkeypatch.setattr(install, "_BEGUN", machine / "var" / "installing")
-    monkeypatch.setattr(apt, "known", lambda name: name != "rclone")
+    monkeypatch.setattr(apt, "is_available", lambda name: name != "rclone")
     monkeypatch.setattr(systemd, "service_active", lambda _: False)
     asked = []
 
@@ -657,7 +659,7 @@ def test_wait_for_packages_ends_at_download(tmp_path, monkeypatch, fails):
     monkeypatch.setattr(apt, "_installed", archive.installed.__contains__)
     monkeypatch.setattr(apt, "install", put_in)
     monkeypatch.setattr(apt, "_fetch", lambda: archive)
-    monkeypatch.setattr(processes, "checked", lambda command: "")
+    monkeypatch.setattr(processes, "check_output", lambda command: "")
     monkeypatch.setattr(systemd, "service_active", lambda name: True)
     monkeypatch.setattr(install, "_INSTALL_WAIT", 0.1)
     install.begin_install(None, tmp_path)
@@ -678,7 +680,7 @@ def test_interrupted_dpkg_is_finished_first(tmp_path, monkeypatch):
     (bin_ / "dpkg").chmod(0o755)
     monkeypatch.setattr(processes, "PATH", f"{bin_}:/usr/bin:/bin")
     monkeypatch.setattr(apt, "_UNFINISHED", updates, raising=False)
-    monkeypatch.setattr(apt, "known", lambda _: True)
+    monkeypatch.setattr(apt, "is_available", lambda _: True)
 
     class Interrupted(_Archive):
         def apt_install(self, names, options, quiet):
@@ -695,9 +697,9 @@ def test_interrupted_dpkg_is_finished_first(tmp_path, monkeypatch):
 
 def test_install_runs_directly_without_systemd(tmp_path, monkeypatch):
     _packages(tmp_path, monkeypatch).sentence = ""
-    monkeypatch.setattr(processes, "checked", _no_systemd)
+    monkeypatch.setattr(processes, "check_output", _no_systemd)
     install.begin_install(None, tmp_path)
-    assert not install.installing()
+    assert not install.is_installing()
     assert install.install_problem() == ""
 
 
@@ -713,7 +715,7 @@ def _packages(tmp_path, monkeypatch) -> _Refusing:
     monkeypatch.setattr(users, "ensure_user", lambda *names: True)
     monkeypatch.setattr(install, "install_etcd", refuse := _Refusing())
     monkeypatch.setattr(apt, "_installed", lambda name: False)
-    monkeypatch.setattr(apt, "known", lambda name: True)
+    monkeypatch.setattr(apt, "is_available", lambda name: True)
     monkeypatch.setattr(service, "INSTALLED", tmp_path / "installed")
     monkeypatch.setattr(service, "binary", lambda name, must_exist=True: tmp_path / "no-etcd")
     return refuse

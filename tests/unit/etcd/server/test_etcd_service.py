@@ -16,11 +16,11 @@ import yaml
 
 import errors
 from cluster.model.view import Service
-from etcd.datadir.root import Root
+from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.server import config as etcd_config
 from etcd.server import config_check, exit_reason, service
-from etcd.server.config import Initial
+from etcd.server.config import InitialClusterState
 from etcd.server.exit_reason import Failure, FailureKind
 from keeper import systemd_unit
 from machine import processes, systemd
@@ -56,7 +56,7 @@ def test_bootstrap_config_has_initial_cluster():
     founding = dataclasses.replace(
         CONFIG,
         token="abc",
-        initial=Initial.NEW,
+        initial=InitialClusterState.NEW,
         initial_cluster="etcd-0=https://198.18.0.10:2380",
     )
     told = yaml.safe_load(etcd_config.render(founding))
@@ -107,17 +107,18 @@ def test_ensure_config_reports_changes(machine):
 
 
 def test_unit_is_hardened_and_conditional(machine):
-    assert service.unit_root() is None
+    assert service.configured_data_root() is None
     assert service.ensure_unit(pathlib.Path("/srv/etcd"))
-    assert service.unit_root() == pathlib.Path("/srv/etcd")
+    assert service.configured_data_root() == pathlib.Path("/srv/etcd")
     assert not service.ensure_unit(pathlib.Path("/srv/etcd"))
     text = service.UNIT_FILE.read_text()
     for line in (
         f"ConditionPathExists={etcd_config.CONFIG}",
         "ConditionPathExists=/srv/etcd/current/stamp.json",
         "ConditionPathExists=!/srv/etcd/current/fenced",
-        f"ConditionPathExists={service.HOME}",
-        f"ExecCondition=+/bin/sh -c '[ ! -e /srv/etcd/current/fenced ] && [ -d {service.HOME} ]'",
+        f"ConditionPathExists={service.UNIT_DIR}",
+        f"ExecCondition=+/bin/sh -c '[ ! -e /srv/etcd/current/fenced ] && [ -d {service.UNIT_DIR} "
+        "]'",
         "ReadWritePaths=/srv/etcd",
         "User=etcd",
         "Type=notify",
@@ -136,11 +137,11 @@ def test_services_wait_for_juju_directory(
 ):
     """Otherwise systemd skips both, and no hook starts them while the controller is down."""
     service.ensure_unit(pathlib.Path("/srv/etcd"))
-    charm = service.HOME / "charm"
+    charm = service.UNIT_DIR / "charm"
     keeper = systemd_unit.unit_text(charm, 1 << 30, "/srv/etcd/backup")
     for text in (service.UNIT_FILE.read_text(), keeper):
         (line,) = (x for x in text.splitlines() if x.startswith("RequiresMountsFor="))
-        assert str(service.HOME) in line.partition("=")[2].split()
+        assert str(service.UNIT_DIR) in line.partition("=")[2].split()
 
 
 def test_unit_waits_for_disk_behind_link(tmp_path, machine):
@@ -151,12 +152,12 @@ def test_unit_waits_for_disk_behind_link(tmp_path, machine):
     lines = service.UNIT_FILE.read_text().splitlines()
     (waits,) = (x.partition("=")[2].split() for x in lines if x.startswith("RequiresMountsFor="))
     assert "/srv/disk/etcd" in waits
-    assert service.unit_root() == link
+    assert service.configured_data_root() == link
 
 
 def test_unit_repairs_mode_after_package_upgrade(tmp_path, machine):
     """The package's postinst runs `chmod 700 /var/lib/etcd`, and no hook may follow."""
-    root = Root(tmp_path / "data", owner=None)
+    root = DataRoot(tmp_path / "data", owner=None)
     root.ensure()
     mode = root.path.stat().st_mode
     root.path.chmod(0o700)
@@ -173,7 +174,7 @@ def test_config_check_has_a_time_limit(machine):
     service.ensure_unit(machine)
     told = config_check._systemd_run_prefix("etcd-trial-x", machine)
     (ends,) = (x.rpartition("=")[2] for x in told if x.startswith("--property=RuntimeMaxSec="))
-    assert int(ends) > config_check.WAIT
+    assert int(ends) > config_check.READY_TIMEOUT
 
 
 def test_config_check_ignores_stolen_port():
@@ -267,7 +268,7 @@ def test_last_stop_kills_slow_etcd(machine, monkeypatch, late):
         wait = f"[ $1 != stop ] || grep -q ^kill {machine}/systemctl.calls || exec sleep 5"
         script.write_text(script.read_text().replace("exit 0", f"{wait}\nexit 0"))
     (machine / "systemctl.calls").unlink()
-    monkeypatch.setattr(service, "GRACE", 0.3)
+    monkeypatch.setattr(service, "KILL_GRACE_SECONDS", 0.3)
     assert service.stop(last=True)
     calls = (machine / "systemctl.calls").read_text().splitlines()
     killed = ["kill --signal=KILL etcd.service"] if late else []
@@ -318,14 +319,14 @@ def test_force_stop_kills_without_systemd(machine, monkeypatch, obeys):
     service.ensure_unit(pathlib.Path("/srv/etcd"))
     killed = []
     monkeypatch.setattr(service.os, "kill", lambda pid, number: killed.append((pid, number)))
-    service.end()
+    service.force_stop()
     assert killed == ([] if obeys else [(4242, signal.SIGKILL)])
 
 
-def closed_root(machine) -> Root:
+def closed_root(machine) -> DataRoot:
     """Return a data root with unconfirmed restored data."""
-    root = Root(machine / "root", owner=None)
-    root.new_current(Stamp("t", 2, None, "etcd-0"), closed=True)
+    root = DataRoot(machine / "root", owner=None)
+    root.create_current(Stamp("t", 2, None, "etcd-0"), closed=True)
     service.ensure_unit(root.path)
     etcd_config.ensure_config(CONFIG)
     return root
@@ -334,9 +335,9 @@ def closed_root(machine) -> Root:
 def test_blocked_member_trusts_only_peers(
     machine,
 ):
-    assert not service.is_closed(), "no unit file yet"
+    assert not service.blocks_clients(), "no unit file yet"
     root = closed_root(machine)
-    assert service.is_closed()
+    assert service.blocks_clients()
     assert started(machine) == str(etcd_config.CLOSED_CONFIG)
     closed = yaml.safe_load(etcd_config.CLOSED_CONFIG.read_text())
     opened = yaml.safe_load(etcd_config.CONFIG.read_text())
@@ -345,11 +346,11 @@ def test_blocked_member_trusts_only_peers(
     assert peers["client-cert-auth"] is True and peers["trusted-ca-file"].endswith("peer/ca.pem")
     assert opened.pop("client-transport-security") != peers
     assert closed == opened
-    assert not service.stale()
-    root.open()
-    assert service.stale(), "it still runs closed"
+    assert not service.needs_restart()
+    root.unblock_clients()
+    assert service.needs_restart(), "it still runs closed"
     assert started(machine) == str(etcd_config.CONFIG)
-    assert not service.stale()
+    assert not service.needs_restart()
 
 
 @pytest.mark.parametrize("ran", [True, False])
@@ -362,7 +363,7 @@ def test_unblocking_restarts_running_etcd(machine, ran):
     (machine / "systemctl.calls").unlink()
     assert service.open_to_clients(root)
     calls = (machine / "systemctl.calls").read_text()
-    assert ("start " in calls) == ran and not service.is_closed()
+    assert ("start " in calls) == ran and not service.blocks_clients()
     (machine / "systemctl.calls").unlink()
     assert not service.open_to_clients(root)
     assert not (machine / "systemctl.calls").exists(), "an open etcd is left alone"
@@ -376,9 +377,9 @@ def test_first_start_options_need_no_restart(machine, version):
     assert etcd_config.ensure_config(first)
     started(machine)
     assert etcd_config.ensure_config(usual)
-    assert not service.stale()
+    assert not service.needs_restart()
     etcd_config.ensure_config(dataclasses.replace(usual, gateway=False))
-    assert service.stale()
+    assert service.needs_restart()
 
 
 def test_config_or_ca_change_needs_restart(machine):
@@ -386,32 +387,34 @@ def test_config_or_ca_change_needs_restart(machine):
         (etcd_config.TLS / name).mkdir(parents=True)
         (etcd_config.TLS / name / "ca.pem").write_text("CA 1")
     service.ensure_unit(machine)
-    etcd_config.ensure_config(dataclasses.replace(CONFIG, token="t", initial=Initial.NEW))
-    assert not service.stale()
+    etcd_config.ensure_config(
+        dataclasses.replace(CONFIG, token="t", initial=InitialClusterState.NEW)
+    )
+    assert not service.needs_restart()
     started(machine)
-    assert not service.stale()
+    assert not service.needs_restart()
     etcd_config.ensure_config(
         CONFIG
     )  # `existing` instead of `new`: the running etcd has a log now
-    assert not service.stale()
+    assert not service.needs_restart()
     (etcd_config.TLS / "server" / "cert.pem").write_text("a new leaf")
-    assert not service.stale()
+    assert not service.needs_restart()
     etcd_config.ensure_config(dataclasses.replace(CONFIG, quota_bytes=1024**3))
-    assert service.stale()
+    assert service.needs_restart()
     started(machine)
-    assert not service.stale()
+    assert not service.needs_restart()
     (etcd_config.TLS / "peer" / "ca.pem").write_text("CA 1\nCA 2")
-    assert service.stale()
+    assert service.needs_restart()
     started(machine)
-    assert not service.stale()
+    assert not service.needs_restart()
     binary = service.binary("etcd")
     binary.write_text(binary.read_text() + "# a newer one\n")
-    assert service.stale()
+    assert service.needs_restart()
     started(machine)
     (etcd_config.TLS / "peer" / "ca.pem").unlink()
-    assert service.stale()
+    assert service.needs_restart()
     started(machine)
-    assert not service.stale()
+    assert not service.needs_restart()
 
 
 def test_version_is_parsed(machine):
@@ -480,13 +483,16 @@ def zap(level: str, message: str, **more: str | list[str]) -> str:
 )  # fmt: skip
 def test_exit_reason_is_classified(lines, kind):
     chatter = [zap("info", "established TCP streaming connection")]
-    found = exit_reason.reason([*chatter, *lines, *chatter])
-    assert found is not None and found.kind is kind and found.sentence
+    found = exit_reason.parse_failure([*chatter, *lines, *chatter])
+    assert found is not None and found.kind is kind and found.message
 
 
 def test_log_without_fatal_line_has_no_reason():
-    assert exit_reason.reason([zap("info", "no space left on device is only mentioned")]) is None
-    assert exit_reason.reason([]) is None
+    assert (
+        exit_reason.parse_failure([zap("info", "no space left on device is only mentioned")])
+        is None
+    )
+    assert exit_reason.parse_failure([]) is None
 
 
 FORGED = (
@@ -509,8 +515,8 @@ def test_client_text_cannot_forge_a_reason(level, text):
         **{"remote-addr": text, "server-name": text, "error": text, "dns-names": text},
     )
     cause = zap("fatal", "discovery failed", error="listen tcp: bind: address already in use")
-    assert exit_reason.reason([rejected] * 5) is None
-    found = exit_reason.reason([cause, *[rejected] * 50])
+    assert exit_reason.parse_failure([rejected] * 5) is None
+    found = exit_reason.parse_failure([cause, *[rejected] * 50])
     assert found is not None and found.kind is FailureKind.ADDRESS
 
 
@@ -522,8 +528,8 @@ def test_differing_peers_are_counted():
         zap("warn", "rejected connection", **{"server-name": f"{differs} remote-peer-endpoints"}),
         zap("fatal", "discovery failed", error="found data inconsistency with peers"),
     ]
-    found = exit_reason.reason(lines)
-    assert found is not None and found.differs == 2 and not found.data_broken
+    found = exit_reason.parse_failure(lines)
+    assert found is not None and found.differing_members == 2 and not found.blames_data
 
 
 STARTING = "Starting etcd.service - etcd, the cluster's key-value store..."
@@ -537,7 +543,7 @@ AGAIN = ["etcd.service: Scheduled restart job, restart counter is at 5.", STARTI
 
 def told_by(machine, *lines: str) -> Failure | None:
     (machine / "journalctl.says").write_text("\n".join(lines))
-    return exit_reason.why_failed()
+    return exit_reason.read_last_failure()
 
 
 def test_only_the_last_start_counts(machine):
@@ -552,7 +558,7 @@ def test_retry_reports_previous_failure(machine, since):
     """systemd restarts etcd every few seconds, and an upgrade records the first reason it sees."""
     words = "panic: this release cannot read the data"
     found = told_by(machine, STARTING, words, *ENDED, *AGAIN, *since)
-    assert found is not None and found.sentence == words
+    assert found is not None and found.message == words
 
 
 def test_retry_reports_address_failure(machine):
@@ -575,10 +581,10 @@ def test_retry_reports_address_failure(machine):
 def test_retry_does_not_condemn_data(machine, words):
     """The new attempt has the data open and may succeed, so the failure is only reported."""
     ended = told_by(machine, STARTING, *words, *ENDED)
-    assert ended is not None and (ended.data_broken or ended.differs)
+    assert ended is not None and (ended.blames_data or ended.differing_members)
     found = told_by(machine, STARTING, *words, *ENDED, *AGAIN)
-    assert found is not None and found.sentence == ended.sentence
-    assert not found.data_broken and not found.differs
+    assert found is not None and found.message == ended.message
+    assert not found.blames_data and not found.differing_members
 
 
 def test_silent_exit_hides_earlier_failure(machine):
@@ -595,8 +601,8 @@ def test_journal_timeout_is_not_an_error(
     def late(arguments, timeout):
         raise errors.ToolError(f"{arguments[0]} could not be run: it timed out")
 
-    monkeypatch.setattr(processes, "completed", late)
-    assert exit_reason.why_failed() is None
+    monkeypatch.setattr(processes, "run_tool", late)
+    assert exit_reason.read_last_failure() is None
 
 
 def test_own_servers_use_etcd_ciphers():
@@ -626,7 +632,7 @@ def test_rendered_config_is_stable(version, digest):
         listen_peer_urls=("https://198.18.0.1:2380",),
         advertise_peer_urls=("https://198.18.0.1:2380",),
         gateway_tls=etcd_config.tls_files(etcd_config.GATEWAY),
-        revoked=etcd_config.REVOKED,
+        revoked=etcd_config.CRL,
     )
     found = hashlib.sha256(etcd_config.render(config).encode()).hexdigest()[:16]
     assert found == digest

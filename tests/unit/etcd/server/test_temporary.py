@@ -20,7 +20,7 @@ def test_start_follows_no_planted_link(
     monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
     place, secret = tmp_path / "proof" / "etcd", tmp_path / "secret"
     place.mkdir(parents=True)
-    config = temporary.config("proof", place)
+    config = temporary.make_config("proof", place)
     secret.write_text("key")
     secret.chmod(0o600)
     for name in ("etcd.conf.yaml", "log", config.server_tls.key.name):
@@ -29,7 +29,7 @@ def test_start_follows_no_planted_link(
     program = tmp_path / "etcd"
     program.write_text("#!/bin/sh\necho said\n")
     program.chmod(0o755)
-    with files.folder(place) as folder:
+    with files.open_directory(place) as folder:
         member = temporary.start(config, folder=folder, program=program)
         member.process.wait(10)
     assert secret.read_text() == "key"

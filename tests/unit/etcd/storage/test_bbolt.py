@@ -41,5 +41,5 @@ def test_writer_rejects_malformed_root_page(tmp_path, at, value):
         raw.seek(offset + at)
         raw.write(struct.pack("<I", value & 0xFFFFFFFF))
     with pytest.raises(FormatError):
-        bbolt_writer.bump(path, 1)
+        bbolt_writer.bump_revision(path, 1)
     assert path.stat().st_size == before

@@ -29,14 +29,14 @@ def rows(path) -> list[list[tuple[bytes, bytes]]]:
 
 
 def test_copy_keeps_rows_and_appends_hash(snapshot, tmp_path):
-    size, sha256 = bbolt_compact.copy(snapshot, tmp_path / "live.db")
+    size, sha256 = bbolt_compact.copy_live_pages(snapshot, tmp_path / "live.db")
     content = (tmp_path / "live.db").read_bytes()
     assert (size, sha256) == (len(content), hashlib.sha256(content).hexdigest())
     assert size % snapshot_stream.SNAPSHOT_BLOCK == snapshot_stream.SNAPSHOT_HASH
     assert content[-32:] == hashlib.sha256(content[:-32]).digest()
     assert size < snapshot.stat().st_size
     assert rows(tmp_path / "live.db") == rows(snapshot) and any(rows(snapshot))
-    again, _ = bbolt_compact.copy(tmp_path / "live.db", tmp_path / "again.db")
+    again, _ = bbolt_compact.copy_live_pages(tmp_path / "live.db", tmp_path / "again.db")
     assert again == size
 
 
@@ -44,7 +44,7 @@ def test_unknown_bucket_is_rejected(snapshot, tmp_path):
     changed = snapshot.read_bytes().replace(b"members_removed", b"members_renamed")
     snapshot.write_bytes(changed)
     with pytest.raises(FormatError, match="members_renamed"):
-        bbolt_compact.copy(snapshot, tmp_path / "live.db")
+        bbolt_compact.copy_live_pages(snapshot, tmp_path / "live.db")
 
 
 @pytest.mark.parametrize(("at", "value"), [(0, 7), (8, 4), (12, 1 << 30)])
@@ -55,4 +55,4 @@ def test_malformed_root_page_is_rejected(snapshot, tmp_path, at, value):
         raw.seek(offset + at)
         raw.write(struct.pack("<I", value))
     with pytest.raises(FormatError):
-        bbolt_compact.copy(snapshot, tmp_path / "live.db")
+        bbolt_compact.copy_live_pages(snapshot, tmp_path / "live.db")

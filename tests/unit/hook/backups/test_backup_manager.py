@@ -62,16 +62,16 @@ def test_empty_cluster_can_skip_versions(tmp_path, monkeypatch, token):
     monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 5, 34))
     node = fake_unit.made(tmp_path, fake_unit.Peers(told=Unit("etcd/0", token=token)))
     with pytest.raises(operations.BackupError, match="attach etcd 3") as refused:
-        Backups(node, selection.OFF, "here").chosen("latest")
+        Backups(node, selection.OFF, "here").select_backup("latest")
     assert ("3.6" in str(refused.value)) is (token is not None)
 
 
 def test_failed_replay_falls_back_on_backup(tmp_path, monkeypatch):
     """The recovery is automatic, so there may be no operator to choose the backup alone."""
-    keys, store = Keys().renewed(1.0), memory_store.Store()
+    keys, store = Keys().rotated(1.0), memory_store.Store()
     proven = memory_store.add(store, 1, 10, keys)
-    since = archive.Segment(7, 11, 20, 1.0, 2.0, "0" * 32).sealed(keys, 2.0)
-    monkeypatch.setattr(archive.Archive, "read", lambda *_: (since,))
+    since = archive.Segment(7, 11, 20, 1.0, 2.0, "0" * 32).signed(keys, 2.0)
+    monkeypatch.setattr(archive.Archive, "list_segments", lambda *_: (since,))
     monkeypatch.setattr(Backups, "remote", lambda _: store)
     peers = fake_unit.Peers(told=Unit("etcd/0"), keys=keys)
     mine = Backups(fake_unit.made(tmp_path, peers), selection.OFF, "here")
@@ -95,7 +95,7 @@ def test_failed_replay_falls_back_on_backup(tmp_path, monkeypatch):
 
 def test_replay_failure_of_old_unit_is_read():
     text = json.dumps({"failure": ["x", "that moment cannot be made: a gap"]})
-    unit = schema.read_unit("etcd/1", {"unit": text})
+    unit = schema.decode_unit("etcd/1", {"unit": text})
     assert (unit.failure, unit.replay_failed) == (Failure("x", "a gap"), True)
 
 
@@ -103,23 +103,23 @@ def test_replay_failure_of_old_unit_is_read():
 def test_old_leader_can_read_replay_failure(replay):
     """It needs a list of exactly two strings, and searches the second for a fixed text."""
     unit = Unit("etcd/1", failure=Failure("x", "a gap"), replay_failed=replay)
-    text = schema.unit_text(unit)
+    text = schema.encode_unit(unit)
     _, reason = json.loads(text)["failure"]
     assert ("that moment cannot be made" in reason) is replay
-    assert schema.read_unit("etcd/1", {"unit": text}) == unit
+    assert schema.decode_unit("etcd/1", {"unit": text}) == unit
 
 
 def test_recovery_ignores_unsigned_segments(tmp_path, monkeypatch):
     """The unsigned segments reach a higher revision, but are not this application's."""
-    keys, store = Keys().renewed(1.0), memory_store.Store()
+    keys, store = Keys().rotated(1.0), memory_store.Store()
     proven = memory_store.add(store, 1, 10, keys)
-    ours = archive.Segment(7, 11, 20, 1.0, 2.0, "0" * 32).sealed(keys, 2.0)
+    ours = archive.Segment(7, 11, 20, 1.0, 2.0, "0" * 32).signed(keys, 2.0)
     for each in (ours, archive.Segment(7, 11, 99, 1.0, 2.0, "0" * 32)):
         store.put_bytes(f"here/archive/{each.name}", b"changes")
     monkeypatch.setattr(Backups, "remote", lambda _: store)
     peers = fake_unit.Peers(told=Unit("etcd/0"), keys=keys)
     mine = Backups(fake_unit.made(tmp_path, peers), selection.OFF, "here")
-    assert mine._latest_source(mine._listing(), proven).segments == archive.digest([ours])
+    assert mine._latest_source(mine._listing(), proven).segments == archive.chain_digest([ours])
 
 
 def test_unreadable_manifest_blocks_bootstrap(tmp_path, monkeypatch):
@@ -128,15 +128,15 @@ def test_unreadable_manifest_blocks_bootstrap(tmp_path, monkeypatch):
     monkeypatch.setattr(Backups, "remote", lambda _: store)
     wanted = Settings(recover_total_loss=True, cluster_name="here")
     node = fake_unit.made(tmp_path, settings=wanted)
-    assert Backups(node, selection.OFF, "here").origin() == (None, "")
+    assert Backups(node, selection.OFF, "here").find_recovery_source() == (None, "")
     made = memory_store.add(store, 1, 10)
     monkeypatch.setattr(memory_store.Store, "mirror", lambda *_: None)
-    detail, held = Backups(node, selection.OFF, "here").origin()
+    detail, held = Backups(node, selection.OFF, "here").find_recovery_source()
     assert detail is None and f"the manifest of {made.id} cannot be read" in held
 
 
 def test_unreadable_newer_manifest_blocks_recovery(tmp_path, monkeypatch):
-    keys, store = Keys().renewed(1.0), memory_store.Store()
+    keys, store = Keys().rotated(1.0), memory_store.Store()
     monkeypatch.setattr(Backups, "remote", lambda _: store)
     wanted = Settings(recover_total_loss=True, cluster_name="here")
     node = fake_unit.made(tmp_path, fake_unit.Peers(keys=keys), settings=wanted)
@@ -144,13 +144,13 @@ def test_unreadable_newer_manifest_blocks_recovery(tmp_path, monkeypatch):
         made = memory_store.add(store, days, revision, keys)
         if unread:
             store.child("here/snapshots").put_bytes(f"{made.id}.json", b"{")
-        detail, held = Backups(node, selection.OFF, "here").origin()
+        detail, held = Backups(node, selection.OFF, "here").find_recovery_source()
         assert (detail is None) is unread and (made.id in held) is unread
 
 
 def test_recovery_repeats_last_restore(tmp_path, monkeypatch):
     """The newest verified backup contains the changes that the operator undid."""
-    keys, store = Keys().renewed(1.0), memory_store.Store()
+    keys, store = Keys().rotated(1.0), memory_store.Store()
     monkeypatch.setattr(Backups, "remote", lambda _: store)
     wanted = Settings(recover_total_loss=True, cluster_name="here")
     good = memory_store.add(store, 2, 10, keys)
@@ -160,18 +160,18 @@ def test_recovery_repeats_last_restore(tmp_path, monkeypatch):
     record = Generation(2, "new", restored, (), source, confirmed=True)
     node = fake_unit.made(tmp_path, fake_unit.Peers(keys=keys, record=record), settings=wanted)
     mine = Backups(node, selection.OFF, "here")
-    assert mine.origin() == (source, "")
+    assert mine.find_recovery_source() == (source, "")
     since = memory_store.add(store, 0.5, 1001, keys, cluster_id=8, token="new")
-    assert mine.origin()[0].id == since.id
+    assert mine.find_recovery_source()[0].id == since.id
     memory_store.folder(store).delete(since)
     memory_store.folder(store).delete(good)
-    detail, held = mine.origin()
+    detail, held = mine.find_recovery_source()
     assert detail is None and f"{good.id} that was restored last is gone" in held
 
 
 def test_recovery_remembers_earlier_restore(tmp_path, monkeypatch):
     """The record of a recovery or a rollback does not say which backup was restored."""
-    keys, store = Keys().renewed(1.0), memory_store.Store()
+    keys, store = Keys().rotated(1.0), memory_store.Store()
     monkeypatch.setattr(Backups, "remote", lambda _: store)
     good = memory_store.add(store, 2, 10, keys)
     memory_store.add(store, 1, 20, keys)
@@ -182,9 +182,9 @@ def test_recovery_remembers_earlier_restore(tmp_path, monkeypatch):
     wanted = Settings(recover_total_loss=True, cluster_name="here")
     node = fake_unit.made(tmp_path, peers, settings=wanted)
     mine = Backups(node, selection.OFF, "here")
-    assert mine.origin() == (source, "")
+    assert mine.find_recovery_source() == (source, "")
     since = memory_store.add(store, 0.5, 2001, keys, cluster_id=9, generation=3, token="newer")
-    assert mine.origin()[0].id == since.id
+    assert mine.find_recovery_source()[0].id == since.id
 
 
 @pytest.mark.parametrize("founded", [True, False])
@@ -196,7 +196,7 @@ def test_empty_cluster_is_offered_only_at_first(tmp_path, monkeypatch, founded):
     peers = fake_unit.Peers(record=lost if founded else None)
     wanted = Settings(recover_total_loss=True, cluster_name="here")
     node = fake_unit.made(tmp_path, peers, settings=wanted)
-    _, held = Backups(node, selection.OFF, "here").origin()
+    _, held = Backups(node, selection.OFF, "here").find_recovery_source()
     assert "`juju run etcd/leader restore backup-id=latest`" in held
     assert ("cluster-name" in held) is not founded
 
@@ -214,15 +214,15 @@ def test_secondary_is_used_if_it_has_backup(tmp_path, monkeypatch, copied):
 
     monkeypatch.setattr(memory_store.Store, "get_bytes", fails)
     monkeypatch.setattr(Backups, "remote", lambda _: first)
-    monkeypatch.setattr(Backups, "copy", lambda _: copy)
+    monkeypatch.setattr(Backups, "secondary_remote", lambda _: copy)
     mine = Backups(fake_unit.made(tmp_path), selection.OFF, "here")
     detail = RemoteBackup(folder="here", id=made.id)
-    assert mine.holding(detail)[0] is (copy if copied else first)
+    assert mine.remotes_for(detail)[0] is (copy if copied else first)
 
 
 def test_unreadable_secret_keeps_secondary(tmp_path, monkeypatch):
     told: list[object] = []
-    monkeypatch.setattr(fencing, "tell", lambda _: False)
+    monkeypatch.setattr(fencing, "write_fence_config", lambda _: False)
     monkeypatch.setattr(Backups, "_keeper_config", lambda _: None)
     monkeypatch.setattr(systemd_unit, "ensure", lambda *given: told.append(given[-1]))
     monkeypatch.setattr(keeper_files, "COPY", tmp_path / "remote-copy.json")
@@ -232,7 +232,7 @@ def test_unreadable_secret_keeps_secondary(tmp_path, monkeypatch):
     for path in ("far:etcd", ""):
         second = selection.choose(selection.OFF, path, "")
         copy = selection.choose_copy(first, second)
-        Backups(fake_unit.made(tmp_path), first, "here", copy).ensure()
+        Backups(fake_unit.made(tmp_path), first, "here", copy).configure_keeper()
     assert told == [before, None]
 
 
@@ -251,7 +251,7 @@ def test_unusable_remote_keeps_previous(
 ):
     """Backups continue, and only a transient error is retried every minute."""
     told: list[object] = []
-    monkeypatch.setattr(fencing, "tell", lambda _: False)
+    monkeypatch.setattr(fencing, "write_fence_config", lambda _: False)
     monkeypatch.setattr(backup_manager, "CHECKED", tmp_path / "checked")
     monkeypatch.setattr(Backups, "_keeper_config", lambda _: None)
     monkeypatch.setattr(systemd_unit, "ensure", lambda *given: told.append(given[2]))
@@ -265,7 +265,7 @@ def test_unusable_remote_keeps_previous(
 
     monkeypatch.setattr(rclone.Remote, "check", check)
     chosen = selection.choose(selection.OFF, path, config)
-    problem = Backups(fake_unit.made(tmp_path), chosen, "here").ensure()
-    assert problem is not None and said in problem.sentence
+    problem = Backups(fake_unit.made(tmp_path), chosen, "here").configure_keeper()
+    assert problem is not None and said in problem.message
     assert told == [before]
-    assert problem.passing is again
+    assert problem.transient is again

@@ -22,14 +22,14 @@ from backup.restore import fetch
 from cluster.analysis import revision_bump
 from cluster.model import generation
 from cluster.model.generation import (
-    Detail,
     Founder,
     Generation,
     LocalFile,
     RemoteBackup,
+    SourceDetail,
 )
 from cluster.model.view import Disk, DiskFacts, Failure, Unit
-from etcd.datadir.root import Root
+from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.offline import snapshot
 from etcd.offline.snapshot import SnapshotInfo
@@ -48,7 +48,7 @@ OLD = Generation(
     "three",
     generation.Source.BACKUP,
     (),
-    Detail(bump=500, revision=100),
+    SourceDetail(bump=500, revision=100),
     confirmed=True,
 )
 
@@ -77,10 +77,10 @@ def high_of(made: Generation) -> int:
 @pytest.mark.parametrize("newest", ["live", "told", "record", "backups", "snapshot"])
 def test_first_revision_exceeds_all_known(tmp_path, newest):
     known = {"live": 1, "told": 2, "record": 3, "backups": 4, "snapshot": 5, newest: 7000}
-    record = dataclasses.replace(OLD, detail=Detail(high=known["record"]))
+    record = dataclasses.replace(OLD, detail=SourceDetail(high=known["record"]))
     node = unit(tmp_path, known["live"], 10**6, known["told"], record)
-    detail = Detail(revision=known["snapshot"], high=known["backups"])
-    made = restore.propose(node, detail)
+    detail = SourceDetail(revision=known["snapshot"], high=known["backups"])
+    made = restore.build_proposal(node, detail)
     assert high_of(made) == 7000 + revision_bump.MARGIN
     assert made.founders == (
         Founder("etcd/0", URL),
@@ -89,12 +89,12 @@ def test_first_revision_exceeds_all_known(tmp_path, newest):
 
 
 def test_unreachable_cluster_uses_disk_and_backups(tmp_path):
-    detail = Detail(revision=5)
-    made = restore.propose(unit(tmp_path, None, 8000, 2, OLD), detail, known=lambda: 7000)
+    detail = SourceDetail(revision=5)
+    made = restore.build_proposal(unit(tmp_path, None, 8000, 2, OLD), detail, known=lambda: 7000)
     assert high_of(made) == 8000 + revision_bump.MARGIN
-    made = restore.propose(unit(tmp_path, None, 10, 2, OLD), detail, known=lambda: 7000)
+    made = restore.build_proposal(unit(tmp_path, None, 10, 2, OLD), detail, known=lambda: 7000)
     assert high_of(made) == 7000 + revision_bump.MARGIN
-    made = restore.propose(unit(tmp_path, None, 10, 2, OLD), detail)
+    made = restore.build_proposal(unit(tmp_path, None, 10, 2, OLD), detail)
     assert high_of(made) == 600 + revision_bump.MARGIN, "a record of an earlier charm"
 
 
@@ -102,8 +102,8 @@ def test_file_restore_does_not_query_remote(tmp_path):
     def asked() -> int:
         raise AssertionError("a restore from a file waits for no remote")
 
-    detail = Detail(revision=5)
-    assert high_of(restore.propose(unit(tmp_path, 9, 0, 0, OLD), detail, known=asked)) > 9
+    detail = SourceDetail(revision=5)
+    assert high_of(restore.build_proposal(unit(tmp_path, 9, 0, 0, OLD), detail, known=asked)) > 9
 
 
 GOOD, EVIL = b"good" * 1000, b"evil" * 1000
@@ -149,7 +149,7 @@ def test_proposal_describes_verified_copy(tmp_path, monkeypatch):
         detail = restore.file_detail(node, str(path), file.info)
     assert (detail.sha256, detail.size) == (sha256(GOOD), len(GOOD))
     assert detail.path == str(path)
-    assert not node.fetched.exists()
+    assert not node.download_dir.exists()
 
 
 def test_errors_name_the_operators_path(tmp_path, monkeypatch):
@@ -161,7 +161,7 @@ def test_errors_name_the_operators_path(tmp_path, monkeypatch):
     assert str(path) in str(caught.value) and "fetched" not in str(caught.value)
     with pytest.raises(errors.SnapshotError, match="/not"):
         restore.verified_file(node, str(path.parent / "not")).__enter__()
-    assert not node.fetched.exists()
+    assert not node.download_dir.exists()
 
 
 def test_file_swapped_after_check_is_not_used(tmp_path):
@@ -181,22 +181,22 @@ def test_repeated_restore_needs_no_more_space(tmp_path, monkeypatch):
     founder = Founder("etcd/0", URL)
     detail = LocalFile(unit=node.unit, path=str(path), sha256=sha256(GOOD), size=len(GOOD))
     proposal = Generation(2, "two", generation.Source.BACKUP, (founder,), detail)
-    half = node.root.preparing(Stamp("two", 2, None, "etcd-0"))
+    half = node.root.begin_prepare(Stamp("two", 2, None, "etcd-0"))
     (half / "db").write_bytes(GOOD)
-    node.fetched.mkdir()
-    (node.fetched / "snapshot.db").write_bytes(GOOD)
+    node.download_dir.mkdir()
+    (node.download_dir / "snapshot.db").write_bytes(GOOD)
     monkeypatch.setattr(
         type(node.root), "free_bytes", lambda root: disk - files.used_bytes(root.path)
     )
-    monkeypatch.setattr(snapshot, "refuse_newer", lambda *_, **__: None)
+    monkeypatch.setattr(snapshot, "check_version", lambda *_, **__: None)
     monkeypatch.setattr(snapshot, "restore", lambda source, *_, **__: source.read_bytes())
     restore.prepare(node, proposal, founder)
-    assert not node.fetched.exists()
+    assert not node.download_dir.exists()
     disk = 0
-    node.fetched.mkdir()
+    node.download_dir.mkdir()
     with pytest.raises(errors.TargetError):
         restore.prepare(node, proposal, founder)
-    assert not node.fetched.exists(), "etcd needs the room, too"
+    assert not node.download_dir.exists(), "etcd needs the room, too"
 
 
 @pytest.mark.parametrize("kind", ["pipe", "device", "directory", "endless"])
@@ -218,20 +218,20 @@ def test_non_regular_file_is_rejected(tmp_path, kind):
 def test_snapshot_names_do_not_collide(tmp_path):
     (tmp_path / "etcd-20261126-080824.db").touch()
     (tmp_path / "etcd-20261126-080824-1.db").touch()
-    with files.folder(str(tmp_path)) as there:
+    with files.open_directory(str(tmp_path)) as there:
         assert restore._free_name("etcd-20261126-080824", there) == "etcd-20261126-080824-2.db"
         assert restore._free_name("etcd-20261126-080825", there) == "etcd-20261126-080825.db"
 
 
 def test_snapshot_is_rejected_during_defrag(tmp_path, monkeypatch):
     """etcd would freeze until both had finished."""
-    alone, lock = create.member_alone, tmp_path / "lock"
-    monkeypatch.setattr(create, "member_alone", lambda *_, **__: alone(lock, shared=True))
+    alone, lock = create.member_lock, tmp_path / "lock"
+    monkeypatch.setattr(create, "member_lock", lambda *_, **__: alone(lock, shared=True))
     online = types.SimpleNamespace(status=lambda: types.SimpleNamespace(db_size=9))
     node = fake_unit.made(tmp_path, online=online)
     with alone(lock) as had, pytest.raises(errors.UnreachableError, match="defragment"):
         assert had
-        restore.take(node, str(tmp_path / "shared"))
+        restore.take_snapshot(node, str(tmp_path / "shared"))
     assert list((tmp_path / "shared").iterdir()) == []
 
 
@@ -254,7 +254,7 @@ def test_shared_directory_keeps_both_snapshots(tmp_path, monkeypatch):
 
         online = types.SimpleNamespace(status=lambda: status, snapshot=snapshot)
         node = fake_unit.made(tmp_path, online=online)
-        taken.append(restore.take(node, str(tmp_path / "shared")))
+        taken.append(restore.take_snapshot(node, str(tmp_path / "shared")))
 
     take(GOOD, meanwhile=EVIL)
     assert [each.path.read_bytes() for each in taken] == [EVIL, GOOD]
@@ -263,12 +263,12 @@ def test_shared_directory_keeps_both_snapshots(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("inside", ["current", "current/etcd/member/snap", "prepared/x", "link/x"])
 def test_target_inside_data_is_rejected(tmp_path, inside):
-    root = Root(tmp_path / "root")
+    root = DataRoot(tmp_path / "root")
     (tmp_path / "root" / "current").mkdir(parents=True)
     (tmp_path / "root" / "link").symlink_to(tmp_path / "root" / "current")
     node = fake_unit.made(tmp_path, root=root)
     before = sorted(tmp_path.rglob("*"))
-    for ask in (restore.take, restore.check_keep):
+    for ask in (restore.take_snapshot, restore.check_retention_dir):
         with pytest.raises(errors.TargetError, match="inside etcd's own data"):
             ask(node, str(root.path / inside))
     assert sorted(tmp_path.rglob("*")) == before
@@ -277,15 +277,15 @@ def test_target_inside_data_is_rejected(tmp_path, inside):
 @pytest.mark.parametrize("inside", ["backup", "fetched/x", "trial", "rehearsal", "kept/x"])
 def test_target_in_working_folder_is_rejected(tmp_path, inside):
     """The next restore, or a package update, could delete a snapshot saved there."""
-    node = fake_unit.made(tmp_path, root=Root(tmp_path / "root", owner=None))
+    node = fake_unit.made(tmp_path, root=DataRoot(tmp_path / "root", owner=None))
     node.root.ensure()
     before = sorted(tmp_path.rglob("*"))
-    for ask in (restore.take, restore.check_keep):
+    for ask in (restore.take_snapshot, restore.check_retention_dir):
         with pytest.raises(errors.TargetError, match="inside etcd's own data"):
             ask(node, str(node.root.path / inside))
     with pytest.raises(errors.TargetError, match="inside etcd's own data"):
-        restore.take(node, str(node.root.kept_dir))
-    restore.check_keep(node, str(node.root.kept_dir))  # replaced data is there anyway
+        restore.take_snapshot(node, str(node.root.kept_dir))
+    restore.check_retention_dir(node, str(node.root.kept_dir))  # replaced data is there anyway
     assert sorted(tmp_path.rglob("*")) == before
 
 
@@ -304,11 +304,11 @@ def test_prepare_without_remote_raises(tmp_path):
 def test_restore_replaces_unusable_attached_data(tmp_path):
     told = Unit("etcd/0", peer_url=URL, token="old")
     peers = fake_unit.Peers(told=told)
-    node, detail = fake_unit.made(tmp_path, peers), Detail(revision=5)
+    node, detail = fake_unit.made(tmp_path, peers), SourceDetail(revision=5)
     with pytest.raises(errors.DataError, match="attached disks"):
-        restore.propose(node, detail)
+        restore.build_proposal(node, detail)
     peers.told = dataclasses.replace(told, failure=Failure("x", "the log is damaged"))
-    assert restore.propose(node, detail).number == 1
+    assert restore.build_proposal(node, detail).number == 1
 
 
 def test_cancelled_snapshot_leaves_nothing(tmp_path):
@@ -316,8 +316,8 @@ def test_cancelled_snapshot_leaves_nothing(tmp_path):
     child = os.fork()
     if not child:
         try:
-            with files.folder(tmp_path) as there, restore._private_dir(there) as own:
-                pathlib.Path(files.through(own), "etcd.db").write_bytes(b"pages")
+            with files.open_directory(tmp_path) as there, restore._private_dir(there) as own:
+                pathlib.Path(files.descriptor_path(own), "etcd.db").write_bytes(b"pages")
                 os.kill(os.getpid(), signal.SIGTERM)
                 time.sleep(5)
         finally:

@@ -12,14 +12,14 @@ import errors
 from backup.restore import peer_transfer
 from cluster.model import generation
 from cluster.model.generation import (
-    Detail,
     Generation,
     RemoteBackup,
     SharedFile,
+    SourceDetail,
 )
 from commands import actions, restore
 from hook.backups import restore as backups_restore
-from hook.context.local_state import Notes
+from hook.context.local_state import LocalState
 from support import fake_unit
 
 DETAIL = SharedFile(
@@ -51,14 +51,18 @@ def served(monkeypatch):
 
 def node(tmp_path, monkeypatch, proposal=None, committed=None, unit="etcd/0", began=0.0):
     """Return a unit that sees these generation records."""
-    clocks = {backups_restore.queries.confirm_key(committed): began} if committed and began else {}
-    monkeypatch.setattr(Notes, "since", lambda _: clocks)
+    clocks = (
+        {backups_restore.queries.confirm_timer_key(committed): began}
+        if committed and began
+        else {}
+    )
+    monkeypatch.setattr(LocalState, "read_timers", lambda _: clocks)
     peers = fake_unit.Peers(unit, committed, proposal, address="fd00::1", bind="fd00::2")
     return fake_unit.made(tmp_path, peers)
 
 
 def test_file_is_served_at_proposed_url(served, tmp_path, monkeypatch):
-    backups_restore.serve(node(tmp_path, monkeypatch), RECORD)
+    backups_restore.start_share(node(tmp_path, monkeypatch), RECORD)
     assert served.share.url == DETAIL.url
     assert served.share.bind == "fd00::2"
     assert str(served.share.file) == "/root/file.db"
@@ -66,12 +70,12 @@ def test_file_is_served_at_proposed_url(served, tmp_path, monkeypatch):
 
 def test_remote_backup_is_not_served(served, tmp_path, monkeypatch):
     backup = dataclasses.replace(RECORD, detail=RemoteBackup())
-    backups_restore.serve(node(tmp_path, monkeypatch), backup)
+    backups_restore.start_share(node(tmp_path, monkeypatch), backup)
     assert served.share is None
 
 
 LONG_AGO = 1.0
-ROLLED_BACK = dataclasses.replace(RECORD, detail=Detail())
+ROLLED_BACK = dataclasses.replace(RECORD, detail=SourceDetail())
 CONFIRMED = dataclasses.replace(RECORD, confirmed=True)
 
 
@@ -84,7 +88,7 @@ CONFIRMED = dataclasses.replace(RECORD, confirmed=True)
         ({"committed": CONFIRMED}, False),
         ({"committed": RECORD, "began": LONG_AGO}, False),  # timed out
         (
-            {"committed": dataclasses.replace(RECORD, detail=Detail())},
+            {"committed": dataclasses.replace(RECORD, detail=SourceDetail())},
             False,
         ),  # rolled back
         ({"proposal": RECORD, "unit": "etcd/1"}, False),  # another unit serves that
@@ -93,7 +97,7 @@ CONFIRMED = dataclasses.replace(RECORD, confirmed=True)
 )
 def test_file_is_served_only_while_needed(served, tmp_path, monkeypatch, records, kept):
     served.share = "some file"
-    backups_restore.end_share(node(tmp_path, monkeypatch, **records))
+    backups_restore.stop_share_if_unused(node(tmp_path, monkeypatch, **records))
     assert (served.share is not None) is kept
 
 
@@ -105,7 +109,7 @@ def test_rejected_restore_keeps_first_share(served, monkeypatch):
 
     source = contextlib.nullcontext(restore.Source(DETAIL, ()))
     monkeypatch.setattr(restore, "_open_source", lambda *_: source)
-    monkeypatch.setattr(backups_restore, "propose", refuse)
+    monkeypatch.setattr(backups_restore, "build_proposal", refuse)
     made = object.__new__(actions.Actions)
     made._charm = types.SimpleNamespace(
         node=lambda: None,

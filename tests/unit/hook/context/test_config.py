@@ -31,7 +31,7 @@ def test_defaults_match_config_yaml():
 def test_wait_grows_with_election_timeout(election, waits):
     """A member that starts stands for election within two of them."""
     settings = Settings.parse({**DEFAULTS, "election-timeout": election})
-    assert settings.policy.answer_wait == waits
+    assert settings.policy.quorum_wait == waits
 
 
 @pytest.mark.parametrize(
@@ -222,7 +222,7 @@ def test_invalid_extra_sans_name_the_option(text):
 LIMITS = {
     **charm_settings.RANGES,
     "watch-progress-notify-interval": etcd_options.WATCH_PROGRESS_LIMITS,
-    "backup-interval": (schedule.LEAST,),
+    "backup-interval": (schedule.MIN_INTERVAL,),
 }
 
 

@@ -43,10 +43,12 @@ class Application:
         self.problems: dict[str, str | errors.EtcdError] = {}
         self.tried: list[str] = []
         self.woken: list[str] = []
-        monkeypatch.setattr(config_check, "why_not", self.why_not)
+        monkeypatch.setattr(config_check, "find_problem", self.why_not)
         monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
         monkeypatch.setattr(install, "await_install", lambda: None)
-        monkeypatch.setattr(juju_exec, "wake", lambda _, unit, *__: self.woken.append(unit))
+        monkeypatch.setattr(
+            juju_exec, "schedule_hook", lambda _, unit, *__: self.woken.append(unit)
+        )
 
     def why_not(self, config: etcd_config.Config, _: pathlib.Path) -> str:
         self.tried.append(config.name)
@@ -59,9 +61,9 @@ class Application:
         """Add a unit that runs etcd with the current options."""
         self.told[unit] = Unit(unit)
         with self.hook(unit) as made:
-            made.root.new_current(Stamp("one", 1, None, made.member))
+            made.root.create_current(Stamp("one", 1, None, made.member))
         with self.hook(unit) as made:
-            config_rollout.put_in_place(made, options_only=False)
+            config_rollout.apply_options(made, options_only=False)
             self.run(made)
 
     def run(self, made: Node) -> None:
@@ -75,15 +77,15 @@ class Application:
         for name in ("CONFIG", "CLOSED_CONFIG", "LISTENING"):
             self.monkeypatch.setattr(etcd_config, name, at / "etc" / name.lower())
         self.monkeypatch.setattr(files, "MEMORY", at / "run")
-        self.monkeypatch.setattr(local_state, "SINCE", at / "run" / "since")
+        self.monkeypatch.setattr(local_state, "TIMERS_FILE", at / "run" / "since")
         self.monkeypatch.setattr(config_rollout, "FAILED", at / "run" / "failed")
-        self.monkeypatch.setattr(config_validation, "TRIED", at / "run" / "tried")
+        self.monkeypatch.setattr(config_validation, "VALIDATED_FILE", at / "run" / "tried")
         self.monkeypatch.setattr(configurator, "FINGERPRINT_FILE", at / "run" / "configured")
         told = self.told.get(unit)
         others = tuple(each for name, each in self.told.items() if name != unit)
         juju = fake_unit.Peers(unit, told=told, others=others, free=self.state)
 
-        settings = config_rollout.read(self.raw, juju, "etcd")  # type: ignore[arg-type]
+        settings = config_rollout.read_settings(self.raw, juju, "etcd")  # type: ignore[arg-type]
         made = fake_unit.made(at, juju, options=self.raw, settings=settings, ready=True)
         made.state.leads = unit == "etcd/0"
         yield made
@@ -96,7 +98,7 @@ class Application:
     def all_agree(self) -> None:
         """Run a hook of the leader in a healthy cluster."""
         with self.hook("etcd/0") as made:
-            config_rollout.agree(made, healthy=True)
+            config_rollout.record_outcome(made, healthy=True)
 
 
 @pytest.fixture
@@ -116,7 +118,7 @@ def test_rejected_options_keep_previous_config(application):
     application.raw["peer-port"] = 2390
     application.problems["etcd/1"] = TAKEN
     with application.hook("etcd/1") as made:
-        config_rollout.put_in_place(made, options_only=False)
+        config_rollout.apply_options(made, options_only=False)
         assert made.settings.peer_port == 2380
         assert TAKEN in made.settings.problem
         assert "`juju config etcd peer-port=2380`" in made.settings.problem
@@ -128,15 +130,15 @@ def test_rejection_reverts_other_units(application):
     before = {unit: application.text(unit) for unit in application.told}
     application.raw["peer-port"] = 2390
     with application.hook("etcd/0") as made:  # it was the first, and etcd could start there
-        config_rollout.put_in_place(made, options_only=False)
+        config_rollout.apply_options(made, options_only=False)
     assert application.text("etcd/0") != before["etcd/0"]
     application.problems["etcd/1"] = TAKEN
     with application.hook("etcd/1") as made:
-        config_rollout.put_in_place(made, options_only=False)
+        config_rollout.apply_options(made, options_only=False)
     application.tried.clear()
     for unit in ("etcd/0", "etcd/2"):
         with application.hook(unit) as made:
-            config_rollout.put_in_place(made, options_only=True)
+            config_rollout.apply_options(made, options_only=True)
             assert "etcd/1" in made.settings.problem
     assert {unit: application.text(unit) for unit in application.told} == before
     assert application.tried == []
@@ -146,7 +148,7 @@ def test_rejection_outlives_its_unit(application):
     application.raw["peer-port"] = 2390
     application.problems["etcd/1"] = TAKEN
     with application.hook("etcd/1") as made:
-        config_rollout.put_in_place(made, options_only=False)
+        config_rollout.apply_options(made, options_only=False)
     application.all_agree()
     del application.told["etcd/1"]
     with application.hook("etcd/2") as made:
@@ -154,7 +156,7 @@ def test_rejection_outlives_its_unit(application):
     assert json.loads(application.state[config_rollout.AGREED])["peer-port"] == 2380
     application.raw["peer-port"] = 2391
     with application.hook("etcd/2") as made:
-        config_rollout.put_in_place(made, options_only=False)
+        config_rollout.apply_options(made, options_only=False)
         assert (made.settings.peer_port, made.settings.problem) == (2391, "")
     application.all_agree()
     assert config_rollout.REFUSED not in application.state
@@ -199,7 +201,7 @@ def test_new_unit_uses_previous_options(application):
     application.raw["max-txn-ops"] = 500
     application.problems["etcd/1"] = "it is too much"
     with application.hook("etcd/1") as made:
-        config_rollout.put_in_place(made, options_only=False)
+        config_rollout.apply_options(made, options_only=False)
     application.add("etcd/3")
     assert "max-txn-ops: 128" in application.text("etcd/3")
     assert application.tried == ["etcd-1"]
@@ -209,7 +211,7 @@ def test_option_unknown_to_etcd_is_rejected(application, monkeypatch):
     monkeypatch.setattr(service, "version", lambda: (3, 4, 23))
     application.raw["tls-min-version"] = "TLS1.3"
     with application.hook("etcd/1") as made:
-        config_rollout.put_in_place(made, options_only=False)
+        config_rollout.apply_options(made, options_only=False)
         assert made.settings.tls_min_version == "TLS1.2"
         assert "3.4.25" in made.settings.problem
         assert "`juju config etcd tls-min-version=TLS1.2`" in made.settings.problem
@@ -225,7 +227,7 @@ def test_quota_below_database_size_is_rejected(application, size, refused):
         database.parent.mkdir(parents=True)
         database.touch()
         os.truncate(database, size)
-        config_rollout.put_in_place(made, options_only=False)
+        config_rollout.apply_options(made, options_only=False)
         assert made.settings.quota_bytes == (8 << 30 if refused else 100 << 20)
         assert ("defragmented" in made.settings.problem) is refused
     assert (application.text("etcd/1") == before) is refused
@@ -239,16 +241,16 @@ def test_rejected_quota_applies_after_shrink(application):
         database.parent.mkdir(parents=True)
         database.touch()
         os.truncate(database, 300 << 20)
-        config_rollout.put_in_place(made, options_only=False)
+        config_rollout.apply_options(made, options_only=False)
     application.all_agree()
     for size, quota in ((200 << 20, 8 << 30), (50 << 20, 100 << 20)):
         os.truncate(database, size)
         with application.hook("etcd/1") as made:
-            config_rollout.try_again(made)
+            config_rollout.retry_rejected(made)
         application.all_agree()
         for unit in application.told:
             with application.hook(unit) as made:
-                config_rollout.put_in_place(made, options_only=True)
+                config_rollout.apply_options(made, options_only=True)
                 assert made.settings.quota_bytes == quota
                 assert bool(made.settings.problem) is (quota == 8 << 30)
             assert f"quota-backend-bytes: {quota}" in application.text(unit)
@@ -257,7 +259,7 @@ def test_rejected_quota_applies_after_shrink(application):
 def test_full_database_allows_other_changes(application):
     application.raw["quota-backend-bytes"] = 100 << 20
     with application.hook("etcd/1") as made:
-        config_rollout.put_in_place(made, options_only=False)
+        config_rollout.apply_options(made, options_only=False)
         database = made.root.etcd_dir / "member" / "snap" / "db"
         database.parent.mkdir(parents=True)
         database.touch()
@@ -265,7 +267,7 @@ def test_full_database_allows_other_changes(application):
     for changed in ({"max-txn-ops": 500}, {"quota-backend-bytes": 200 << 20}):
         application.raw |= changed
         with application.hook("etcd/1") as made:
-            config_rollout.put_in_place(made, options_only=False)
+            config_rollout.apply_options(made, options_only=False)
             assert made.settings.problem == ""
 
 
@@ -277,14 +279,14 @@ def test_first_rejected_options_write_nothing(tmp_path, monkeypatch):
         pytest.raises(SettingsError, match="it is too much"),
         first.hook("etcd/0") as made,
     ):
-        config_rollout.put_in_place(made, options_only=False)
+        config_rollout.apply_options(made, options_only=False)
     assert not etcd_config.CONFIG.exists()
 
 
 def test_invalid_value_keeps_previous_options(application):
     application.raw |= {"port": 70000, "backup-interval": "2h"}
     with application.hook("etcd/2") as made:
-        config_rollout.put_in_place(made, options_only=False)
+        config_rollout.apply_options(made, options_only=False)
         assert (made.settings.port, made.settings.backup_interval) == (2379, 3600.0)
         assert "port=70000" in made.settings.problem
     application.all_agree()
@@ -297,7 +299,7 @@ def test_failed_check_is_retried(application):
     application.problems["etcd/1"] = errors.DataError("the disk is full")
     for told in (False, True):
         with application.hook("etcd/1") as made:
-            config_rollout.put_in_place(made, options_only=told)
+            config_rollout.apply_options(made, options_only=told)
             assert made.settings.problem == "the disk is full"
         assert application.text("etcd/1") == before
         assert application.told["etcd/1"].refused is None
@@ -305,7 +307,7 @@ def test_failed_check_is_retried(application):
     assert application.woken == ["etcd/1"] * 2
     del application.problems["etcd/1"]
     with application.hook("etcd/1") as made:
-        config_rollout.put_in_place(made, options_only=True)
+        config_rollout.apply_options(made, options_only=True)
     assert "max-txn-ops: 500" in application.text("etcd/1")
 
 
@@ -314,13 +316,13 @@ def test_unchecked_port_is_not_published(application):
     application.raw["peer-port"] = 2390
     application.problems["etcd/1"] = errors.DataError("the disk is full")
     with application.hook("etcd/1") as made:
-        config_rollout.put_in_place(made, options_only=False)
+        config_rollout.apply_options(made, options_only=False)
         assert made.peer_url == "https://198.18.0.1:2380"
         assert made.settings.problem == "the disk is full"
     assert application.told["etcd/1"].refused is None
     del application.problems["etcd/1"]
     with application.hook("etcd/1") as made:
-        config_rollout.put_in_place(made, options_only=True)
+        config_rollout.apply_options(made, options_only=True)
         assert made.peer_url == "https://198.18.0.1:2390"
 
 
@@ -340,14 +342,14 @@ def test_equal_duration_causes_no_restart(application, before, now, mode, same):
     application.raw |= {"auto-compaction-mode": mode, "auto-compaction-retention": before}
     for unit in ("etcd/0", "etcd/1", "etcd/2"):
         with application.hook(unit) as made:
-            config_rollout.put_in_place(made, options_only=False)
+            config_rollout.apply_options(made, options_only=False)
             application.run(made)
     application.all_agree()
     text = application.text("etcd/1")
     assert f'auto-compaction-retention: "{before}"' in text
     application.raw["auto-compaction-retention"] = now
     with application.hook("etcd/1") as made:
-        config_rollout.put_in_place(made, options_only=False)
+        config_rollout.apply_options(made, options_only=False)
         assert bool(made.settings.problem) is (mode == "revision")
     assert (application.text("etcd/1") == text) is (same or mode == "revision")
 
@@ -356,7 +358,7 @@ def test_valid_config_is_checked_once(application):
     application.raw["max-txn-ops"] = 500
     for _ in range(2):
         with application.hook("etcd/1") as made:
-            config_rollout.put_in_place(made, options_only=False)
+            config_rollout.apply_options(made, options_only=False)
             EtcdConfigurator(made).configure(compare=False)
     assert application.tried == ["etcd-1"]
 
@@ -374,18 +376,18 @@ def test_failed_restart_reverts_options(application, monkeypatch, kind, back):
     before = application.text("etcd/1")
     restarted = []
     failure = exit_reason.Failure(kind, "something is wrong")
-    monkeypatch.setattr(exit_reason, "why_failed", lambda: failure)
+    monkeypatch.setattr(exit_reason, "read_last_failure", lambda: failure)
     monkeypatch.setattr(service, "state", lambda: Service.FAILED)
     monkeypatch.setattr(service, "restart", restarted.append)
     application.raw["max-txn-ops"] = 500
     with application.hook("etcd/1") as made:
-        config_rollout.put_in_place(made, options_only=False)
-        config_rollout.judge(made, 5.0)
+        config_rollout.apply_options(made, options_only=False)
+        config_rollout.revert_if_failed(made, 5.0)
     assert (application.text("etcd/1") == before) is back
     assert restarted == ([5.0] if back else [])
     assert (application.told["etcd/1"].refused is not None) is back
     with application.hook("etcd/1") as made:
-        config_rollout.try_again(made)  # The check passes, but every restart would fail.
+        config_rollout.retry_rejected(made)  # The check passes, but every restart would fail.
     assert (application.told["etcd/1"].refused is not None) is back
 
 
@@ -394,14 +396,14 @@ def test_failure_of_agreed_options_blocks_nobody(application, monkeypatch):
     for value in (500, 128):  # it was the only one that had taken another value
         application.raw["max-txn-ops"] = value
         with application.hook("etcd/1") as made:
-            config_rollout.put_in_place(made, options_only=False)
+            config_rollout.apply_options(made, options_only=False)
             if value == 500:
                 application.run(made)
     monkeypatch.setattr(service, "state", lambda: Service.FAILED)
     failure = exit_reason.Failure(FailureKind.ADDRESS, TAKEN)
-    monkeypatch.setattr(exit_reason, "why_failed", lambda: failure)
+    monkeypatch.setattr(exit_reason, "read_last_failure", lambda: failure)
     with application.hook("etcd/1") as made:
-        config_rollout.judge(made, 5.0)
+        config_rollout.revert_if_failed(made, 5.0)
     for unit in application.told:
         with application.hook(unit) as made:
             assert made.settings.problem == ""
@@ -410,10 +412,10 @@ def test_failure_of_agreed_options_blocks_nobody(application, monkeypatch):
 def test_unchanged_options_are_not_blamed(application, monkeypatch):
     monkeypatch.setattr(service, "state", lambda: Service.FAILED)
     monkeypatch.setattr(
-        exit_reason, "why_failed", lambda: exit_reason.Failure(FailureKind.OTHER, "x")
+        exit_reason, "read_last_failure", lambda: exit_reason.Failure(FailureKind.OTHER, "x")
     )
     with application.hook("etcd/1") as made:
-        config_rollout.judge(made, 5.0)
+        config_rollout.revert_if_failed(made, 5.0)
     assert application.told["etcd/1"].refused is None
 
 
@@ -424,11 +426,11 @@ def test_options_are_agreed_only_when_all_match(application, amiss):
         if amiss == "behind" and unit == "etcd/2":
             continue
         with application.hook(unit) as made:
-            config_rollout.put_in_place(made, options_only=False)
+            config_rollout.apply_options(made, options_only=False)
             application.run(made)
             made.state.update_me(stale=amiss == "stale" and unit == "etcd/1")
     with application.hook("etcd/0") as made:
-        config_rollout.agree(made, healthy=amiss != "unhealthy")
+        config_rollout.record_outcome(made, healthy=amiss != "unhealthy")
     assert json.loads(application.state[config_rollout.AGREED])["max-txn-ops"] == 128
 
 
@@ -437,7 +439,7 @@ def test_urls_keep_old_port_until_restart(application):
     application.raw["port"] = 2399
     with application.hook("etcd/1") as made:
         etcd_config.LISTENING.write_text(service_started)
-        config_rollout.put_in_place(made, options_only=False)
+        config_rollout.apply_options(made, options_only=False)
         assert "https://198.18.0.1:2399" in application.text("etcd/1")
         assert made.local_url == "https://127.0.0.1:2379"
         assert made.client_url == "https://198.18.0.1:2379"
@@ -466,4 +468,4 @@ def test_malformed_listener_file_is_ignored(application, text):
     with application.hook("etcd/1"):
         etcd_config.LISTENING.write_text(text)
         assert etcd_config.client_port() == 2379, "the file of root's says so"
-        assert etcd_config.listening() == frozenset()
+        assert etcd_config.listening_urls() == frozenset()

@@ -13,12 +13,12 @@ import pytest
 import errors
 from cluster.model import generation, steps
 from cluster.model.generation import Founder, Generation
-from etcd.datadir.root import Root
+from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.server import service
 from hook.context import local_state
 from hook.context.configurator import EtcdConfigurator
-from hook.context.local_state import Notes
+from hook.context.local_state import LocalState
 from hook.context.unit import Node
 from hook.lifecycle import admin_command
 from hook.reconcile import driver
@@ -32,7 +32,7 @@ def unit(at: pathlib.Path, record: Generation | None) -> Node:
 
 
 def put(made: Node, token: str, *, closed: bool) -> None:
-    made.root.new_current(Stamp(token, 2, None, "etcd-0"), closed=closed)
+    made.root.create_current(Stamp(token, 2, None, "etcd-0"), closed=closed)
 
 
 @pytest.mark.parametrize(
@@ -50,30 +50,32 @@ def test_admin_certificate_follows_restore(tmp_path, token, closed, confirmed, b
     made = unit(tmp_path, dataclasses.replace(RESTORED, confirmed=confirmed))
     if token:
         put(made, token, closed=closed)
-    assert made.tls_now().cert.parent.name == believed
-    assert made.tls().cert.parent.name == "client", "what clients, the keeper and others show"
+    assert made.current_admin_tls().cert.parent.name == believed
+    assert made.admin_tls().cert.parent.name == "client", (
+        "what clients, the keeper and others show"
+    )
 
 
 def test_unreadable_mount_record_raises(tmp_path, monkeypatch):
     """Otherwise a unit whose disk is mounted late would appear to have no data."""
-    monkeypatch.setattr(local_state, "LOCAL", tmp_path / "notes")
+    monkeypatch.setattr(local_state, "STATE_DIR", tmp_path / "notes")
     monkeypatch.setattr(local_state.files, "is_mount", lambda _: True)
     place = tmp_path / "storage"
-    assert Notes("etcd/0").storage(place) == place
+    assert LocalState("etcd/0").await_storage(place) == place
     monkeypatch.setattr(local_state.files, "is_mount", lambda _: False)
 
     def stumbles(*_: object) -> None:
         raise OSError(errno.EIO, os.strerror(errno.EIO))
 
-    monkeypatch.setattr(local_state.files, "opened", stumbles)
-    with pytest.raises(errors.UnreadError):
-        Notes("etcd/0").storage(place)
+    monkeypatch.setattr(local_state.files, "open_file", stumbles)
+    with pytest.raises(errors.UnreadableError):
+        LocalState("etcd/0").await_storage(place)
 
 
 def test_only_first_hook_waits_for_storage(tmp_path, monkeypatch):
     """Each wait blocks the other charms on the machine, and the removal of this unit."""
-    monkeypatch.setattr(local_state, "LOCAL", tmp_path / "notes")
-    monkeypatch.setattr(local_state, "MISSED", tmp_path / "missed")
+    monkeypatch.setattr(local_state, "STATE_DIR", tmp_path / "notes")
+    monkeypatch.setattr(local_state, "MISSING_MOUNT_FILE", tmp_path / "missed")
     slept: list[float] = []
     monkeypatch.setattr(local_state.time, "sleep", slept.append)
     monkeypatch.setattr(local_state.time, "monotonic", lambda: 1000.0 + sum(slept))
@@ -82,42 +84,42 @@ def test_only_first_hook_waits_for_storage(tmp_path, monkeypatch):
         slept.clear()
         monkeypatch.setattr(local_state.files, "is_mount", lambda _, now=mounted: now)
         with contextlib.suppress(errors.DataError):
-            Notes("etcd/0").storage(tmp_path / "storage")
+            LocalState("etcd/0").await_storage(tmp_path / "storage")
         waited.append(sum(slept))
     assert waited == [0, local_state.MOUNT_WAIT, 0, 0, local_state.MOUNT_WAIT]
 
 
 def test_directory_with_retained_data_is_used(tmp_path, monkeypatch):
     """A killed hook may have left both the new data and the data for a rollback there."""
-    monkeypatch.setattr(local_state, "LOCAL", tmp_path / "notes")
+    monkeypatch.setattr(local_state, "STATE_DIR", tmp_path / "notes")
     monkeypatch.setattr(local_state.files, "is_mount", lambda _: False)
-    root = Root(tmp_path / "storage", owner=None)
+    root = DataRoot(tmp_path / "storage", owner=None)
     root.ensure()
-    assert Notes("etcd/0").storage(root.path) is None
-    root.new_current(Stamp("one", 1, None, "etcd-0"))
-    root.set_aside("replaced")
-    assert Notes("etcd/0").storage(root.path) == root.path
+    assert LocalState("etcd/0").await_storage(root.path) is None
+    root.create_current(Stamp("one", 1, None, "etcd-0"))
+    root.move_aside("replaced")
+    assert LocalState("etcd/0").await_storage(root.path) == root.path
 
 
 def test_unreadable_counters_are_not_overwritten(tmp_path, monkeypatch):
     """A unit that forgets its last start could bootstrap again on an empty disk."""
-    monkeypatch.setattr(local_state, "LOCAL", tmp_path / "notes")
-    noted = Notes("etcd/0")
-    assert noted.numbers() == {}
-    noted.note(begun=2)
+    monkeypatch.setattr(local_state, "STATE_DIR", tmp_path / "notes")
+    noted = LocalState("etcd/0")
+    assert noted.read_counters() == {}
+    noted.update_counters(begun=2)
 
     def stumbles(*_: object, **__: object) -> None:
         raise OSError(errno.EIO, os.strerror(errno.EIO))
 
     with monkeypatch.context() as patched:
         patched.setattr(pathlib.Path, "read_text", stumbles)
-        with pytest.raises(errors.UnreadError, match="cannot be read now"):
-            noted.note(turn_done=1)
-    assert noted.numbers() == {"begun": 2}
+        with pytest.raises(errors.UnreadableError, match="cannot be read now"):
+            noted.update_counters(turn_done=1)
+    assert noted.read_counters() == {"begun": 2}
 
 
 def test_admin_certificate_without_generation(tmp_path):
-    assert unit(tmp_path, None).tls_now() == unit(tmp_path, None).tls()
+    assert unit(tmp_path, None).current_admin_tls() == unit(tmp_path, None).admin_tls()
 
 
 @pytest.mark.parametrize("closed", [True, False])
@@ -132,10 +134,10 @@ def test_etcd_admin_certificate_follows_data(tmp_path, monkeypatch, closed):
 
 @pytest.mark.parametrize("adopted", [False, True])
 def test_killed_adopt_can_start_again(tmp_path, monkeypatch, adopted):
-    monkeypatch.setattr(local_state, "LOCAL", tmp_path / "notes")
+    monkeypatch.setattr(local_state, "STATE_DIR", tmp_path / "notes")
     made = unit(tmp_path, RESTORED)
-    made.root.preparing(Stamp("two", 2, None, "etcd-0"))
-    made.root.prepare_done("two")
+    made.root.begin_prepare(Stamp("two", 2, None, "etcd-0"))
+    made.root.finish_prepare("two")
 
     def dies(*_: object, **__: object) -> None:
         raise KeyboardInterrupt

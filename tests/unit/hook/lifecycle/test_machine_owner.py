@@ -24,7 +24,7 @@ from etcd.server import config as etcd_config
 from etcd.server import service
 from hook.lifecycle import install as lifecycle_install
 from hook.lifecycle import machine_owner, removal
-from hook.lifecycle.machine_owner import ForeignError
+from hook.lifecycle.machine_owner import ForeignEtcdError
 from hook.reconcile import fast_path
 from keeper import systemd_unit
 from machine import files, libraries, processes, systemd
@@ -55,12 +55,12 @@ class Machine:
             folder.mkdir(parents=True)
 
     def place(self, who: machine_owner.Owner) -> None:
-        (self.agents / who.home / "charm").mkdir(parents=True)
+        (self.agents / who.agent_dir_name / "charm").mkdir(parents=True)
 
     def take_away(self, who: machine_owner.Owner) -> None:
         """Remove a unit as `remove-unit --force` does."""
-        (self.agents / who.home / "charm").rmdir()
-        (self.agents / who.home).rmdir()
+        (self.agents / who.agent_dir_name / "charm").rmdir()
+        (self.agents / who.agent_dir_name).rmdir()
 
     def keep(self, name: str, folder: str = "current/etcd/member/snap") -> pathlib.Path:
         path = self.root / folder / name
@@ -79,12 +79,12 @@ def machine(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     monkeypatch.setattr(machine_owner, "claim", CLAIM)
     monkeypatch.setattr(machine_owner, "check", CHECK)
     monkeypatch.setattr(machine_owner, "AGENTS", made.agents)
-    monkeypatch.setattr(machine_owner, "LOCAL", made.record.parent)
+    monkeypatch.setattr(machine_owner, "STATE_DIR", made.record.parent)
     monkeypatch.setattr(machine_owner, "FILE", made.record)
     monkeypatch.setattr(machine_owner, "ASIDE", tmp_path / "aside")
     monkeypatch.setattr(machine_owner, "_CONFIGS", (made.etc / "etcd.conf.yaml", made.etc / "tls"))
     monkeypatch.setattr(machine_owner, "_KEEPER", made.keeper)
-    monkeypatch.setattr(removal, "KEPT", tmp_path / "removed")
+    monkeypatch.setattr(removal, "RETAINED_DIR", tmp_path / "removed")
     monkeypatch.setattr(service, "DATA_ROOT", made.root)
     monkeypatch.setattr(files, "MEMORY", made.memory)
     monkeypatch.setattr(systemd, "service_active", lambda name: name == service.UNIT and made.runs)
@@ -99,7 +99,7 @@ def new() -> bool:
 
 
 def refusal(who: machine_owner.Owner, began=new) -> str:
-    with pytest.raises(ForeignError) as caught:
+    with pytest.raises(ForeignEtcdError) as caught:
         machine_owner.claim(who, began)
     assert "\n" not in str(caught.value)
     return str(caught.value)
@@ -134,7 +134,7 @@ def test_second_unit_is_rejected(machine: Machine, second: machine_owner.Owner):
     assert "belongs to etcd/0" in said
     assert f"`juju add-unit {second.application}`" in said
     assert f"`juju remove-unit {second.unit}`" in said
-    with pytest.raises(ForeignError):
+    with pytest.raises(ForeignEtcdError):
         machine_owner.check(second, lambda: True)
     assert machine.all() == before
 
@@ -187,7 +187,7 @@ def test_full_disk_does_not_block_refresh(machine: Machine, monkeypatch: pytest.
         context.setattr(machine_owner.files, "write", full)
         assert not machine_owner.claim(FIRST, lambda: True)
     machine_owner.check(FIRST, lambda: True)
-    with pytest.raises(ForeignError):
+    with pytest.raises(ForeignEtcdError):
         machine_owner.check(FIRST, new)
     machine_owner.claim(FIRST, lambda: True)
     machine_owner.check(FIRST, new)
@@ -316,7 +316,7 @@ def test_foreign_machine_rejects_actions(machine: Machine, second: testing.Conte
 def test_freed_machine_gets_installed(machine: Machine, monkeypatch: pytest.MonkeyPatch):
     asked = []
     monkeypatch.setattr(lifecycle_install, "ensure", lambda *args: asked.append(args[2]))
-    monkeypatch.setattr(lifecycle_install, "problem", lambda: "")
+    monkeypatch.setattr(lifecycle_install, "install_error", lambda: "")
     context = charm_context.context()
     state = testing.State(model=testing.Model(uuid="uuid-1"))
     for _ in range(2):
@@ -339,7 +339,7 @@ def quiet(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> list[list[str]]:
     """Record the clean-up commands instead of running them."""
     ran: list[list[str]] = []
     monkeypatch.setattr(removal, "_run_logged", ran.append)
-    monkeypatch.setattr(service, "end", lambda: None)
+    monkeypatch.setattr(service, "force_stop", lambda: None)
     monkeypatch.setattr(install, "await_install", lambda: None)
     return ran
 
@@ -359,7 +359,7 @@ def test_removal_retains_data_for_root(machine: Machine, quiet: list[list[str]])
     assert [path.stat().st_mode & 0o777 for path in (kept.parent, kept)] == [0o700, 0o700]
     assert not machine.root.exists()
     assert not machine.record.parent.exists()
-    assert quiet == list(removal.commands())
+    assert quiet == list(removal.cleanup_commands())
     assert machine_owner.claim(SECOND, new), "the next one finds an empty machine"
 
 
@@ -373,7 +373,7 @@ def test_removal_leaves_separate_file_system(
         raise OSError(16, "Device or resource busy")
 
     monkeypatch.setattr(removal.files, "rename", busy)
-    assert str(machine.root) in removal.leave(FIRST)
+    assert str(machine.root) in removal.clean_up_machine(FIRST)
     assert kept.exists()
     assert refusal(SECOND), "the next one does not found itself on it"
 
@@ -389,7 +389,7 @@ def test_removal_succeeds_on_full_disk(
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     monkeypatch.setattr(removal.files, "ensure_dir", full)
-    assert str(machine.root) in removal.leave(FIRST)
+    assert str(machine.root) in removal.clean_up_machine(FIRST)
     assert kept.exists()
 
 
@@ -406,7 +406,7 @@ def test_removal_keeps_unlistable_data(
         return listed(path)
 
     monkeypatch.setattr(os, "scandir", stumbles)
-    assert "its data is kept" in removal.leave(FIRST)
+    assert "its data is kept" in removal.clean_up_machine(FIRST)
     (kept,) = (machine.at / "removed").glob("*/current/etcd/member/snap/db")
     assert kept.read_text() == "data"
 
@@ -416,13 +416,13 @@ def test_data_behind_symlink_is_foreign(machine: Machine):
     (machine.at / "faster").mkdir()
     machine.root.mkdir(exist_ok=True)
     (machine.root / "default").symlink_to(machine.at / "faster")
-    with pytest.raises(ForeignError, match="did not install"):
+    with pytest.raises(ForeignEtcdError, match="did not install"):
         machine_owner.claim(FIRST, new)
 
 
 def test_removal_without_data_leaves_nothing(machine: Machine, quiet: list[list[str]]):
     machine_owner.claim(FIRST, new)
-    assert removal.leave(FIRST) == "nothing is left on the machine"
+    assert removal.clean_up_machine(FIRST) == "nothing is left on the machine"
     assert not machine.root.exists()
 
 
@@ -445,7 +445,7 @@ def test_removal_covers_every_path():
         "/var/lib/juju": "Juju's",
         "/var/log/juju": "Juju's",
     }
-    gone = [str(path) for path in removal.paths()] + [str(files.MEMORY)]
+    gone = [str(path) for path in removal.paths_to_remove()] + [str(files.MEMORY)]
     assert str(libraries.NEEDRESTART_CONFIG) in gone  # redirected to a temporary folder here
     redirected = "/etc/needrestart/conf.d/etcd-charm.conf"
     known = (*stays, redirected, "/etc/etcd", "/home/ubuntu/etcd-snapshots")
@@ -467,7 +467,7 @@ def test_removal_covers_every_path():
 
 
 def test_removal_covers_every_systemd_unit():
-    commands = " ".join(" ".join(words) for words in removal.commands())
+    commands = " ".join(" ".join(words) for words in removal.cleanup_commands())
     found = {
         word
         for source in (pathlib.Path(charm.__file__).parent).rglob("*.py")
@@ -503,17 +503,19 @@ def test_cleanup_is_skipped_if_unit_is_back(
     unread = condition.replace(f"{tmp_path}/unit-etcd-0", f"{tmp_path}/loop/unit-etcd-0")
     assert subprocess.run(shlex.split(unread), check=False, timeout=20).returncode
     steps = [shlex.split(x[len("ExecStart=-") :]) for x in lines if x.startswith("ExecStart=-")]
-    assert steps == [processes.alone(words) for words in removal.commands()]
+    assert steps == [
+        processes.with_clean_environment(words) for words in removal.cleanup_commands()
+    ]
     assert not any(str(service.DATA_ROOT) in step for step in steps if step[0] == "rm")
 
 
 def test_foreign_error_is_an_action_error():
-    assert issubclass(ForeignError, action_base.REFUSALS)
+    assert issubclass(ForeignEtcdError, action_base.EXPECTED_ERRORS)
 
 
 def test_cleanup_service_deletes_its_own_unit_file_in_the_last_step():
     """Any reload after that file is gone makes systemd drop the remaining steps."""
-    *earlier, last = (" ".join(words) for words in removal.commands())
+    *earlier, last = (" ".join(words) for words in removal.cleanup_commands())
     unit_file = f"/{systemd_unit.ORPHANED_UNIT}"
     assert [step for step in earlier if unit_file in step] == []
     assert last.index(unit_file) < last.index("daemon-reload") < last.index("reset-failed")

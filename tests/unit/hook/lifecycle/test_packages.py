@@ -21,7 +21,7 @@ from hook import run
 from hook.lifecycle import install as lifecycle_install
 from hook.lifecycle import removal
 from hook.reconcile import fast_path
-from hook.unit_status import Shown
+from hook.unit_status import UnitStatus
 from keeper import systemd_unit
 from machine import apt, files, juju_exec, procfs, systemd
 from relations.peer.relation import Peers
@@ -52,16 +52,16 @@ class Machine:
 def machine(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     made = Machine()
     monkeypatch.setattr(install, "begin_install", made.begin_install)
-    monkeypatch.setattr(install, "put_off", made.put_off)
+    monkeypatch.setattr(install, "record_failure", made.put_off)
     monkeypatch.setattr(install, "await_install", lambda: None)
-    monkeypatch.setattr(install, "installing", lambda: made.busy)
+    monkeypatch.setattr(install, "is_installing", lambda: made.busy)
     monkeypatch.setattr(systemd_unit, "install", lambda _: None)
     monkeypatch.setattr(removal, "ensure_services", lambda *_: None)
     monkeypatch.setattr(fast_path, "FILE", tmp_path / "idle.json")
     monkeypatch.setattr(install, "install_problem", lambda: made.problem)
     monkeypatch.setattr(install, "install", made.install)
-    monkeypatch.setattr(install, "failed_lately", lambda: made.lately)
-    monkeypatch.setattr(juju_exec, "ensure_wakes", lambda *_: True)
+    monkeypatch.setattr(install, "failed_recently", lambda: made.lately)
+    monkeypatch.setattr(juju_exec, "ensure_trigger_units", lambda *_: True)
     monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
     return made
 
@@ -121,7 +121,7 @@ def test_start_installs_missing_services(
         there.append(of)
         return True
 
-    monkeypatch.setattr(juju_exec, "ensure_wakes", ensure)
+    monkeypatch.setattr(juju_exec, "ensure_trigger_units", ensure)
     monkeypatch.setattr(removal, "ensure_services", ensure)
     context.run(context.on.install(), before)
     assert not there
@@ -184,14 +184,14 @@ def test_cluster_problem_outranks_packages(
     context: testing.Context, machine: Machine, before: testing.State, monkeypatch, there: bool
 ):
     machine.problem = "apt cannot install rclone"
-    lost = Shown("quorum-lost", "blocked", "no quorum of members answers")
+    lost = UnitStatus("quorum-lost", "blocked", "no quorum of members answers")
     monkeypatch.setattr(service, "installed", lambda: there)
     monkeypatch.setattr(Peers, "related", True)
     monkeypatch.setattr(
         charm.EtcdCharm, "_reconcile", lambda self, _: setattr(self, "_status", lost)
     )
     after = context.run(context.on.config_changed(), before)
-    assert after.unit_status == testing.BlockedStatus(lost.sentence if there else machine.problem)
+    assert after.unit_status == testing.BlockedStatus(lost.message if there else machine.problem)
 
 
 def test_rejected_release_stays_in_status(
@@ -292,10 +292,10 @@ def test_keeper_restarts_after_library_update(
 ):
     restarted: list[str] = []
     monkeypatch.setattr(keeper_files, "CONFIG", tmp_path)
-    monkeypatch.setattr(fast_path, "still", lambda: "Healthy")
+    monkeypatch.setattr(fast_path, "status_if_unchanged", lambda: "Healthy")
     monkeypatch.setattr(systemd, "service_pids", lambda _: [1234])
     monkeypatch.setattr(systemd, "restart_service", restarted.append)
     monkeypatch.setattr(procfs, "replaced_code", lambda _: {pathlib.Path(replaced)})
-    monkeypatch.setattr(apt, "unpacks", lambda: dpkg_runs)
+    monkeypatch.setattr(apt, "dpkg_in_progress", lambda: dpkg_runs)
     context.run(context.on.update_status(), testing.State())
     assert restarted == [systemd_unit.UNIT] * restarts

@@ -12,7 +12,7 @@ import errors
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from backup.restore import peer_transfer
-from cluster.model.view import Loan
+from cluster.model.view import ReleaseOffer
 from etcd.release import staging
 from etcd.server import service
 from hook.lifecycle import release_transfer
@@ -59,26 +59,28 @@ def machine(folder: pathlib.Path, monkeypatch: pytest.MonkeyPatch, version: str)
 
 
 @pytest.fixture
-def loan(network: Network, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Loan:
+def loan(
+    network: Network, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
+) -> ReleaseOffer:
     """Return the release that a member with etcd 3.5 offers in its databag."""
     lender = machine(tmp_path / "member", monkeypatch, "3.5.35")
-    release_transfer.lend(lender, staging.active())
-    told = schema.read_unit("etcd/0", {"unit": schema.unit_text(lender.state.me)}).lends
+    release_transfer.serve_release(lender, staging.active())
+    told = schema.decode_unit("etcd/0", {"unit": schema.encode_unit(lender.state.me)}).lends
     assert told is not None and told.url in network.served
     return told
 
 
 def test_download_tries_next_member(
-    loan: Loan, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
+    loan: ReleaseOffer, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ):
     node = machine(tmp_path / "new", monkeypatch, "3.6.16")
-    attached = staging.offered()
-    release_transfer.borrow(
+    attached = staging.staged()
+    release_transfer.fetch_release(
         node, (dataclasses.replace(loan, url="https://away:1/snapshot.db"), loan)
     )
-    assert (staging.active(), staging.offered()) == (loan.release, attached)
+    assert (staging.active(), staging.staged()) == (loan.release, attached)
     assert service.version() == (3, 5, 35)
-    assert not list(node.fetched.iterdir())
+    assert not list(node.download_dir.iterdir())
 
 
 @pytest.mark.parametrize(
@@ -90,15 +92,15 @@ def test_download_tries_next_member(
     ],
 )
 def test_bad_download_changes_nothing(
-    loan: Loan, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch, wrong, why: str
+    loan: ReleaseOffer, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch, wrong, why: str
 ):
     node = machine(tmp_path / "new", monkeypatch, "3.6.16")
     with pytest.raises(errors.InstallError, match=f"{why}.*or attach a release of 3.5.35"):
-        release_transfer.borrow(node, (dataclasses.replace(loan, **wrong),))
+        release_transfer.fetch_release(node, (dataclasses.replace(loan, **wrong),))
     assert service.version() == (3, 6, 16)
 
 
 @pytest.mark.usefixtures("loan")
 def test_stopping_server_removes_tarball(network: Network):
-    release_transfer.end()
-    assert not network.served and not staging.lent().exists()
+    release_transfer.stop_serving()
+    assert not network.served and not staging.transfer_tarball().exists()

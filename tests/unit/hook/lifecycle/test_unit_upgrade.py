@@ -62,7 +62,7 @@ def test_releases_report_cluster_version(
     database = node.root.etcd_dir / "member" / "snap" / "db"
     database.parent.mkdir(parents=True)
     database.write_bytes(b"no database")
-    found = upgrade.releases(node)
+    found = upgrade.observe_releases(node)
     assert (found.active, found.before, found.data) == (NEW, OLD, told)
     assert found.size == (11 if phase is upgrade_record.Phase.ROLLING else 0)
     assert not stopped
@@ -70,9 +70,9 @@ def test_releases_report_cluster_version(
 
 def test_switch_to_missing_release_is_rejected(stopped: list[str]) -> None:
     with pytest.raises(errors.DataError, match=r"3\.4\.45"):
-        upgrade.switch("3.4.45-c")
+        upgrade.switch_release("3.4.45-c")
     assert stopped == []
-    upgrade.switch(OLD)
+    upgrade.switch_release(OLD)
     assert (stopped, staging.active()) == (["stop"], OLD)
 
 
@@ -100,17 +100,17 @@ def test_rollback_needs_readable_data(
 def test_previous_release_is_kept_for_a_day(tmp_path: pathlib.Path, stopped: list[str]) -> None:
     node = fake_unit.made(tmp_path, upgraded(upgrade_record.Phase.ROLLING))
     node.root.path.mkdir()
-    taken = node.root.path / upgrade.SAFE
+    taken = node.root.path / upgrade.SNAPSHOT_NAME
     taken.write_bytes(b"a snapshot")
     link = service.INSTALLED.with_name("etcd.before")
-    long_ago = time.time() - 2 * upgrade.KEPT
+    long_ago = time.time() - 2 * upgrade.RETENTION
     for phase, age, kept in (
         (upgrade_record.Phase.ROLLING, long_ago, True),
         (upgrade_record.Phase.FINISHED, time.time(), True),
         (upgrade_record.Phase.FINISHED, long_ago, False),
     ):
         os.utime(link, (age, age), follow_symlinks=False)
-        upgrade.tidy(fake_unit.made(tmp_path, upgraded(phase)))
+        upgrade.clean_up(fake_unit.made(tmp_path, upgraded(phase)))
         assert (staging.folder(OLD).exists(), taken.exists()) == (kept, kept)
     assert staging.active() == NEW and not stopped
 
@@ -130,7 +130,7 @@ def test_killed_log_rewrite_forces_reconfigure(
 
     monkeypatch.setattr(service, "restart", killed)
     with pytest.raises(KeyboardInterrupt):
-        upgrade.rewrite_log(node, "3.7.3-c")
+        upgrade.force_raft_snapshot(node, "3.7.3-c")
     assert configurator.written_fingerprint() != node.settings.fingerprint
 
 
@@ -155,10 +155,10 @@ def test_killed_dry_run_is_cleaned_up(
     monkeypatch.setattr(type(node.root), "free_bytes", free)
     record = node.peers.upgrade()
     assert record is not None
-    upgrade.rehearse(node, record)
+    upgrade.dry_run_release(node, record)
     assert node.state.me.unfit and "0 MiB are free" in node.state.me.unfit.reason
     killed()
-    upgrade.tidy(fake_unit.made(tmp_path, upgraded(upgrade_record.Phase.FAILED)))
+    upgrade.clean_up(fake_unit.made(tmp_path, upgraded(upgrade_record.Phase.FAILED)))
     assert not any(path.exists() for path in left)
 
 
@@ -173,7 +173,7 @@ def test_old_snapshot_is_deleted_for_space(
     """Otherwise the snapshot of an interrupted dry run would make the next one fail."""
     node = fake_unit.made(tmp_path, upgraded(upgrade_record.Phase.CHECKING))
     node.root.path.mkdir()
-    taken = node.root.path / upgrade.SAFE
+    taken = node.root.path / upgrade.SNAPSHOT_NAME
     taken.touch()
     os.truncate(taken, 1 << 30)
 
@@ -195,7 +195,7 @@ def test_old_snapshot_is_deleted_for_space(
     record = node.peers.upgrade()
     assert record is not None
     with pytest.raises(TakenError) if tried else contextlib.nullcontext():
-        upgrade.rehearse(node, record)
+        upgrade.dry_run_release(node, record)
     assert taken.exists() is not tried, "it goes for another one alone"
 
 
@@ -220,15 +220,15 @@ def test_member_change_does_not_fail_release(
     )
     monkeypatch.setattr(upgrade, "Client", lambda *_: contextlib.nullcontext(online))
     monkeypatch.setattr(type(node.root), "free_bytes", lambda _: 1 << 40)
-    monkeypatch.setattr(create, "not_defragmented", contextlib.nullcontext)
+    monkeypatch.setattr(create, "snapshot_lock", contextlib.nullcontext)
     verified = types.SimpleNamespace(auth_enabled=False)
     monkeypatch.setattr(snapshot, "verify", lambda *_, **__: verified)
     monkeypatch.setattr(service, "version", lambda program=None: (3, 6 if program else 5, 35))
-    monkeypatch.setattr(dry_run, "misread", misread)
+    monkeypatch.setattr(dry_run, "membership_mismatches", misread)
     record = node.peers.upgrade()
     assert record is not None
     with pytest.raises(errors.DataError, match="member list"):
-        upgrade.rehearse(node, record)
+        upgrade.dry_run_release(node, record)
     assert node.state.me.unfit is None
 
 
@@ -238,13 +238,13 @@ def test_killed_restore_is_cleaned_up(
     """No planner step deletes incomplete data, so it would stay until the next restore."""
     monkeypatch.setattr(service, "INSTALLED", tmp_path / "lib" / "etcd")
     node = fake_unit.made(tmp_path)
-    upgrade.tidy(node)
+    upgrade.clean_up(node)
     assert not node.root.path.exists(), "there is nothing to be made"
-    left = [node.fetched, node.root.path / "trial", node.root.prepared_dir / "two.part"]
+    left = [node.download_dir, node.root.path / "trial", node.root.prepared_dir / "two.part"]
     for folder in (*left, node.root.current, node.root.prepared_dir / "three"):
         folder.mkdir(parents=True)
         (folder / "snapshot.db").touch()
-    upgrade.tidy(node)
+    upgrade.clean_up(node)
     assert not any(folder.exists() for folder in left)
     assert (node.root.current / "snapshot.db").exists()
     assert (node.root.prepared_dir / "three" / "snapshot.db").exists()
@@ -257,13 +257,13 @@ def test_snapshot_of_failed_upgrade_expires(
     monkeypatch.setattr(service, "INSTALLED", tmp_path / "lib" / "etcd")
     node = fake_unit.made(tmp_path, upgraded(upgrade_record.Phase.FAILED))
     node.root.path.mkdir()
-    taken = node.root.path / upgrade.SAFE
+    taken = node.root.path / upgrade.SNAPSHOT_NAME
     taken.write_bytes(b"a snapshot")
-    upgrade.tidy(node)
+    upgrade.clean_up(node)
     assert taken.exists()
-    long_ago = time.time() - 2 * upgrade.KEPT
+    long_ago = time.time() - 2 * upgrade.RETENTION
     os.utime(taken, (long_ago, long_ago))
-    upgrade.tidy(node)
+    upgrade.clean_up(node)
     assert not taken.exists()
 
 
@@ -273,7 +273,7 @@ def test_releases_report_database_size(tmp_path: pathlib.Path, stopped: list[str
     database = node.root.etcd_dir / "member" / "snap" / "db"
     database.parent.mkdir(parents=True)
     database.write_bytes(b"a database")
-    assert upgrade.releases(node).size == 10
+    assert upgrade.observe_releases(node).size == 10
     assert not stopped
 
 
@@ -305,4 +305,4 @@ def test_log_rewrite_waits_for_large_database(
     monkeypatch.setattr(service, "restart", restart)
     timer = types.SimpleNamespace(monotonic=lambda: clock[0], sleep=sleep)
     monkeypatch.setattr(upgrade, "time", timer)
-    upgrade.rewrite_log(node, "3.7.3-c")
+    upgrade.force_raft_snapshot(node, "3.7.3-c")

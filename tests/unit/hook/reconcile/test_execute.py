@@ -10,10 +10,10 @@ import pytest
 
 import errors
 from cluster.model import generation, steps
-from cluster.model.generation import Detail, Founder, Generation
+from cluster.model.generation import Founder, Generation, SourceDetail
 from cluster.model.view import Member, Service, Unit
 from etcd.client import responses
-from etcd.datadir.root import Root
+from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.server import service
 from hook import run
@@ -55,7 +55,7 @@ class FakeEtcd:
 
 @pytest.fixture(autouse=True)
 def _counted_here(monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path) -> None:
-    monkeypatch.setattr(local_state, "JOINS", tmp_path / "joins.json")
+    monkeypatch.setattr(local_state, "JOINS_FILE", tmp_path / "joins.json")
 
 
 def unit(etcd: FakeEtcd) -> fake_unit.Unit:
@@ -67,7 +67,7 @@ def add(error: errors.EtcdError | None = None) -> int:
     joining = unit(FakeEtcd(error))
     with contextlib.suppress(errors.EtcdError):
         fake_unit.executor(joining).do(steps.AddLearner(URL))
-    return joining.notes.joins()
+    return joining.local_state.count_joins()
 
 
 def test_rejected_join_is_not_counted():
@@ -108,38 +108,38 @@ def test_catch_up_stops_if_etcd_failed(monkeypatch: pytest.MonkeyPatch):
 def test_start_takes_ownership_of_storage(monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path):
     """Storage from another machine has other user IDs, so etcd could not enter its directory."""
     attached = fake_unit.made(tmp_path)
-    attached.root.new_current(Stamp("one", 1, 77, "etcd-0"))
+    attached.root.create_current(Stamp("one", 1, 77, "etcd-0"))
     (attached.root.etcd_dir / "file").write_text("x")
     given: list[tuple[pathlib.Path, int]] = []
     here = os.getuid() + 1
-    monkeypatch.setattr(files, "ids", lambda *_: (here, -1))
+    monkeypatch.setattr(files, "owner_ids", lambda *_: (here, -1))
     monkeypatch.setattr(
         files.os, "fchown", lambda fd, uid, _: given.append((files.path_of(fd), uid))
     )
     monkeypatch.setattr(service, "ensure_unit", lambda _: False)
     monkeypatch.setattr(service, "start", lambda wait: bool(given))
     monkeypatch.setattr(EtcdConfigurator, "configure", lambda *_, **__: False)
-    monkeypatch.setattr(local_state, "LOCAL", tmp_path / "notes")
+    monkeypatch.setattr(local_state, "STATE_DIR", tmp_path / "notes")
     fake_unit.executor(attached).do(steps.Start())
     assert given[-2:] == [
         (attached.root.etcd_dir / "file", here),
         (attached.root.etcd_dir, here),  # last, so that a killed hook starts over
     ]
-    monkeypatch.setattr(files, "ids", lambda *_: (os.getuid(), -1))
-    assert not attached.root.give()
+    monkeypatch.setattr(files, "owner_ids", lambda *_: (os.getuid(), -1))
+    assert not attached.root.chown_to_etcd()
 
 
 def test_small_storage_leaves_data_in_place(
     monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path
 ):
     node = fake_unit.made(tmp_path, storage=tmp_path / "storage")
-    (node.root.new_current(Stamp("one", 1, 77, "etcd-0")) / "db").write_text("x" * 9000)
+    (node.root.create_current(Stamp("one", 1, 77, "etcd-0")) / "db").write_text("x" * 9000)
     calls: list[str] = []
     monkeypatch.setattr(service, "stop", lambda: calls.append("stop"))
     monkeypatch.setattr(service, "start", lambda: calls.append("start"))
-    monkeypatch.setattr(local_state, "LOCAL", tmp_path / "notes")
-    monkeypatch.setattr(Root, "free_bytes", lambda _: 4096)
-    monkeypatch.setattr(files, "ids", lambda *_: (-1, -1))
+    monkeypatch.setattr(local_state, "STATE_DIR", tmp_path / "notes")
+    monkeypatch.setattr(DataRoot, "free_bytes", lambda _: 4096)
+    monkeypatch.setattr(files, "owner_ids", lambda *_: (-1, -1))
     with pytest.raises(errors.TargetError):
         fake_unit.executor(node).do(steps.Restart())
     assert calls == ["stop", "start"]
@@ -152,33 +152,33 @@ def test_small_storage_leaves_data_in_place(
 def test_finish_removes_only_replaced_data(tmp_path: pathlib.Path, skip_backup: bool) -> None:
     node = fake_unit.made(tmp_path)
     for number, token in enumerate(("first", "second", "third"), 1):
-        node.root.set_aside("replaced")
-        etcd_dir = node.root.new_current(Stamp(token, number, None, "etcd-0"))
+        node.root.move_aside("replaced")
+        etcd_dir = node.root.create_current(Stamp(token, number, None, "etcd-0"))
         (etcd_dir / "written").write_text(token)
     third = Generation(
         number=3,
         token="third",
         source=generation.Source.BACKUP,
         founders=(Founder("etcd/0", URL),),
-        detail=Detail(previous_token="second", previous_number=2),
+        detail=SourceDetail(previous_token="second", previous_number=2),
         keep="" if skip_backup else str(tmp_path / "target"),
         skip_backup=skip_backup,
     )
     fake_unit.executor(node).do(steps.Finish(third))
-    assert [kept.stamp.token for kept in node.root.kept() if kept.stamp] == ["first"]
+    assert [kept.stamp.token for kept in node.root.list_retained() if kept.stamp] == ["first"]
     assert len(list(tmp_path.glob("target/*"))) == (0 if skip_backup else 1)
 
 
 def test_finish_keeps_next_prepared_restore(tmp_path: pathlib.Path) -> None:
     """This unit has reported that it is ready, so the leader may stop all the others."""
     node = fake_unit.made(tmp_path)
-    node.root.new_current(Stamp("second", 2, None, "etcd-0"))
-    (node.root.preparing(Stamp("third", 3, None, "etcd-0")) / "etcd").mkdir()
-    node.root.prepare_done("third")
+    node.root.create_current(Stamp("second", 2, None, "etcd-0"))
+    (node.root.begin_prepare(Stamp("third", 3, None, "etcd-0")) / "etcd").mkdir()
+    node.root.finish_prepare("third")
     founders = (Founder(fake_unit.NAME, URL),)
     second = Generation(2, "second", generation.Source.BACKUP, founders)
     fake_unit.executor(node).do(steps.Finish(second))
-    assert node.root.prepared() == ("third",)
+    assert node.root.prepared_tokens() == ("third",)
 
 
 def test_prepare_checks_space_for_old_data(tmp_path, monkeypatch):

@@ -15,7 +15,7 @@ from ops import testing
 import errors
 from backup import archiver_status, keeper_files
 from cluster.model.view import Alarm, Etcd, Member, Service
-from etcd.datadir.root import Root
+from etcd.datadir.root import DataRoot
 from etcd.release import install, staging
 from hook.reconcile import fast_path, observe
 from machine import apt
@@ -35,18 +35,18 @@ class Unit:
     def __init__(self, folder: pathlib.Path) -> None:
         self.etcd: Etcd | Exception = ETCD
         self.certificates: list[certificate.Facts] = []
-        root = Root(folder / "root", owner=None)
+        root = DataRoot(folder / "root", owner=None)
         root.ensure()
         self.node = types.SimpleNamespace(
             root=root,
             local_url="https://127.0.0.1:2379",
-            state=types.SimpleNamespace(storage=None, seen=(ETCD, root.disk())),
+            state=types.SimpleNamespace(storage=None, seen=(ETCD, root.inspect_disk())),
             endpoints=lambda: ("https://127.0.0.1:2379", "https://198.18.0.1:2379"),
             certificate_facts=lambda: [("server", each) for each in self.certificates],
             tls_now=lambda: pem_files.TLSFiles(*(folder / name for name in ("ca", "cert", "key"))),
         )
 
-    def look(self, place: observe.Reach) -> Etcd:
+    def look(self, place: observe.EtcdAccess) -> Etcd:
         assert tuple(place.endpoints()) == self.node.endpoints()
         if isinstance(self.etcd, Exception):
             raise self.etcd
@@ -57,20 +57,20 @@ class Unit:
 def unit(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Unit:
     made = Unit(tmp_path)
     monkeypatch.setattr(fast_path, "FILE", tmp_path / "run" / "idle.json")
-    monkeypatch.setattr(observe, "look", made.look)
+    monkeypatch.setattr(observe, "observe_etcd", made.look)
     monkeypatch.setattr(staging, "PACKAGED", tmp_path)
-    fast_path.remember(made.node, MESSAGE)
+    fast_path.record_idle_state(made.node, MESSAGE)
     return made
 
 
 def test_unchanged_unit_keeps_status(unit):
-    assert fast_path.still() == MESSAGE
+    assert fast_path.status_if_unchanged() == MESSAGE
 
 
 def test_writes_do_not_count_as_change(unit):
     moved = tuple(dataclasses.replace(member, raft_index=1000) for member in MEMBERS)
     unit.etcd = dataclasses.replace(ETCD, members=moved)
-    assert fast_path.still() == MESSAGE
+    assert fast_path.status_if_unchanged() == MESSAGE
 
 
 @pytest.mark.parametrize(
@@ -91,25 +91,25 @@ def test_writes_do_not_count_as_change(unit):
 )
 def test_cluster_change_needs_reconcile(unit, change):
     unit.etcd = dataclasses.replace(ETCD, **change)
-    assert fast_path.still() == ""
+    assert fast_path.status_if_unchanged() == ""
 
 
 def test_unreachable_etcd_needs_reconcile(unit):
     unit.etcd = errors.UnreachableError("nobody answers")
-    assert fast_path.still() == ""
+    assert fast_path.status_if_unchanged() == ""
 
 
 def test_new_data_needs_reconcile(unit):
     kept = unit.node.root.prepared_dir / "token"
     kept.mkdir()
     (kept / "stamp.json").touch()
-    assert fast_path.still() == ""
+    assert fast_path.status_if_unchanged() == ""
 
 
 def test_new_package_needs_reconcile(unit, monkeypatch):
-    monkeypatch.setattr(apt, "unpacks", lambda: False)
+    monkeypatch.setattr(apt, "dpkg_in_progress", lambda: False)
     (staging.PACKAGED / "etcd").touch()
-    assert fast_path.still() == ""
+    assert fast_path.status_if_unchanged() == ""
 
 
 def test_lagging_archive_needs_reconcile(unit, monkeypatch):
@@ -117,14 +117,14 @@ def test_lagging_archive_needs_reconcile(unit, monkeypatch):
     now = time.time()
     behind = archiver_status.Status(at=now, interval=10.0, waiting_since=now - 900)
     monkeypatch.setattr(archiver_status.Status, "read", lambda *_: behind)
-    assert fast_path.still() == ""
+    assert fast_path.status_if_unchanged() == ""
 
 
-@pytest.mark.parametrize("seconds", [fast_path.VALID + 1, -1])
+@pytest.mark.parametrize("seconds", [fast_path.MAX_AGE + 1, -1])
 def test_expired_record_needs_reconcile(unit, monkeypatch, seconds):
     then = time.time() + seconds
     monkeypatch.setattr(time, "time", lambda: then)
-    assert fast_path.still() == ""
+    assert fast_path.status_if_unchanged() == ""
 
 
 @pytest.mark.parametrize(
@@ -139,27 +139,27 @@ def test_expired_record_needs_reconcile(unit, monkeypatch, seconds):
 def test_due_certificate_needs_reconcile(unit, monkeypatch, began, ends, later, said):
     now = time.time()
     unit.certificates = [certificate.Facts("", "", (), now + began, now + ends, "", "", "")]
-    fast_path.remember(unit.node, MESSAGE)
+    fast_path.record_idle_state(unit.node, MESSAGE)
     monkeypatch.setattr(time, "time", lambda: now + later)
-    assert fast_path.still() == said
+    assert fast_path.status_if_unchanged() == said
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", "{}", '{"place": {"root": 1}}', "7"])
 def test_malformed_record_needs_reconcile(unit, text):
     fast_path.FILE.write_text(text)
-    assert fast_path.still() == ""
+    assert fast_path.status_if_unchanged() == ""
 
 
 def test_failing_backups_need_reconcile(unit, monkeypatch):
     status = keeper_files.Status(role="worker", interval=30, error="no room", failures=3)
     monkeypatch.setattr(keeper_files.Status, "read", lambda: status)
-    assert fast_path.still() == ""
+    assert fast_path.status_if_unchanged() == ""
 
 
 def test_pending_move_is_not_idle(unit):
-    fast_path.forget()
+    fast_path.invalidate()
     unit.node.state.storage = pathlib.Path("/data")
-    fast_path.remember(unit.node, MESSAGE)
+    fast_path.record_idle_state(unit.node, MESSAGE)
     assert not fast_path.FILE.exists()
 
 

@@ -14,9 +14,9 @@ from backup.remote import selection
 from cluster.analysis import queries
 from cluster.model import generation, steps
 from cluster.model.generation import Founder, Generation
-from cluster.model.view import Alarm, Disk, Etcd, Member, Service, Turn, Unit, View
+from cluster.model.view import Alarm, Disk, Etcd, Member, RestartLock, Service, Unit, View
 from etcd.client import responses
-from etcd.datadir.root import Root
+from etcd.datadir.root import DataRoot
 from etcd.offline import integrity
 from etcd.server import exit_reason, service
 from etcd.server.exit_reason import Failure, FailureKind
@@ -32,9 +32,9 @@ MEMBERS = (Member(1, "etcd-0", ("https://a:2380",), ("https://a:2379",), healthy
 
 @pytest.fixture
 def unit(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> fake_unit.Unit:
-    monkeypatch.setattr(local_state, "LOCAL", tmp_path / "notes")
-    monkeypatch.setattr(local_state, "SINCE", tmp_path / "since.json")
-    monkeypatch.setattr(local_state, "JOINS", tmp_path / "joins.json")
+    monkeypatch.setattr(local_state, "STATE_DIR", tmp_path / "notes")
+    monkeypatch.setattr(local_state, "TIMERS_FILE", tmp_path / "since.json")
+    monkeypatch.setattr(local_state, "JOINS_FILE", tmp_path / "joins.json")
     told = Unit("etcd/0", heard="one", unanswered=True)
     return fake_unit.made(tmp_path, fake_unit.Peers(record=RECORD, told=told))
 
@@ -45,13 +45,13 @@ def build_view(unit: fake_unit.Unit) -> View:
 
 def answered(monkeypatch: pytest.MonkeyPatch, members: tuple[Member, ...] | None) -> None:
     seen = Etcd(Service.STOPPED, members)
-    monkeypatch.setattr(observe, "look", lambda *_, **__: seen)
+    monkeypatch.setattr(observe, "observe_etcd", lambda *_, **__: seen)
 
 
 def test_view_keeps_state_from_hook_start(unit, monkeypatch):
     answered(monkeypatch, MEMBERS)
     seen = [build_view(unit) for _ in range(2)]
-    assert [each.said_unanswered for each in seen] == [True, True]
+    assert [each.published_no_quorum for each in seen] == [True, True]
     assert not unit.peers.told.unanswered, "what the others read when the hook has ended"
 
 
@@ -68,16 +68,16 @@ def test_late_alarm_marks_member_corrupt(monkeypatch):
         client=lambda: contextlib.nullcontext(client),
     )
     monkeypatch.setattr(service, "state", lambda: Service.STOPPED)
-    (member,) = observe.look(node).members or ()
+    (member,) = observe.observe_etcd(node).members or ()
     assert member.corrupt
 
 
 def test_quorum_loss_is_published_after_a_minute(unit, monkeypatch):
     answered(monkeypatch, None)
-    unit.notes.remember((queries.silent_key(RECORD),), time.time() - 59)
+    unit.notes.remember((queries.no_quorum_timer_key(RECORD),), time.time() - 59)
     build_view(unit)
     assert not unit.peers.told.unanswered
-    unit.notes.remember((queries.silent_key(RECORD),), time.time() - 61)
+    unit.notes.remember((queries.no_quorum_timer_key(RECORD),), time.time() - 61)
     build_view(unit)
     assert unit.peers.told.unanswered
 
@@ -87,41 +87,44 @@ def test_clock_jump_does_not_advance_timers(unit, monkeypatch, ahead):
     """Otherwise the units would report a starting cluster as dead, and begin a recovery."""
     answered(monkeypatch, None)
     real = time.time
-    unit.notes.remember((queries.silent_key(RECORD),), real() - 30)
+    unit.notes.remember((queries.no_quorum_timer_key(RECORD),), real() - 30)
     monkeypatch.setattr(time, "time", lambda: real() + ahead)
     build_view(unit)
     assert not unit.peers.told.unanswered
-    assert unit.notes.since()[queries.silent_key(RECORD)] == pytest.approx(
+    assert unit.notes.since()[queries.no_quorum_timer_key(RECORD)] == pytest.approx(
         real() + ahead - 30, abs=5
     )
 
 
 def test_failed_data_check_is_not_cached(unit, monkeypatch, tmp_path):
     """The data counts as neither intact nor damaged, so it is left alone."""
-    monkeypatch.setattr(local_state, "EXAMINED", tmp_path / "examined")
+    monkeypatch.setattr(local_state, "DATA_CHECK_FILE", tmp_path / "examined")
     corrupt = Failure(FailureKind.CORRUPT, "its database is corrupt")
 
     def hindered(*_: object) -> bool:
         raise errors.ToolError("no memory")
 
-    monkeypatch.setattr(exit_reason, "why_failed", lambda: corrupt)
-    monkeypatch.setattr(integrity, "confirms", hindered)
+    monkeypatch.setattr(exit_reason, "read_last_failure", lambda: corrupt)
+    monkeypatch.setattr(integrity, "confirm_failure", hindered)
     found = observe._diagnose_failure(unit, Etcd(Service.FAILED, MEMBERS))
-    assert found is not None and not found.data_broken and found.sentence.endswith("no memory")
-    monkeypatch.setattr(integrity, "confirms", lambda *_: True)
+    assert found is not None and not found.blames_data and found.message.endswith("no memory")
+    monkeypatch.setattr(integrity, "confirm_failure", lambda *_: True)
     assert observe._diagnose_failure(unit, Etcd(Service.FAILED, MEMBERS)) == corrupt
 
 
 def test_old_data_check_cache_is_ignored(unit, monkeypatch, tmp_path):
     """An earlier revision may only have lacked the memory to read the data."""
     corrupt = Failure(FailureKind.CORRUPT, "its database is corrupt")
-    monkeypatch.setattr(local_state, "EXAMINED", tmp_path / local_state.EXAMINED.name)
-    looked = f"{corrupt} {[member.id for member in MEMBERS]} {integrity.mark(unit.root.etcd_dir)}"
+    monkeypatch.setattr(
+        local_state, "DATA_CHECK_FILE", tmp_path / local_state.DATA_CHECK_FILE.name
+    )
+    fingerprint = integrity.data_fingerprint(unit.root.etcd_dir)
+    looked = f"{corrupt} {[member.id for member in MEMBERS]} {fingerprint}"
     (tmp_path / "examined").write_text(f"{looked}\nbroken")
-    monkeypatch.setattr(exit_reason, "why_failed", lambda: corrupt)
-    monkeypatch.setattr(integrity, "confirms", lambda *_: False)
+    monkeypatch.setattr(exit_reason, "read_last_failure", lambda: corrupt)
+    monkeypatch.setattr(integrity, "confirm_failure", lambda *_: False)
     found = observe._diagnose_failure(unit, Etcd(Service.FAILED, MEMBERS))
-    assert found is not None and not found.data_broken
+    assert found is not None and not found.blames_data
 
 
 @pytest.mark.parametrize("source", [generation.Source.PREVIOUS, generation.Source.NEW])
@@ -129,7 +132,7 @@ def test_retained_data_is_ready_for_rollback(unit, monkeypatch, source):
     answered(monkeypatch, None)
     record = Generation(3, "one", source, FOUNDERS)
     unit.peers.record = record
-    monkeypatch.setattr(Root, "disk", lambda *_, **__: Disk(kept=("one",)))
+    monkeypatch.setattr(DataRoot, "inspect_disk", lambda *_, **__: Disk(kept=("one",)))
     build_view(unit)
     back = source is generation.Source.PREVIOUS
     assert unit.peers.told.prepared == ("one" if back else None)
@@ -140,7 +143,7 @@ def test_retained_data_is_ready_for_rollback(unit, monkeypatch, source):
     [("etcd/1", 7, False), ("etcd/0", None, False), ("etcd/0", 6, False), ("etcd/0", 7, True)],
 )
 def test_peer_check_follows_only_real_restart(unit, holder, restarts, looks):
-    unit.peers.granted = Turn(holder, 7)
+    unit.peers.granted = RestartLock(holder, 7)
     if restarts:
         unit.notes.note(restarted=restarts)
     fake_unit.executor(unit).do(steps.ReleaseLock())

@@ -18,7 +18,7 @@ from cluster.plan import Plan
 from hook.backups import restore
 from hook.context import local_state
 from hook.reconcile import driver
-from hook.reconcile.driver import Reconciler, StaysError
+from hook.reconcile.driver import Reconciler, RemovalBlockedError
 from support import fake_unit
 
 TOKEN = "0" * 32
@@ -33,7 +33,7 @@ class Hook:
         self.juju: Any = types.SimpleNamespace(status=None)
         self.scheduled: list[float] = []
         node.peers.read_at = time.monotonic()
-        node.wake = node.wake_in = self.scheduled.append
+        node.schedule_reconcile = node.schedule_reconcile_exactly = self.scheduled.append
 
     def run(self, plan: Plan, do: Any = lambda *_: None) -> Plan:
         """Reconcile, with `do` in place of the execution of each step."""
@@ -48,24 +48,26 @@ class Hook:
 
 @pytest.fixture
 def hook(tmp_path, monkeypatch: pytest.MonkeyPatch) -> Hook:
-    monkeypatch.setattr(local_state, "LOCAL", tmp_path / "state")
-    monkeypatch.setattr(local_state, "SINCE", tmp_path / "since.json")
+    monkeypatch.setattr(local_state, "STATE_DIR", tmp_path / "state")
+    monkeypatch.setattr(local_state, "TIMERS_FILE", tmp_path / "since.json")
     monkeypatch.setattr(driver.install, "await_install", lambda: None)
-    monkeypatch.setattr(driver.systemd, "service_runs", lambda _: False)
-    monkeypatch.setattr(loop, "STAY", 0.05)
+    monkeypatch.setattr(driver.systemd, "service_has_cgroup", lambda _: False)
+    monkeypatch.setattr(loop, "LEAVE_WAIT", 0.05)
     return Hook(fake_unit.made(tmp_path, real_hook=True), monkeypatch)
 
 
-WAITS = Plan((steps.Wake(1.0),), planner.State.LEAVING, "leaving the cluster; it waits")
+WAITS = Plan(
+    (steps.ScheduleReconcile(1.0),), planner.State.LEAVING, "leaving the cluster; it waits"
+)
 
 
 def test_blocked_removal_fails_hook(hook):
     hook.node.peers.dying = True
-    with pytest.raises(StaysError, match="it waits"):
+    with pytest.raises(RemovalBlockedError, match="it waits"):
         hook.run(WAITS)
     assert hook.juju.status == ops.MaintenanceStatus(WAITS.message)
     assert hook.node.peers.told is None
-    assert hook.scheduled[-1] == loop.RETRY
+    assert hook.scheduled[-1] == loop.RETRY_DELAY
 
 
 @pytest.mark.parametrize("message", ["no room for it", ""])
@@ -107,7 +109,9 @@ def test_unexpected_error_fails_hook(hook):
 @pytest.mark.parametrize("running", [True, False])
 def test_running_share_is_reviewed(hook, monkeypatch, running):
     reviewed: list[object] = []
-    monkeypatch.setattr(driver.systemd, "service_runs", lambda name: running and "share" in name)
-    monkeypatch.setattr(restore, "end_share", reviewed.append)
+    monkeypatch.setattr(
+        driver.systemd, "service_has_cgroup", lambda name: running and "share" in name
+    )
+    monkeypatch.setattr(restore, "stop_share_if_unused", reviewed.append)
     hook.run(WAITS)
     assert len(reviewed) == running

@@ -16,7 +16,7 @@ from backup.remote import error_map, lsjson
 from backup.remote.error_map import RemoteError
 from etcd.changelog import auth, segment, watch_stream
 from etcd.changelog.events import OversizedError
-from etcd.changelog.segment import Moment
+from etcd.changelog.segment import RevisionReading
 from etcd.client import responses
 from keeper.archiver import process as archiver_process
 from keeper.archiver.process import Archiver
@@ -86,12 +86,12 @@ class Stream:
 @pytest.fixture
 def archiving(store: Any, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Any:
     """Return an archiver at revision 10, whose cluster wrote more a minute ago."""
-    monkeypatch.setattr(worker, "reach", lambda _: Etcd())
-    monkeypatch.setattr(watch_stream, "Stream", watch)
+    monkeypatch.setattr(worker, "cluster_from_config", lambda _: Etcd())
+    monkeypatch.setattr(watch_stream, "WatchStream", watch)
     config = keeper_config.told(archive_interval=1.0)
     made = Archiver(config, tmp_path / "spool", (10, 1.0, 3, 8, False), lambda _: None)
     minute = time.time_ns() - 60 * 10**9
-    made._poller._samples.append(Moment(minute, 12, minute))
+    made._poller._samples.append(RevisionReading(minute, 12, minute))
     return made
 
 
@@ -105,14 +105,14 @@ def test_outage_skips_no_revision(archiving):
 @pytest.mark.parametrize("written", [True, False])
 def test_segment_has_deadline_after_change(archiving, monkeypatch, written):
     stream = Stream([response(), *[response(put(11, b"k"))] * written])
-    monkeypatch.setattr(watch_stream, "Stream", lambda *_: stream)
+    monkeypatch.setattr(watch_stream, "WatchStream", lambda *_: stream)
     with pytest.raises(errors.UnreachableError):
         archiving._watch(archiving._choose_start(), "here")
     assert stream.wanted == ({archiving._began + 1.0} if written else set())
 
 
 def test_stalled_watch_requests_backup(archiving, monkeypatch):
-    monkeypatch.setattr(watch_stream, "Stream", lambda *_: Stream([response()]))
+    monkeypatch.setattr(watch_stream, "WatchStream", lambda *_: Stream([response()]))
     with pytest.raises(errors.UnreachableError):
         archiving._watch(archiving._choose_start(), "here")
     later = time.time_ns() + 40 * 10**9
@@ -153,14 +153,14 @@ def test_truncated_segment_is_archived_again(archiving, store):
         segment = archive.Segment(7, first, first + 4, 1.0, 2.0, digest)
         store.child("here/archive").put_bytes(segment.name, stored)
     assert archiving._choose_start() == 5
-    assert [segment.last for segment in archive.Archive(store, "here").read()] == [5]
+    assert [segment.last for segment in archive.Archive(store, "here").list_segments()] == [5]
 
 
 def test_unsigned_segment_is_not_resumed_from(archiving, store):
     """Otherwise anyone with write access could cause a gap that no restore can cross."""
-    archiving._keys = Keys().renewed(time.time())
+    archiving._keys = Keys().rotated(time.time())
     digest = hashlib.sha256(b"changes").hexdigest()[:32]
-    ours = archive.Segment(7, 1, 5, 1.0, 2.0, digest).sealed(archiving._keys, time.time())
+    ours = archive.Segment(7, 1, 5, 1.0, 2.0, digest).signed(archiving._keys, time.time())
     theirs = archive.Segment(7, 6, 14, 2.0, 3.0, digest)
     for stored in (ours, theirs):
         store.child("here/archive").put_bytes(stored.name, b"changes")
@@ -173,7 +173,7 @@ def test_oversized_segment_is_ignored(store):
     large = lsjson.Entry(name, 1 << 40, 1.0)
     store.child = lambda _: store
     store.list = lambda _: (large,)
-    assert archive.Archive(store, "here").read() == ()
+    assert archive.Archive(store, "here").list_segments() == ()
 
 
 @pytest.mark.parametrize("well", [True, False])
@@ -193,7 +193,7 @@ def test_truncated_encrypted_segment_is_deleted(archiving, store, monkeypatch, w
         monkeypatch.setattr(type(store), "check", refuse)
         with pytest.raises(RemoteError):
             archiving._choose_start()
-    left = [segment.last for segment in archive.Archive(store, "here").read()]
+    left = [segment.last for segment in archive.Archive(store, "here").list_segments()]
     assert left == ([5] if well else [5, 10])
 
 
@@ -202,9 +202,9 @@ def test_bad_downloads_delete_one_segment_at_most(archiving, store, monkeypatch)
     for first in (1, 4, 7):
         segment = archive.Segment(7, first, first + 2, 1.0, 2.0, "0" * 32)
         store.child("here/archive").put_bytes(segment.name, b"changes")
-    monkeypatch.setattr(archive.Archive, "is_whole", lambda *_: False)
+    monkeypatch.setattr(archive.Archive, "is_intact", lambda *_: False)
     archiving._archive_end()
-    assert [segment.last for segment in archive.Archive(store, "here").read()] == [3, 6]
+    assert [segment.last for segment in archive.Archive(store, "here").list_segments()] == [3, 6]
 
 
 def test_stale_download_deletes_no_segment(archiving, store, monkeypatch):
@@ -223,7 +223,7 @@ def test_stale_download_deletes_no_segment(archiving, store, monkeypatch):
     (left := archiving._spool.folder / "last").mkdir()
     (left / "segment.part").write_bytes(b"other")
     archiving._archive_end()
-    assert archive.Archive(store, "here").read() == (segment,)
+    assert archive.Archive(store, "here").list_segments() == (segment,)
 
 
 def test_uploading_segment_is_not_deleted(archiving, store, monkeypatch):
@@ -233,17 +233,17 @@ def test_uploading_segment_is_not_deleted(archiving, store, monkeypatch):
     (file := archiving._spool.folder / "next").write_bytes(b"changes")
     archiving._spool.add(segment, file)
     store.child("here/archive").put_bytes(segment.name, b"chan")
-    is_whole = archive.Archive.is_whole
+    is_whole = archive.Archive.is_intact
 
     def looked(*given: Any) -> bool:
         found = is_whole(*given)
         archiving._spool.send()  # the rest of it comes behind the look
         return found
 
-    monkeypatch.setattr(archive.Archive, "is_whole", looked)
+    monkeypatch.setattr(archive.Archive, "is_intact", looked)
     archiving._archive_end()
     archiving._spool.send()
-    assert [each.last for each in archive.Archive(store, "here").read()] == [9]
+    assert [each.last for each in archive.Archive(store, "here").list_segments()] == [9]
 
 
 def test_future_end_time_is_corrected(archiving):
@@ -299,7 +299,7 @@ def test_archiver_drops_catch_up_segment_after_compaction(archiving, monkeypatch
 def test_archiver_records_enabled_flag_without_any_write(archiving, monkeypatch):
     monkeypatch.setattr(Etcd, "newest", 10)
     monkeypatch.setattr(Etcd, "auth_enabled", lambda _: True)
-    monkeypatch.setattr(watch_stream, "Stream", lambda *_: Stream([response()]))
+    monkeypatch.setattr(watch_stream, "WatchStream", lambda *_: Stream([response()]))
     archiving._config = keeper_config.told(archive_interval=1e-9)
     archiving._poller._samples.clear()
     archiving._poller.read_auth(Etcd(), 10)

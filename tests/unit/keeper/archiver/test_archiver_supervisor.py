@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from backup import archiver_status
 from backup.catalog import listing
 from backup.pitr import archive
-from keeper.backups.archiver_supervisor import Archiving
+from keeper.backups.archiver_supervisor import ArchiverSupervisor
 from support import keeper_config, memory_store
 
 if TYPE_CHECKING:
@@ -21,8 +21,8 @@ def thin(store: memory_store.Store, folder: pathlib.Path) -> list[int]:
     """Prune to one week of changes, and return the remaining revisions."""
     config = keeper_config.told(folder=folder, archive_retention=7 * DAY)
     listing = memory_store.folder(store).read()
-    Archiving(folder / "archive.json").thin(config, listing, store)  # type: ignore[arg-type]
-    return [segment.first for segment in archive.Archive(store, "here").read()]  # type: ignore[arg-type]
+    ArchiverSupervisor(folder / "archive.json").prune(config, listing, store)  # type: ignore[arg-type]
+    return [segment.first for segment in archive.Archive(store, "here").list_segments()]  # type: ignore[arg-type]
 
 
 def test_pruning_uses_store_clock_if_earlier(tmp_path, monkeypatch):
@@ -49,8 +49,8 @@ def test_unreadable_manifest_blocks_pruning(tmp_path, monkeypatch):
         each = archive.Segment(7, n, n, at, at + DAY / 2, "0" * 32)
         store.child("here/archive").put_bytes(each.name, b"changes")
     assert thin(store, tmp_path) == [11, 12, 13, 14]
-    texts = listing.text_of
-    monkeypatch.setattr(listing, "text_of", lambda p: None if base.id in p.name else texts(p))
+    texts = listing.read_cached
+    monkeypatch.setattr(listing, "read_cached", lambda p: None if base.id in p.name else texts(p))
     assert thin(store, tmp_path) == [11, 12, 13, 14]  # no error: old backups go meanwhile
     monkeypatch.undo()
     assert thin(store, tmp_path) == [11, 12, 13, 14]
@@ -59,11 +59,11 @@ def test_unreadable_manifest_blocks_pruning(tmp_path, monkeypatch):
 def test_backup_request_survives_restart(tmp_path):
     """Every configuration change restarts the archiver, and only that backup fills the gap."""
     now, file = time.time(), tmp_path / "archive.json"
-    keeper = Archiving(file)
+    keeper = ArchiverSupervisor(file)
     keeper._process = object()  # type: ignore[assignment]
     for wanted in (now - 10, 0.0):
         file.write_text(archiver_status.Status(at=now, wanted=wanted).to_json())
-        assert keeper.wants(now - 100) and not keeper.wants(now)
+        assert keeper.needs_backup(now - 100) and not keeper.needs_backup(now)
 
 
 def test_old_partial_uploads_are_deleted(tmp_path, monkeypatch):

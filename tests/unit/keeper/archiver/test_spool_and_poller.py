@@ -19,8 +19,8 @@ from etcd.changelog import segment as changelog_segment
 from etcd.changelog.segment import Writer
 from etcd.client import responses
 from keeper.archiver import poller, spool
-from keeper.archiver.poller import Lookout
-from keeper.backups.archiver_supervisor import Archiving
+from keeper.archiver.poller import Poller
+from keeper.backups.archiver_supervisor import ArchiverSupervisor
 from machine import processes
 from support import dead_process, keeper_config, memory_store
 
@@ -41,7 +41,7 @@ class Store:
     def put(self, path: pathlib.Path, name: str) -> None:
         if self.away:
             raise RemoteError(error_map.Kind.UNREACHABLE, "the store is away")
-        segment = archive.Segment.read(name)
+        segment = archive.Segment.parse(name)
         assert segment and path.read_bytes()
         self.held.append(segment)
 
@@ -107,12 +107,12 @@ def test_spool_uploads_in_order_after_outage(tmp_path, store):
     store.away = True
     add(spooled, segment(11, 20), segment(1, 10))
     with pytest.raises(RemoteError):
-        spooled.send()
-    assert [each.first for each in spooled.waiting()] == [1, 11] and spooled.stored == 0
+        spooled.upload_waiting()
+    assert [each.first for each in spooled.waiting()] == [1, 11] and spooled.uploaded_revision == 0
     store.away = False
     again = spool.Spool(tmp_path, store)  # whoever starts anew finds them
-    again.send()
-    assert [each.first for each in store.held] == [1, 11] and again.stored == 20
+    again.upload_waiting()
+    assert [each.first for each in store.held] == [1, 11] and again.uploaded_revision == 20
     assert again.waiting() == ()
 
 
@@ -131,43 +131,45 @@ def test_spool_is_bounded(tmp_path, store, monkeypatch):
     monkeypatch.setattr(spool, "_MIN_FREE", 0)
     monkeypatch.setattr(spool, "_MAX_SIZE", 150)
     add(spooled, segment(1, 10))
-    assert not spooled.full()
+    assert not spooled.is_full()
     add(spooled, segment(11, 20))
-    assert spooled.full()
-    spooled.send()
-    assert not spooled.full()
+    assert spooled.is_full()
+    spooled.upload_waiting()
+    assert not spooled.is_full()
     monkeypatch.setattr(spool, "_MIN_FREE", 1 << 60)
-    assert spooled.full()
+    assert spooled.is_full()
 
 
 def test_spool_size_ignores_vanished_file(tmp_path, store):
     spooled = spool.Spool(tmp_path, store)
     add(spooled, segment(1, 10))
     (tmp_path / "7" / "gone").symlink_to("nowhere")  # as one that was listed, and is not there
-    assert spooled.full() is False
+    assert spooled.is_full() is False
 
 
 def test_header_has_ttls_of_live_leases():
-    looks = Lookout(etcd := Etcd())  # type: ignore[arg-type]
+    looks = Poller(etcd := Etcd())  # type: ignore[arg-type]
     for lease in (0, 7, 8, 7):
-        looks.ask(lease)
-    looks.find_leases(etcd)  # type: ignore[arg-type]
-    assert looks.told(0).leases == {"7": 60}
-    looks.ask(7)
-    looks.find_leases(etcd)  # type: ignore[arg-type]
-    assert looks.told(0).leases == {"7": 60}, "each segment with such a key tells it"
-    assert looks.told(0).leases == {}
+        looks.track_lease(lease)
+    looks.fetch_lease_ttls(etcd)  # type: ignore[arg-type]
+    assert looks.take_header_data(0).leases == {"7": 60}
+    looks.track_lease(7)
+    looks.fetch_lease_ttls(etcd)  # type: ignore[arg-type]
+    assert looks.take_header_data(0).leases == {"7": 60}, "each segment with such a key tells it"
+    assert looks.take_header_data(0).leases == {}
 
 
 def test_excess_leases_go_to_next_header(
     tmp_path,
 ):
-    looks, found = Lookout(Etcd()), dict[str, int]()  # type: ignore[arg-type]
+    looks, found = Poller(Etcd()), dict[str, int]()  # type: ignore[arg-type]
     looks._leases = {f"{lease:x}": 60 for lease in range(120_000)}
     for name in ("first", "second"):
         writer = Writer(tmp_path / name, 7, 1)
         writer.finish(
-            changelog_segment.Header(7, 1, "3.5.16", 1, "t", leases=looks.told(1).leases)
+            changelog_segment.Header(
+                7, 1, "3.5.16", 1, "t", leases=looks.take_header_data(1).leases
+            )
         )
         with (tmp_path / name).open("rb") as file:
             found |= changelog_segment.read_header(file).leases
@@ -179,24 +181,24 @@ def test_auth_metrics_are_polled_rarely(
 ):
     etcd, pages = Etcd(), iter([4, 5])
     monkeypatch.setattr(etcd, "auth_revision", lambda: 0)
-    monkeypatch.setattr(etcd, "auth_revision_of_metrics", lambda: next(pages), raising=False)
-    looks, seen = Lookout(etcd), []  # type: ignore[arg-type]
+    monkeypatch.setattr(etcd, "auth_revision_from_metrics", lambda: next(pages), raising=False)
+    looks, seen = Poller(etcd), []  # type: ignore[arg-type]
     for pause in (3600.0, 3600.0, 0.0):
         monkeypatch.setattr(poller, "_SCRAPE_INTERVAL", pause)
-        looks.look()
+        looks.poll()
         seen.append(looks.auth.revision)
     assert seen == [4, 4, 5]
 
 
 def test_header_stays_small_after_outage():
-    looks = Lookout(Etcd())  # type: ignore[arg-type]
+    looks = Poller(Etcd())  # type: ignore[arg-type]
     for _ in range(10_000):
-        looks.look()
-    moments, _, (hashed,) = looks.told(9_000)
+        looks.poll()
+    moments, _, (hashed,) = looks.take_header_data(9_000)
     assert hashed.revision == 1
     assert 300 < len(moments) <= 1000
     assert moments[0].revision < 100 and 8900 < moments[-1].revision <= 9000
-    assert all(moment.revision > 9000 for moment in looks.told(10_000).moments)
+    assert all(moment.revision > 9000 for moment in looks.take_header_data(10_000).moments)
 
 
 @pytest.mark.parametrize(
@@ -211,10 +213,10 @@ def test_slow_hash_is_not_retried(kind, asked):
         raise kind("no answer")
 
     etcd.hash_kv = hash_kv  # type: ignore[method-assign]
-    looks = Lookout(etcd)  # type: ignore[arg-type]
+    looks = Poller(etcd)  # type: ignore[arg-type]
     for _ in range(3):
         with contextlib.suppress(errors.EtcdError):
-            looks.look()
+            looks.poll()
     assert len(times) == asked
 
 
@@ -229,13 +231,16 @@ def test_slow_hash_is_not_retried(kind, asked):
 )
 def test_status_is_summarised_for_health(status, words):
     told = archiver_status.Status(at=100.0, interval=1.0, **status)
-    assert re.search(words, told.words(100.0))
-    assert told.words(time.time()) == "" and told.trouble(100.0) == ""
+    assert re.search(words, told.summary(100.0))
+    assert told.summary(time.time()) == "" and told.problem_message(100.0) == ""
 
 
 def test_late_archive_shows_in_juju_status():
     told = archiver_status.Status(at=1000.0, waiting_since=100.0, error="the store is away")
-    assert told.trouble(1000.0) == "The archive of changes is 15 min behind: the store is away"
+    assert (
+        told.problem_message(1000.0)
+        == "The archive of changes is 15 min behind: the store is away"
+    )
 
 
 def test_crashing_archiver_is_reported(tmp_path, monkeypatch):
@@ -243,33 +248,33 @@ def test_crashing_archiver_is_reported(tmp_path, monkeypatch):
     monkeypatch.setattr(processes, "start", dead_process.Dead)
     now, status = time.time(), tmp_path / "archive.json"
     base = memory_store.add(memory_store.Store(), 0, 10)
-    followed = Archiving(status)
+    followed = ArchiverSupervisor(status)
     for later in range(0, 600, 5):
         monkeypatch.setattr(time, "time", lambda later=later: now + later)
-        followed.follow(keeper_config.told(archive_interval=1.0), base)
+        followed.ensure(keeper_config.told(archive_interval=1.0), base)
     told = archiver_status.Status.read(status)
-    assert "behind: the archiver exited" in told.trouble(time.time())
+    assert "behind: the archiver exited" in told.problem_message(time.time())
 
 
 def test_keeper_uploads_spool_of_stopped_archiver(tmp_path, monkeypatch):
     remote, config = memory_store.Store(), keeper_config.told()
     monkeypatch.setattr(type(config), "root", lambda _: remote)
     add(spool.Spool(tmp_path / "archive", Store()), segment(1, 10), segment(11, 20))
-    keeper = Archiving(tmp_path / "archive.json")
+    keeper = ArchiverSupervisor(tmp_path / "archive.json")
 
     keeper.upload_leftovers(config)
 
     keeper._outbox._thread.join()
-    assert [each.last for each in archive.Archive(remote, "here").read()] == [10, 20]
+    assert [each.last for each in archive.Archive(remote, "here").list_segments()] == [10, 20]
     assert not list(tmp_path.rglob("*.seg"))
 
 
 def test_auth_readings_bracket_each_segment():
     etcd = Etcd()
-    looks = Lookout(etcd)  # type: ignore[arg-type]
+    looks = Poller(etcd)  # type: ignore[arg-type]
     for count in (1, 1, 1, 2, 2, 2):
         etcd.auth_revision = lambda count=count: count  # type: ignore[method-assign]
-        looks.look()
+        looks.poll()
     first, second = looks.take_auth(3), looks.take_auth(6)
     assert [(r.revision_before, r.auth_revision) for r in first] == [
         (1, 1),

@@ -9,14 +9,14 @@ import pytest
 
 from backup import archiver_status
 from backup.pitr import archive
-from backup.pitr.recovery_points import Moments
+from backup.pitr.recovery_points import RecoveryPoints
 from keeper import metrics
 from support import keeper_config, memory_store
 
 if TYPE_CHECKING:
     import pathlib
 
-    from keeper.backups.scheduler import Keeper
+    from keeper.backups.scheduler import BackupScheduler
 
 DAY = memory_store.DAY
 
@@ -29,7 +29,7 @@ def record(store: memory_store.Store, first: int, last: int, days: float) -> Non
 
 
 def test_deleted_base_keeps_older_segments(
-    store: memory_store.Store, keeper: Keeper, tmp_path: pathlib.Path
+    store: memory_store.Store, keeper: BackupScheduler, tmp_path: pathlib.Path
 ):
     """The operator could delete it because the archive continues from the previous backup."""
     _, deleted, _ = (memory_store.add(store, *each) for each in ((5, 10), (3, 20), (0, 40)))
@@ -39,14 +39,14 @@ def test_deleted_base_keeps_older_segments(
     keeper._config, keeper._listing = config, memory_store.folder(store).read()
     memory_store.folder(store).delete(deleted)
     keeper._prune(config)
-    recorded = archive.Archive(store, "here").read()  # type: ignore[arg-type]
-    found = Moments(memory_store.folder(store).read(), recorded)
-    assert len(found.way(30).segments) == 2
+    recorded = archive.Archive(store, "here").list_segments()  # type: ignore[arg-type]
+    found = RecoveryPoints(memory_store.folder(store).read(), recorded)
+    assert len(found.plan_rebuild(30).segments) == 2
 
 
 @pytest.mark.parametrize(("second", "days"), [(21, 4), (26, 2)], ids=["whole", "gap"])
 def test_pruning_reports_restorable_window(
-    store: memory_store.Store, keeper: Keeper, tmp_path: pathlib.Path, second, days
+    store: memory_store.Store, keeper: BackupScheduler, tmp_path: pathlib.Path, second, days
 ):
     for each in ((4, 10), (2, 25)):
         memory_store.add(store, *each)
@@ -60,6 +60,6 @@ def test_pruning_reports_restorable_window(
     now = time.time()
     assert round((now - keeper.status.window_since) / DAY) == days
     archived = archiver_status.Status(at=now)
-    assert "back without a gap" in archived.words(now, keeper.status.window_since)
+    assert "back without a gap" in archived.summary(now, keeper.status.window_since)
     told = metrics.render(config, keeper.status, None, now, archived=archived)
     assert "\netcd_archive_window_seconds " in told

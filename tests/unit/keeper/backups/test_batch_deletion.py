@@ -17,7 +17,7 @@ from support import memory_store
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-KEYS = Keys().renewed(time.time())
+KEYS = Keys().rotated(time.time())
 PIN = pins.Pin("before the upgrade", "etcd/0", 1.0)
 
 
@@ -28,7 +28,7 @@ def stored(store: memory_store.Store, count: int, keys: Keys | None = KEYS) -> l
 
 def remove(store: memory_store.Store, doomed: list[str]) -> set[str]:
     catalog = memory_store.folder(store, KEYS)
-    removed, stays = retention.remove(catalog, catalog.read(), doomed)
+    removed, stays = retention.delete_backups(catalog, catalog.read(), doomed)
     assert not stays
     return removed
 

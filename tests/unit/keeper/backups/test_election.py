@@ -10,7 +10,7 @@ import pytest
 import errors
 from etcd.client import election
 from keeper.backups import election as backups_election
-from keeper.backups.election import Holder
+from keeper.backups.election import BackupElection
 
 
 class Keys:
@@ -51,17 +51,17 @@ def keys() -> Keys:
     return Keys()
 
 
-def keeper_of(number: int, keys: Keys) -> Holder:
+def keeper_of(number: int, keys: Keys) -> BackupElection:
     """Return an election in the state that `connect` leaves it in."""
     name = f"etcd-{number}"
-    made = Holder()
+    made = BackupElection()
     made._election, made._member = election.Election(keys, backups_election.KEY, name), name  # type: ignore[arg-type]
     return made
 
 
-def elected(holder: Holder, number: int, leader: int, now: float) -> bool:
+def elected(holder: BackupElection, number: int, leader: int, now: float) -> bool:
     here = types.SimpleNamespace(member_id=number, leader=leader, learner=False)
-    return holder.elected(VOTERS, here, now)[0]  # type: ignore[arg-type]
+    return holder.run_election(VOTERS, here, now)[0]  # type: ignore[arg-type]
 
 
 def test_leader_takes_and_keeps_vacant_key(

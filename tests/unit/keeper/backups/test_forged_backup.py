@@ -13,27 +13,27 @@ from backup.admin import operations
 from backup.catalog.listing import Listing
 from backup.catalog.signing import Keys
 from backup.remote.error_map import RemoteError
-from backup.verify import Proof
-from keeper.backups.scheduler import Keeper
+from backup.verify import Verification
+from keeper.backups.scheduler import BackupScheduler
 from support import keeper_config, memory_store
 
 if TYPE_CHECKING:
     from backup.catalog.manifest import Manifest
 
-KEYS = Keys().renewed(time.time())
+KEYS = Keys().rotated(time.time())
 # What any snapshot comes to whose revision the cluster has not reached, or has compacted.
-PROOF = Proof(200, 1, 99, -1, matched=None, seconds=1.0, memory=0)
+PROOF = Verification(200, 1, 99, -1, matched=None, seconds=1.0, memory=0)
 
 
 @pytest.fixture
 def store(store: memory_store.Store, monkeypatch: pytest.MonkeyPatch) -> memory_store.Store:
-    monkeypatch.setattr(worker, "prove", lambda *_: PROOF)
-    monkeypatch.setattr(verify, "prove", lambda *_: PROOF)
+    monkeypatch.setattr(worker, "verify_backup", lambda *_: PROOF)
+    monkeypatch.setattr(verify, "verify_snapshot", lambda *_: PROOF)
     return store
 
 
 @pytest.fixture
-def keeper(keeper: Keeper, tmp_path: pathlib.Path) -> Keeper:
+def keeper(keeper: BackupScheduler, tmp_path: pathlib.Path) -> BackupScheduler:
     """Return the scheduler of a unit that has just taken a backup."""
     (tmp_path / "keys").write_text(KEYS.to_json())
     keeper._config = keeper_config.told(
@@ -43,7 +43,7 @@ def keeper(keeper: Keeper, tmp_path: pathlib.Path) -> Keeper:
     return keeper
 
 
-def look(keeper: Keeper, store: memory_store.Store) -> Listing:
+def look(keeper: BackupScheduler, store: memory_store.Store) -> Listing:
     """Run any due verification, and return the new listing."""
     assert keeper._config
     keeper._use_listing(memory_store.folder(store, KEYS).read(), time.time())
@@ -61,13 +61,13 @@ def test_recovery_ignores_forged_backup(keeper, store):
     ours = memory_store.add(store, 0.1, 100, KEYS, proven_at=None)
     forged = forge(store)
     found = look(keeper, store)
-    assert found.newest == forged and found.proven is not None
-    assert found.proven.id == ours.id and found.authentic == {ours.id}
+    assert found.newest == forged and found.newest_verified is not None
+    assert found.newest_verified.id == ours.id and found.authentic == {ours.id}
 
 
 def test_forged_backup_does_not_skip_ours(keeper, store):
     forge(store)
-    assert look(keeper, store).proven is None
+    assert look(keeper, store).newest_verified is None
     keeper._update_status(time.time(), revision=200)
     assert not keeper._is_unchanged(time.time())
 

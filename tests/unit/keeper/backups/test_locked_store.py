@@ -10,7 +10,7 @@ import pytest
 from backup import keeper_files, schedule
 from backup.catalog import pins
 from backup.pitr import archive
-from keeper.backups.replicator import Copying, Order
+from keeper.backups.replicator import CopyJob, Replicator
 from support import keeper_config, memory_store
 
 if TYPE_CHECKING:
@@ -59,8 +59,8 @@ def copied(
     """Run one round of copying, and return its status fields."""
     listing = memory_store.folder(store).read()
     retention = schedule.Retention.parse(config.retention)
-    order = Order(config, listing, retention, 7, holds=True)
-    return Copying(tmp_path / "copies")._work(order)
+    order = CopyJob(config, listing, retention, 7, elected=True)
+    return Replicator(tmp_path / "copies")._work(order)
 
 
 def test_locked_pin_does_not_block_copies(store, second, config, tmp_path):

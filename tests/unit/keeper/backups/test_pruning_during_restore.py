@@ -8,20 +8,20 @@ import time
 
 import pytest
 
-from etcd.datadir.root import Root
+from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
-from keeper.backups.scheduler import Keeper
+from keeper.backups.scheduler import BackupScheduler
 from support import keeper_config, memory_store
 
 
 @pytest.fixture
-def root(tmp_path: pathlib.Path) -> Root:
-    made = Root(tmp_path / "etcd", owner=None)
+def root(tmp_path: pathlib.Path) -> DataRoot:
+    made = DataRoot(tmp_path / "etcd", owner=None)
     made.ensure()
     return made
 
 
-def thin(root: Root, store: memory_store.Store, keeper: Keeper) -> list[int]:
+def thin(root: DataRoot, store: memory_store.Store, keeper: BackupScheduler) -> list[int]:
     """Prune to the newest backup as a keeper does, and return the remaining revisions."""
     config = keeper_config.told(workdir=str(root.path / "backup"), retention="last=1")
     keeper._config, keeper._listing = config, memory_store.folder(store).read()
@@ -35,8 +35,8 @@ def test_pruning_waits_for_restore(root, store, keeper, ready):
     memory_store.add(store, 0, 20)
     if ready:  # here, and other units are slower
         token = "a" * 32
-        (root.preparing(Stamp(token, 2, None, "etcd-0")) / "etcd").mkdir()
-        root.prepare_done(token)
+        (root.begin_prepare(Stamp(token, 2, None, "etcd-0")) / "etcd").mkdir()
+        root.finish_prepare(token)
         held = root.prepared_dir / token
     else:
         held = root.path / "fetched"

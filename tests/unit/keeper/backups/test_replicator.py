@@ -13,7 +13,7 @@ from backup import keeper_files, schedule
 from backup.pitr import archive
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
-from keeper.backups.replicator import Copying, Order
+from keeper.backups.replicator import CopyJob, Replicator
 from support import keeper_config, memory_store
 
 if TYPE_CHECKING:
@@ -30,7 +30,7 @@ class Copied:
         monkeypatch.setattr(keeper_files.Config, "root", lambda _: self.first)
         monkeypatch.setattr(keeper_files.Config, "copy_root", lambda _: self.second)
         self.folder = folder
-        self.copying = Copying(folder / "copies")
+        self.copying = Replicator(folder / "copies")
 
     def round(self, needed: frozenset[str] = frozenset(), **changes: Any) -> dict[str, Any]:
         """Run one round, and return its status fields."""
@@ -39,7 +39,7 @@ class Copied:
         listing = memory_store.folder(self.first).read()
         listing = dataclasses.replace(listing, needed=needed)
         retention = schedule.Retention.parse(config.retention)
-        self.copying._run_round(Order(config, listing, retention, 7, holds=True))
+        self.copying._run_round(CopyJob(config, listing, retention, 7, elected=True))
         return self.copying._status_fields
 
     @property
@@ -90,7 +90,9 @@ def test_truncated_segment_blocks_no_copy(copied, monkeypatch, encrypted):
     copied.first.child("here/archive").put_bytes(part.name, b"chan")
     change = record(copied.first, 21, 0)
     copied.round(archive_interval=10.0)
-    assert [s.name for s in archive.Archive(copied.second, "here").read()] == [change.name]
+    assert [s.name for s in archive.Archive(copied.second, "here").list_segments()] == [
+        change.name
+    ]
 
 
 @pytest.mark.parametrize("interval", [10.0, 0.0])

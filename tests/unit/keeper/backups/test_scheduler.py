@@ -19,9 +19,9 @@ import errors
 from backup import archiver_status, create, keeper_files, worker
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
-from backup.verify import HinderedError, Proof, ProofError
+from backup.verify import InconclusiveError, Verification, VerificationError
 from keeper.backups import scheduler
-from keeper.backups.scheduler import Keeper
+from keeper.backups.scheduler import BackupScheduler
 from machine import processes
 from support import dead_process, keeper_config, memory_store
 
@@ -105,7 +105,7 @@ class Unit:
         monkeypatch.setattr(time, "time", lambda: self.now)
         monkeypatch.setattr(keeper_files.Config, "root", lambda _: self.store)
         monkeypatch.setattr(scheduler, "back_up", lambda *_: self.take())
-        monkeypatch.setattr(worker, "prove", self.prove)
+        monkeypatch.setattr(worker, "verify_backup", self.prove)
         config = keeper_config.told(folder=folder, interval=6 * HOUR)
         (folder / "config").write_text(config.to_json())
         self.folder = folder
@@ -114,7 +114,7 @@ class Unit:
     def start(self) -> None:
         """Replace the scheduler with a new one."""
         places = (self.folder / name for name in ("config", "status", "cache", "lock"))
-        self.keeper = Keeper(*places, wake=lambda: None, closed=lambda: False)
+        self.keeper = BackupScheduler(*places, wake=lambda: None, closed=lambda: False)
         self.keeper._election = self.etcd  # type: ignore[assignment]
 
     def take(self) -> Manifest:
@@ -122,7 +122,9 @@ class Unit:
         told = {"proven_at": None, "etcd_version": self.etcd.version}
         return memory_store.add(self.store, 0, self.etcd.written, **told)
 
-    def prove(self, _: object, manifest: Manifest, *given: Callable[[Child], None]) -> Proof:
+    def prove(
+        self, _: object, manifest: Manifest, *given: Callable[[Child], None]
+    ) -> Verification:
         self.proofs.append(manifest.revision)
         if self.endless:
             self.children.append(Child())
@@ -130,10 +132,10 @@ class Unit:
             self.under_way.set()
             self.children[-1].killed.wait()
             self.under_way.clear()
-            raise HinderedError("it was killed")
+            raise InconclusiveError("it was killed")
         if self.refusal:
             raise self.refusal
-        return Proof(manifest.revision, 1, 9, 1, matched=True, seconds=1.0, memory=0)
+        return Verification(manifest.revision, 1, 9, 1, matched=True, seconds=1.0, memory=0)
 
     def go_on(self, seconds: float, every: float = 60.0) -> keeper_files.Status:
         """Run the scheduler's steps, at least a simulated minute apart."""
@@ -213,7 +215,7 @@ def test_lost_election_clears_verify_error(
 ):
     unit.etcd.written += 1
     unit.take()
-    unit.refusal = ProofError("it is no true copy")
+    unit.refusal = VerificationError("it is no true copy")
     assert "is not proven: it is no true copy" in unit.go_on(HOUR).trouble(unit.now)
     unit.etcd.held = False
     assert unit.go_on(60).trouble(unit.now) == ""
@@ -222,7 +224,7 @@ def test_lost_election_clears_verify_error(
 def test_damaged_newest_backup_is_replaced(unit):
     unit.etcd.written += 1
     damaged = unit.take()
-    unit.refusal = ProofError("it is no true copy")
+    unit.refusal = VerificationError("it is no true copy")
     assert unit.go_on(HOUR).proof_error
     unit.refusal = None
     status = unit.go_on(6 * HOUR)
@@ -232,7 +234,7 @@ def test_damaged_newest_backup_is_replaced(unit):
 def test_hindered_verification_backs_off(unit):
     unit.etcd.written += 1
     unit.take()
-    unit.refusal = HinderedError("it took more than 1024 MiB of memory")
+    unit.refusal = InconclusiveError("it took more than 1024 MiB of memory")
     assert unit.go_on(5 * HOUR).hindered
     assert 5 < len(unit.proofs) < 12
     unit.refusal = None
@@ -251,7 +253,7 @@ def test_slow_verification_delays_no_backup(unit):
     config = dataclasses.replace(unit.keeper._config, retention="last=1")
     unit.keeper._config_file.write_text(config.to_json())
     unit.endless = True
-    assert write(unit, 4).trouble(unit.now) == ""
+    assert write(unit, 4).problem_message(unit.now) == ""
     assert [m.revision for m in unit.backups] == [104, 101, 100], "what is proven must stay"
     assert unit.proofs == [100, 101], "one at a time"
 
@@ -335,7 +337,7 @@ def test_config_change_leaves_running_copy(unit):
 def test_killed_action_files_are_removed(unit):
     """The files are as large as the database and on etcd's disk. No later action may clean up."""
     work = pathlib.Path(unit.keeper._config.workdir)
-    with create.scratch(work) as living:
+    with create.work_directory(work) as living:
         (living / "snapshot.db").touch()
         killed = work / "etcd-backup-killed"
         (killed / "proof" / "etcd" / "data").mkdir(parents=True)

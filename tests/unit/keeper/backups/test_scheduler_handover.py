@@ -11,8 +11,8 @@ import pytest
 
 from backup import keeper_files
 from backup.catalog.signing import Keys
-from keeper.backups.archiver_supervisor import Archiving
-from keeper.backups.scheduler import Keeper
+from keeper.backups.archiver_supervisor import ArchiverSupervisor
+from keeper.backups.scheduler import BackupScheduler
 from machine import processes
 from support import keeper_config, memory_store
 
@@ -55,7 +55,7 @@ class Follower:
 
 
 @pytest.fixture
-def keeper(keeper: Keeper, tmp_path: pathlib.Path) -> Keeper:
+def keeper(keeper: BackupScheduler, tmp_path: pathlib.Path) -> BackupScheduler:
     """Return the scheduler of a unit that was elected until now."""
     keeper._config = keeper_config.told(folder=tmp_path, interval=3600.0, retention="last=1")
     keeper._cluster, keeper._election = 7, Follower()  # type: ignore[assignment]
@@ -63,7 +63,7 @@ def keeper(keeper: Keeper, tmp_path: pathlib.Path) -> Keeper:
     return keeper
 
 
-def look(keeper: Keeper) -> keeper_files.Status:
+def look(keeper: BackupScheduler) -> keeper_files.Status:
     """Poll etcd and the remote, and update the status."""
     assert keeper._config
     keeper._listed = 0.0
@@ -86,7 +86,7 @@ def test_newer_verified_backup_clears_error(keeper, store):
 def test_pruning_elsewhere_clears_error(keeper, store):
     memory_store.add(store, 0.0, 30)
     keeper._update_status(time.time(), stays="no permission")
-    assert look(keeper).trouble(time.time()) == ""
+    assert look(keeper).problem_message(time.time()) == ""
 
 
 def test_base_backups_are_not_overdue(keeper, store, monkeypatch):
@@ -94,23 +94,23 @@ def test_base_backups_are_not_overdue(keeper, store, monkeypatch):
     memory_store.add(store, 8, 10)  # from which the oldest moment is reached
     memory_store.add(store, 0.0, 30)
     look(keeper)
-    assert "backups stay" not in look(keeper).words(time.time())
+    assert "backups stay" not in look(keeper).summary(time.time())
 
 
 def test_new_archiver_is_due_for_pruning(tmp_path, monkeypatch):
     started = types.SimpleNamespace(stdin=io.BytesIO(), poll=lambda: None)
     monkeypatch.setattr(processes, "start", lambda *_, **__: started)
-    found = Archiving(tmp_path / "archive.json")
+    found = ArchiverSupervisor(tmp_path / "archive.json")
     base = memory_store.add(memory_store.Store(), 0, 30)
-    found.follow(keeper_config.told(archive_interval=10.0), base)
-    assert found.thins
+    found.ensure(keeper_config.told(archive_interval=10.0), base)
+    assert found.pruning_due
 
 
 def test_status_is_written_before_wake(keeper, store, tmp_path):
     memory_store.add(store, 1, 10)
     read: list[str] = []
     keeper._wake = lambda: read.append(
-        keeper_files.Status.read(tmp_path / "status").trouble(time.time())
+        keeper_files.Status.read(tmp_path / "status").problem_message(time.time())
     )
     look(keeper)
     memory_store.add(store, 0, 30)
@@ -119,7 +119,7 @@ def test_status_is_written_before_wake(keeper, store, tmp_path):
 
 
 def test_status_is_readable_after_pruning(keeper, store, tmp_path):
-    keys = Keys().renewed(time.time())
+    keys = Keys().rotated(time.time())
     old, newest = (memory_store.add(store, days, 10, keys) for days in (1, 0))
     keeper._use_listing(memory_store.folder(store, keys).read().without({old.id}), time.time())
     keeper._update_status(time.time() + 60)

@@ -11,7 +11,7 @@ import pytest
 from backup import schedule, worker
 from backup.pitr import archive
 from backup.remote.error_map import RemoteError
-from backup.verify import HinderedError, Proof, ProofError
+from backup.verify import InconclusiveError, Verification, VerificationError
 from etcd.offline import snapshot
 from keeper.backups import verifier
 from support import keeper_config, memory_store
@@ -24,9 +24,9 @@ def test_idle_cluster_archive_stays_verified(store, tmp_path):
     newest = memory_store.add(store, 0, 30, hash=5)
     folder = memory_store.folder(store)
     config = keeper_config.told(folder=tmp_path, archive_interval=10.0)
-    found = verifier.prove_archive(config, store, folder, folder.read(), newest)
+    found = verifier.verify_archive(config, store, folder, folder.read(), newest)
     assert found.archive_proven_at and before.archive_proven_at
-    assert folder.read().archive_proven == found
+    assert folder.read().newest_archive_verified == found
 
 
 def test_archive_with_gap_is_not_verified(store, tmp_path):
@@ -34,7 +34,7 @@ def test_archive_with_gap_is_not_verified(store, tmp_path):
     newest = memory_store.add(store, 0, 30, hash=6)
     folder = memory_store.folder(store)
     config = keeper_config.told(folder=tmp_path, archive_interval=10.0)
-    found = verifier.prove_archive(config, store, folder, folder.read(), newest)
+    found = verifier.verify_archive(config, store, folder, folder.read(), newest)
     assert found.archive_proven_at is None
 
 
@@ -42,10 +42,10 @@ def test_timeout_scales_with_backup_size(store, tmp_path, monkeypatch: pytest.Mo
     """Otherwise no large backup is verified, and `recover-total-loss` has nothing to restore."""
     manifest = memory_store.add(store, 0, 30, proven_at=None, size=8 * 10**9)
     given = []
-    found = dataclasses.asdict(Proof(30, 1, 5, 1, matched=True, seconds=1.0, memory=0))
+    found = dataclasses.asdict(Verification(30, 1, 5, 1, matched=True, seconds=1.0, memory=0))
     monkeypatch.setattr(worker, "_child", lambda *args, **_: given.append(args) or found)
     config = keeper_config.told(folder=tmp_path)
-    verifier.prove(config, memory_store.folder(store), manifest)
+    verifier.verify_backup(config, memory_store.folder(store), manifest)
     ((request, _, seconds),) = given
     least = 6 * manifest.size / snapshot.SLOW_DISK
     assert request["limits"]["seconds"] > least
@@ -62,8 +62,8 @@ def test_archive_timeout_covers_base_download(store, tmp_path, monkeypatch: pyte
     monkeypatch.setattr(worker, "_child", lambda *args, **_: given.append(args[2]) or {})
     config = keeper_config.told(folder=tmp_path, archive_interval=10.0, interval=86400.0)
     folder = memory_store.folder(store)
-    assert verifier.prove_archive(config, store, folder, folder.read(), newest).archive_proven_at
-    assert given[0] > 2 * size / schedule.pace(size, config.interval).moved
+    assert verifier.verify_archive(config, store, folder, folder.read(), newest).archive_proven_at
+    assert given[0] > 2 * size / schedule.rate_limits(size, config.interval).transfer
 
 
 def test_deleted_backup_leaves_no_manifest(store, tmp_path, monkeypatch):
@@ -75,10 +75,10 @@ def test_deleted_backup_leaves_no_manifest(store, tmp_path, monkeypatch):
     segment = archive.Segment(7, 11, 30, 1.0, 2.0, digest)
     store.child("here/archive").put_bytes(segment.name, b"changes")
     listing = folder.read()
-    monkeypatch.setattr(worker, "prove_archive", lambda *_: folder.delete(newest))
+    monkeypatch.setattr(worker, "verify_archive", lambda *_: folder.delete(newest))
     config = keeper_config.told(folder=tmp_path, archive_interval=10.0)
     with pytest.raises(RemoteError, match="was removed while it was proven"):
-        verifier.prove_archive(config, store, folder, listing, newest)
+        verifier.verify_archive(config, store, folder, listing, newest)
     assert folder.read().problems == ()
 
 
@@ -91,10 +91,10 @@ def test_segments_expiring_midway_are_no_failure(store, tmp_path, monkeypatch):
 
     def prove(*_: object) -> None:
         archive.Archive(store, "here").delete([segment])  # type: ignore[arg-type]
-        raise ProofError("the archive is not what it was")
+        raise VerificationError("the archive is not what it was")
 
-    monkeypatch.setattr(worker, "prove_archive", prove)
+    monkeypatch.setattr(worker, "verify_archive", prove)
     config = keeper_config.told(folder=tmp_path, archive_interval=10.0)
     folder = memory_store.folder(store)
-    with pytest.raises(HinderedError, match="archive-retention"):
-        verifier.prove_archive(config, store, folder, folder.read(), newest)
+    with pytest.raises(InconclusiveError, match="archive-retention"):
+        verifier.verify_archive(config, store, folder, folder.read(), newest)

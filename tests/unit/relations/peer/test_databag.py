@@ -8,13 +8,13 @@ import pytest
 
 from cluster.model import generation
 from cluster.model.generation import (
-    Detail,
     Founder,
     Generation,
     RemoteBackup,
+    SourceDetail,
 )
-from cluster.model.view import Turn
-from machine.untrusted import OutsideError
+from cluster.model.view import RestartLock
+from machine.untrusted import InputError
 from relations.peer import schema
 from relations.peer.schema import PeerError
 
@@ -34,11 +34,11 @@ RECORD = Generation(
 
 
 def test_given_a_record_when_written_and_read_then_it_is_the_same() -> None:
-    assert schema.read_record(schema.record_text(RECORD)) == RECORD
+    assert schema.decode_generation(schema.encode_generation(RECORD)) == RECORD
 
 
 def test_given_a_record_when_written_then_as_earlier_revisions_of_the_charm_read_it() -> None:
-    told = json.loads(schema.record_text(RECORD))
+    told = json.loads(schema.encode_generation(RECORD))
     assert (told["number"], told["source"], told["confirmed"]) == (3, "backup", True)
     assert told["founders"][0] == {"unit": "etcd/0", "peer_url": "https://198.18.0.1:2380"}
     assert told["detail"] == {
@@ -59,8 +59,8 @@ def test_given_a_record_of_an_earlier_revision_when_read_then_what_it_knows_is_k
         "founders": [],
         "detail": {"bump": "500", "revision": "100", "something": "else"},
     }
-    found = schema.read_record(json.dumps(told))
-    assert found.detail == Detail(bump=500, revision=100)
+    found = schema.decode_generation(json.dumps(told))
+    assert found.detail == SourceDetail(bump=500, revision=100)
     assert not found.confirmed
 
 
@@ -86,25 +86,27 @@ def test_given_a_record_of_an_earlier_revision_when_read_then_what_it_knows_is_k
 def test_given_a_damaged_record_when_read_then_says_where(
     change: dict[str, object], named: str
 ) -> None:
-    damaged = json.dumps({**json.loads(schema.record_text(RECORD)), **change})
-    with pytest.raises(OutsideError, match=f"it (lacks|garbles) {named}$"):
-        schema.read_record(damaged)
+    damaged = json.dumps({**json.loads(schema.encode_generation(RECORD)), **change})
+    with pytest.raises(InputError, match=f"it (lacks|garbles) {named}$"):
+        schema.decode_generation(damaged)
 
 
 @pytest.mark.parametrize("text", ["{", "[]", "7", ""])
 def test_given_no_record_when_read_then_says_so(text: str) -> None:
-    with pytest.raises(OutsideError):
-        schema.read_record(text)
+    with pytest.raises(InputError):
+        schema.decode_generation(text)
 
 
 def test_given_a_turn_when_written_and_read_then_it_is_the_same() -> None:
-    turn = Turn("etcd/2", 7)
-    assert schema.read_turn(schema.turn_text(turn)) == turn
-    assert schema.read_turn(schema.turn_text(Turn("", 8))) == Turn("", 8)
-    assert schema.read_turn("") == Turn()
+    turn = RestartLock("etcd/2", 7)
+    assert schema.decode_restart_lock(schema.encode_restart_lock(turn)) == turn
+    assert schema.decode_restart_lock(
+        schema.encode_restart_lock(RestartLock("", 8))
+    ) == RestartLock("", 8)
+    assert schema.decode_restart_lock("") == RestartLock()
 
 
 @pytest.mark.parametrize("text", ["etcd/0", "etcd/0 x", "etcd/0 -1", "\x1b 7 7"])
 def test_given_a_turn_that_is_none_when_read_then_says_so(text: str) -> None:
     with pytest.raises(PeerError, match="cannot be read"):
-        schema.read_turn(text)
+        schema.decode_restart_lock(text)

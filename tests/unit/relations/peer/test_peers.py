@@ -18,10 +18,10 @@ from cluster import leadership
 from cluster.model import generation, overlap
 from cluster.model.generation import Founder, Generation
 from cluster.model.rotation_record import Stage
-from cluster.model.view import DiskFacts, Failure, Fault, Loan, Turn, Unit
+from cluster.model.view import DiskFacts, Failure, Fault, ReleaseOffer, RestartLock, Unit
 from etcd.server import config as etcd_config
 from relations.peer import app_secrets, databags, goal_state, network, schema
-from relations.peer.databags import LeadLostError
+from relations.peer.databags import LeadershipLostError
 from relations.peer.goal_state import DanglingError
 from relations.peer.relation import Peers
 from relations.peer.schema import PeerError
@@ -47,8 +47,10 @@ KINDS = {
     Fault: st.sampled_from(Fault),
     tuple[str, ...]: st.lists(NAMES, max_size=3).map(tuple),
     Failure | None: st.none() | st.builds(Failure, TOKENS, PRINTABLE),
-    Loan | None: st.none()
-    | st.builds(Loan, TOKENS, URLS.map("{}/snapshot.db".format), NUMBERS, st.just("0" * 64)),
+    ReleaseOffer | None: st.none()
+    | st.builds(
+        ReleaseOffer, TOKENS, URLS.map("{}/snapshot.db".format), NUMBERS, st.just("0" * 64)
+    ),
     DiskFacts | None: st.none() | st.builds(DiskFacts, NUMBERS, NUMBERS, NUMBERS),
 }
 TEXTS = {
@@ -111,20 +113,20 @@ def test_given_members_in_other_networks_when_dialled_then_known_where_that_come
     juju.goals = {f"etcd/{number}": "active" for number in range(4)}
     hosts = {0: "192.0.2.1", 1: "127.0.0.5", 2: "[::1]", 3: "etcd-3.example.com"}
     told = {
-        number: {"unit": schema.unit_text(Unit("", peer_url=f"https://{host}:2380"))}
+        number: {"unit": schema.encode_unit(Unit("", peer_url=f"https://{host}:2380"))}
         for number, host in hosts.items()
     }
     own = told.pop(0)
     with juju.hook(state(peer(local_unit_data=own, peers_data=told))) as charm:
-        assert set(Peers(charm).sources()) <= {"127.0.0.1", "::1"}  # no IPv6 everywhere
-        assert "127.0.0.1" in Peers(charm).sources()
+        assert set(Peers(charm).source_addresses()) <= {"127.0.0.1", "::1"}  # no IPv6 everywhere
+        assert "127.0.0.1" in Peers(charm).source_addresses()
 
 
 @settings(max_examples=200, deadline=None)
 @given(unit=UNITS)
 def test_given_any_unit_when_written_and_read_then_it_is_the_same(unit):
-    text = schema.unit_text(unit)
-    assert schema.read_unit("etcd/0", {"unit": text}) == unit
+    text = schema.encode_unit(unit)
+    assert schema.decode_unit("etcd/0", {"unit": text}) == unit
 
 
 @settings(max_examples=1000, deadline=None)
@@ -132,7 +134,7 @@ def test_given_any_unit_when_written_and_read_then_it_is_the_same(unit):
 def test_given_any_databag_when_read_then_a_unit_or_one_sentence(value, raw):
     text = str(value) if raw else json.dumps(value)
     try:
-        unit = schema.read_unit("etcd/1", {"unit": text})
+        unit = schema.decode_unit("etcd/1", {"unit": text})
     except PeerError as error:
         assert "etcd/1" in str(error)
         assert "\n" not in str(error)
@@ -176,7 +178,7 @@ def test_given_juju_and_the_relation_when_they_differ_then_juju_says_who_is_ther
         assert not ours.dying
         juju.goals = {"etcd/0": "active"}
         assert len(ours.units()) == 4, "one hook asks once"
-        ours.look_again()
+        ours.refresh_units()
         assert [unit.name for unit in ours.units()] == ["etcd/0"]
 
 
@@ -333,7 +335,7 @@ def test_given_a_leader_when_authorities_are_wanted_then_made_once(juju):
         made = ours.ensure_authorities()
         assert made is not None
         assert ours.ensure_authorities() == made == ours.authorities()
-        assert ours.authorities_mark() == made.mark
+        assert ours.authorities_fingerprint() == made.fingerprint
     assert juju.out is not None
     (secret,) = juju.out.secrets
     assert (secret.owner, secret.label) == ("app", "authorities")
@@ -384,7 +386,7 @@ def test_given_a_store_of_secrets_that_is_away_when_one_is_wanted_then_one_sente
         ):
             with pytest.raises(PeerError, match=r"\(getting secret: permission denied\)"):
                 wants()
-        assert ours.authorities_mark() == ""
+        assert ours.authorities_fingerprint() == ""
     assert not juju.out.secrets
 
 
@@ -395,7 +397,7 @@ def test_given_a_rotation_when_a_stage_is_over_then_every_unit_reads_the_next_on
         ours.rotate("client")
         (begun,) = ours.rotations()
         assert (begun.domain, begun.stage) == ("client", Stage.TRUST)
-        assert ours.authorities_mark() != before.mark
+        assert ours.authorities_fingerprint() != before.fingerprint
     assert juju.out is not None
     with juju.hook(juju.out) as charm:
         ours = Peers(charm)
@@ -422,7 +424,7 @@ def test_given_no_leader_here_when_authorities_are_wanted_then_waited_for(juju):
     with juju.hook(state(peer(), leader=False)) as charm:
         ours = Peers(charm)
         assert ours.ensure_authorities() is None
-        assert ours.authorities_mark() == ""
+        assert ours.authorities_fingerprint() == ""
 
 
 def test_given_a_unit_that_comes_to_lead_when_it_has_read_a_record_then_it_leads_in_its_next_hook(
@@ -432,19 +434,19 @@ def test_given_a_unit_that_comes_to_lead_when_it_has_read_a_record_then_it_leads
     with juju.hook(state(peer(), leader=True)) as charm:
         monkeypatch.setattr(ops.Unit, "is_leader", lambda _: said[0])
         late, early = Peers(charm), Peers(charm)
-        assert (late.generation(), early.leads()) == (None, False)
+        assert (late.generation(), early.is_leader()) == (None, False)
         said[0] = True
-        assert not late.leads()
+        assert not late.is_leader()
         assert late.ensure_authorities() is None  # another one may have made them since
-        assert Peers(charm).leads()
+        assert Peers(charm).is_leader()
         led = Peers(charm)
-        assert (led.generation(), led.leads()) == (None, True)
+        assert (led.generation(), led.is_leader()) == (None, True)
         said[0] = False
-        assert led.leads(), "Juju's word holds for a while"
-        later = time.monotonic() + leadership.HELD
+        assert led.is_leader(), "Juju's word holds for a while"
+        later = time.monotonic() + leadership.LEASE
         monkeypatch.setattr(goal_state, "is_leader", lambda: said[0])
         monkeypatch.setattr(databags.time, "monotonic", lambda: later)
-        assert not led.leads()
+        assert not led.is_leader()
 
 
 @pytest.mark.parametrize(("stood", "others"), [(29.0, False), (31.0, False), (29.0, True)])
@@ -457,15 +459,15 @@ def test_given_a_hook_that_stood_still_when_it_wrote_a_record_then_it_fails_unle
         monkeypatch.setattr(goal_state, "is_leader", lambda: leads[0])
         monkeypatch.setattr(databags.time, "monotonic", lambda: now[0])
         ours = Peers(charm)
-        ours.check_lead()  # nothing is written
+        ours.check_leadership()  # nothing is written
         assert ours.generation() is None
-        assert ours.set_turn(Turn("etcd/0", 1))
+        assert ours.set_restart_lock(RestartLock("etcd/0", 1))
         now[0], leads[0] = now[0] + stood, not others
-        if stood < leadership.HELD and not others:
-            ours.check_lead()
+        if stood < leadership.LEASE and not others:
+            ours.check_leadership()
         else:
-            with pytest.raises(LeadLostError, match="are not written"):
-                ours.check_lead()
+            with pytest.raises(LeadershipLostError, match="are not written"):
+                ours.check_leadership()
 
 
 @pytest.mark.parametrize(
@@ -473,7 +475,7 @@ def test_given_a_hook_that_stood_still_when_it_wrote_a_record_then_it_fails_unle
     [
         lambda ours: ours.set_revoked("text"),
         lambda ours: ours.set_issued({"etcd/9": "text"}),
-        lambda ours: ours.remember_handed_out("text"),
+        lambda ours: ours.record_client_certificates("text"),
         lambda ours: ours.rotate("client"),
     ],
     ids=["revoked", "issued", "handed-out", "rotated"],
@@ -488,11 +490,11 @@ def test_given_a_hook_that_stood_still_when_it_changed_whom_all_believe_then_it_
         monkeypatch.setattr(databags.time, "monotonic", lambda: now[0])
         ours = Peers(charm)
         ours.ensure_authorities()
-        ours.check_lead()
+        ours.check_leadership()
         write(ours)
-        now[0] += leadership.HELD + 1
-        with pytest.raises(LeadLostError):
-            ours.check_lead()
+        now[0] += leadership.LEASE + 1
+        with pytest.raises(LeadershipLostError):
+            ours.check_leadership()
 
 
 def test_given_work_that_takes_long_when_it_asks_meanwhile_then_it_leads_at_its_end(
@@ -501,22 +503,22 @@ def test_given_work_that_takes_long_when_it_asks_meanwhile_then_it_leads_at_its_
     now, long = [100.0], threading.Event()
 
     def is_leader() -> bool:
-        now[0] += leadership.HELD / 2
-        if now[0] > 100 + 3 * leadership.HELD:
+        now[0] += leadership.LEASE / 2
+        if now[0] > 100 + 3 * leadership.LEASE:
             long.set()
         return True
 
-    monkeypatch.setattr(leadership, "HELD", 0.3)
+    monkeypatch.setattr(leadership, "LEASE", 0.3)
     monkeypatch.setattr(goal_state, "is_leader", is_leader)
     monkeypatch.setattr(databags.time, "monotonic", lambda: now[0])
     with juju.hook(state(peer(), leader=True)) as charm:
         ours = Peers(charm)
-        assert ours.leads()
-        now[0] += leadership.HELD / 2
-        with ours.leading():
-            assert ours.set_turn(Turn("etcd/0", 1))
+        assert ours.is_leader()
+        now[0] += leadership.LEASE / 2
+        with ours.tracking_leadership():
+            assert ours.set_restart_lock(RestartLock("etcd/0", 1))
             assert long.wait(60)
-        ours.check_lead()
+        ours.check_leadership()
 
 
 def test_given_other_authorities_when_set_then_every_unit_reads_the_new_ones(juju):
@@ -527,7 +529,7 @@ def test_given_other_authorities_when_set_then_every_unit_reads_the_new_ones(juj
         ours = Peers(charm)
         assert ours.set_secret(app_secrets.AUTHORITIES, second.to_secret())
         assert ours.ensure_authorities() == second
-        assert ours.authorities_mark() == second.mark
+        assert ours.authorities_fingerprint() == second.fingerprint
     assert juju.out is not None
     with juju.hook(dataclasses.replace(juju.out, leader=False)) as charm:
         assert Peers(charm).authorities() == second
@@ -565,7 +567,7 @@ def test_given_a_leader_when_backup_keys_are_wanted_then_made_once_and_heard_by_
     assert (secret.owner, secret.label) == ("app", "backup-keys")
     with juju.hook(juju.out) as charm:
         assert Peers(charm).ensure_backup_keys(Keys()) == made
-        assert Peers(charm).ensure_backup_keys(Keys().renewed(0.0)) == made
+        assert Peers(charm).ensure_backup_keys(Keys().rotated(0.0)) == made
 
 
 def test_given_no_leader_here_when_backup_keys_are_wanted_then_waited_for(juju):
@@ -574,7 +576,7 @@ def test_given_no_leader_here_when_backup_keys_are_wanted_then_waited_for(juju):
 
 
 def test_given_keys_of_a_year_when_wanted_by_the_leader_then_a_new_one_joins_them(juju):
-    old = Keys().renewed(1_600_000_000.0)
+    old = Keys().rotated(1_600_000_000.0)
     secret = testing.Secret({"keys": old.to_json()}, owner="app", label="backup-keys")
     with juju.hook(state(peer(), leader=True, secrets=[secret])) as charm:
         made = Peers(charm).ensure_backup_keys(Keys())
@@ -665,13 +667,15 @@ def test_given_a_new_address_that_juju_lists_first_when_asked_then_a_member_stay
 ):
     """As once its network has IPv6 as well, or its machine another interface in the space."""
     new, old = addresses = ["2001:db8::1", "198.18.0.1"]
-    monkeypatch.setattr(network, "source", lambda host: old if here and host == old else new)
+    monkeypatch.setattr(
+        network, "source_address", lambda host: old if here and host == old else new
+    )
     said = Unit("etcd/0", peer_url=f"https://{old}:2380", client_url=f"https://{old}:2379")
     networks = [
         testing.Network(name, ingress_addresses=addresses, bind_addresses=[bind(*addresses)])
         for name in ("cluster", "db")
     ]
-    relation = peer(local_unit_data={"unit": schema.unit_text(said)})
+    relation = peer(local_unit_data={"unit": schema.encode_unit(said)})
     with juju.hook(state(relation, networks=networks)) as charm:
         found = Peers(charm).addresses()
     stays = old if here else new
@@ -726,7 +730,7 @@ def test_given_a_unit_ahead_of_its_joined_hook_when_asked_then_its_bag_or_nothin
     tmp_path, monkeypatch, script, bag
 ):
     tool(tmp_path, monkeypatch, script, "relation-get")
-    assert goal_state.told_ahead(7, "etcd/1") == bag
+    assert goal_state.read_unjoined_databag(7, "etcd/1") == bag
 
 
 @pytest.mark.parametrize(
@@ -760,7 +764,7 @@ def test_given_a_remote_application_half_removed_when_asked_then_units_are_known
         ):
             with monkeypatch.context() as patched:
                 patched.setenv(name, value)
-                ours.look_again()
+                ours.refresh_units()
                 assert ours.dying, name
     units = {"application-status": {"units": {"etcd/0": {}, "etcd/3": {}}}}
     tool(tmp_path, monkeypatch, f"echo '{json.dumps(units)}'", "status-get")
