@@ -30,12 +30,21 @@ requires:
     limit: 1
     optional: true
     description: An S3 bucket for backups.
+  haproxy-route-tcp:
+    interface: haproxy-route-tcp
+    limit: 1
+    optional: true
+    description: A load balancer that gives clients one stable address and passes TLS through.
 
 provides:
   db:
     interface: etcd
     optional: true
     description: Endpoints and a client certificate, for charms such as kubernetes-control-plane and calico.
+  etcd-client:
+    interface: etcd_client
+    optional: true
+    description: Endpoints, and a user that is limited to a key prefix, for each request of an application.
   cos-agent:
     interface: cos_agent
     optional: true
