@@ -17,7 +17,7 @@ parts:
     build-environment:
       # What is compiled comes as a wheel; the rest may be built here.
       - PIP_NO_BINARY: ":none:"
-      - PIP_ONLY_BINARY: "cffi,cryptography,google-crc32c,grpcio,markupsafe,protobuf,pyyaml"
+      - PIP_ONLY_BINARY: "cffi,cryptography,google-crc32c,grpcio,markupsafe,msgspec,protobuf,pyyaml"
     # Never all of this directory: `make` keeps machines in build/, with sockets that cannot be copied.
     override-pull: |
       cp --archive "$CRAFT_PROJECT_DIR"/{LICENSE,icon.svg,lib,requirements,src} "$CRAFT_PART_SRC"
