@@ -95,7 +95,7 @@ class SetAside(Step):
 class Adopt(Step):
     """Rename `prepared/<token>/` to `current/`, which must not exist."""
 
-    by_record: ClassVar[bool] = True
+    starts_data: ClassVar[bool] = True
     token: str
 
 
@@ -103,7 +103,7 @@ class Adopt(Step):
 class PutBack(Step):
     """Rename the retained data with this token to `current/`, which must not exist."""
 
-    by_record: ClassVar[bool] = True
+    starts_data: ClassVar[bool] = True
     token: str
 
 
@@ -111,7 +111,7 @@ class PutBack(Step):
 class Bootstrap(Step):
     """Stamp an empty `current/` and start etcd as an initial member of a new cluster."""
 
-    by_record: ClassVar[bool] = True
+    starts_data: ClassVar[bool] = True
     generation: Generation
 
 
@@ -119,7 +119,7 @@ class Bootstrap(Step):
 class Join(Step):
     """Stamp an empty `current/` and start etcd as a new member of the existing cluster."""
 
-    by_record: ClassVar[bool] = True
+    starts_data: ClassVar[bool] = True
     generation: Generation
     initial_cluster: str
 
@@ -140,7 +140,7 @@ class Start(Step):
             founders start the same restored data, because each would wait for the others.
     """
 
-    by_record: ClassVar[bool] = True
+    starts_data: ClassVar[bool] = True
     compare: bool = True
 
 

@@ -165,7 +165,7 @@ class Keyring:
         if trust.ready:
             rest = "" if trust.message else self._migration.overlap_message()
             trust = dataclasses.replace(
-                trust, message=trust.message or rest, again=self._migration.next_check()
+                trust, message=trust.message or rest, recheck_in=self._migration.next_check()
             )
         self.update_crl()
         if not trust.ready or trust.message:
