@@ -256,7 +256,6 @@ def test_given_a_subordinate_when_deployed_with_units_then_refused(
     "line",
     [
         "deploy postgresql",
-        "deploy ./bundle.yaml --overlay more.yaml",
         "offer one:source",
         "consume admin/other.one",
         "add-cloud mist",
@@ -265,7 +264,7 @@ def test_given_a_subordinate_when_deployed_with_units_then_refused(
         "retry-provisioning 0",
         "set-constraints one mem=1G",
         "add-machine lxd:0",
-        "add-unit one --to zone=here",
+        "add-unit one --to lxd:0",
     ],
 )
 def test_given_what_minijuju_lacks_when_asked_for_then_one_sentence_refuses(

@@ -213,6 +213,7 @@ class Context:
         """Exactly what the script gets (juju.md 2.1)."""
         unit, config = self.unit, self.state.model.config
         charm_dir = f"{AGENTS}/{tag(unit.name)}/charm"
+        machine = self.state.machines.get(unit.machine)
         env = {
             "CHARM_DIR": charm_dir,
             "JUJU_CHARM_DIR": charm_dir,
@@ -226,7 +227,7 @@ class Context:
             "JUJU_API_ADDRESSES": config.get("minijuju-api-address", "127.0.0.1:17070"),
             "JUJU_MACHINE_ID": unit.machine,
             "JUJU_PRINCIPAL_UNIT": unit.principal,
-            "JUJU_AVAILABILITY_ZONE": "",
+            "JUJU_AVAILABILITY_ZONE": machine.zone if machine else "",
             "JUJU_VERSION": self.state.behaviour.version,
             "CLOUD_API_VERSION": "",
             **dict(self.state.behaviour.variables),

@@ -120,12 +120,20 @@ def read_file(path: str) -> str:
 
 
 def yaml_value(text: str) -> Any:
-    """What Juju's own parser (yaml.v2) makes of a text.
-
-    A time stays the text that it is, and so does `10:30`, which has been the number 630 in YAML.
+    """Parse YAML as Juju does.
 
     Raises:
-        yaml.YAMLError: it is no YAML.
+        yaml.YAMLError: the text is not valid YAML.
+    """
+    import yaml
+
+    return yaml.load(text, Loader=yaml_loader())
+
+
+def yaml_loader() -> Any:
+    """Return a YAML loader class that behaves like Juju's parser, yaml.v2.
+
+    Timestamps stay strings. So does `10:30`, which PyYAML would read as the base-60 number 630.
     """
     import yaml
 
@@ -135,7 +143,7 @@ def yaml_value(text: str) -> Any:
             number = name in ("int", "float") and ":" in value
             return f"{prefix}:str" if number or name == "timestamp" else tag
 
-    return yaml.load(text, Loader=Loader)
+    return Loader
 
 
 def read_yaml(path: str, *, as_text: bool = False) -> dict[str, Any]:

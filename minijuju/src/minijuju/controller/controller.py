@@ -13,6 +13,7 @@ from __future__ import annotations
 from typing import Any
 
 from minijuju.controller import (
+    bundles,
     deployment,
     model_verbs,
     secret_verbs,
@@ -20,7 +21,7 @@ from minijuju.controller import (
     task_verbs,
     views,
 )
-from minijuju.model import errors, lifecycle, relations, storage
+from minijuju.model import bundle, errors, lifecycle, relations, storage
 
 
 class Controller(
@@ -100,6 +101,28 @@ class Controller(
                 to or [],
                 options,
             )
+
+    def deploy_bundle(
+        self,
+        model: str,
+        document: bundle.Document,
+        machine_map: dict[str, str] | None = None,
+        use_existing: bool = False,
+        force: bool = False,
+        dry_run: bool = False,
+    ) -> list[str]:
+        """Deploy a bundle whose overlays are already merged, and return a list of the changes.
+
+        `machine_map` maps the bundle's machine IDs to the model's. With `use_existing`, each other
+        ID in the bundle means the model's machine with the same ID, if there is one.
+        """
+        state = self.state(model)
+        wanted = bundle.parse(document)
+        with self.store.lock:
+            existing = {name: name for name in state.machines.names()} if use_existing else {}
+        machines = existing | (machine_map or {})
+        job = bundles.BundleDeployment(state, self.home, wanted, machines, force=force)
+        return job.run(dry_run=dry_run)
 
     def refresh(
         self,

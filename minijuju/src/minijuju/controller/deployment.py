@@ -22,9 +22,7 @@ DEFAULT_BASE = "ubuntu@24.04"
 
 def upload_charm(state: store.ModelState, home: pathlib.Path, path: str) -> records.Charm:
     """Store a charm as the next local revision of its name (its own transaction)."""
-    source = pathlib.Path(path)
-    if not source.exists():
-        raise errors.JujuError(f'charm or bundle not found: no charm at "{path}"')
+    source, digest = pathlib.Path(path), charm_digest(path)
     folder = home / "models" / state.uuid / "charms"
     part = folder / f"part-{uuid.uuid4().hex}"
     try:
@@ -35,12 +33,23 @@ def upload_charm(state: store.ModelState, home: pathlib.Path, path: str) -> reco
             directory = folder / f"{meta.name}-{revision}"
             shutil.rmtree(directory, ignore_errors=True)
             part.rename(directory)
-            digest = hashlib.sha256(source.read_bytes()).hexdigest() if source.is_file() else ""
             return state.charms.add(
                 url, records.Charm(url, meta.name, revision, str(directory), digest)
             )
     finally:
         shutil.rmtree(part, ignore_errors=True)
+
+
+def charm_digest(path: str) -> str:
+    """Return the SHA-256 of a charm file, or of the names and contents in a charm directory."""
+    source = pathlib.Path(path)
+    if not source.exists():
+        raise errors.JujuError(f'charm or bundle not found: no charm at "{path}"')
+    if source.is_file():
+        return hashlib.sha256(source.read_bytes()).hexdigest()
+    files = sorted(file for file in source.rglob("*") if file.is_file())
+    listing = [(str(file.relative_to(source)), records.sha384(file)) for file in files]
+    return hashlib.sha256(repr(listing).encode()).hexdigest()
 
 
 def set_config(
@@ -160,7 +169,13 @@ def add_units(
     names: list[str] = []
     for index in range(count):
         where = placement[index] if index < len(placement) else ""
-        record = _placed(state, where) if where else new_machine(state, application.base)
+        if where and not where.startswith("zone="):
+            record = _placed(state, where)
+        else:
+            siblings = [unit.machine for unit in state.units_of(application.name)]
+            record = new_machine(
+                state, application.base, application.constraints, placement=where, avoid=siblings
+            )
         number = state.model.next(f"unit:{application.name}")
         unit = records.Unit(f"{application.name}/{number}", application.name, number, record.id)
         state.units.add(unit.name, unit)
@@ -172,31 +187,63 @@ def add_units(
 def _placed(state: store.ModelState, where: str) -> records.MachineRecord:
     record = state.machines.get(where)
     if record is None and re.fullmatch(r"[a-z]+:.*|[a-z].*", where):
-        raise errors.JujuError(f'placement "{where}" is not supported here: name a machine')
+        raise errors.JujuError(
+            f'placement "{where}" is not supported: use a machine ID or zone=ZONE'
+        )
     if record is None or record.life != records.ALIVE:
         raise errors.JujuError(f"machine {where} not found")
     return record
 
 
 def new_machine(
-    state: store.ModelState, base: str, *, keep: bool = False
+    state: store.ModelState,
+    base: str,
+    constraints: dict[str, str],
+    *,
+    placement: str = "",
+    avoid: list[str] | None = None,
+    keep: bool = False,
 ) -> records.MachineRecord:
-    """A new machine, to be made in the background."""
+    """Record a new machine. The manager creates it in the background.
+
+    Args:
+        state: the model.
+        base: the base that `juju status` shows.
+        constraints: these override the model's constraints. Only `zones` has an effect.
+        placement: `zone=ZONE`, or "" to choose a zone from the `zones` constraint.
+        avoid: IDs of the machines whose zones are chosen last. The default is all machines.
+        keep: whether the machine stays while it waits for its first unit.
+    """
+    zone = _choose_zone(state, state.model.constraints | constraints, placement, avoid)
     number = state.model.next("machine")
     name = f"juju-{state.uuid.split('-')[-1][-6:]}-{number}"
-    return state.machines.add(
-        str(number), records.MachineRecord(str(number), name, name, base=base, keep=keep)
-    )
+    record = records.MachineRecord(str(number), name, name, base=base, keep=keep, zone=zone)
+    return state.machines.add(record.id, record)
 
 
-def add_resource(
-    state: store.ModelState,
-    home: pathlib.Path,
-    application: records.Application,
-    name: str,
-    path: str,
+def _choose_zone(
+    state: store.ModelState, constraints: dict[str, str], placement: str, avoid: list[str] | None
+) -> str:
+    """Return the availability zone of a new machine, or "" if no zone was requested."""
+    allowed = [zone for zone in constraints.get("zones", "").split(",") if zone]
+    if not placement:
+        used = [machine.zone for machine in state.machines if avoid is None or machine.id in avoid]
+        return min(allowed, key=used.count, default="")
+    zone = placement.removeprefix("zone=")
+    if zone.split() != [zone]:
+        raise errors.JujuError(f'invalid availability zone "{zone}"')
+    if allowed and zone not in allowed:
+        raise errors.JujuError(
+            f'availability zone "{zone}" is not allowed by the constraint '
+            f"zones={','.join(allowed)}"
+        )
+    return zone
+
+
+def check_resource(
+    state: store.ModelState, application: records.Application, name: str, path: str
 ) -> None:
-    """Store a file as a resource's next revision; its units run `upgrade-charm`."""
+    """Raise `errors.JujuError` unless the file at `path` can be uploaded as this resource."""
     declared = relations.meta(state, application.name).resources.get(name)
     if declared is None:
         raise errors.JujuError(f'unrecognized resource "{name}"')
@@ -208,12 +255,23 @@ def add_resource(
         raise errors.JujuError(
             f'incorrect extension on resource upload "{source.name}", expected "{expected}"'
         )
+
+
+def add_resource(
+    state: store.ModelState,
+    home: pathlib.Path,
+    application: records.Application,
+    name: str,
+    path: str,
+) -> None:
+    """Store a file as a resource's next revision; its units run `upgrade-charm`."""
+    check_resource(state, application, name, path)
     key = f"{application.name}/{name}"
     revision = state.model.next(f"resource:{key}") + 1
     folder = home / "models" / state.uuid / "resources"
     folder.mkdir(parents=True, exist_ok=True)
     stored = folder / f"{application.name}-{name}-{revision}"
-    shutil.copyfile(source, stored)
+    shutil.copyfile(path, stored)
     old = state.resources.get(key)
     digest, size = records.sha384(stored), stored.stat().st_size
     state.resources.add(

@@ -31,13 +31,24 @@ class MachineVerbs(verbs.Verbs):
     """See `controller.Controller`."""
 
     def add_machine(
-        self, model: str, count: int = 1, base: str = "", constraints: dict[str, str] | None = None
+        self,
+        model: str,
+        count: int = 1,
+        base: str = "",
+        constraints: dict[str, str] | None = None,
+        placement: str = "",
     ) -> list[str]:
         """Add empty machines; returns their ids."""
         state = self.state(model)
         with self.store.transaction():
             made = [
-                deployment.new_machine(state, base or deployment.DEFAULT_BASE, keep=True)
+                deployment.new_machine(
+                    state,
+                    base or deployment.DEFAULT_BASE,
+                    constraints or {},
+                    placement=placement,
+                    keep=True,
+                )
                 for _ in range(count)
             ]
         return [record.id for record in made]

@@ -249,8 +249,8 @@ class Lack:
 
 LACKS = (
     Lack(
-        "Charmhub, bundles, `ch:` names",
-        "`deploy` takes the path of a `.charm` file; anything else is an error",
+        "Charmhub and `ch:` names; offers, `saas` and containers in bundles",
+        "an error; `deploy` takes a local charm, or a bundle of local charms",
         "test_given_what_minijuju_lacks_when_asked_for_then_one_sentence_refuses",
     ),
     Lack(
@@ -264,9 +264,19 @@ LACKS = (
         "test_given_what_minijuju_lacks_when_asked_for_then_one_sentence_refuses",
     ),
     Lack(
-        "Constraints, devices, placement other than a machine's number, availability zones",
-        "constraints are shown and have no effect; placement is refused",
+        "Constraints, devices, placement in containers",
+        "constraints are shown, but only `zones` has an effect; containers are refused",
         "test_given_what_minijuju_lacks_when_asked_for_then_one_sentence_refuses",
+    ),
+    Lack(
+        "A cloud has a fixed list of availability zones, and puts every machine in one",
+        "any zone name is valid; a machine has a zone only with `zone=` or the `zones` constraint",
+        "test_zones_reach_hooks_and_status",
+    ),
+    Lack(
+        "A bundle that fails part-way keeps the changes made so far",
+        "a bundle is deployed completely or not at all",
+        "test_invalid_bundle_deploys_nothing",
     ),
     Lack(
         "Ubuntu images, and a separate base for each application",

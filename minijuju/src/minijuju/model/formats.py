@@ -228,6 +228,7 @@ def machines(machines: dict[str, Any]) -> str:
     for name in sorted(machines, key=lambda number: (len(number), number)):
         machine = machines[name]
         base = machine.get("base") or {}
+        hardware = dict(word.split("=", 1) for word in machine.get("hardware", "").split())
         rows.append(
             [
                 name,
@@ -235,7 +236,7 @@ def machines(machines: dict[str, Any]) -> str:
                 machine.get("dns-name", ""),
                 machine.get("instance-id", ""),
                 "@".join(part for part in (base.get("name"), base.get("channel")) if part),
-                "",
+                hardware.get("availability-zone", ""),
                 machine.get("machine-status", {}).get("message", ""),
             ]
         )

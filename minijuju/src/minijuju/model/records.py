@@ -225,6 +225,8 @@ class MachineRecord:
     """Instance status: pending, allocating, running, `provisioning error`."""
     agent: Status = dataclasses.field(default_factory=lambda: Status("pending"))
     """Agent status: pending, started, down, stopped."""
+    zone: str = ""
+    """The availability zone, or "" if none was requested."""
     constraints: dict[str, str] = dataclasses.field(default_factory=dict)
 
 

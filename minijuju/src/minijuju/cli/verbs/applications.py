@@ -35,6 +35,15 @@ def _charm_path(charm: str) -> str:
     return os.path.abspath(charm)
 
 
+def _bundle_file(path: str) -> str:
+    """Return the bundle file that `path` refers to, or "" if `path` is a charm."""
+    if not os.path.isdir(path):
+        return path if path.endswith((".yaml", ".yml")) else ""
+    inside = os.path.join(path, "bundle.yaml")
+    is_charm = os.path.exists(os.path.join(path, "metadata.yaml"))
+    return inside if os.path.exists(inside) and not is_charm else ""
+
+
 def _resources(ctx: context.Context) -> dict[str, str]:
     found: dict[str, str] = {}
     for name, path in argv.pairs(ctx.flags.all("resource")).items():
@@ -78,14 +87,20 @@ def _report(result: dict[str, Any]) -> int:
 
 
 def deploy(ctx: context.Context) -> int:
-    """``deploy CHARM [APPLICATION]``."""
+    """``deploy CHARM [APPLICATION]`` or ``deploy BUNDLE [--overlay FILE]...``."""
     ctx.at_least(1, "charm or bundle")
     ctx.at_most(2)
-    if ctx.flags.all("overlay"):
-        raise errors.JujuError("bundles are not supported by minijuju")
-    if ctx.flags.on("dry-run"):
-        raise errors.JujuError("deploy --dry-run is not supported by minijuju")
     charm = _charm_path(ctx.words[0])
+    if bundle_file := _bundle_file(charm):
+        from minijuju.cli.verbs import bundles
+
+        return bundles.deploy_bundle(ctx, bundle_file)
+    if rejected := [f"--{flag}" for flag in ("map-machines", "overlay") if ctx.flags.given(flag)]:
+        raise errors.JujuError(
+            f"options provided but not supported when deploying a charm: {', '.join(rejected)}"
+        )
+    if ctx.flags.on("dry-run"):
+        raise errors.JujuError("minijuju supports deploy --dry-run only for bundles")
     application = ctx.words[1] if len(ctx.words) > 1 else ""
     models.ensure_image()
     units = _count(ctx) if ctx.flags.given("num-units") else None
@@ -327,9 +342,9 @@ def storage(ctx: context.Context) -> int:
 
 
 def add_machine(ctx: context.Context) -> int:
-    """``add-machine [-n N]``."""
+    """``add-machine [zone=ZONE] [-n N]``."""
     ctx.at_most(1)
-    if ctx.words:
+    if ctx.words and not ctx.words[0].startswith("zone="):
         raise errors.JujuError(f'placement "{ctx.words[0]}" is not supported by minijuju')
     models.ensure_image()
     made = ctx.call(
@@ -337,6 +352,7 @@ def add_machine(ctx: context.Context) -> int:
         count=ctx.flags.integer("n", 1),
         base=ctx.flags.text("base"),
         constraints=_constraints(ctx),
+        placement=ctx.words[0] if ctx.words else "",
     )
     context.say(*[f"created machine {name}" for name in made])
     return 0
@@ -360,7 +376,7 @@ def remove_machine(ctx: context.Context) -> int:
 
 
 def constraints(ctx: context.Context) -> int:
-    """``constraints APPLICATION``: shows them; they have no effect on these machines."""
+    """``constraints APPLICATION``: show the constraints. Only `zones` has an effect."""
     ctx.at_least(1, "application name")
     if ctx.verb == "set-constraints":
         raise errors.JujuError("set-constraints is not supported by minijuju")

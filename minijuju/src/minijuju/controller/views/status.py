@@ -57,6 +57,7 @@ def _machine_status(state: store.ModelState, machine: records.MachineRecord) -> 
     lacks = state.behaviour.status_lacks
     version = "" if "agent-version-of-machines" in lacks else state.behaviour.version
     addresses = [machine.address] if machine.address else []
+    zone = f"availability-zone={machine.zone} " if machine.zone else ""
     shown: dict[str, Any] = {
         "juju-status": _shown(machine.agent, version=version, life=_life(machine.life)),
         "hostname": machine.hostname,
@@ -81,7 +82,7 @@ def _machine_status(state: store.ModelState, machine: records.MachineRecord) -> 
             for key, value in {"arch": system.architecture(), **machine.constraints}.items()
         ),
         "hardware": f"arch={system.architecture()} cores={os.cpu_count() or 1} "
-        "virt-type=container",
+        f"{zone}virt-type=container",
     }
     if not addresses:
         del shown["network-interfaces"]
