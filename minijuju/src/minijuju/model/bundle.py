@@ -233,9 +233,9 @@ def _parse_application(entry: Document, default_base: str, problems: list[str]) 
 
 
 def _parse_constraints(entry: Document, problems: list[str]) -> dict[str, str]:
-    words = (entry.get("constraints") or "").split()
+    words = str(entry.get("constraints") or "").split()
     problems += [f'malformed constraint "{word}"' for word in words if "=" not in word]
-    return dict(word.split("=", 1) for word in words if "=" in word)
+    return {key: value for key, _, value in (word.partition("=") for word in words)}
 
 
 def _application_problems(bundle: Bundle, name: str) -> list[str]:
