@@ -1,0 +1,240 @@
+"""The `usage` command: what fills the database, and when it will reach its quota."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import time
+from typing import TYPE_CHECKING, Any
+
+import errors
+from backup.catalog.listing import format_duration
+from commands.operations import CommandResult
+from etcd.admin.formatting import format_size, format_table
+from etcd.server import config as etcd_config
+from etcd.usage import forecast, scan, tally, trend
+from values import durations
+from values.invalid import InvalidValueError
+
+if TYPE_CHECKING:
+    import pathlib
+    from collections.abc import Callable, Iterator
+
+    from etcd.client.api import Client
+    from etcd.client.responses import EndpointStatus
+    from etcd.usage.tally import PrefixUsage
+
+MAX_SAMPLE = 600  # seconds
+_FAR_FUTURE = 365 * 86400  # seconds beyond which a forecast means nothing
+_MAX_LABEL = 100  # characters of a prefix in the table
+_COLUMNS = ("PREFIX", "KEYS", "LIVE", "HISTORY", "SHARE", "WRITES/S", "WRITTEN/S", "LEASES")
+
+
+class RequestError(errors.Error):
+    """A parameter of `usage` is invalid."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Request:
+    """The parameters of `usage`. `actions.yaml` explains them."""
+
+    prefix: str = ""
+    depth: int = 2
+    top: int = 20
+    sort: str = "size"
+    sample: str = "5s"
+
+    def order(self) -> str:
+        """Return `sort` as a key of `tally.ORDERS`."""
+        if (order := self.sort.strip().lower()) not in tally.ORDERS:
+            raise RequestError(f"Cannot sort by {self.sort!r}. Use {', '.join(tally.ORDERS)}")
+        return order
+
+    def sample_seconds(self) -> float:
+        """Return `sample` in seconds."""
+        try:
+            text = "0" if durations.is_off(self.sample) else self.sample
+            seconds = durations.parse(text, bare_unit=1, months_in="")
+        except InvalidValueError as error:
+            raise RequestError(f"Invalid sample {self.sample!r}. {error}") from error
+        if seconds > MAX_SAMPLE:
+            raise RequestError(f"The sample {self.sample} is too long. Use at most 10min")
+        if not seconds and self.order() == "writes":
+            raise RequestError("Sorting by writes needs a sample. Leave out the sample of 0")
+        return seconds
+
+
+@dataclasses.dataclass(frozen=True)
+class _Database:
+    """The database as a whole.
+
+    Attributes:
+        found: the scan.
+        total: the sums over all keys.
+        limits: the quota and the compaction options.
+        status: the status of this unit's member, or None if it does not respond.
+        growth: the recorded trend, or None if there is none yet.
+    """
+
+    found: scan.Scan
+    total: PrefixUsage
+    limits: forecast.Limits
+    status: EndpointStatus | None
+    growth: trend.Trend | None
+
+    @property
+    def in_use(self) -> int:
+        return (self.status.db_in_use if self.status else 0) or self.found.file_bytes
+
+    @property
+    def is_full(self) -> bool:
+        return self.status is not None and any("NOSPACE" in each for each in self.status.errors)
+
+    def by_sample(self) -> forecast.Forecast:
+        sample = (self.found.seconds, self.found.revisions)
+        return forecast.from_sample(self.total, *sample, self.in_use, self.limits)
+
+    def by_trend(self) -> float | None:
+        if self.growth is None or self.growth.rate <= 0:
+            return None
+        return max(self.limits.quota - self.in_use, 0) / self.growth.rate
+
+    def seconds_to_quota(self) -> int | None:
+        """Return the earlier of the two forecasts, or None if the quota is not in sight."""
+        times = (0 if self.is_full else None, self.by_sample().seconds, self.by_trend())
+        return min((int(t) for t in times if t is not None and t < _FAR_FUTURE), default=None)
+
+
+def run(
+    connect: Callable[[], contextlib.AbstractContextManager[Client]],
+    data_dir: pathlib.Path,
+    request: Request,
+) -> CommandResult:
+    """Describe the database of this unit's member.
+
+    Args:
+        connect: opens a client whose first endpoint is this unit's member.
+        data_dir: that member's `--data-dir`.
+        request: the operator's parameters.
+
+    Raises:
+        RequestError: a parameter is invalid.
+        errors.EtcdError: the database cannot be read.
+    """
+    order, sample, prefix = request.order(), request.sample_seconds(), request.prefix.encode()
+    with scan.scan(data_dir, sample) as found:
+        groups = found.tally.by_prefix(prefix, request.depth, request.top + 1, order)
+        total = found.tally.total()
+        selected = found.tally.total(prefix) if prefix else total
+    truncated, groups = len(groups) > request.top, groups[: request.top]
+    status = _local_status(connect)
+    growth = trend.estimate(status.cluster_id, time.time()) if status else None
+    limits = forecast.Limits(etcd_config.quota(), *etcd_config.auto_compaction())
+    database = _Database(found, total, limits, status, growth)
+
+    rows = [_row(each.label[:_MAX_LABEL], each, database) for each in groups]
+    lines = [format_table(_COLUMNS, [*rows, _row("(total)", selected, database)])]
+    if truncated:
+        lines.append(f"Only the first {request.top} prefixes are shown. Raise top to see more.")
+    outlook = list(_describe_forecast(database))
+    lines += [*_describe_database(database), *outlook]
+    summary = {
+        "revision": found.revision,
+        "db-size": found.file_bytes,
+        "db-in-use": database.in_use,
+        "quota": limits.quota,
+        "keys": total.keys,
+        "live-bytes": total.live_bytes,
+        "history-bytes": total.history_bytes,
+        "seconds-to-quota": database.seconds_to_quota(),
+        "forecast": " ".join(outlook),
+    }
+    data = {
+        **summary,
+        "compacted-revision": found.compacted,
+        "sample-seconds": round(found.seconds, 3),
+        "exact": found.exact,
+        "truncated": truncated,
+        "total": _record(selected, found.seconds),
+        "prefixes": [_record(each, found.seconds) for each in groups],
+    }
+    results = {key: str(value) for key, value in summary.items() if value is not None}
+    return CommandResult("\n".join(lines), data, results, "usage")
+
+
+def _local_status(
+    connect: Callable[[], contextlib.AbstractContextManager[Client]],
+) -> EndpointStatus | None:
+    with contextlib.suppress(errors.EtcdError), connect() as client:
+        return client.status(client.endpoints[0])
+    return None
+
+
+def _row(label: str, group: PrefixUsage, database: _Database) -> tuple[str, ...]:
+    seconds = database.found.seconds
+    return (
+        label,
+        str(group.keys),
+        format_size(group.live_bytes),
+        format_size(group.history_bytes),
+        f"{group.stored_bytes / max(database.total.stored_bytes, 1):.0%}",
+        f"{group.writes / seconds:.1f}" if seconds else "-",
+        format_size(round(group.written_bytes / seconds)) if seconds else "-",
+        str(group.leases),
+    )
+
+
+def _record(group: PrefixUsage, seconds: float) -> dict[str, Any]:
+    return {
+        "prefix": group.prefix.decode(errors="backslashreplace"),
+        "keys": group.keys,
+        "live-bytes": group.live_bytes,
+        "old-versions": group.old_versions,
+        "history-bytes": group.history_bytes,
+        "leased-keys": group.leased_keys,
+        "leases": group.leases,
+        "writes-per-second": round(group.writes / seconds, 3) if seconds else None,
+        "bytes-per-second": round(group.written_bytes / seconds) if seconds else None,
+    }
+
+
+def _describe_database(database: _Database) -> Iterator[str]:
+    found = database.found
+    in_use = f", {format_size(database.in_use)} in use" if database.status else ""
+    yield (
+        f"Database {format_size(found.file_bytes)}{in_use}, quota "
+        f"{format_size(database.limits.quota)}. History from revision {found.compacted} to "
+        f"{found.revision}."
+    )
+    if database.status is None or not database.status.leader:
+        yield "This unit's member is stopped or has no leader, so its data may be out of date."
+    if not found.exact:
+        yield "A compaction ran meanwhile, so the figures are approximate."
+
+
+def _describe_forecast(database: _Database) -> Iterator[str]:
+    if database.is_full:
+        yield "The quota has been reached, and etcd rejects writes (NOSPACE)."
+        return
+    sample, expected = format_duration(max(database.found.seconds, 1)), database.by_sample()
+    if database.total.writes:
+        cause = ", unless history is compacted" if expected.by_history else ""
+        when = _describe_time(expected.seconds, cause)
+        yield f"At the write rate of the last {sample}, the quota {when}."
+    elif database.found.seconds:
+        yield f"Nothing was written in the last {sample}."
+    if database.growth is None:
+        yield "A long-term trend is shown once this member has run for an hour or two."
+    else:
+        daily = format_size(round(max(database.growth.rate, 0) * 86400))
+        period, when = (
+            format_duration(database.growth.seconds),
+            _describe_time(database.by_trend()),
+        )
+        yield f"At the growth of the last {period} ({daily} a day), the quota {when}."
+
+
+def _describe_time(seconds: float | None, cause: str = "") -> str:
+    if seconds is None or seconds >= _FAR_FUTURE:
+        return "is not reached within a year"
+    return f"is reached in about {format_duration(seconds)}{cause}"

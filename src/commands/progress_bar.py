@@ -1,0 +1,58 @@
+"""Shows the progress of an `etcd-admin` command as a bar on the terminal."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import sys
+from typing import TYPE_CHECKING
+
+import progress
+from machine import untrusted
+
+if TYPE_CHECKING:
+    from collections.abc import Generator
+
+_INTERVAL = 0.25  # seconds between redraws
+_CLEAR_LINE = "\r\x1b[K"
+_BAR_WIDTHS = (5, 30)  # characters between the brackets: the least that is drawn, and the most
+_DEFAULT_COLUMNS = 80
+
+
+def format_bar(report: progress.Report, columns: int) -> str:
+    """Return a line that fits the terminal, because a wrapped line cannot be erased."""
+    text = untrusted.printable(str(report))
+    width = min(columns - 1 - len(f"[] {text}"), _BAR_WIDTHS[1])
+    if report.fraction is not None and width >= _BAR_WIDTHS[0]:
+        text = f"[{'#' * int(report.fraction * width):.<{width}}] {text}"
+    return text[: columns - 1]
+
+
+def clear() -> None:
+    """Erase the bar, so that other output starts on an empty line."""
+    if _is_terminal():
+        sys.stderr.write(_CLEAR_LINE)
+        sys.stderr.flush()
+
+
+@contextlib.contextmanager
+def reporting() -> Generator[None]:
+    """Draw a bar on standard error during this block. Scripts get no additional output."""
+    if not _is_terminal():
+        yield
+        return
+    try:
+        with progress.reporting(_draw, _INTERVAL):
+            yield
+    finally:
+        clear()
+
+
+def _is_terminal() -> bool:
+    return bool(sys.stderr) and sys.stderr.isatty()
+
+
+def _draw(report: progress.Report) -> None:
+    columns = os.get_terminal_size(sys.stderr.fileno()).columns or _DEFAULT_COLUMNS
+    sys.stderr.write(_CLEAR_LINE + format_bar(report, columns))
+    sys.stderr.flush()

@@ -1,0 +1,117 @@
+"""Read the rows of a running etcd's database, without a request to etcd and without a lock.
+
+bbolt never overwrites a page that its current meta page refers to. So pages are consistent if the
+meta page is the same before and after they were copied. Otherwise the copy is discarded and made
+again. etcd commits up to ten times a second, or more often when keys are deleted, so pages are
+copied in small batches.
+
+Rows are ordered by revision and never change, so each batch continues after the last row of the
+previous one. That also holds when the file has grown or a defragmentation has replaced it.
+"""
+
+from __future__ import annotations
+
+import bisect
+import time
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
+
+from etcd.storage import bbolt
+from etcd.storage.bbolt import FormatError
+
+if TYPE_CHECKING:
+    import pathlib
+    from collections.abc import Callable, Iterator
+
+_T = TypeVar("_T")
+
+_BATCH_SIZE = 256 << 10  # bytes of pages to copy at a time, but always at least one leaf
+_TIMEOUT = 30.0  # seconds for one consistent read
+_MAX_DEPTH = 40
+_REVISION_SIZE = 17  # a row's key: the revision, `_`, and the position within the revision
+
+
+class Row(NamedTuple):
+    """One change to one key.
+
+    Attributes:
+        revision: the revision that made the change.
+        deleted: the row is a tombstone.
+        value: the serialized `mvccpb.KeyValue`.
+    """
+
+    revision: int
+    deleted: bool
+    value: bytes
+
+
+def read(path: pathlib.Path, extract: Callable[[bbolt.File], _T]) -> _T:
+    """Return what `extract` finds in a consistent state of the file. It may be called again.
+
+    Raises:
+        FormatError: the file is damaged.
+        OSError: it cannot be read, or it changed during every attempt.
+    """
+    until = time.monotonic() + _TIMEOUT
+    while time.monotonic() < until:
+        with bbolt.File(path) as file:
+            try:
+                found = extract(file)
+            except FormatError:
+                if _is_current(path, file):
+                    raise
+            else:
+                if _is_current(path, file):
+                    return found
+    raise TimeoutError("it changes too quickly")
+
+
+def _is_current(path: pathlib.Path, file: bbolt.File) -> bool:
+    """Return whether nothing was committed since `file` was opened, and all of it is mapped."""
+    with bbolt.File(path) as now:
+        return now.meta == file.meta and len(now) == len(file)
+
+
+def iter_rows(path: pathlib.Path, first: int, last: int) -> Iterator[Row]:
+    """Yield the rows of the revisions from `first` to `last`, oldest first.
+
+    A compaction may remove rows before they are reached. Errors are as for `read`.
+    """
+    after = first.to_bytes(8, "big")
+    while leaves := read(path, lambda file, after=after: _copy_batch(file, after)):
+        before = after
+        for leaf in leaves:
+            for _, key, value in bbolt.read_leaf(leaf):
+                if key > after:
+                    after, revision = key, int.from_bytes(key[:8], "big")
+                    if revision > last:
+                        return
+                    yield Row(revision, len(key) > _REVISION_SIZE, value)
+        if after == before:
+            return
+
+
+def _copy_batch(file: bbolt.File, after: bytes) -> list[bytes]:
+    """Return the next leaves of the `key` bucket, starting with the one where `after` belongs."""
+    root = file.bucket(b"key")
+    if root is None:
+        raise FormatError("it is not an etcd database")
+    batch: list[bytes] = []
+    size = 0
+    for leaf in _iter_leaves(file, root, after, 0):
+        size += len(leaf) if batch else 0  # the first leaf may hold only rows that were seen
+        batch.append(leaf)
+        if size >= _BATCH_SIZE:
+            break
+    return batch
+
+
+def _iter_leaves(file: bbolt.File, page: bytes, after: bytes, depth: int) -> Iterator[bytes]:
+    if bbolt.is_leaf(page):
+        yield page
+        return
+    children = bbolt.read_branch(page)
+    if depth > _MAX_DEPTH or not children:
+        raise FormatError("the tree is too deep or has an empty branch")
+    start = max(bisect.bisect_right(children, after, key=lambda child: child[0]) - 1, 0)
+    for _, number in children[start:]:
+        yield from _iter_leaves(file, file.page(number), after, depth + 1)

@@ -1,0 +1,86 @@
+"""Estimate when the database will reach its quota, from a short sample of writes."""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import TYPE_CHECKING
+
+from values import etcd_options
+
+if TYPE_CHECKING:
+    from etcd.usage.tally import PrefixUsage
+
+_OVERHEAD_LIMITS = (1.0, 3.0)  # bytes of bbolt pages for each byte of a row
+
+
+@dataclasses.dataclass(frozen=True)
+class Limits:
+    """The options that limit the size of the database.
+
+    Attributes:
+        quota: `quota-backend-bytes`.
+        compaction_mode: `auto-compaction-mode`.
+        retention: `auto-compaction-retention`, as etcd reads it. `0` turns compaction off.
+    """
+
+    quota: int
+    compaction_mode: str = "periodic"
+    retention: str = "0"
+
+    def history_seconds(self, revision_rate: float) -> float | None:
+        """Return the most seconds of history that etcd keeps, or None if it never compacts.
+
+        etcd compacts only now and then, so it keeps more than the retention: up to one more
+        period, but at most an hour more, or five minutes more in revision mode.
+
+        Args:
+            revision_rate: new revisions per second.
+        """
+        if self.compaction_mode == "revision":
+            kept = int(self.retention) if self.retention.isdigit() else 0
+            return kept / revision_rate + 300 if kept and revision_rate else None
+        seconds = etcd_options.history_seconds(self.retention)
+        return seconds + min(seconds, 3600) if seconds else None
+
+
+@dataclasses.dataclass(frozen=True)
+class Forecast:
+    """When the quota is reached if the writes of the sample continue.
+
+    Attributes:
+        seconds: the time left, or None if the quota is never reached.
+        by_history: history fills the database, rather than the current versions of its keys.
+    """
+
+    seconds: float | None
+    by_history: bool = False
+
+
+def from_sample(
+    total: PrefixUsage, seconds: float, revisions: int, in_use: int, limits: Limits
+) -> Forecast:
+    """Return the forecast for a sample of writes.
+
+    Every write adds to the database until the history is as long as automatic compaction allows.
+    From then on, only the growth of the current versions counts. Clients that compact by
+    themselves, such as Kubernetes, are not taken into account.
+
+    Args:
+        total: the sums over all keys.
+        seconds: the length of the sample.
+        revisions: the number of revisions in the sample.
+        in_use: the bytes of the database's pages that are in use. etcd fills free pages first.
+        limits: the quota and the compaction options.
+    """
+    if not total.written_bytes:
+        return Forecast(None)
+    low, high = _OVERHEAD_LIMITS
+    overhead = min(max(in_use / total.stored_bytes, low), high)
+    write_rate = overhead * total.written_bytes / seconds
+    live_rate = overhead * max(total.grown_bytes, 0) / seconds
+    uncompacted = max(limits.quota - in_use, 0) / write_rate
+    kept = limits.history_seconds(revisions / seconds)
+    room = limits.quota - overhead * total.live_bytes - (write_rate - live_rate) * (kept or 0)
+    if kept is None or room <= live_rate * kept:
+        return Forecast(uncompacted, by_history=write_rate > 2 * live_rate)
+    return Forecast(room / live_rate if live_rate else None)

@@ -1,0 +1,115 @@
+"""Measure what fills a member's database, by reading its file.
+
+etcd gets no request for this. So it works under any alarm, without quorum, and while etcd is
+stopped. etcd's API could not do it anyway: it shows history only through a watch, which makes the
+member load all remaining history into memory for every thousand revisions that it sends.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import time
+from typing import TYPE_CHECKING
+
+import errors
+import progress
+from etcd.storage import bbolt, bbolt_live
+from etcd.usage import tally
+from etcd.usage.tally import Tally
+
+if TYPE_CHECKING:
+    import pathlib
+    from collections.abc import Generator, Iterable, Iterator
+
+
+@dataclasses.dataclass(frozen=True)
+class Scan:
+    """The result of reading a database.
+
+    Attributes:
+        tally: the sizes of its keys.
+        revision: the newest revision that was counted.
+        compacted: the oldest revision that can still be read.
+        file_bytes: the size of the database, including its free pages.
+        seconds: the length of the sample of writes, or 0 if none was taken.
+        revisions: the number of revisions that were written during the sample.
+        exact: False if a compaction removed rows meanwhile. Deleted keys may then count as live.
+    """
+
+    tally: Tally
+    revision: int
+    compacted: int
+    file_bytes: int
+    seconds: float
+    revisions: int
+    exact: bool
+
+
+@dataclasses.dataclass(frozen=True)
+class _State:
+    revision: int
+    compacted: int
+    compacting: bool
+    size: int
+
+
+def _read_state(file: bbolt.File) -> _State:
+    meta = file.bucket(b"meta")
+    compacting = file.get(meta, b"scheduledCompactRev") != file.get(meta, b"finishedCompactRev")
+    return _State(bbolt.revision(file), bbolt.compacted_revision(file), compacting, file.meta.size)
+
+
+@contextlib.contextmanager
+def scan(data_dir: pathlib.Path, sample: float = 0.0) -> Generator[Scan]:
+    """Read a member's database. The result's `tally` can be queried until the block exits.
+
+    Args:
+        data_dir: etcd's `--data-dir`.
+        sample: the least number of seconds over which to count new writes, or 0 to count none.
+            The time that it takes to read the database is part of the sample.
+
+    Raises:
+        errors.DataError: the database is missing or damaged.
+        errors.UnreadableError: it cannot be read now, or there is no room for temporary files.
+    """
+    with tally.create() as sizes:
+        yield _fill(sizes, data_dir / "member" / "snap" / "db", sample)
+
+
+def _fill(sizes: Tally, path: pathlib.Path, sample: float) -> Scan:
+    try:
+        first = bbolt_live.read(path, _read_state)
+        began, seconds = time.monotonic(), 0.0
+        with progress.phase("Reading the database") as phase:
+            sizes.add(_with_progress(bbolt_live.iter_rows(path, 0, first.revision), phase))
+        last = bbolt_live.read(path, _read_state)
+        exact = not first.compacting and first.compacted == last.compacted
+        if sample:
+            with progress.phase("Measuring the write rate"):
+                time.sleep(max(began + sample - time.monotonic(), 0.0))
+                last, seconds = bbolt_live.read(path, _read_state), time.monotonic() - began
+                rows = bbolt_live.iter_rows(path, first.revision + 1, last.revision)
+                sizes.add(rows, sampled=True)
+    except FileNotFoundError as error:
+        raise errors.DataError(
+            "This unit has no etcd database yet. Use a unit that is a member of the cluster"
+        ) from error
+    except OSError as error:
+        raise errors.UnreadableError(f"Cannot read {path}: {error.strerror or error}") from error
+    except (ValueError, IndexError) as error:
+        raise errors.DataError(f"{path} is damaged: {error}. Use another unit") from error
+    exact = exact and last.compacted <= first.revision
+    revision = last.revision if sample else first.revision
+    revisions = revision - first.revision
+    return Scan(sizes, revision, last.compacted, last.size, seconds, revisions, exact)
+
+
+def _with_progress(
+    rows: Iterable[bbolt_live.Row], phase: progress.Phase
+) -> Iterator[bbolt_live.Row]:
+    done = 0
+    for row in rows:
+        done += len(row.value)
+        phase.update(done)
+        yield row

@@ -1,0 +1,189 @@
+"""Add up the rows of etcd's database by key prefix.
+
+Whether a row is current or is history depends on later rows of the same key, so there must be a
+record for each key. The records are kept in a temporary SQLite database, which has a fixed cache
+and spills to an unnamed file. It holds the keys and their sizes, but no values.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import re
+import sqlite3
+from typing import TYPE_CHECKING
+
+import errors
+from etcd import protowire
+from etcd.changelog import events
+
+if TYPE_CHECKING:
+    from collections.abc import Generator, Iterable, Iterator
+
+    from etcd.client.responses import KeyValue
+    from etcd.storage.bbolt_live import Row
+
+_CACHE_KIB = 16 << 10
+_STEM = re.compile(rb"[A-Za-z]+[-_:.]?")
+
+# `live` is the size of the key's newest row, or 0 if it is deleted. `stored` includes history.
+_SCHEMA = f"""
+PRAGMA cache_size = -{_CACHE_KIB};
+PRAGMA temp_store = FILE;
+PRAGMA journal_mode = OFF;
+CREATE TABLE keys (
+    key BLOB PRIMARY KEY, live, lease, stored, changes, writes, written, grown
+) WITHOUT ROWID;
+"""
+_ADD_ROW = """
+INSERT INTO keys VALUES (?, ?, ?, ?, 1, ?, ?, ?) ON CONFLICT (key) DO UPDATE SET
+    live = excluded.live,
+    lease = excluded.lease,
+    stored = stored + excluded.stored,
+    changes = changes + 1,
+    writes = writes + excluded.writes,
+    written = written + excluded.written,
+    grown = grown + excluded.writes * (excluded.live - live)
+"""
+_SUM_BY_PREFIX = """
+SELECT group_of(key), SUM(live > 0), SUM(live), SUM(changes - (live > 0)), SUM(stored - live),
+    COUNT(lease), COUNT(DISTINCT lease), SUM(writes), SUM(written), SUM(grown)
+FROM keys WHERE key >= :prefix AND (:prefix = x'' OR substr(key, 1, length(:prefix)) = :prefix)
+GROUP BY 1 ORDER BY {order} DESC, SUM(stored) DESC, 1 LIMIT :top
+"""
+ORDERS = {
+    "size": "SUM(stored)",
+    "keys": "SUM(live > 0)",
+    "history": "SUM(stored - live)",
+    "writes": "SUM(writes)",
+    "leases": "COUNT(DISTINCT lease)",
+}
+"""The orders in which prefixes can be ranked."""
+
+
+@dataclasses.dataclass(frozen=True)
+class PrefixUsage:
+    """What a group of keys takes up. Sizes count keys and values, but not bbolt's overhead.
+
+    Attributes:
+        prefix: what the keys start with. Keys of a longer prefix may form groups of their own.
+        keys: the number of keys that exist.
+        live_bytes: the size of their current versions.
+        old_versions: the number of overwritten versions and deletions that are still stored.
+        history_bytes: the size of those. A compaction frees it.
+        leased_keys: the number of keys that are attached to a lease.
+        leases: the number of different leases that they are attached to.
+        writes: the number of puts and deletes during the sample.
+        written_bytes: their size.
+        grown_bytes: how much they changed `live_bytes`.
+    """
+
+    prefix: bytes
+    keys: int = 0
+    live_bytes: int = 0
+    old_versions: int = 0
+    history_bytes: int = 0
+    leased_keys: int = 0
+    leases: int = 0
+    writes: int = 0
+    written_bytes: int = 0
+    grown_bytes: int = 0
+
+    @property
+    def stored_bytes(self) -> int:
+        """The size of the current versions and the history together."""
+        return self.live_bytes + self.history_bytes
+
+    @property
+    def label(self) -> str:
+        """The prefix as text. It comes from clients, so it may hold control characters."""
+        return self.prefix.decode(errors="backslashreplace") or "(no prefix)"
+
+
+def group_of(key: bytes, prefix: bytes, depth: int) -> bytes:
+    """Return the prefix under which a key is counted.
+
+    That is `prefix` and up to `depth` further parts of the key, each ending in a slash. The key's
+    last part is never included. If there is no such part, the key's next word is used, so that
+    `user:1` and `user:2` are counted together.
+    """
+    start = end = len(prefix) + (key[len(prefix) : len(prefix) + 1] == b"/")
+    for _ in range(depth):
+        if (slash := key.find(b"/", end)) < 0:
+            break
+        end = slash + 1
+    if end == start and (stem := _STEM.match(key, start)):
+        end = stem.end()
+    return key[:end]
+
+
+class Tally:
+    """The sizes of all keys. See `create`."""
+
+    def __init__(self, database: sqlite3.Connection) -> None:
+        self._database = database
+
+    def add_current(self, entries: Iterable[KeyValue]) -> None:
+        """Count the sizes of keys as etcd's API returns them."""
+        sizes = ((each.key, len(each.key) + len(each.value)) for each in entries)
+        self._database.executemany(_ADD_ROW, ((k, size, None, size, 0, 0, 0) for k, size in sizes))
+
+    def add(self, rows: Iterable[Row], *, sampled: bool = False) -> None:
+        """Count rows, which must be newer than those counted before.
+
+        Args:
+            rows: in the order of their revisions.
+            sampled: they were written during the sample, and count towards the write rate.
+
+        Raises:
+            IndexError, ValueError: a row is malformed.
+        """
+        self._database.executemany(_ADD_ROW, _to_records(rows, int(sampled)))
+
+    def total(self, prefix: bytes = b"") -> PrefixUsage:
+        """Return the sums over all keys with a prefix."""
+        self._database.create_function("group_of", 1, lambda _: prefix)
+        return next(iter(self._query(prefix, "size", 1)), PrefixUsage(prefix))
+
+    def by_prefix(
+        self, prefix: bytes, depth: int, top: int, order: str = "size"
+    ) -> list[PrefixUsage]:
+        """Return the `top` groups below a prefix. See `group_of` and `ORDERS`."""
+
+        def group(key: bytes) -> bytes:
+            return group_of(key, prefix, depth)
+
+        self._database.create_function("group_of", 1, group)
+        return self._query(prefix, order, top)
+
+    def _query(self, prefix: bytes, order: str, top: int) -> list[PrefixUsage]:
+        query = _SUM_BY_PREFIX.format(order=ORDERS[order])
+        found = self._database.execute(query, {"prefix": prefix, "top": top})
+        return [PrefixUsage(*columns) for columns in found]
+
+
+@contextlib.contextmanager
+def create() -> Generator[Tally]:
+    """Yield an empty tally, and free its memory and its temporary file afterwards.
+
+    Raises:
+        errors.UnreadableError: there is no room for the temporary file.
+    """
+    try:
+        with contextlib.closing(sqlite3.connect("")) as database:
+            database.executescript(_SCHEMA)
+            yield Tally(database)
+    except sqlite3.Error as error:
+        raise errors.UnreadableError(
+            f"Cannot add up the keys: {error}. Free some space in /var/tmp, and try again"
+        ) from error
+
+
+def _to_records(rows: Iterable[Row], sampled: int) -> Iterator[tuple[object, ...]]:
+    for _, deleted, value in rows:
+        if key := events.key_of(value):  # a restore leaves a row without a key
+            size = len(value)
+            live, lease = (0, 0) if deleted else (size, events.lease_of(value))
+            # A lease ID may need all 64 bits, and SQLite's integers are signed.
+            lease_id = protowire.encode_varint(lease) if lease else None
+            yield key, live, lease_id, size, sampled, sampled * size, sampled * live

@@ -1,0 +1,59 @@
+"""Record the size of the database over the last day, and estimate its growth from that.
+
+A sample of a few seconds shows a runaway client at once, but knows nothing of nightly jobs or of
+clients that compact. The keeper therefore records the bytes in use every ten minutes.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import pathlib
+import statistics
+
+from machine import files
+
+FILE = pathlib.Path("/var/lib/etcd-keeper/sizes")
+"""One line for each measurement: the Unix time, the cluster ID and the bytes in use."""
+INTERVAL = 600.0  # seconds between measurements
+_PERIOD = 86400  # seconds for which measurements are kept
+_MIN_PERIOD = 3600  # seconds of measurements that a trend needs
+
+
+@dataclasses.dataclass(frozen=True)
+class Trend:
+    """The growth of the bytes in use: `rate` bytes per second, over the last `seconds`."""
+
+    rate: float
+    seconds: float
+
+
+def record(cluster_id: int, in_use: int, now: float, path: pathlib.Path = FILE) -> None:
+    """Add a measurement, and drop those that are too old or are from before a restore.
+
+    Raises:
+        OSError: the file cannot be written.
+    """
+    sizes = [*_read(cluster_id, now, path), (int(now), in_use)]
+    files.write(path, "".join(f"{at} {cluster_id} {size}\n" for at, size in sizes))
+
+
+def estimate(cluster_id: int, now: float, path: pathlib.Path = FILE) -> Trend | None:
+    """Return the straight line that best fits the measurements, or None if there are too few."""
+    sizes = _read(cluster_id, now, path)
+    if not sizes or (seconds := sizes[-1][0] - sizes[0][0]) < _MIN_PERIOD:
+        return None
+    times, amounts = [at - sizes[0][0] for at, _ in sizes], [size for _, size in sizes]
+    return Trend(statistics.linear_regression(times, amounts).slope, seconds)
+
+
+def _read(cluster_id: int, now: float, path: pathlib.Path) -> list[tuple[int, int]]:
+    """Return the time and the size of each recent measurement. A damaged file holds none."""
+    with contextlib.suppress(OSError, ValueError):
+        lines = [map(int, line.split()) for line in path.read_text().splitlines()]
+        return [
+            (at, size)
+            for at, cluster, size in lines
+            if cluster == cluster_id and now - _PERIOD <= at <= now
+        ]
+    return []

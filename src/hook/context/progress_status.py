@@ -1,0 +1,71 @@
+"""Shows the progress of a long hook or action in the unit's status, and in the action's log."""
+
+from __future__ import annotations
+
+import contextlib
+from typing import TYPE_CHECKING
+
+import ops
+
+import progress
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Generator
+
+_POLL_INTERVAL = 2.0  # seconds; a shorter operation leaves the status alone
+_JUJU_INTERVAL = 5.0  # seconds between reports of one phase; each is a call to the controller
+
+
+class _StatusLine:
+    """Puts progress into the unit's status, and afterwards puts the earlier status back.
+
+    Args:
+        unit: this unit.
+        maintenance: report `maintenance` meanwhile. Otherwise only the message changes.
+    """
+
+    def __init__(self, unit: ops.Unit, *, maintenance: bool) -> None:
+        self._unit = unit
+        self._maintenance = maintenance
+        self._earlier: ops.StatusBase | None = None
+        self._shown: ops.StatusBase | None = None
+
+    def show(self, report: progress.Report) -> None:
+        if self._earlier is None or self._unit.status != self._shown:
+            self._earlier = self._unit.status
+        if self._earlier.name in ("error", "unknown"):  # a charm cannot set these again
+            return
+        if self._maintenance:
+            self._shown = ops.MaintenanceStatus(str(report))
+        else:
+            message = "; ".join(filter(None, (str(report), self._earlier.message)))
+            self._shown = ops.StatusBase.from_name(self._earlier.name, message)
+        self._unit.status = self._shown
+
+    def put_back(self) -> None:
+        """Restore the earlier status, unless the operation has set a status of its own."""
+        if self._earlier is not None and self._unit.status == self._shown:
+            self._unit.status = self._earlier
+
+
+@contextlib.contextmanager
+def reporting(unit: ops.Unit, action_log: Callable[[str], None] | None = None) -> Generator[None]:
+    """Report the progress of the work in this block to Juju.
+
+    Args:
+        unit: this unit.
+        action_log: the log of the running action, or None in a hook. An action does not turn
+            `active` into `maintenance`, because etcd keeps serving and scripts watch for that.
+    """
+    line = _StatusLine(unit, maintenance=action_log is None)
+
+    def show(report: progress.Report) -> None:
+        if action_log:
+            action_log(str(report))
+        line.show(report)
+
+    try:
+        with progress.reporting(progress.throttle(show, _JUJU_INTERVAL), _POLL_INTERVAL):
+            yield
+    finally:
+        line.put_back()

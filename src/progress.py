@@ -1,0 +1,210 @@
+"""Report the progress of a long operation: its phase, the amount done and the time left.
+
+This works like `logging`. Code that does the work names its phase, and need not know who listens:
+
+    with progress.phase("Downloading the backup", total=size) as current:
+        current.update(received)
+
+A front end, such as an action or `etcd-admin`, wraps the whole operation in `reporting`. A thread
+then polls the current phase. So an update is only an assignment, a child process can be followed
+by the size of its output file, and an operation that ends before the first poll reports nothing.
+"""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import dataclasses
+import logging
+import math
+import threading
+import time
+from typing import TYPE_CHECKING
+
+from values import durations
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Generator
+
+log = logging.getLogger(__name__)
+
+BYTES = "bytes"
+_RATE_WINDOW = 30.0  # seconds of recent progress from which the time left is estimated
+_MIN_WINDOW = 1.0  # seconds of progress before the first estimate
+
+
+@dataclasses.dataclass(frozen=True)
+class Report:
+    """The state of a phase at one time.
+
+    Attributes:
+        phase: what is being done, such as `Downloading the backup`.
+        done: the amount done, or None if the phase cannot be measured.
+        total: the expected amount, or 0 if it is unknown.
+        unit: `BYTES`, or a plural noun such as `keys`.
+        elapsed: seconds since the phase began.
+        left: estimated seconds until the phase ends, or None if there is no estimate.
+    """
+
+    phase: str
+    done: int | None = None
+    total: int = 0
+    unit: str = BYTES
+    elapsed: float = 0.0
+    left: float | None = None
+
+    @property
+    def fraction(self) -> float | None:
+        """The share that is done, from 0 to 1, or None if it is unknown."""
+        return None if self.done is None or not self.total else min(self.done / self.total, 1.0)
+
+    @property
+    def figures(self) -> str:
+        """The amounts and the time, such as `410 of 1,024 MiB (40%), about 12s left`."""
+        parts: list[str] = []
+        if self.done is not None:
+            shift, unit = (20, "MiB") if self.unit == BYTES else (0, self.unit)
+            if self.fraction is None:
+                parts.append(f"{self.done >> shift:,} {unit}")
+            else:
+                amounts = f"{min(self.done, self.total) >> shift:,} of {self.total >> shift:,}"
+                parts.append(f"{amounts} {unit} ({int(self.fraction * 100)}%)")
+        if self.left is None:
+            parts.append(f"{_format_time(self.elapsed)} so far")
+        else:
+            parts.append(f"about {_format_time(self.left)} left")
+        return ", ".join(parts)
+
+    def __str__(self) -> str:
+        """Return one line for a log or a status."""
+        return f"{self.phase}: {self.figures}"
+
+
+def _format_time(seconds: float) -> str:
+    """Format a duration, to the minute if it is long."""
+    rounded = math.ceil(seconds) if seconds < 600 else round(seconds / 60) * 60
+    return durations.format_seconds(max(rounded, 1))
+
+
+class Phase:
+    """One phase of an operation. See `phase` for the arguments."""
+
+    def __init__(
+        self,
+        name: str,
+        total: int = 0,
+        unit: str = BYTES,
+        measure: Callable[[], int] | None = None,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._name, self._total, self._unit = name, total, unit
+        self._measure, self._clock = measure, clock
+        self._done: int | None = None
+        self._began = clock()
+        self._samples = collections.deque([(self._began, 0)])
+
+    def update(self, done: int) -> None:
+        """Record the amount that is done so far."""
+        self._done = done
+
+    def report(self) -> Report:
+        """Return the current state."""
+        now = self._clock()
+        if self._measure:
+            with contextlib.suppress(OSError):  # the file does not exist yet, or was renamed
+                self._done = self._measure()
+        done = self._done
+        left = None if done is None else self._estimate(now, done)
+        return Report(self._name, done, self._total, self._unit, now - self._began, left)
+
+    def _estimate(self, now: float, done: int) -> float | None:
+        """Return the seconds left at the recent rate, or None if nothing has been done lately."""
+        samples = self._samples
+        samples.append((now, done))
+        while samples[1][0] <= now - _RATE_WINDOW:
+            samples.popleft()
+        then, before = samples[0]
+        if now - then < _MIN_WINDOW or not before < done < self._total:
+            return None
+        return (self._total - done) * (now - then) / (done - before)
+
+
+_sources: list[Callable[[], Report | None]] = []  # the open phases, the innermost last
+# Held during a report, so that no report is delivered after its phase has ended.
+_sources_lock = threading.Lock()
+_reporter_lock = threading.Lock()  # held by the outermost `reporting`
+
+
+@contextlib.contextmanager
+def phase(
+    name: str, total: int = 0, unit: str = BYTES, measure: Callable[[], int] | None = None
+) -> Generator[Phase]:
+    """Make this the current phase until the block exits. A nested phase hides the outer one.
+
+    Args:
+        name: what is being done, starting with a capital letter: `Downloading the backup`.
+        total: the expected amount, or 0 if it is unknown.
+        unit: `BYTES`, or a plural noun such as `keys`.
+        measure: returns the amount done, instead of calls to `Phase.update`. It is called from
+            another thread, and may raise OSError.
+    """
+    current = Phase(name, total, unit, measure)
+    with relay(current.report):
+        yield current
+
+
+@contextlib.contextmanager
+def relay(source: Callable[[], Report | None]) -> Generator[None]:
+    """Report what `source` returns until the block exits, such as another process's progress."""
+    with _sources_lock:
+        _sources.append(source)
+    try:
+        yield
+    finally:
+        with _sources_lock:
+            _sources.remove(source)
+
+
+@contextlib.contextmanager
+def reporting(show: Callable[[Report], None], interval: float) -> Generator[None]:
+    """Call `show` from another thread every `interval` seconds, whenever a phase is open.
+
+    This does nothing within another `reporting` block. An error in `show` ends the reports, but
+    never the operation.
+    """
+    if not _reporter_lock.acquire(blocking=False):
+        yield
+        return
+    stop = threading.Event()
+    thread = threading.Thread(target=_poll, args=(show, interval, stop), daemon=True)
+    try:
+        thread.start()
+        yield
+    finally:
+        stop.set()
+        _reporter_lock.release()
+        if thread.is_alive():
+            thread.join()
+
+
+def _poll(show: Callable[[Report], None], interval: float, stop: threading.Event) -> None:
+    try:
+        while not stop.wait(interval):
+            with _sources_lock:
+                if _sources and (report := _sources[-1]()):
+                    show(report)
+    except Exception:
+        log.warning("Cannot report progress", exc_info=True)
+
+
+def throttle(show: Callable[[Report], None], seconds: float) -> Callable[[Report], None]:
+    """Return a function that passes on the first report of a phase, and then one per `seconds`."""
+    name, due = "", 0.0
+
+    def throttled(report: Report) -> None:
+        nonlocal name, due
+        if report.phase != name or time.monotonic() >= due:
+            name, due = report.phase, time.monotonic() + seconds
+            show(report)
+
+    return throttled

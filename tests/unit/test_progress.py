@@ -1,0 +1,120 @@
+"""Progress reports, and how they are shown on a terminal and in Juju."""
+
+from __future__ import annotations
+
+import os
+import pty
+import queue
+import sys
+import types
+
+import ops
+import pytest
+
+import progress
+from commands import progress_bar
+from hook.context import progress_status
+from progress import Report
+
+MIB = 1 << 20
+
+
+def test_phase_estimates_from_the_recent_rate():
+    now = 0.0
+    phase = progress.Phase("Copying", 1000 * MIB, clock=lambda: now)
+    assert str(phase.report()) == "Copying: 1s so far"
+    now = 10.0
+    phase.update(400 * MIB)
+    assert str(phase.report()) == "Copying: 400 of 1,000 MiB (40%), about 15s left"
+    now = 50.0
+    phase.update(440 * MIB)
+    assert phase.report().left == 560
+    now = 90.0
+    assert phase.report().left is None  # stalled
+    phase.update(2000 * MIB)
+    assert (phase.report().fraction, phase.report().left) == (1, None)
+
+
+def test_phase_follows_a_file_that_is_renamed(tmp_path):
+    path = tmp_path / "part"
+    phase = progress.Phase("Downloading", 10, measure=lambda: path.stat().st_size)
+    assert phase.report().done is None
+    path.write_text("1234")
+    assert phase.report().done == 4
+    path.unlink()
+    assert phase.report().done == 4
+
+
+def test_reporting_shows_the_innermost_phase():
+    seen, ignored = queue.Queue(), []
+    with (
+        progress.reporting(seen.put, 0.001),
+        progress.reporting(ignored.append, 0.001),
+        progress.phase("Outer"),
+        progress.phase("Inner", 9, "keys") as phase,
+    ):
+        phase.update(3)
+        while (report := seen.get(timeout=30)).done != 3:
+            pass
+    assert report.figures.startswith("3 of 9 keys (33%)")
+    assert ignored == []
+
+
+def test_failing_display_spares_the_operation(caplog):
+    called = queue.Queue()
+
+    def show(report: Report) -> None:
+        called.put(report)
+        raise OSError("closed")
+
+    with progress.reporting(show, 0.001), progress.phase("Working"):
+        called.get(timeout=30)
+    assert called.empty() and caplog.records
+
+
+def test_throttle_passes_each_new_phase():
+    seen = []
+    show = progress.throttle(seen.append, 3600)
+    for name in "aabb":
+        show(Report(name))
+    assert [each.phase for each in seen] == ["a", "b"]
+
+
+@pytest.mark.parametrize("columns", [20, 60, 80, 200])
+def test_bar_fits_the_terminal(columns):
+    line = progress_bar.format_bar(Report("Saving", 5 * MIB, 10 * MIB, left=3), columns)
+    assert len(line) < columns and "Saving" in line
+    assert abs(line.count("#") - line.count(".")) <= 1
+    assert "#" in line or columns == 20
+
+
+def test_bar_is_drawn_and_erased_on_a_terminal(monkeypatch):
+    screen, terminal = pty.openpty()
+    with open(terminal, "w") as stream, monkeypatch.context() as patch:
+        patch.setattr(sys, "stderr", stream)
+        with progress_bar.reporting(), progress.phase("Saving", 10 * MIB, measure=lambda: MIB):
+            drawn = os.read(screen, 1000)
+        stream.write("|")
+        stream.flush()
+        while not drawn.endswith(b"|"):
+            drawn += os.read(screen, 1000)
+    os.close(screen)
+    assert b"[###." in drawn and drawn.endswith(b"\r\x1b[K|")
+
+
+def test_bar_is_silent_in_a_pipe(capsys):
+    with progress_bar.reporting(), progress.phase("Saving"):
+        progress_bar.clear()
+    assert capsys.readouterr().err == ""
+
+
+@pytest.mark.parametrize("own", [None, ops.MaintenanceStatus("restoring")])
+def test_action_status_is_put_back(monkeypatch, own):
+    monkeypatch.setattr(progress_status, "_POLL_INTERVAL", 0.001)
+    unit, logged = types.SimpleNamespace(status=ops.ActiveStatus("Healthy")), queue.Queue()
+    with progress_status.reporting(unit, logged.put):
+        with progress.phase("Saving"):
+            line = logged.get(timeout=30)
+        assert unit.status == ops.ActiveStatus(f"{line}; Healthy")
+        unit.status = own or unit.status
+    assert unit.status == (own or ops.ActiveStatus("Healthy"))
