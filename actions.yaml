@@ -217,6 +217,49 @@ endpoint-status:
       description: Output format, table or json.
   additionalProperties: false
 
+usage:
+  description: |
+    Show what fills the database: keys, current size, history, write rate and leases by prefix, and
+    a forecast of when quota-backend-bytes is reached. It reads this unit's database file, so it
+    also works under a NOSPACE alarm and without quorum. Returns usage (the table), revision, keys,
+    forecast, seconds-to-quota (if that is less than a year), and in bytes db-size, db-in-use,
+    quota, live-bytes and history-bytes.
+  params:
+    prefix:
+      type: [string, integer]
+      default: ""
+      description: Show only keys with this prefix. The depth is counted from its end.
+    depth:
+      type: integer
+      minimum: 1
+      maximum: 20
+      default: 2
+      description: |
+        The number of slash-separated parts to group keys by. With 2, /registry/pods/default/web
+        counts towards /registry/pods/.
+    top:
+      type: integer
+      minimum: 1
+      maximum: 1000
+      default: 20
+      description: The number of prefixes to show.
+    sort:
+      type: string
+      default: size
+      description: Rank the prefixes by size (including history), keys, history, writes or leases.
+    sample:
+      type: [string, integer]
+      default: 5s
+      description: |
+        How long to measure the write rate, up to 10m. A number means seconds. With 0, the write
+        rate is left out.
+    format:
+      type: string
+      enum: [table, json]
+      default: table
+      description: Output format, table or json.
+  additionalProperties: false
+
 member-remove:
   description: |
     Remove an etcd member that belongs to no unit. Fails if the remaining members would lose

@@ -16,14 +16,14 @@ ROOT = pathlib.Path(__file__).resolve().parents[1]
 # its own layer and from those to its right.
 LAYERS = {
     "": "charm, launch > commands > hook > keeper > relations > backup > etcd > tls > cluster"
-    " > machine > values > errors",
+    " > machine > progress > values > errors",
     "hook": "run > reconcile, unit_status > backups > certificates, lifecycle > context",
     "keeper": "service > metrics > archiver, backups, auth_watch, fencing, hash_check, monitor,"
-    " systemd_unit, watchdog",
+    " size_recorder, systemd_unit, watchdog",
     "backup": "admin > create > source > worker > restore, secondary"
     " > pitr, verify, keeper_files, archiver_status > catalog > remote, schedule",
-    "etcd": "admin, release > faults, offline > server > changelog, datadir > client, storage"
-    " > protowire",
+    "etcd": "admin, release, usage > faults, offline > server > changelog, datadir"
+    " > client, storage > protowire",
     "cluster": "loop > plan > status > rules > upgrade > ca > analysis > model, leadership",
 }
 # What each package must never import: policy does no I/O, and the workload does not know Juju.

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypeVar, cast
 import ops
 
 import errors
+from hook.context import progress_status
 from hook.context.unit import Node
 from hook.run import Charm
 from machine import untrusted
@@ -87,7 +88,8 @@ def action_handler(handler: Handler[Group]) -> Callable[[Group, ops.ActionEvent]
     @functools.wraps(handler)
     def wrapper(self: Group, event: ops.ActionEvent) -> None:
         try:
-            results = _prevent_wrapping(sanitize_results(handler(self, event)))
+            with progress_status.reporting(self.model.unit, event.log):
+                results = _prevent_wrapping(sanitize_results(handler(self, event)))
             _check_size(results)
             event.set_results(results)
         except EXPECTED_ERRORS as error:

@@ -20,6 +20,7 @@ from commands import (
     restore,
 )
 from commands.action_base import CharmInterface, RefusedError
+from commands.diagnostics.actions import DiagnosticActions
 from hook.backups import restore as backups_restore
 from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import AdminConfig
@@ -37,6 +38,7 @@ class Actions(action_base.ActionGroup):
         super().__init__(etcd, charm, "actions")
         self.backups = backup_actions.BackupActions(etcd, charm)
         self.certificates = certificate_actions.CertificateActions(etcd, charm)
+        self.diagnostics = DiagnosticActions(etcd, charm)
         self.observe(
             {
                 "health": self._on_health,

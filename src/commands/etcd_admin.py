@@ -18,7 +18,8 @@ from backup.admin.operations import BackupError, Operations
 from backup.restore import snapshot_file
 from cluster.analysis import queries
 from cluster.model import generation
-from commands import operations, restore_wait
+from commands import operations, progress_bar, restore_wait
+from commands.diagnostics import usage
 from commands.operations import CommandResult
 from etcd.admin import formatting
 from etcd.datadir.root import DataRoot
@@ -108,6 +109,10 @@ def _snapshot(place: AdminConfig, target: str, file: str = "") -> CommandResult:
 
 def _data_root() -> DataRoot:
     return DataRoot(service.configured_data_root() or service.DATA_ROOT)
+
+
+def _usage(place: AdminConfig, **parameters: Any) -> CommandResult:
+    return usage.run(place.client, _data_root().etcd_dir, usage.Request(**parameters))
 
 
 def _backup_diff(
@@ -279,6 +284,7 @@ def _confirm(consequence: str) -> None:
         DeclinedError: the answer was not yes.
     """
     shown = untrusted.printable(consequence, len(consequence), lines=True)
+    progress_bar.clear()
     sys.stderr.write(f"{shown}\nContinue? [y/N] ")
     sys.stderr.flush()
     if sys.stdin.readline().strip().lower() not in ("y", "yes"):
@@ -312,6 +318,7 @@ def _parse_reply(printed: str) -> dict[str, Any]:
 
 
 def _progress(message: str) -> None:
+    progress_bar.clear()
     sys.stderr.write(f"{untrusted.printable(message)}\n")
 
 
@@ -361,6 +368,7 @@ def build_parser() -> argparse.ArgumentParser:
         return cmd
 
     _add_cluster_commands(add)
+    _add_diagnostic_commands(add)
     _add_backup_commands(add)
     _add_restore_commands(add)
     _add_archive_commands(add)
@@ -438,6 +446,19 @@ def _add_cluster_commands(add: Callable[..., argparse.ArgumentParser]) -> None:
     cmd.add_argument(
         "wanted", metavar="member", nargs="?", default="", help=f"{member} (default: all members)"
     )
+
+
+def _add_diagnostic_commands(add: Callable[..., argparse.ArgumentParser]) -> None:
+    cmd = add("usage", "show what fills the database, and when it reaches its quota", _usage)
+    cmd.set_defaults(**dataclasses.asdict(usage.Request()))
+    cmd.add_argument("prefix", nargs="?", type=text, help="show only keys with this prefix")
+    for name, kind, summary in (
+        ("--depth", _integer(1, 20), "number of slash-separated parts to group keys by"),
+        ("--top", _integer(1, 1000), "number of prefixes to show"),
+        ("--sort", str, "rank by size, keys, history, writes or leases"),
+        ("--sample", str, "how long to measure the write rate; 0 to skip that"),
+    ):
+        cmd.add_argument(name, type=kind, help=f"{summary} (default: {cmd.get_default(name[2:])})")
 
 
 def _add_backup_commands(add: Callable[..., argparse.ArgumentParser]) -> None:
@@ -572,7 +593,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     """
     args = build_parser().parse_args(argv)
     try:
-        result = _run_command(args)
+        with progress_bar.reporting():
+            result = _run_command(args)
     except (errors.Error, OSError) as error:
         sys.stderr.write(f"etcd-admin: {untrusted.printable(str(error))}\n")
         return 1

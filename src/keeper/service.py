@@ -16,6 +16,7 @@ The other parts have their own threads, so that a slow backup cannot delay them:
 - `keeper.watchdog` notices that this unit's member is stalled or has different data.
 - `keeper.auth_watch` notices that authentication was enabled or disabled.
 - `keeper.fencing` stops an etcd whose data has been replaced, or whose unit was removed.
+- `keeper.size_recorder` records the size of the database, for the forecast of `usage`.
 - `keeper.metrics` serves etcd's metrics and the keeper's own to Prometheus.
 
 The keeper exits when the charm is refreshed, and systemd restarts it with the new code. Do not
@@ -31,7 +32,7 @@ import signal
 import sys
 import threading
 
-from keeper import auth_watch, metrics, systemd_unit, watchdog
+from keeper import auth_watch, metrics, size_recorder, systemd_unit, watchdog
 from keeper.backups.scheduler import BackupScheduler
 from keeper.fencing import FenceGuard
 from keeper.monitor import ClusterMonitor
@@ -66,6 +67,7 @@ def main() -> int:
     started_with = _code_ctime()
     for run in (
         monitor.run,
+        size_recorder.run,
         FenceGuard(juju_exec.trigger_hook).run,
         auth_watch.AuthWatch(juju_exec.trigger_hook).run,
     ):

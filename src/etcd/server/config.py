@@ -233,6 +233,16 @@ def quota() -> int:
     return 0
 
 
+def auto_compaction() -> tuple[str, str]:
+    """Return the configured `auto-compaction-mode` and `auto-compaction-retention`."""
+    found: dict[str, str] = {}
+    with contextlib.suppress(OSError):
+        found = dict(
+            re.findall(r'^auto-compaction-(\w+): "(.+)"$', CONFIG.read_text(), re.MULTILINE)
+        )
+    return found.get("mode", "periodic"), found.get("retention", "0")
+
+
 def _places(path: pathlib.Path) -> dict[str, tuple[str, ...]]:
     """Return the listen URLs in a file. It is untrusted, as the `etcd` user may write to it."""
     with contextlib.suppress(OSError, ValueError):

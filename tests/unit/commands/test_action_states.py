@@ -266,6 +266,7 @@ def params(action: str, folder: pathlib.Path) -> list[dict[str, Any]]:
             {"domain": "client"},
             {"domain": "peer", "confirm": True},
         ],
+        "usage": [{"sample": 0}],
         "member-list": [{}, {"format": "json"}],
         "endpoint-status": [{}, {"format": "json"}],
     }.get(action, [{}])
