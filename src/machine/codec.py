@@ -1,57 +1,52 @@
-"""One codec for the records of databags, files and manifests: frozen dataclasses as JSON objects.
+"""Convert stored records to and from JSON: databags, state files and manifests.
 
-A field's type says what is read for it: a text, a number, a flag, an enumeration, another record,
-`X | None`, `tuple[X, ...]`, `tuple[X, Y]` or a mapping of texts to X. What is missing takes the
-field's default; what a later revision has added is passed over. Whoever reads gives the forms
-that go beyond the type, by the field's name, wherever in the record that field is.
+A record is a frozen dataclass, stored as a JSON object. A `NamedTuple` inside it is stored as an
+array. msgspec checks the types, gives a missing field its default, and ignores unknown keys, which
+a later revision may have added.
+
+This module adds the bounds on untrusted input. They are not msgspec constraints because they must
+also hold for fields that nobody annotated, and because msgspec can express neither "printable" nor
+an unsigned 64-bit maximum.
 """
 
 from __future__ import annotations
 
-import collections.abc
 import dataclasses
-import enum
-import functools
 import json
 import re
-import types
-import typing
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+
+import msgspec
 
 from machine import untrusted
 from machine.untrusted import InputError
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Callable, Mapping
+    from collections.abc import Mapping
 
     from _typeshed import DataclassInstance
 
-    Way = Callable[[Any], Any]
-    Ways = tuple[Way, Way]
-
 _Record = TypeVar("_Record", bound="DataclassInstance")
 _HEXADECIMAL = re.compile(r"[0-9a-f]{1,16}")
-_DECIMAL = re.compile(r"[0-9]{1,20}")
+# msgspec's messages may quote the value, so only the field's name is taken from them.
+_MISSING_FIELD = re.compile(r"Object missing required field `(\w+)`")
+_INVALID_FIELD = re.compile(r"\.(\w+)(?:\[[0-9.]+\])*`$")
 
 
 @dataclasses.dataclass(frozen=True)
 class Form:
-    """What is asked of a value beyond its type.
+    """The bounds of one field. For a tuple or a dict, they also apply to each value in it.
 
     Attributes:
-        pattern: all of a text matches it; None for any that is printable.
-        empty: "" passes, too.
-        free: a text may hold anything, line ends too.
-        told: a text for people: what steers a terminal is replaced, not refused.
-        longest: characters of a text.
-        least: of a number.
-        most: of a number.
-        count: entries of a list or a mapping.
-        hexadecimal: a number is written as text.
-        listed: a record is written as a list of its values, in order.
-        sparse: of a record, what has its default is not written.
-        texts: a record's numbers are written as texts.
+        pattern: a string must match it in full. Without one, a string must be printable.
+        allow_empty: accept "" even if it does not match `pattern`.
+        any_text: accept unprintable characters, such as newlines.
+        sanitize: for messages. Replace unprintable characters and truncate, instead of rejecting.
+        max_length: in characters.
+        max_items: the most entries in a tuple or a dict.
+        hexadecimal: store an integer as a hexadecimal string. Top-level fields only.
+        sparse: omit default values from each record in a tuple. Top-level fields only.
     """
 
     pattern: re.Pattern[str] | None = None
@@ -63,35 +58,34 @@ class Form:
     maximum: float = (1 << 64) - 1
     max_items: int = 1000
     hexadecimal: bool = False
-    as_list: bool = False
     sparse: bool = False
-    ints_as_strings: bool = False
+
+    def allows(self, value: object) -> bool:
+        """Return whether `value` is within these bounds, without looking inside a container."""
+        if type(value) is str:
+            valid = self.pattern.fullmatch(value) if self.pattern else value.isprintable()
+            valid = valid or self.any_text or (self.allow_empty and not value)
+            return bool(valid) and len(value) <= self.max_length
+        if type(value) is int or type(value) is float:
+            return self.minimum <= value <= self.maximum
+        if isinstance(value, tuple | dict):
+            return len(cast("tuple[object, ...]", value)) <= self.max_items
+        return True
 
 
-_ANY = Form()
-
-
-@dataclasses.dataclass(frozen=True)
-class _Field:
-    """One field of a record: its name, its key in JSON, its default, and both ways."""
-
-    name: str
-    key: str
-    default: Any
-    read: Way
-    write: Way
+_DEFAULT_FORM = Form()
 
 
 class Codec(Generic[_Record]):
-    """Reads and writes records of one kind.
+    """Reads and writes the records of one dataclass.
 
     Args:
-        kind: the record's class; its annotations can be evaluated where it is defined.
-        forms: by name of a field.
-        otherwise: the form of fields that `forms` does not name.
-        names: of a field in JSON, where that is not its own.
-        sparse: what has its default is not written.
-        without: fields that are not written, and that whoever reads gives.
+        kind: the dataclass. Its annotations must be importable at run time.
+        forms: bounds by field name. They apply to nested fields of that name too.
+        otherwise: the bounds of all other fields.
+        names: the JSON key of each top-level field that is stored under another name.
+        sparse: omit fields that have their default value.
+        without: fields that are not stored. The reader supplies them, or they get their default.
     """
 
     def __init__(
@@ -99,7 +93,7 @@ class Codec(Generic[_Record]):
         kind: type[_Record],
         forms: Mapping[str, Form] | None = None,
         *,
-        otherwise: Form = _ANY,
+        otherwise: Form = _DEFAULT_FORM,
         names: Mapping[str, str] | None = None,
         sparse: bool = False,
         without: tuple[str, ...] = (),
@@ -107,49 +101,48 @@ class Codec(Generic[_Record]):
         self._kind = kind
         self._forms = dict(forms or {})
         self._otherwise = otherwise
-        self._names = dict(names or {})
         self._sparse = sparse
-        self._texts = False
-        self._without = without
+        stored = (field.name for field in dataclasses.fields(kind) if field.name not in without)
+        self._keys = {name: (names or {}).get(name, name) for name in stored}
 
     def to_object(self, record: _Record) -> dict[str, Any]:
-        """The record as JSON has it."""
-        told: dict[str, Any] = {}
-        for field in self._fields:
-            value = getattr(record, field.name)
-            if not (self._sparse and value == field.default):
-                told[field.key] = field.write(value)
-        return told
+        """Return the record as an object for `json.dumps`."""
+        values = _to_builtins(record, self._sparse)
+        for name, form in self._forms.items():
+            if form.hexadecimal and values.get(name) is not None:
+                values[name] = f"{values[name]:x}"
+            elif form.sparse and name in values:
+                values[name] = [_to_builtins(each, sparse=True) for each in getattr(record, name)]
+        return {key: values[name] for name, key in self._keys.items() if name in values}
 
     def to_json(self, record: _Record, indent: int | None = None) -> str:
-        """The record as a text, which ends with a line end where it is indented."""
+        """Return the record as JSON. Indented JSON ends with a newline."""
         end = "" if indent is None else "\n"
         return json.dumps(self.to_object(record), indent=indent, sort_keys=True) + end
 
-    def read(self, raw: Mapping[str, Any], **given: Any) -> _Record:
-        """Read a record.
-
-        Args:
-            raw: as JSON has it.
-            given: values of fields that are not in it.
+    def read(self, raw: object, **given: Any) -> _Record:
+        """Return the record in the parsed JSON `raw`. `given` supplies the fields in `without`.
 
         Raises:
-            OutsideError: a value is missing, or is not what its field takes; names the field.
+            InputError: a field is missing or invalid. The message never includes its value.
         """
-        values = dict(given)
-        for field in self._fields:
-            if field.key in raw:
-                values[field.name] = _checked(field, raw[field.key])
-            elif field.default is dataclasses.MISSING:
-                raise InputError(f"it lacks {field.key}")
-        return self._kind(**values)
-
-    def read_file(self, path: pathlib.Path) -> _Record:
-        """What a file of ours says; the record's defaults where that cannot be read."""
+        if not isinstance(raw, dict):
+            raise InputError("it is not a JSON object")
+        stored = cast("dict[str, Any]", raw)
+        values = {name: stored[key] for name, key in self._keys.items() if key in stored}
+        for name, form in self._forms.items():
+            if form.hexadecimal and (digits := values.get(name)) is not None:
+                if not isinstance(digits, str) or not _HEXADECIMAL.fullmatch(digits):
+                    raise self._error(name)
+                values[name] = int(digits, 16)
         try:
-            return self.read_json(path.read_text())
-        except (OSError, ValueError):
-            return self._kind()
+            record = msgspec.convert(values | given, self._kind)
+        except (msgspec.ValidationError, ValueError) as error:
+            if missing := _MISSING_FIELD.match(str(error)):
+                raise self._error(missing[1], "missing") from None
+            invalid = _INVALID_FIELD.search(str(error))
+            raise (self._error(invalid[1]) if invalid else InputError("it is invalid")) from None
+        return self._bounded("", record)
 
     def read_json(
         self,
@@ -158,184 +151,46 @@ class Codec(Generic[_Record]):
         depth: int = untrusted.MAX_DEPTH,
         **given: Any,
     ) -> _Record:
-        """Read a record's text, see `read` and `outside.json_object`."""
+        """Return the record in `text`. See `read` and `untrusted.json_object`."""
         return self.read(untrusted.json_object(text, limit, depth), **given)
 
-    @functools.cached_property
-    def _fields(self) -> tuple[_Field, ...]:
-        hints = typing.get_type_hints(self._kind)
-        return tuple(
-            _Field(
-                field.name,
-                self._names.get(field.name, field.name),
-                _default(field),
-                *self._ways(field.name, hints[field.name]),
-            )
-            for field in dataclasses.fields(self._kind)
-            if field.name not in self._without
-        )
+    def read_file(self, path: pathlib.Path) -> _Record:
+        """Return the record in a file, or a record of defaults if the file cannot be read."""
+        try:
+            return self.read_json(path.read_text())
+        except (OSError, ValueError):
+            return self._kind()
 
-    def _ways(self, name: str, hint: Any) -> Ways:
-        """How a value of this type is read and written."""
-        form = self._forms.get(name, self._otherwise)
-        origin, inner = typing.get_origin(hint), typing.get_args(hint)
-        if origin in (types.UnionType, typing.Union):
-            return _optional(*self._ways(name, next(x for x in inner if x is not type(None))))
-        if origin is tuple and inner[-1] is Ellipsis:
-            return _many(form, *self._ways(name, inner[0]))
-        if origin is tuple:
-            return _few([self._ways(name, each) for each in inner])
-        if origin in (dict, collections.abc.Mapping):
-            return _mapping(form, *self._ways(name, inner[1]))
-        if dataclasses.is_dataclass(hint):
-            nested = Codec(
-                cast("type[DataclassInstance]", hint),
-                self._forms,
-                otherwise=self._otherwise,
-                names=self._names,
-                sparse=form.sparse,
-            )
-            nested._texts = form.ints_as_strings
-            return _listed(nested) if form.as_list else (nested._read_any, nested.to_object)
-        if hint is type(None):
-            return _nothing, _same
-        if issubclass(hint, enum.Enum):
-            return hint, _value
-        if hint is int and (form.hexadecimal or self._texts):
-            return functools.partial(_written, form), _hexadecimal if form.hexadecimal else str
-        return functools.partial(_READERS[hint], form), _same
+    def _bounded(self, name: str, value: Any) -> Any:
+        """Check the field `name` and everything in it. Return it with its messages sanitized."""
+        if hasattr(value, "__dataclass_fields__"):
+            checked = {key: self._bounded(key, each) for key, each in _non_defaults(value).items()}
+            return dataclasses.replace(value, **checked)
+        if hasattr(value, "_fields"):  # a NamedTuple
+            return value._make(map(self._bounded, value._fields, value))
+        form, kind = self._forms.get(name, self._otherwise), cast("object", type(value))
+        if form.sanitize and kind is str:
+            return untrusted.printable(value, form.max_length)
+        if not form.allows(value) or (kind is dict and not all(map(_DEFAULT_FORM.allows, value))):
+            raise self._error(name)
+        if kind is dict:
+            return {key: self._bounded(name, each) for key, each in value.items()}
+        return tuple(self._bounded(name, each) for each in value) if kind is tuple else value
 
-    def _read_any(self, value: Any) -> _Record:
-        return self.read(_object(value))
+    def _error(self, name: str, problem: str = "invalid") -> InputError:
+        return InputError(f"field {self._keys.get(name, name)} is {problem}")
 
 
-def _default(field: dataclasses.Field[Any]) -> Any:
-    made = field.default_factory
-    return field.default if made is dataclasses.MISSING else made()
+def _non_defaults(record: DataclassInstance) -> dict[str, Any]:
+    """Return the values of the fields that differ from their default."""
+    values: dict[str, Any] = {}
+    for field in dataclasses.fields(record):
+        factory = field.default_factory
+        default = field.default if factory is dataclasses.MISSING else factory()
+        if (value := getattr(record, field.name)) != default:
+            values[field.name] = value
+    return values
 
 
-def _checked(field: _Field, value: Any) -> Any:
-    try:
-        return field.read(value)
-    except InputError:
-        raise
-    except (ValueError, TypeError) as error:
-        raise InputError(f"it garbles {field.key}") from error
-
-
-def _optional(read: Way, write: Way) -> Ways:
-    return (
-        lambda value: None if value is None else read(value),
-        lambda value: None if value is None else write(value),
-    )
-
-
-def _many(form: Form, read: Way, write: Way) -> Ways:
-    return (
-        lambda value: tuple(read(each) for each in _entries(value, form.max_items)),
-        lambda value: [write(each) for each in value],
-    )
-
-
-def _few(ways: list[Ways]) -> Ways:
-    return (
-        lambda value: tuple(
-            read(each) for (read, _), each in zip(ways, _entries(value, len(ways)), strict=True)
-        ),
-        lambda value: [write(each) for (_, write), each in zip(ways, value, strict=True)],
-    )
-
-
-def _mapping(form: Form, read: Way, write: Way) -> Ways:
-    return (
-        lambda value: {
-            _text(_ANY, key): read(each) for key, each in _object(value, form.max_items).items()
-        },
-        lambda value: {key: write(each) for key, each in value.items()},
-    )
-
-
-def _listed(nested: Codec[Any]) -> Ways:
-    names = [field.name for field in nested._fields]  # pyright: ignore[reportPrivateUsage]
-    return (
-        lambda value: nested.read(dict(zip(names, _entries(value, len(names)), strict=True))),
-        lambda value: list(nested.to_object(value).values()),
-    )
-
-
-def _entries(value: Any, count: int) -> list[Any]:
-    entries = cast("list[Any]", value) if isinstance(value, list) else None
-    if entries is None or len(entries) > count:
-        raise ValueError("no list, or too long a list")
-    return entries
-
-
-def _object(value: Any, count: int = 1 << 20) -> dict[str, Any]:
-    found = cast("dict[str, Any]", value) if isinstance(value, dict) else None
-    if found is None or len(found) > count:
-        raise ValueError("no object, or too large an object")
-    return found
-
-
-def _text(form: Form, value: Any) -> str:
-    if not isinstance(value, str):
-        raise TypeError
-    if form.sanitize:
-        return untrusted.printable(value, form.max_length)
-    if form.allow_empty and not value:
-        return value
-    fits = form.pattern.fullmatch(value) if form.pattern else form.any_text or value.isprintable()
-    if len(value) > form.max_length or not fits:
-        raise ValueError
-    return value
-
-
-def _whole(form: Form, value: Any) -> int:
-    if type(value) is not int or not form.minimum <= value <= form.maximum:
-        raise ValueError
-    return value
-
-
-def _written(form: Form, value: Any) -> int:
-    """A number that was written as text."""
-    digits, base = (_HEXADECIMAL, 16) if form.hexadecimal else (_DECIMAL, 10)
-    if not isinstance(value, str) or not digits.fullmatch(value):
-        raise ValueError
-    return _whole(form, int(value, base))
-
-
-def _fraction(form: Form, value: Any) -> float:
-    if type(value) not in (int, float) or not form.minimum <= value <= form.maximum:
-        raise ValueError
-    return float(value)
-
-
-def _nothing(value: Any) -> None:
-    if value is not None:
-        raise TypeError
-
-
-def _flag(_: Form, value: Any) -> bool:
-    if not isinstance(value, bool):
-        raise TypeError
-    return value
-
-
-_READERS: dict[type, Callable[[Form, Any], Any]] = {
-    str: _text,
-    int: _whole,
-    float: _fraction,
-    bool: _flag,
-}
-
-
-def _hexadecimal(value: int) -> str:
-    return f"{value:x}"
-
-
-def _same(value: Any) -> Any:
-    return value
-
-
-def _value(value: enum.Enum) -> Any:
-    return value.value
+def _to_builtins(record: DataclassInstance, sparse: bool) -> dict[str, Any]:
+    return msgspec.to_builtins(_non_defaults(record) if sparse else record)

@@ -1,4 +1,4 @@
-"""What a unit tells of itself in the databag of the peer relation, read within bounds."""
+"""Formats of the values in the peer databags, and the bounds that apply when they are read."""
 
 from __future__ import annotations
 
@@ -18,51 +18,50 @@ from machine.untrusted import InputError
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-MAX_GOAL_STATE_BYTES = 4 << 20  # bytes: of some ten thousand units
+MAX_GOAL_STATE_BYTES = 4 << 20  # enough for about ten thousand units
 _REPLAY_FAILED = "that moment cannot be made"
 """Earlier revisions have no `replay_failed`. They write and look for this text in the reason."""
 
 
 class PeerError(errors.Error):
-    """What another unit or the leader wrote cannot be read; the text is one sentence."""
+    """Data from a peer or from Juju is unreadable or unavailable."""
 
 
 def unit_sort_key(unit: str) -> tuple[str, int]:
-    """Application and number of a unit, by which units are put in order."""
+    """Return a key that sorts unit names by application, then by number."""
     application, _, number = unit.partition("/")
     return application, int(number or 0)
 
 
 def decode_strings(text: str, where: str) -> dict[str, str]:
-    """A JSON object of strings.
+    """Parse a JSON object of strings. An empty `text` gives an empty dict.
 
     Raises:
-        PeerError: it is none; the sentence says where.
+        PeerError: it is malformed. The message names it as `where`.
     """
     try:
-        raw = untrusted.json_object(text)
+        raw = untrusted.json_object(text or "{}")
     except InputError as error:
-        raise PeerError(f"{where} cannot be read ({error}); nothing was changed") from error
+        raise PeerError(f"{where} cannot be read ({error}). Nothing was changed") from error
     return {key: str(value) for key, value in raw.items()}
 
 
 def encode_unit(unit: Unit) -> str:
-    """What a unit says of itself, without what it has nothing to say about."""
+    """Return a unit's state for its databag, without the fields that have their default."""
     if unit.failure and unit.replay_failed:
         unit = _with_reason(unit, unit.failure, f"{_REPLAY_FAILED}: {unit.failure.reason}")
     return _UNIT.to_json(unit)
 
 
 def _with_reason(unit: Unit, failure: Failure, reason: str) -> Unit:
-    failure = dataclasses.replace(failure, reason=reason)
-    return dataclasses.replace(unit, failure=failure, replay_failed=True)
+    return dataclasses.replace(unit, failure=Failure(failure.of, reason), replay_failed=True)
 
 
 def decode_unit(name: str, bag: Mapping[str, str]) -> Unit:
-    """What a unit says of itself; only its name where it said nothing yet.
+    """Return the state in a unit's databag, or the defaults if it has published none.
 
     Raises:
-        PeerError: it cannot be read.
+        PeerError: the state is malformed.
     """
     text = bag.get("unit", "")
     if not text:
@@ -71,40 +70,39 @@ def decode_unit(name: str, bag: Mapping[str, str]) -> Unit:
         return _read_unit(name, text)
     except InputError as error:
         raise PeerError(
-            f"the databag of {name} in the peer relation cannot be read ({error}), nothing was"
-            " changed"
+            f"The peer databag of {name} cannot be read ({error}). Nothing was changed"
         ) from error
 
 
 @functools.lru_cache
 def _read_unit(name: str, text: str) -> Unit:
-    """A hook asks a dozen times what all units say."""
-    unit = _UNIT.read_json(text, _LARGEST, depth=4, name=name)
+    """Parse a unit's state. This is cached because a hook reads every unit many times."""
+    unit = _UNIT.read_json(text, _MAX_UNIT_LENGTH, depth=4, name=name)
     if (failure := unit.failure) and _REPLAY_FAILED in failure.reason:
         return _with_reason(unit, failure, failure.reason.removeprefix(f"{_REPLAY_FAILED}: "))
     return unit
 
 
 def encode_generation(record: Generation) -> str:
-    """A record of the leader as the databag holds it."""
-    fields = {**_records().to_object(record), "detail": detail_to_json(record.detail)}
+    """Return a generation record for the application databag."""
+    fields = {**_GENERATION.to_object(record), "detail": detail_to_json(record.detail)}
     return json.dumps(fields, sort_keys=True)
 
 
 def decode_generation(text: str) -> Generation:
-    """Read a record, whose tokens, names and URLs become paths and options.
+    """Parse a generation record strictly: its tokens, names and URLs become paths and options.
 
     Raises:
-        OutsideError: it is none.
+        InputError: the record is malformed.
     """
     raw = untrusted.json_object(text)
-    record = _records().read(raw)
+    record = _GENERATION.read(raw)
     try:
         detail = detail_from_json(record.source, _read_detail(raw))
     except InputError:
         raise
     except ValueError as error:
-        raise InputError(f"it garbles {error}") from error
+        raise InputError(f"field {error} is invalid") from error
     return dataclasses.replace(record, detail=detail)
 
 
@@ -116,7 +114,7 @@ class _StoredDetail:
 
 
 def _read_detail(raw: Mapping[str, object]) -> dict[str, str]:
-    fields = dict(codec.Codec(_StoredDetail, otherwise=codec.Form(any_text=True)).read(raw).detail)
+    fields = _DETAIL.read(raw).detail
     if "reason" in fields:
         fields["reason"] = untrusted.printable(fields["reason"], 4096)
     for name, value in fields.items():
@@ -125,46 +123,46 @@ def _read_detail(raw: Mapping[str, object]) -> dict[str, str]:
     return fields
 
 
-def encode_restart_lock(turn: RestartLock) -> str:
-    """Who may restart, as the databag holds it."""
-    return f"{turn.unit} {turn.number}"
+def encode_restart_lock(lock: RestartLock) -> str:
+    """Return the restart lock for the application databag."""
+    return f"{lock.unit} {lock.number}"
 
 
 def decode_restart_lock(text: str) -> RestartLock:
-    """Read that; nobody's where there is nothing.
+    """Parse the restart lock. An empty `text` means that no unit holds it.
 
     Raises:
-        PeerError: it cannot be read.
+        PeerError: the value is malformed.
     """
     if not text:
         return RestartLock()
     unit, _, number = text.partition(" ")
     if not number.isdecimal():
         shown = untrusted.printable(repr(text), 60)
-        raise PeerError(f"the turn {shown} in the peer relation cannot be read")
+        raise PeerError(f"The restart lock in the peer relation cannot be read ({shown})")
     return RestartLock(unit, int(number))
 
 
 def encode_upgrade(record: Upgrade) -> str:
-    """How far an upgrade is, as the databag holds it."""
+    """Return the upgrade record for the application databag."""
     return _UPGRADE.to_json(record)
 
 
 def decode_upgrade(text: str) -> Upgrade | None:
-    """Read that; None where there is nothing.
+    """Parse the upgrade record, or return None if `text` is empty.
 
     Raises:
-        PeerError: it cannot be read.
+        PeerError: the record is malformed.
     """
     if not text:
         return None
     try:
         return _UPGRADE.read_json(text)
     except InputError as error:
-        raise PeerError(f"the record of an upgrade cannot be read ({error})") from error
+        raise PeerError(f"The upgrade record cannot be read ({error})") from error
 
 
-_LARGEST = 64 * 1024  # characters of what a unit says of itself
+_MAX_UNIT_LENGTH = 64 * 1024  # characters in a unit's state
 _ADDRESS = r"https://(\[[0-9A-Fa-f:.]{2,45}\]|[A-Za-z0-9._-]{1,253}):[0-9]{1,5}"
 _URL = codec.Form(re.compile(_ADDRESS))
 _TOKEN = codec.Form(re.compile(r"[A-Za-z0-9_.-]{1,64}"))
@@ -172,34 +170,34 @@ _UNIT_PATTERN = re.compile(r"[a-z0-9-]{1,100}/[0-9]{1,9}")
 _UNIT_NAME = codec.Form(_UNIT_PATTERN)
 
 
-def _maybe(form: codec.Form) -> codec.Form:
+def _or_empty(form: codec.Form) -> codec.Form:
     return dataclasses.replace(form, allow_empty=True)
 
 
-_FAILED = codec.Form(as_list=True)
-_RELEASES = {"release": _maybe(_TOKEN), "staged": _maybe(_TOKEN), "before": _maybe(_TOKEN)}
+_RELEASES = {
+    "release": _or_empty(_TOKEN),
+    "staged": _or_empty(_TOKEN),
+    "before": _or_empty(_TOKEN),
+}
 _UPGRADE = codec.Codec(Upgrade, {**_RELEASES, "to": _TOKEN, "reason": codec.Form(sanitize=True)})
 _UNIT = codec.Codec(
     Unit,
     {
         "peer_url": _URL,
         "client_url": _URL,
-        "registered_peer_url": _maybe(_URL),
+        "registered_peer_url": _or_empty(_URL),
         "token": _TOKEN,
         "prepared": _TOKEN,
-        "kept": _maybe(_TOKEN),
-        "of": _maybe(_TOKEN),
+        "kept": _or_empty(_TOKEN),
+        "of": _or_empty(_TOKEN),
         "reason": codec.Form(sanitize=True),
         "voters": _UNIT_NAME,
-        "voters_of": _maybe(_TOKEN),
-        "heard": _maybe(_TOKEN),
-        "options": _maybe(_TOKEN),
+        "voters_of": _or_empty(_TOKEN),
+        "heard": _or_empty(_TOKEN),
+        "options": _or_empty(_TOKEN),
         "member": codec.Form(re.compile(r"[A-Za-z0-9._-]{1,110}"), allow_empty=True),
         "member_id": codec.Form(hexadecimal=True),
-        "failure": _FAILED,
-        "refused": _FAILED,
-        "unfit": _FAILED,
-        "borrows": _maybe(_TOKEN),
+        "borrows": _or_empty(_TOKEN),
         "url": codec.Form(re.compile(rf"{_ADDRESS}/[a-z.]{{1,20}}")),
         "sha256": codec.Form(re.compile(r"[0-9a-f]{64}")),
         **_RELEASES,
@@ -208,14 +206,7 @@ _UNIT = codec.Codec(
     sparse=True,
     without=("name", "alive"),
 )
-
-
-@functools.cache
-def _records() -> codec.Codec[Generation]:
-    """How records are read, made when one is: ticks that find all as it was read none."""
-    forms = {
-        "token": _TOKEN,
-        "unit": _UNIT_NAME,
-        "peer_url": _URL,
-    }
-    return codec.Codec(Generation, forms, without=("detail",))
+_GENERATION = codec.Codec(
+    Generation, {"token": _TOKEN, "unit": _UNIT_NAME, "peer_url": _URL}, without=("detail",)
+)
+_DETAIL = codec.Codec(_StoredDetail, otherwise=codec.Form(any_text=True))
