@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import enum
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from cluster.model.overlap import Overlap
 
@@ -48,8 +48,7 @@ class KnownVoters:
     token: str = ""
 
 
-@dataclasses.dataclass(frozen=True)
-class Failure:
+class Failure(NamedTuple):
     """A failure that a unit reports to its peers.
 
     Attributes:

@@ -46,8 +46,7 @@ _LEVEL = 1  # halves the size at 100 MB/s; level 6 is three times slower and sav
 _BUFFER = 64 << 10  # bytes that are compressed at once
 
 
-@dataclasses.dataclass(frozen=True)
-class RevisionReading:
+class RevisionReading(NamedTuple):
     """A timed linearizable read, which relates a revision to the clock.
 
     `revision` includes every write acknowledged before `asked`, and none begun after `answered`.
@@ -63,8 +62,7 @@ class RevisionReading:
     answered: int
 
 
-@dataclasses.dataclass(frozen=True)
-class AuthReading:
+class AuthReading(NamedTuple):
     """One reading of the auth state (see `auth`), and its position among the writes.
 
     Attributes:
@@ -138,9 +136,8 @@ _HEADER = codec.Codec(
         "etcd_version": codec.Form(max_length=64),
         "token": codec.Form(max_length=64),
         "leases": codec.Form(maximum=9_000_000_000, max_items=MAX_LEASES),  # etcd's longest TTL
-        "moments": codec.Form(as_list=True, max_items=10_000),
-        "auth": codec.Form(as_list=True, max_items=10_000),
-        "hashes": codec.Form(as_list=True, max_items=1000),
+        "moments": codec.Form(max_items=10_000),
+        "auth": codec.Form(max_items=10_000),
         "compact_revision": codec.Form(minimum=-1),
     },
     otherwise=codec.Form(maximum=(1 << 63) - 1),

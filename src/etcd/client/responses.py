@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from cluster.model.view import Alarm, Member
 from etcd import protowire
@@ -123,8 +123,7 @@ class KeyValue:
     lease: int
 
 
-@dataclasses.dataclass(frozen=True)
-class HashKV:
+class HashKV(NamedTuple):
     """The hash of a member's keys up to `revision`.
 
     Two hashes are comparable only if they have the same `compact_revision`.

@@ -11,7 +11,7 @@ import dataclasses
 import logging
 import time
 import urllib.parse
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from cluster.analysis import queries
 from cluster.model import upgrade_record, versions
@@ -45,8 +45,7 @@ own, because a leader of an earlier revision revokes any entry in `_STATE` that 
 ID."""
 
 
-@dataclasses.dataclass(frozen=True)
-class _Issued:
+class _Issued(NamedTuple):
     """A certificate's serial number, its expiry time, and when it was signed or replaced."""
 
     serial: str
@@ -61,7 +60,7 @@ class _Record:
     given: dict[str, _Issued] = dataclasses.field(default_factory=dict[str, _Issued])
 
 
-_RECORD = codec.Codec(_Record, {"given": codec.Form(as_list=True)})
+_RECORD = codec.Codec(_Record)
 
 
 def publish(node: Node, relation: db.Db, *, leader: bool) -> None:

@@ -261,7 +261,9 @@ def write_efea249(work: pathlib.Path) -> None:
     save("stamp.json", filled(stamp.Stamp, cluster_id=CLUSTER_ID).to_json())
     save("fenced.json", filled(stamp.Fence).to_json())
     save("fence.json", filled(load("keeper.fence").Known).to_json())
-    save("admin.json", filled(load("hook.launcher").Place, units=(unit,)).to_json())
+    # The charm never copied a unit's failures into this file.
+    listed = dataclasses.replace(unit, failure=None, refused=None, unfit=None)
+    save("admin.json", filled(load("hook.launcher").Place, units=(listed,)).to_json())
     save("machine-owner.json", filled(load("hook.owner").Owner).to_json())
     save("idle.json", load("hook.idle")._NOTED.to_json(filled(load("hook.idle")._Noted)))
     save("keeper.json", filled(keeper_files.Config).to_json())

@@ -1,4 +1,4 @@
-"""Records to JSON and back: what comes back is what went, and nothing else is let in."""
+"""Records survive a round trip through JSON, and values outside their bounds are rejected."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import dataclasses
 import enum
 import json
 import re
+from typing import NamedTuple
 
 import pytest
 from hypothesis import given
@@ -26,6 +27,11 @@ class Point:
     y: int = 0
 
 
+class Pair(NamedTuple):
+    x: int
+    y: int
+
+
 @dataclasses.dataclass(frozen=True)
 class Record:
     name: str
@@ -35,7 +41,7 @@ class Record:
     id: int | None = None
     points: tuple[Point, ...] = ()
     pair: tuple[str, int] = ("", 0)
-    last: Point | None = None
+    last: Pair | None = None
     sizes: dict[str, int] = dataclasses.field(default_factory=dict[str, int])
     note: str = ""
 
@@ -45,7 +51,7 @@ class Size:
     x: int = 3
 
 
-FORMS = {"id": codec.Form(hexadecimal=True), "last": codec.Form(as_list=True)}
+FORMS = {"id": codec.Form(hexadecimal=True)}
 CODEC = codec.Codec(Record, FORMS)
 SPARSE = codec.Codec(Record, FORMS, sparse=True)
 NUMBERS = st.integers(0, 2**64 - 1)
@@ -60,69 +66,86 @@ RECORDS = st.builds(
     st.none() | NUMBERS,
     st.lists(POINTS, max_size=3).map(tuple),
     st.tuples(TEXTS, NUMBERS),
-    st.none() | POINTS,
+    st.none() | st.builds(Pair, NUMBERS, NUMBERS),
     st.dictionaries(TEXTS, NUMBERS, max_size=3),
     TEXTS,
 )
 
 
 @given(RECORDS, st.sampled_from([CODEC, SPARSE]))
-def test_given_any_record_when_written_and_read_then_it_is_the_same(record, either):
+def test_round_trip(record, either):
     assert either.read_json(either.to_json(record)) == record
 
 
-def test_given_a_record_when_written_then_forms_decide_how():
-    told = CODEC.to_object(Record("a", id=255, last=Point(1, 2)))
-    assert told["id"] == "ff" and told["last"] == [1, 2] and told["colour"] == "red"
-    assert SPARSE.to_object(Record("a", points=(Point(1),))) == {
+def test_stored_form():
+    stored = json.loads(CODEC.to_json(Record("a", id=255, last=Pair(1, 2))))
+    assert stored["id"] == "ff" and stored["last"] == [1, 2] and stored["colour"] == "red"
+    assert json.loads(SPARSE.to_json(Record("a", points=(Point(1),)))) == {
         "name": "a",
         "points": [{"x": 1, "y": 0}],
     }
 
 
-def test_given_a_record_of_a_later_revision_when_read_then_what_is_new_is_passed_over():
+def test_unknown_keys_are_ignored():
     assert CODEC.read({"name": "a", "invented": [1]}) == Record("a")
 
 
 @pytest.mark.parametrize(
-    ("raw", "words"),
+    ("raw", "problem"),
     [
-        ({}, "it lacks name"),
-        ({"name": None}, "it garbles name"),
-        ({"name": 7}, "it garbles name"),
-        ({"name": "a\x1b[2J"}, "it garbles name"),
-        ({"name": "a" * 5000}, "it garbles name"),
-        ({"name": "a", "colour": "green"}, "it garbles colour"),
-        ({"name": "a", "colour": []}, "it garbles colour"),
-        ({"name": "a", "at": "0"}, "it garbles at"),
-        ({"name": "a", "at": True}, "it garbles at"),
-        ({"name": "a", "at": -1}, "it garbles at"),
-        ({"name": "a", "flag": 1}, "it garbles flag"),
-        ({"name": "a", "id": 7}, "it garbles id"),
-        ({"name": "a", "id": "0x7"}, "it garbles id"),
-        ({"name": "a", "points": {}}, "it garbles points"),
-        ({"name": "a", "points": [{"y": 1}]}, "it lacks x"),
-        ({"name": "a", "points": [{"x": 1 << 64}]}, "it garbles x"),
-        ({"name": "a", "points": [{"x": 1}] * 1001}, "it garbles points"),
-        ({"name": "a", "pair": ["b"]}, "it garbles pair"),
-        ({"name": "a", "pair": ["b", 1, 2]}, "it garbles pair"),
-        ({"name": "a", "last": [1]}, "it garbles last"),
-        ({"name": "a", "sizes": {"b": -1}}, "it garbles sizes"),
-        ({"name": "a", "sizes": [["b", 1]]}, "it garbles sizes"),
+        ({}, "name is missing"),
+        ({"name": None}, "name is invalid"),
+        ({"name": 7}, "name is invalid"),
+        ({"name": "a\x1b[2J"}, "name is invalid"),
+        ({"name": "a" * 5000}, "name is invalid"),
+        ({"name": "a", "colour": "green"}, "colour is invalid"),
+        ({"name": "a", "colour": []}, "colour is invalid"),
+        ({"name": "a", "at": "0"}, "at is invalid"),
+        ({"name": "a", "at": True}, "at is invalid"),
+        ({"name": "a", "at": -1}, "at is invalid"),
+        ({"name": "a", "flag": 1}, "flag is invalid"),
+        ({"name": "a", "id": 7}, "id is invalid"),
+        ({"name": "a", "id": "0x7"}, "id is invalid"),
+        ({"name": "a", "points": {}}, "points is invalid"),
+        ({"name": "a", "points": [{"y": 1}]}, "x is missing"),
+        ({"name": "a", "points": [{"x": 1 << 64}]}, "x is invalid"),
+        ({"name": "a", "points": [{"x": 1}] * 1001}, "points is invalid"),
+        ({"name": "a", "pair": ["b"]}, "pair is invalid"),
+        ({"name": "a", "pair": ["b", 1, 2]}, "pair is invalid"),
+        ({"name": "a", "last": [1]}, "last is invalid"),
+        ({"name": "a", "last": [1, 2, 3]}, "last is invalid"),
+        ({"name": "a", "last": [1, -2]}, "y is invalid"),
+        ({"name": "a", "points": [{"x": 1.0}]}, "x is invalid"),
+        ({"name": "a", "sizes": {"b\n": 1}}, "sizes is invalid"),
+        ({"name": "a", "sizes": {"b": "1"}}, "sizes is invalid"),
+        ({"name": "\ud800"}, "name is invalid"),
+        ({"name": "a", "sizes": {"b": -1}}, "sizes is invalid"),
+        ({"name": "a", "sizes": [["b", 1]]}, "sizes is invalid"),
     ],
 )
-def test_given_a_value_that_is_none_when_read_then_its_field_is_named(raw, words):
-    with pytest.raises(InputError, match=f"^{words}$"):
+def test_error_names_the_field(raw, problem):
+    with pytest.raises(InputError, match=f"^field {problem}$"):
         CODEC.read(raw)
 
 
-def test_given_a_secret_that_is_garbled_when_read_then_the_sentence_does_not_tell_it():
-    with pytest.raises(InputError) as refused:
-        CODEC.read({"name": "hunter2\n"})
-    assert "hunter2" not in str(refused.value)
+@pytest.mark.parametrize(
+    "raw",
+    [
+        {"name": "hunter2\n"},
+        {"name": "a", "colour": "hunter2"},
+        {"name": "a", "colour": "hunter2\ud800"},
+        {"name": "a", "sizes": {"hunter2": None}},
+        ["hunter2"],
+    ],
+)
+def test_error_omits_the_value(raw):
+    with pytest.raises(InputError) as caught:
+        CODEC.read(raw)
+    assert "hunter2" not in str(caught.value)
+    assert caught.value.__cause__ is None
 
 
-def test_given_forms_when_read_then_texts_and_numbers_are_held_to_them():
+def test_forms_bound_strings_and_numbers():
     forms = {
         "name": codec.Form(re.compile("[a-z]+"), allow_empty=True),
         "note": codec.Form(sanitize=True, max_length=5),
@@ -144,23 +167,22 @@ def test_given_forms_when_read_then_texts_and_numbers_are_held_to_them():
 
 @dataclasses.dataclass(frozen=True)
 class Holder:
-    inner: Point
+    points: tuple[Point, ...]
     owner: str
 
 
-def test_given_numbers_written_as_texts_when_read_then_only_decimal_ones_pass():
-    outer = codec.Codec(
-        Holder, {"inner": codec.Form(sparse=True, ints_as_strings=True)}, without=("owner",)
-    )
-    assert json.loads(outer.to_json(Holder(Point(7), "me"))) == {"inner": {"x": "7"}}
-    assert outer.read({"inner": {"x": "7"}}, owner="me") == Holder(Point(7), "me")
-    for wrong in (7, "-7", "7.0", "", "0x7", "\N{ARABIC-INDIC DIGIT SEVEN}"):
-        with pytest.raises(InputError, match="garbles x"):
-            outer.read({"inner": {"x": wrong}}, owner="me")
+def test_fields_can_be_renamed_or_left_out():
+    forms = {"points": codec.Form(sparse=True)}
+    holder = codec.Codec(Holder, forms, names={"points": "old"}, without=("owner",))
+    stored = {"old": [{"x": 7}]}
+    assert json.loads(holder.to_json(Holder((Point(7),), "me"))) == stored
+    assert holder.read({**stored, "owner": "other"}, owner="me") == Holder((Point(7),), "me")
+    with pytest.raises(InputError, match="field old is invalid"):
+        holder.read({"old": 7}, owner="me")
 
 
 @pytest.mark.parametrize("text", [None, "", "[]", '{"x": "wide"}'])
-def test_given_a_file_that_says_nothing_when_read_then_the_defaults(tmp_path, text):
+def test_unreadable_file_gives_defaults(tmp_path, text):
     path = tmp_path / "size"
     if text is not None:
         path.write_text(text)

@@ -85,7 +85,7 @@ def test_owner_round_trip():
 )
 def test_invalid_owner_is_rejected(change):
     text = json.dumps({**json.loads(THEIRS.to_json()), **change})
-    with pytest.raises(ValueError, match=r"^it"):
+    with pytest.raises(ValueError):
         owner.Owner.from_json(text)
 
 

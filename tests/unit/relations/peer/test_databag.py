@@ -87,7 +87,7 @@ def test_given_a_damaged_record_when_read_then_says_where(
     change: dict[str, object], named: str
 ) -> None:
     damaged = json.dumps({**json.loads(schema.encode_generation(RECORD)), **change})
-    with pytest.raises(InputError, match=f"it (lacks|garbles) {named}$"):
+    with pytest.raises(InputError, match=f"field {named} is (missing|invalid)$"):
         schema.decode_generation(damaged)
 
 
