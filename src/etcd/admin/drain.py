@@ -1,0 +1,122 @@
+"""Takes a member out of the load balancer from outside a hook, such as for a defragmentation.
+
+Only a hook on the Juju leader can change the load balancer's list. So a process leaves a request
+in a file and triggers a hook, which passes the request to the leader through the peer relation. A
+later hook writes the leader's answer to another file. A request is valid while its process holds a
+lock on the file, so it cannot outlive a process that is killed.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import logging
+import pathlib
+import tempfile
+import time
+from typing import IO, TYPE_CHECKING
+
+import errors
+from cluster.analysis import routing
+from machine import files, juju_exec
+
+if TYPE_CHECKING:
+    from collections.abc import Generator, Iterable
+
+log = logging.getLogger(__name__)
+
+ANSWER_WAIT = 30.0  # seconds for the leader to answer a request
+_POLL_INTERVAL = 0.2  # seconds
+_ANSWER = "load-balancer"
+"""The file that exists while a load balancer is related. It lists the drained members."""
+_REQUEST = "drain-"
+"""The prefix of the files that each hold the name of a member to drain."""
+
+
+def is_balanced() -> bool:
+    """Return whether a load balancer is related, as of this unit's last hook."""
+    return (files.MEMORY / _ANSWER).exists()
+
+
+@contextlib.contextmanager
+def drained(member: str) -> Generator[None]:
+    """Keep new connections away from a member while the block runs.
+
+    Without a load balancer, this does nothing. If Juju does not answer within `ANSWER_WAIT`, the
+    block runs anyway. Do not use this in a hook or an action, which would keep the triggered hook
+    from running.
+    """
+    with contextlib.ExitStack() as stack:
+        if is_balanced():
+            try:
+                stack.callback(_trigger_hook)
+                stack.enter_context(_open_request(member))
+            except OSError as error:
+                log.warning("Cannot take %s out of the load balancer: %s", member, error)
+            else:
+                _trigger_hook()
+                _await_answer(member)
+        yield
+
+
+def has_requests() -> bool:
+    """Return whether a hook must pass on a request, or withdraw one that has ended."""
+    return any(files.MEMORY.glob(f"{_REQUEST}*"))
+
+
+def collect_requests() -> list[str]:
+    """In a hook, return the members to drain, and delete the requests that have ended."""
+    members: set[str] = set()
+    for path in files.MEMORY.glob(f"{_REQUEST}*"):
+        with contextlib.suppress(OSError), path.open() as file:
+            try:
+                fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            except BlockingIOError:
+                members.add(file.read())
+            else:
+                path.unlink()
+    return sorted(members)
+
+
+def record_answer(members: Iterable[str] | None) -> None:
+    """In a hook, record the members that the leader has drained. None means no load balancer."""
+    path = files.MEMORY / _ANSWER
+    with contextlib.suppress(OSError):  # Requests then time out, or are not made.
+        if members is None:
+            path.unlink(missing_ok=True)
+        else:
+            files.write(path, " ".join(members))
+
+
+@contextlib.contextmanager
+def _open_request(member: str) -> Generator[IO[str]]:
+    """Create a locked request. It gets its name last, so that no hook sees it unlocked."""
+    descriptor, name = tempfile.mkstemp(dir=files.MEMORY, prefix=f".{_REQUEST}")
+    with open(descriptor, "w") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        file.write(member)
+        file.flush()
+        hidden = pathlib.Path(name)
+        hidden.rename(hidden.with_name(hidden.name.removeprefix(".")))
+        yield file
+
+
+def _await_answer(member: str) -> None:
+    until = time.monotonic() + ANSWER_WAIT
+    while time.monotonic() < until:
+        try:
+            answer = (files.MEMORY / _ANSWER).read_text()
+        except OSError:
+            return  # The load balancer was removed meanwhile.
+        if member in answer.split():
+            time.sleep(routing.DRAIN_DELAY)
+            return
+        time.sleep(_POLL_INTERVAL)
+    log.warning("%s may still be in the load balancer: the Juju leader did not answer", member)
+
+
+def _trigger_hook() -> None:
+    try:
+        juju_exec.trigger_hook()
+    except errors.ToolError as error:
+        log.warning("Cannot trigger a hook to update the load balancer: %s", error)

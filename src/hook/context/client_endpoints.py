@@ -1,0 +1,98 @@
+"""The endpoints that clients are given, on every relation and in every archive.
+
+These are the URLs of the voting members, unless the cluster has a stable address. That comes from
+the option `client-address` or from a load balancer. The leader records it once the server
+certificates name it; see `hook.reconcile.load_balancer`.
+"""
+
+from __future__ import annotations
+
+import urllib.parse
+from typing import TYPE_CHECKING
+
+from cluster.analysis import queries
+from cluster.model import generation
+from etcd.admin.endpoint_formats import Endpoints
+from etcd.server import config as etcd_config
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Sequence
+
+    from cluster.model.view import Member, Unit
+    from hook.context.unit import Node
+
+STABLE_URLS = "client-urls"
+"""The key in the application's state that holds the stable address, as URLs between spaces."""
+
+
+def client_urls(
+    node: Node, relation_id: int | None = None, previous: Sequence[str] = ()
+) -> tuple[str, ...]:
+    """Return the sorted URLs to publish to a client, or () if no member has started yet.
+
+    Args:
+        node: this unit.
+        relation_id: the client's relation. A client in another model may have to use the units'
+            public addresses. It then cannot reach a related load balancer's address either.
+        previous: the URLs that this client was last given. They are kept while there is no quorum,
+            because the current voters are unknown then.
+    """
+    voters = voter_urls(node)
+    if not voters:
+        return ()
+    direct = {_translate(node, unit, url, relation_id) for unit, url in voters.items()}
+    same_network = direct == set(voters.values())
+    if (stable := stable_urls(node)) and (same_network or node.settings.client_urls):
+        return stable
+    return tuple(previous if previous and node.state.members is None else sorted(direct))
+
+
+def archive_urls(node: Node) -> tuple[str, ...]:
+    """Return the URLs for a credentials archive, which may be made before any member starts."""
+    planned = (unit.client_url for unit in node.peers.units() if unit.alive and unit.client_url)
+    return client_urls(node) or tuple(planned)
+
+
+def known_endpoints(node: Node) -> Endpoints:
+    """Return the stable address and the members, for the `endpoints` command."""
+    members = {generation.member_name(unit): url for unit, url in voter_urls(node).items()}
+    return Endpoints(stable_urls(node), members)
+
+
+def stable_urls(node: Node) -> tuple[str, ...]:
+    """Return the URLs of the stable address, or () if clients connect to the members."""
+    return tuple(node.peers.state().get(STABLE_URLS, "").split())
+
+
+def voter_urls(node: Node) -> dict[str, str]:
+    """Map the name of each unit that has a voting member, and is staying, to its client URL."""
+    units = [unit for unit in node.peers.units() if unit.alive]
+    reported = {name for unit in units if unit.started for name in unit.voters}
+    return {
+        unit.name: unit.client_url
+        for unit in units
+        if unit.client_url and _is_voter(unit, node.state.members, reported)
+    }
+
+
+def _is_voter(unit: Unit, members: Iterable[Member] | None, reported: Collection[str]) -> bool:
+    """Return whether the unit's member is a voter, as far as is known.
+
+    Learners reject client requests. A voter that is down stays in the list, because clients fail
+    over to the others, and a Kubernetes control plane restarts whenever the list changes.
+    """
+    if members is None:
+        return unit.name in reported if reported else unit.started or unit.token is not None
+    return any(
+        not member.learner and member.client_urls and queries.is_member_of(member, unit)
+        for member in members
+    )
+
+
+def _translate(node: Node, unit: str, url: str, relation_id: int | None) -> str:
+    """Return a unit's URL as the application on a relation must address it."""
+    if relation_id is None:
+        return url
+    host = node.peers.cross_model_addresses(unit).get(str(relation_id))
+    port = urllib.parse.urlsplit(url).port
+    return etcd_config.url(host, port) if host and port else url

@@ -1,0 +1,195 @@
+"""Keeps the load balancer's pool, and the stable address that clients are given, up to date.
+
+Each unit reports through the peer relation which hosts its server certificate names, and which
+members it wants drained. The leader decides with `cluster.analysis.routing`, and publishes the
+result to the load balancer and to its peers.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import time
+import urllib.parse
+from typing import TYPE_CHECKING
+
+import ops
+
+from cluster.analysis import routing
+from cluster.analysis.routing import Backend
+from etcd.admin import drain
+from hook.context import client_endpoints
+from machine import files
+from relations.peer.schema import PeerError
+from values import addresses
+
+if TYPE_CHECKING:
+    from cluster.model.view import Unit
+    from hook.context.unit import Node
+    from relations.haproxy import Haproxy
+
+log = logging.getLogger(__name__)
+
+# Keys in the application's state.
+_BALANCED = "load-balancer"  # "true" while a load balancer is related
+_DRAINED = "drained"  # the members whose drain requests the leader has handled
+# Free keys of each unit. Lists are separated by spaces.
+_COVERS = "covers"  # see `Backend.covers`
+_DRAINS = "drains"  # see `Backend.drains`
+_ADDRESS = "client-ip"  # only if the client URL has a host name, which haproxy does not accept
+
+_LEAVING_SINCE = "leaving-since"
+"""The file in `files.MEMORY` that holds the monotonic time at which this unit asked to leave."""
+
+
+def is_balanced(node: Node) -> bool:
+    """Return whether a load balancer is related. A departing unit has lost that relation."""
+    return _BALANCED in node.peers.state()
+
+
+class LoadBalancer:
+    """This unit's part in giving clients a stable address.
+
+    Args:
+        node: this unit.
+        relation: the `haproxy-route-tcp` relation.
+
+    Attributes:
+        notice: after `update` on the leader, why clients do not have the wanted address, or "".
+    """
+
+    def __init__(self, node: Node, relation: Haproxy):
+        self._node = node
+        self._relation = relation
+        self.notice = ""
+
+    def sans(self) -> frozenset[str]:
+        """Return the hosts that the server certificate must name.
+
+        These include an address that is being replaced, for as long as clients are given it.
+        """
+        wanted = (*self._node.settings.client_urls, *self._relation_urls())
+        return routing.hosts_of((*wanted, *client_endpoints.stable_urls(self._node)))
+
+    def publish_address(self) -> None:
+        """Give the load balancer this unit's address. The interface requires it of every unit."""
+        if not self._relation.related:
+            self._node.peers.set_extra(_ADDRESS, "")
+            return
+        host = self._node.client_host
+        address = host if addresses.is_ip(host) else self._node.addresses.client_bind
+        self._relation.publish_address(address)
+        self._node.peers.set_extra(_ADDRESS, "" if address == host else address)
+
+    def update(self) -> bool:
+        """Publish this unit's report and, on the leader, the pool and the stable address.
+
+        Call this after the planner loop, which observes the members and moves the restart lock.
+
+        Returns:
+            Whether the stable address has changed.
+        """
+        node, before = self._node, client_endpoints.stable_urls(self._node)
+        hosts = self.sans()
+        certificate = node.certificates.load("server") if hosts else None
+        covered = hosts.intersection(certificate.sans if certificate else ())
+        node.peers.set_extra(_COVERS, " ".join(sorted(covered)))
+        leaving = [node.member] if node.peers.dying and _leaving_since() is not None else []
+        node.peers.set_extra(_DRAINS, " ".join((*drain.collect_requests(), *leaving)))
+        if node.state.leads and node.peers.is_leader():
+            # A departing unit loses relations that the application keeps.
+            if not node.peers.dying:
+                node.peers.set_state(_BALANCED, "true" if self._relation.related else "")
+                self._publish_stable_address()
+            self._publish_pool()
+        answer = node.peers.state().get(_DRAINED, "").split()
+        drain.record_answer(answer if is_balanced(node) else None)
+        return client_endpoints.stable_urls(node) != before
+
+    def drain_for_removal(self, event: ops.EventBase | None) -> bool:
+        """If this unit is being removed, have its member drained before it leaves the cluster.
+
+        Juju tells the other units nothing until this one is gone, and stores a databag only when
+        the hook ends. So the first hook of the removal asks for the drain and ends. The next one
+        waits for the rest of `routing.REMOVAL_DELAY`, whatever has become of the request.
+
+        Args:
+            event: the event of this hook, or None in an action.
+
+        Returns:
+            Whether this hook must end now, and leave the removal of the member to the next.
+        """
+        node = self._node
+        if not (is_balanced(node) and node.peers.dying and node.peers.planned()):
+            return False
+        if (since := _leaving_since()) is not None:
+            waited = max(time.monotonic() - since, 0.0)
+            time.sleep(max(routing.REMOVAL_DELAY - waited, 0.0))
+            return False
+        # Juju runs `cluster-relation-departed` for each remaining peer, so a hook is certain to
+        # follow. After `storage-detaching`, however, the data would be gone by then.
+        departs = isinstance(event, (ops.RelationDepartedEvent, ops.RelationBrokenEvent))
+        if not (departs and node.peers.joined() and node.state.me.started):
+            return False
+        try:
+            files.write(files.MEMORY / _LEAVING_SINCE, str(time.monotonic()))
+        except OSError:
+            return False  # Without the file, every hook would postpone the removal.
+        node.state.leads = node.peers.is_leader()
+        self.update()
+        return True
+
+    def _relation_urls(self) -> tuple[str, ...]:
+        return self._relation.urls(self._node.settings.port)
+
+    def _publish_stable_address(self) -> None:
+        node = self._node
+        wanted = node.settings.client_urls or self._relation_urls()
+        published = client_endpoints.stable_urls(node)
+        backends = self._backends() if wanted else []
+        urls, lacking = routing.choose_address(wanted, published, backends, node.state.members)
+        node.peers.set_state(client_endpoints.STABLE_URLS, " ".join(urls))
+        if lacking:
+            self.notice = (
+                f"{', '.join(sorted(routing.hosts_of(wanted)))} is not published until it is in "
+                f"the certificate of {', '.join(lacking)}"
+            )
+        elif self._relation.related and not self._relation_urls():
+            name = self._relation.application
+            self.notice = f"waiting for an address from {name}: see `juju status {name}`"
+
+    def _publish_pool(self) -> None:
+        node, relation = self._node, self._relation
+        if not relation.related:
+            node.peers.set_state(_DRAINED, "")
+            return
+        backends, members, previous = self._backends(), node.state.members, relation.pool()
+        published = client_endpoints.stable_urls(node)
+        lock = node.peers.restart_lock()
+        pool = routing.choose_pool(backends, members, lock, published, previous)
+        if pool != previous:
+            log.info("The load balancer now uses port %s of %s", pool.port, ", ".join(pool.hosts))
+        relation.publish_pool(pool, node.settings.port)
+        node.peers.set_state(_DRAINED, " ".join(sorted(routing.drain_requests(backends, members))))
+
+    def _backends(self) -> list[Backend]:
+        return [self._backend(unit) for unit in self._node.peers.units() if unit.client_url]
+
+    def _backend(self, unit: Unit) -> Backend:
+        report: dict[str, str] = {}
+        with contextlib.suppress(PeerError):  # That unit reports the error in its own status.
+            report = self._node.peers.extras(unit.name)
+        host = urllib.parse.urlsplit(unit.client_url or "").hostname or ""
+        return Backend(
+            unit,
+            next(filter(addresses.is_ip, (host, report.get(_ADDRESS, ""))), ""),
+            covers=frozenset(report.get(_COVERS, "").split()),
+            drains=frozenset(report.get(_DRAINS, "").split()),
+        )
+
+
+def _leaving_since() -> float | None:
+    try:
+        return float((files.MEMORY / _LEAVING_SINCE).read_text())
+    except (OSError, ValueError):
+        return None

@@ -1,0 +1,123 @@
+"""The `haproxy-route-tcp` relation, as the requirer. Every databag value is JSON."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import logging
+from typing import TYPE_CHECKING, Any, cast
+
+from cluster.analysis.routing import Pool
+from values import addresses
+from values.invalid import InvalidValueError
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    import ops
+
+log = logging.getLogger(__name__)
+
+ENDPOINT = "haproxy-route-tcp"
+_OPTIONS: Mapping[str, object] = {
+    # etcd authenticates clients by their certificates, so TLS must pass through.
+    "tls_terminate": False,
+    # Three failed checks take six seconds at most, even if each of them times out.
+    "check": {"interval": 1, "rise": 2, "fall": 3},
+    # Clients keep their connections open, so a member that returns should get the new ones.
+    "load_balancing": {"algorithm": "leastconn"},
+    # Until the checks notice a dead member, its connections go to another.
+    "retry": {"count": 3, "redispatch": True},
+    # A watch can be idle for a long time.
+    "timeout": {"server": 3600, "connect": 2, "queue": None},
+}
+
+
+class Haproxy:
+    """The related load balancer.
+
+    A charm that was packed for a refresh on Juju 4.0 lacks the endpoint, and is never related.
+    """
+
+    def __init__(self, charm: ops.CharmBase):
+        self._charm = charm
+
+    @property
+    def _relation(self) -> ops.Relation | None:
+        if ENDPOINT not in self._charm.meta.relations:
+            return None
+        return next((each for each in self._charm.model.relations[ENDPOINT] if each.active), None)
+
+    @property
+    def related(self) -> bool:
+        """Whether a load balancer is related."""
+        return self._relation is not None
+
+    @property
+    def application(self) -> str:
+        """The name of the load balancer's application, or "" if none is related."""
+        relation = self._relation
+        return relation.app.name if relation and relation.app else ""
+
+    def urls(self, default_port: int) -> tuple[str, ...]:
+        """Return the sorted URLs at which clients reach the load balancer, if it has given any."""
+        relation = self._relation
+        if relation is None or not relation.app:
+            return ()
+        found: set[str] = set()
+        for entry in _read_strings(relation.data[relation.app], "endpoints"):
+            try:
+                found.add(_parse_endpoint(entry, default_port))
+            except InvalidValueError as error:  # noqa: PERF203 - the other entries stay usable
+                log.warning("Ignoring an endpoint of the load balancer: %s", error)
+        return tuple(sorted(found))[: addresses.MAX_ENTRIES]
+
+    def publish_address(self, address: str) -> None:
+        """Publish this unit's IP address."""
+        if relation := self._relation:
+            _write(relation.data[self._charm.unit], {"address": address})
+
+    def pool(self) -> Pool:
+        """On the leader, return the pool that was last published."""
+        if (relation := self._relation) is None:
+            return Pool()
+        bag = relation.data[self._charm.app]
+        port = _read(bag, "backend_port")
+        return Pool(_read_strings(bag, "hosts"), port) if isinstance(port, int) else Pool()
+
+    def publish_pool(self, pool: Pool, port: int) -> None:
+        """On the leader, ask the load balancer to forward `port` to the pool.
+
+        An empty pool is not published, because haproxy would then use every unit.
+        """
+        if pool.hosts and (relation := self._relation):
+            route = {"port": port, "backend_port": pool.port, "hosts": pool.hosts}
+            _write(relation.data[self._charm.app], {**route, **_OPTIONS})
+
+
+def _parse_endpoint(entry: str, default_port: int) -> str:
+    """Return an endpoint as a URL. haproxy appends the port to IPv6 addresses without brackets."""
+    host, _, port = entry.rpartition(":")
+    if ":" in host and addresses.is_ip(host):
+        entry = f"[{host}]:{port}"
+    return addresses.parse_entry(entry.removeprefix("tcp://"), default_port)
+
+
+def _read(bag: Mapping[str, str], key: str) -> Any:
+    """Return a decoded value, or None if it is missing or malformed."""
+    with contextlib.suppress(ValueError, RecursionError):
+        return json.loads(bag.get(key, "null"))
+    log.warning("Ignoring %s on the relation %s, because it is not JSON", key, ENDPOINT)
+    return None
+
+
+def _read_strings(bag: Mapping[str, str], key: str) -> tuple[str, ...]:
+    value = _read(bag, key)
+    entries = cast("list[object]", value) if isinstance(value, list) else []
+    return tuple(each for each in entries if isinstance(each, str))
+
+
+def _write(bag: ops.RelationDataContent, values: Mapping[str, object]) -> None:
+    encoded = {key: json.dumps(value, sort_keys=True) for key, value in values.items()}
+    if changed := {key: text for key, text in encoded.items() if bag.get(key) != text}:
+        bag.update(changed)
