@@ -204,6 +204,27 @@ member-list:
       description: Output format, table or json.
   additionalProperties: false
 
+endpoints:
+  description: |
+    Print the endpoints that clients should use: the stable address if there is one, or else the
+    voting members. It works without quorum. Returns endpoints.
+  params:
+    format:
+      type: string
+      default: text
+      description: |
+        text (URLs separated by commas), json, shell (a variable for etcdctl), srv (DNS records for
+        a zone file), or kube-apiserver (its command-line flags).
+    domain:
+      type: string
+      default: ""
+      description: The domain for format=srv. If empty, the names are relative to the zone.
+    members:
+      type: boolean
+      default: false
+      description: Print the members even if there is a stable address.
+  additionalProperties: false
+
 endpoint-status:
   description: |
     Show the status of each endpoint: member ID, version, storage version (etcd 3.6 and later),

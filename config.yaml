@@ -186,6 +186,16 @@ options:
       list. The prefixes DNS: and IP: are optional, and *.example.com is a wildcard. {unit} is
       replaced by the unit's name in the form etcd-0, and {hostname} by the machine's host name.
       The names are also requested from the CA on the certificates relation.
+  client-address:
+    type: string
+    default: ""
+    description: |
+      The address that clients are given instead of the members' addresses, for a load balancer or
+      a DNS name that Juju does not manage. Give a host name or an IP address, such as
+      etcd.example.com or 10.0.0.5:443, or up to 16 of them separated by commas. Without a port,
+      the port option applies. The address is first added to the server certificates, without a
+      restart. If empty, clients get the address of the load balancer on the haproxy-route-tcp
+      relation, or else the members' addresses.
   authority-overlap:
     type: string
     default: 1d

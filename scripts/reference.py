@@ -151,10 +151,11 @@ def admin_commands() -> Iterator[str]:
 
 
 def _leaves(parser: argparse.ArgumentParser) -> list[argparse.ArgumentParser]:
-    """Return the parsers that have no subcommands. A parser with aliases appears once."""
+    """Return the parsers that run a command. A parser with aliases appears once."""
     groups = [each.choices for each in parser._actions if isinstance(each.choices, dict)]
     children = dict.fromkeys(child for group in groups for child in group.values())
-    return [leaf for child in children for leaf in _leaves(child)] or [parser]
+    own = [parser] if parser.get_default("call") else []
+    return [*own, *(leaf for child in children for leaf in _leaves(child))]
 
 
 def metrics() -> Iterator[str]:

@@ -41,7 +41,7 @@ from hook.reconcile import fast_path
 from hook.reconcile.driver import RemovalBlockedError
 from hook.unit_status import UnitStatus
 from machine import files, juju_exec, untrusted
-from relations import certificates, cos, db, s3
+from relations import certificates, cos, db, haproxy, s3
 from relations.peer import goal_state
 from relations.peer.relation import Peers
 from relations.peer.schema import PeerError
@@ -59,6 +59,7 @@ class EtcdCharm(ops.CharmBase):
         self.db = db.Db(self)
         self.s3 = s3.S3(self)
         self.cos = cos.Cos(self)
+        self.haproxy = haproxy.Haproxy(self)
         self._status: UnitStatus | None = None
         for event in (
             self.on.install,
@@ -74,7 +75,16 @@ class EtcdCharm(ops.CharmBase):
             self.on["data"].storage_detaching,
         ):
             framework.observe(event, self._on_event)
-        for endpoint in ("cluster", "certificates", "db", cos.ENDPOINT, s3.ENDPOINT):
+        for endpoint in (
+            "cluster",
+            "certificates",
+            "db",
+            cos.ENDPOINT,
+            haproxy.ENDPOINT,
+            s3.ENDPOINT,
+        ):
+            if endpoint not in self.meta.relations:
+                continue  # The charm was packed without it, for a refresh on Juju 4.0.
             on = self.on[endpoint]
             for event in (
                 on.relation_created,

@@ -15,6 +15,7 @@ from commands import (
     action_base,
     backup_actions,
     certificate_actions,
+    endpoints,
     operations,
     recover_preview,
     restore,
@@ -22,6 +23,7 @@ from commands import (
 from commands.action_base import CharmInterface, RefusedError
 from commands.diagnostics.actions import DiagnosticActions
 from hook.backups import restore as backups_restore
+from hook.context import client_endpoints
 from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import AdminConfig
 from hook.reconcile import fast_path
@@ -45,6 +47,7 @@ class Actions(action_base.ActionGroup):
                 "snapshot": self._on_snapshot,
                 "restore": self._on_restore,
                 "member-list": self._on_member_list,
+                "endpoints": self._on_endpoints,
                 "endpoint-status": self._on_endpoint_status,
                 "member-remove": self._on_member_remove,
                 "move-leader": self._on_move_leader,
@@ -110,6 +113,13 @@ class Actions(action_base.ActionGroup):
     def _on_member_list(self, event: ops.ActionEvent) -> dict[str, Any]:
         with self._charm.build_node().client() as client:
             return operations.member_list(client).as_results(event.params["format"])
+
+    @action_base.action_handler
+    def _on_endpoints(self, event: ops.ActionEvent) -> dict[str, Any]:
+        known = client_endpoints.known_endpoints(self._charm.build_node())
+        form, domain, members = (event.params[key] for key in ("format", "domain", "members"))
+        # Juju does not wrap a result that ends in a newline, so it can be pasted.
+        return {"endpoints": endpoints.show(known, form, domain, members=members).text + "\n"}
 
     @action_base.action_handler
     def _on_endpoint_status(self, event: ops.ActionEvent) -> dict[str, Any]:

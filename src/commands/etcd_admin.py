@@ -18,7 +18,7 @@ from backup.admin.operations import BackupError, Operations
 from backup.restore import snapshot_file
 from cluster.analysis import queries
 from cluster.model import generation
-from commands import operations, progress_bar, restore_wait
+from commands import endpoints, operations, progress_bar, restore_wait
 from commands.diagnostics import usage
 from commands.operations import CommandResult
 from etcd.admin import formatting
@@ -43,7 +43,6 @@ _SNAPSHOTS = "/home/ubuntu/etcd-snapshots"  # the default target of the snapshot
 _GROUPS = {
     "backup": ("create, list, verify, compare and restore backups", ("b", "backups")),
     "member": ("list and remove members", ("members",)),
-    "endpoint": ("show the status and health of the endpoints", ("endpoints",)),
     "alarm": ("list and disarm alarms", ("alarms",)),
 }
 """The help text and the aliases of each group of commands."""
@@ -63,6 +62,23 @@ def _health(place: AdminConfig) -> CommandResult:
         expiries = dict(keeper_files.Config.read().certificates)
     with place.client() as client:
         return operations.health(client, place.quota, expiries)
+
+
+def _endpoints(
+    place: AdminConfig, form: str = "", domain: str = "", members: bool = False
+) -> CommandResult:
+    return endpoints.show(place.published, form, domain, members=members)
+
+
+def _endpoint_subcommand(call: Callable[[AdminConfig], CommandResult]) -> Callable[..., Any]:
+    """Adapt a subcommand of `endpoints`. argparse accepts that command's flags before it."""
+
+    def run(place: AdminConfig, **flags: Any) -> CommandResult:
+        if flags:
+            raise errors.Error("--format, --domain and --members take no subcommand. Remove it")
+        return call(place)
+
+    return run
 
 
 def _member_remove(place: AdminConfig, wanted: str) -> CommandResult:
@@ -418,12 +434,22 @@ def _add_cluster_commands(add: Callable[..., argparse.ArgumentParser]) -> None:
     cmd = add("member remove", "remove a member that belongs to no unit", _member_remove)
     cmd.add_argument("wanted", metavar="member", help="a member name or a member ID")
     add("open", "unblock client access to this member after a restore, if the charm cannot", _open)
+    cmd = add("endpoint", "print the endpoints that clients should use", _endpoints, ["endpoints"])
+    cmd.add_argument(
+        "--format", dest="form", metavar="FORMAT", default=argparse.SUPPRESS,
+        help="text (the default), json, shell, srv or kube-apiserver",
+    )  # fmt: skip
+    cmd.add_argument("--domain", default=argparse.SUPPRESS, help="the domain for --format srv")
+    cmd.add_argument(
+        "--members", action="store_true", default=argparse.SUPPRESS,
+        help="print the members even if there is a stable address",
+    )  # fmt: skip
     add(
         "endpoint status",
         "show each member's version, database size and raft state",
-        _with_client(operations.endpoint_status),
+        _endpoint_subcommand(_with_client(operations.endpoint_status)),
     )
-    add("endpoint health", health, _health)
+    add("endpoint health", health, _endpoint_subcommand(_health))
     cmd = add("move-leader", "transfer raft leadership", _with_client(operations.move_leader))
     cmd.add_argument(
         "wanted", metavar="member", nargs="?", default="",

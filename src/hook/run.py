@@ -27,12 +27,13 @@ from hook.lifecycle.admin_command import AdminConfig
 from hook.reconcile import fast_path
 from hook.reconcile.driver import Reconciler
 from hook.reconcile.execute import Executor
+from hook.reconcile.load_balancer import LoadBalancer
 from hook.reconcile.observe import Observer
+from hook.unit_status import UnitStatus
 
 if TYPE_CHECKING:
     from hook.context.unit import Node
-    from hook.unit_status import UnitStatus
-    from relations import certificates, cos, db
+    from relations import certificates, cos, db, haproxy
     from relations.peer.relation import Peers
 
 log = logging.getLogger(__name__)
@@ -76,6 +77,11 @@ class Charm(Protocol):
         """The relations with observability agents."""
         ...
 
+    @property
+    def haproxy(self) -> haproxy.Haproxy:
+        """The relation with a load balancer."""
+        ...
+
     def build_backups(self, node: Node) -> Backups:
         """Return the application's backups."""
         ...
@@ -97,10 +103,14 @@ def run(
         event: the event of this hook, or None in an action.
     """
     fast_path.invalidate()
-    state, keyring = node.state, _build_keyring(charm, node)
+    balancer = LoadBalancer(node, charm.haproxy)
+    if balancer.drain_for_removal(event):
+        return UnitStatus("leaving", "maintenance", "Leaving the load balancer")
+    state, keyring = node.state, _build_keyring(charm, node, balancer)
     periodic, routine = isinstance(event, ops.UpdateStatusEvent), _is_routine(event)
     state.real_hook = event is not None and not periodic
     state.quiet = routine and keyring.is_fresh()
+    balancer.publish_address()
 
     # Certificates and configuration.
     certs = keyring.update_crl() if state.quiet else keyring.ensure()
@@ -127,6 +137,7 @@ def run(
     # Relations and the keeper. Even update-status publishes if this unit has changed, because no
     # other event follows when etcd becomes ready or is promoted after its hook has ended.
     changed = not (state.quiet and periodic) or plan.steps or state.me != state.me_at_start
+    changed = balancer.update() or changed
     if changed:
         db_clients.publish(node, charm.db, leader=leader)
         ca_migration.report_published_cas(node, charm.db)
@@ -144,7 +155,8 @@ def run(
     withdrawn = charm.peers.state().get("withdrawn", "") if leader else ""
     record = charm.peers.generation() if leader else None
     outcome = messages.describe_last_failure(plan.state, withdrawn, record)
-    status = unit_status.choose_status(plan, certs, problem, outcome or node.settings.notice)
+    notice = outcome or balancer.notice or node.settings.notice
+    status = unit_status.choose_status(plan, certs, problem, notice)
     busy = certs.message or plan.steps or plan.timers or outcome or leaving
     busy = busy or charm.peers.rotations()  # No event announces a rotation's deadlines.
     if status.status == "active" and not busy:
@@ -153,7 +165,7 @@ def run(
     return status
 
 
-def _build_keyring(charm: Charm, node: Node) -> Keyring:
+def _build_keyring(charm: Charm, node: Node, balancer: LoadBalancer) -> Keyring:
     owner = (charm.unit.name, charm.app.name, charm.model.uuid, node.data_token)
     return Keyring(
         node.certificates,
@@ -164,6 +176,7 @@ def _build_keyring(charm: Charm, node: Node) -> Keyring:
         (
             *node.settings.sans(charm.unit.name, os.uname().nodename),
             *charm.db.cross_model_addresses().values(),
+            *balancer.sans(),
         ),
         node.settings.authority_overlap,
         charm.db.related or charm.cos.related,

@@ -425,6 +425,7 @@ class View:
         rotations: the CA rotations in progress.
         expiring_cas: domains whose CA is due for rotation. Only the Juju leader checks this.
         overlap: how long clients have to start trusting a new CA.
+        balanced: a load balancer is related.
     """
 
     me: str
@@ -452,6 +453,7 @@ class View:
     rotations: tuple[Rotation, ...] = ()
     expiring_cas: tuple[str, ...] = ()
     overlap: Overlap = dataclasses.field(default_factory=Overlap)
+    balanced: bool = False
 
     def unit(self, name: str) -> Unit | None:
         """Return the unit with this name, or None if it is unknown."""

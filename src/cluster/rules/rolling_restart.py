@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster.analysis import queries
+from cluster.analysis import queries, routing
 from cluster.ca import rotation
 from cluster.model import steps
 from cluster.model.view import Member, Service, Unit, View
@@ -111,8 +111,21 @@ def restart(view: View) -> Steps | None:
         return None
     if transfer := local_member.transfer_leadership(view, member):
         return transfer  # The transfer takes seconds, so check the others' health again after it.
+    if seconds := _drain_time_left(view, member):
+        return (steps.ScheduleReconcile(seconds, within=seconds),)
     update = (steps.UpdateMember(member.id, own.peer_url),) if moved and own.peer_url else ()
     return (*update, steps.Restart(release))
+
+
+def _drain_time_left(view: View, member: Member) -> float:
+    """Return the seconds until the load balancer has dropped this unit's member, or 0.
+
+    The leader takes the member out of the pool in the same hook that grants it the lock. The wait
+    is fixed, so a load balancer that is slow or down cannot delay the restart further.
+    """
+    if not (view.balanced and queries.holds_lock(view) and queries.counts_for_quorum(member)):
+        return 0.0
+    return max(routing.DRAIN_DELAY - view.elapsed(queries.lock_timer_key(view)), 0.0)
 
 
 def _should_release_lock(view: View) -> bool:

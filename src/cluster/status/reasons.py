@@ -185,7 +185,7 @@ REASONS: Mapping[str, Reason] = {
     ),
     "leaving": Reason(
         "maintenance",
-        ("Leaving the cluster", "Cannot leave yet: …"),
+        ("Leaving the load balancer", "Leaving the cluster", "Cannot leave yet: …"),
         "The unit is being removed.",
         "It removes the unit's member when the others have quorum without it.",
         "If the unit cannot leave, start the machine that the message names, or run "

@@ -10,14 +10,12 @@ from __future__ import annotations
 import dataclasses
 import logging
 import time
-import urllib.parse
 from typing import TYPE_CHECKING, NamedTuple
 
-from cluster.analysis import queries
 from cluster.model import upgrade_record, versions
-from etcd.server import config as etcd_config
 from etcd.server import service
 from hook.certificates import operator_clients
+from hook.context import client_endpoints
 from machine import codec
 from machine.untrusted import InputError
 from relations import db
@@ -25,9 +23,9 @@ from tls import certificate, revocation
 from tls.ca import Usage
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Mapping
+    from collections.abc import Iterable
 
-    from cluster.model.view import Member, Unit
+    from cluster.model.view import Unit
     from hook.context.unit import Node
 
 
@@ -76,28 +74,24 @@ def publish(node: Node, relation: db.Db, *, leader: bool) -> None:
     if not relation.related:
         return
     held = node.peers.secret(CREDENTIALS) or {}
-    members = node.state.members
     units = [unit for unit in node.peers.units() if unit.alive]
-    voters = {name for unit in units if unit.started for name in unit.voters}
-    urls = {u.name: u.client_url for u in units if u.client_url and _is_voter(u, members, voters)}
     ca = operator_clients.server_ca(node).decode()
-    if not urls or not ca:
+    if not ca:
         return
     for number in relation.relation_ids:
         cert, key = _secret_keys(number)
         told = relation.published(number)
         version = _version(node.state.me, told, units)
-        if cert not in held or not version:
+        previous = told.connection_string.split(",") if told else ()
+        urls = client_endpoints.client_urls(node, number, previous)
+        if cert not in held or not version or not urls:
             continue  # The certificate is not signed yet, or etcd has not started.
-        where = db.connection_string(_urls_for(node, urls, number))
-        if told and members is None:  # Without quorum, the current voters are unknown.
-            where = told.connection_string
         relation.publish(
             db.Credentials(
                 client_cert=held[cert],
                 client_key=held[key],
                 client_ca=ca,
-                connection_string=where,
+                connection_string=db.connection_string(urls),
                 version=version,
             ),
             number,
@@ -122,16 +116,6 @@ def _publish_external_addresses(node: Node, relation: db.Db) -> None:
     )
 
 
-def _urls_for(node: Node, urls: Mapping[str, str], number: int) -> Iterable[str]:
-    """Yield the units' URLs as the application on relation `number` must address them."""
-    for unit, url in urls.items():
-        host, port = (
-            node.peers.cross_model_addresses(unit).get(str(number)),
-            urllib.parse.urlsplit(url).port,
-        )
-        yield etcd_config.url(host, port) if host and port else url
-
-
 def _version(me: Unit, told: db.Credentials | None, units: Iterable[Unit]) -> str:
     """Return etcd's version, or "" if no member has started. This unit may lack etcd so far."""
     if me.started:
@@ -140,20 +124,6 @@ def _version(me: Unit, told: db.Credentials | None, units: Iterable[Unit]) -> st
         return told.version
     return next(
         filter(None, (upgrade_record.version_of(u.release) for u in units if u.started)), ""
-    )
-
-
-def _is_voter(unit: Unit, members: Iterable[Member] | None, voters: Collection[str]) -> bool:
-    """Return whether to publish a unit's endpoint: its member is a voter, as far as is known.
-
-    Learners reject client requests. A voter that is down stays in the list, because clients fail
-    over to the others, and a Kubernetes control plane restarts whenever the list changes.
-    """
-    if members is None:
-        return unit.name in voters if voters else unit.started or unit.token is not None
-    return any(
-        not member.learner and member.client_urls and queries.is_member_of(member, unit)
-        for member in members
     )
 
 

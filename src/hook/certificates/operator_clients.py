@@ -7,6 +7,7 @@ import time
 from typing import TYPE_CHECKING
 
 from cluster.model import rotation_record
+from hook.context import client_endpoints
 from tls import ca, certificate, client_archive, inventory, issued, revocation
 from tls.ca import Authority, KeyType, Usage
 from tls.issued import IssuedCertificate
@@ -50,7 +51,7 @@ def issue_certificate(
     lifetime = client_archive.check_days(days)
     kind = KeyType(key_type)
     pair = signer.sign(name, (), Usage.CLIENT, lifetime, key_type=kind)
-    urls = [u.client_url for u in node.peers.units() if u.alive and u.client_url]
+    urls = client_endpoints.archive_urls(node)
     if not (ca := server_ca(node)):
         raise client_archive.BundleError(
             f"{node.unit} has no certificates yet. Wait until it is healthy, then try again"

@@ -15,7 +15,7 @@ from backup import schedule
 from backup.catalog import repository
 from backup.remote import settings as remote_settings
 from cluster.model.view import Policy
-from values import choices, durations, etcd_options, sans
+from values import addresses, choices, durations, etcd_options, sans
 from values.etcd_options import OPTIONS, EtcdOptions
 from values.invalid import InvalidValueError, quote
 
@@ -87,6 +87,7 @@ class Settings(EtcdOptions):
         s3_kms_key: the KMS key, or "" for the store's default key.
         cluster_name: the folder on the remote, or "" to derive it from model and application.
         extra_sans: additional SANs of the server certificates, with placeholders. See `sans`.
+        client_urls: the option `client-address`, as sorted URLs.
         authority_overlap: how long the old CA stays trusted after a new CA starts signing.
         trust_client_authority: whether the related CA's client certificates are trusted.
         certificate_key_type: `rsa` or `ec`, for signing requests to the related CA.
@@ -117,6 +118,7 @@ class Settings(EtcdOptions):
     s3_kms_key: str = ""
     cluster_name: str = ""
     extra_sans: tuple[str, ...] = ()
+    client_urls: tuple[str, ...] = ()
     authority_overlap: float = 86400.0
     trust_client_authority: bool = False
     certificate_key_type: str = "rsa"
@@ -157,6 +159,9 @@ class Settings(EtcdOptions):
             s3_kms_key=str(raw.get("s3-kms-key-id", "")).strip(),
             cluster_name=_cluster_name(raw),
             extra_sans=_parse(raw, "certificate-extra-sans", sans.parse),
+            client_urls=_parse(
+                raw, "client-address", lambda text: addresses.parse(text, _integer(raw, "port"))
+            ),
             authority_overlap=_parse(raw, "authority-overlap", lambda t: _up_to_a_year(t, 30)),
             trust_client_authority=bool(raw.get("trust-client-authority", False)),
             certificate_key_type=str(raw["certificate-key-type"]),

@@ -12,9 +12,11 @@ from typing import TYPE_CHECKING
 import errors
 from cluster.model import generation
 from cluster.model.view import Unit
+from etcd.admin.endpoint_formats import Endpoints
 from etcd.client.api import Client
 from etcd.server import config as etcd_config
 from etcd.server import service
+from hook.context import client_endpoints
 from machine import codec, files, processes, untrusted
 
 if TYPE_CHECKING:
@@ -94,6 +96,7 @@ class AdminConfig:
         member: the name of this unit's member.
         units: the living units, with the peer URL and member ID of each.
         progress: the progress of a restore or a recovery.
+        published: the endpoints that clients are given.
     """
 
     endpoints: tuple[str, ...]
@@ -101,6 +104,7 @@ class AdminConfig:
     member: str = ""
     units: tuple[Unit, ...] = ()
     progress: Progress = Progress()
+    published: Endpoints = dataclasses.field(default_factory=Endpoints)
 
     @classmethod
     def from_node(cls, node: Node) -> AdminConfig:
@@ -110,8 +114,14 @@ class AdminConfig:
             for u in node.peers.units()
             if u.alive
         )
-        quota = node.settings.quota_bytes
-        return cls(node.endpoints(), quota, node.member, tuple(units), Progress.from_node(node))
+        return cls(
+            node.endpoints(),
+            node.settings.quota_bytes,
+            node.member,
+            tuple(units),
+            Progress.from_node(node),
+            client_endpoints.known_endpoints(node),
+        )
 
     def to_json(self) -> str:
         """Return the text of the file."""

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 import errors
 from backup import archiver_status, keeper_files
+from etcd.admin import drain
 from etcd.client.api import Client
 from etcd.datadir.root import DataRoot
 from etcd.release import staging
@@ -96,7 +97,7 @@ def invalidate() -> None:
 def status_if_unchanged() -> str:
     """Return the recorded status message, or "" if anything has changed since."""
     try:
-        if keeper_files.AUTH_CHANGED.exists():
+        if keeper_files.AUTH_CHANGED.exists() or drain.has_requests():
             return ""
         idle = _CODEC.read_json(FILE.read_text())
         place = idle.place

@@ -18,7 +18,7 @@ from etcd.server import exit_reason, service
 from hook.backups import fencing
 from hook.certificates import clock_skew, trust_state
 from hook.lifecycle import upgrade
-from hook.reconcile import publish
+from hook.reconcile import load_balancer, publish
 
 if TYPE_CHECKING:
     import contextlib
@@ -100,6 +100,7 @@ class Observer:
             rotations=node.peers.rotations(),
             expiring_cas=trust_state.expiring_domains(node.certificates) if leader else (),
             overlap=node.peers.overlap(node.settings.authority_overlap),
+            balanced=load_balancer.is_balanced(node),
         )
 
 
