@@ -20,6 +20,7 @@ from etcd.changelog import events
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable, Iterator
 
+    from etcd.client.responses import KeyValue
     from etcd.storage.bbolt_live import Row
 
 _CACHE_KIB = 16 << 10
@@ -121,6 +122,11 @@ class Tally:
 
     def __init__(self, database: sqlite3.Connection) -> None:
         self._database = database
+
+    def add_current(self, entries: Iterable[KeyValue]) -> None:
+        """Count the sizes of keys as etcd's API returns them."""
+        sizes = ((each.key, len(each.key) + len(each.value)) for each in entries)
+        self._database.executemany(_ADD_ROW, ((k, size, None, size, 0, 0, 0) for k, size in sizes))
 
     def add(self, rows: Iterable[Row], *, sampled: bool = False) -> None:
         """Count rows, which must be newer than those counted before.
