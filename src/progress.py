@@ -17,16 +17,19 @@ import contextlib
 import dataclasses
 import logging
 import math
+import os
 import threading
 import time
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 from values import durations
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
+    from collections.abc import Callable, Generator, Iterable, Iterator
 
 log = logging.getLogger(__name__)
+
+_T = TypeVar("_T")
 
 BYTES = "bytes"
 _RATE_WINDOW = 30.0  # seconds of recent progress from which the time left is estimated
@@ -107,6 +110,12 @@ class Phase:
         """Record the amount that is done so far."""
         self._done = done
 
+    def track(self, items: Iterable[_T]) -> Iterator[_T]:
+        """Yield the items, and count each as done when the next is requested."""
+        for done, item in enumerate(items):
+            self._done = done
+            yield item
+
     def report(self) -> Report:
         """Return the current state."""
         now = self._clock()
@@ -153,9 +162,19 @@ def phase(
         yield current
 
 
+def file_phase(
+    name: str, path: os.PathLike[str] | str, total: int
+) -> contextlib.AbstractContextManager[Phase]:
+    """Return a `phase` in which the file at `path` grows to `total` bytes."""
+    return phase(name, total, measure=lambda: os.lstat(path).st_size)
+
+
 @contextlib.contextmanager
 def relay(source: Callable[[], Report | None]) -> Generator[None]:
-    """Report what `source` returns until the block exits, such as another process's progress."""
+    """Report what `source` returns until the block exits, such as another process's progress.
+
+    While it returns None, the outer phase is reported.
+    """
     with _sources_lock:
         _sources.append(source)
     try:
@@ -191,7 +210,7 @@ def _poll(show: Callable[[Report], None], interval: float, stop: threading.Event
     try:
         while not stop.wait(interval):
             with _sources_lock:
-                if _sources and (report := _sources[-1]()):
+                if report := next(filter(None, (each() for each in reversed(_sources))), None):
                     show(report)
     except Exception:
         log.warning("Cannot report progress", exc_info=True)

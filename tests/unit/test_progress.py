@@ -6,6 +6,7 @@ import os
 import pty
 import queue
 import sys
+import time
 import types
 
 import ops
@@ -13,7 +14,8 @@ import pytest
 
 import progress
 from commands import progress_bar
-from hook.context import progress_status
+from hook.context import progress_file, progress_status
+from hook.reconcile import join_progress
 from progress import Report
 
 MIB = 1 << 20
@@ -109,12 +111,46 @@ def test_bar_is_silent_in_a_pipe(capsys):
 
 
 @pytest.mark.parametrize("own", [None, ops.MaintenanceStatus("restoring")])
-def test_action_status_is_put_back(monkeypatch, own):
+def test_action_status_is_put_back(monkeypatch, tmp_path, own):
+    monkeypatch.setattr(progress_file, "FILE", tmp_path / "progress.json")
     monkeypatch.setattr(progress_status, "_POLL_INTERVAL", 0.001)
     unit, logged = types.SimpleNamespace(status=ops.ActiveStatus("Healthy")), queue.Queue()
     with progress_status.reporting(unit, logged.put):
         with progress.phase("Saving"):
             line = logged.get(timeout=30)
         assert unit.status == ops.ActiveStatus(f"{line}; Healthy")
+        assert progress_file.read().phase == "Saving"
         unit.status = own or unit.status
     assert unit.status == (own or ops.ActiveStatus("Healthy"))
+    assert progress_file.read() is None
+
+
+def test_progress_file_expires(monkeypatch, tmp_path):
+    monkeypatch.setattr(progress_file, "FILE", tmp_path / "progress.json")
+    report = Report("Downloading", 3 << 30, 8 << 30, elapsed=1.5, left=2.5)
+    progress_file.write(report)
+    assert progress_file.read() == report
+    os.utime(progress_file.FILE, (0, 0))
+    assert progress_file.read() is None
+
+
+def test_empty_relay_shows_the_outer_phase():
+    seen = queue.Queue()
+    with (
+        progress.relay(lambda: Report("Outer")),
+        progress.relay(lambda: None),
+        progress.reporting(seen.put, 0.001),
+    ):
+        assert seen.get(timeout=30).phase == "Outer"
+
+
+def test_learner_progress_is_read_from_disk(tmp_path):
+    assert join_progress.measure(tmp_path, 100 * MIB) is None
+    (tmp_path / "member/snap").mkdir(parents=True)
+    (tmp_path / "member/snap/db").write_bytes(bytes(20_480))
+    assert join_progress.measure(tmp_path, 100 * MIB).left is None
+    with (tmp_path / "member/snap/tmp123").open("wb") as file:
+        file.truncate(25 * MIB)
+    os.utime(tmp_path / "member", (0, time.time() - 1000))
+    report = join_progress.measure(tmp_path, 100 * MIB)
+    assert (report.fraction, report.left) == (0.25, pytest.approx(3000, rel=0.1))

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import ops
 
 import progress
+from hook.context import progress_file
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
@@ -50,7 +51,7 @@ class _StatusLine:
 
 @contextlib.contextmanager
 def reporting(unit: ops.Unit, action_log: Callable[[str], None] | None = None) -> Generator[None]:
-    """Report the progress of the work in this block to Juju.
+    """Report the progress of the work in this block to Juju, and to `etcd-admin`.
 
     Args:
         unit: this unit.
@@ -59,13 +60,20 @@ def reporting(unit: ops.Unit, action_log: Callable[[str], None] | None = None) -
     """
     line = _StatusLine(unit, maintenance=action_log is None)
 
-    def show(report: progress.Report) -> None:
+    def send_to_juju(report: progress.Report) -> None:
         if action_log:
             action_log(str(report))
         line.show(report)
 
+    throttled = progress.throttle(send_to_juju, _JUJU_INTERVAL)
+
+    def show(report: progress.Report) -> None:
+        progress_file.write(report)
+        throttled(report)
+
     try:
-        with progress.reporting(progress.throttle(show, _JUJU_INTERVAL), _POLL_INTERVAL):
+        with progress.reporting(show, _POLL_INTERVAL):
             yield
     finally:
+        progress_file.remove()
         line.put_back()

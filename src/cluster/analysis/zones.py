@@ -1,0 +1,43 @@
+"""The availability zones of the members, and whether quorum would survive the loss of one."""
+
+from __future__ import annotations
+
+import collections
+from typing import TYPE_CHECKING
+
+from cluster.model import generation
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from cluster.model.view import Member, Unit
+
+
+def by_member(members: Sequence[Member], units: Sequence[Unit]) -> dict[int, str]:
+    """Return the zone of each member by its ID. Members whose zone is unknown are left out."""
+    by_id = {unit.member_id: unit for unit in units}
+    by_name = {unit.name: unit for unit in units}  # a stopped member's unit publishes no ID
+    found = {
+        m.id: by_id.get(m.id) or (by_name.get(generation.unit_name(m.name)) if m.name else None)
+        for m in members
+    }
+    return {member_id: unit.zone for member_id, unit in found.items() if unit and unit.zone}
+
+
+def warning(members: Sequence[Member], units: Sequence[Unit]) -> str:
+    """Return a warning if the voters are in several zones but need one of them for quorum.
+
+    A cluster in a single zone gets no warning, because it does not appear to be any safer than it
+    is. Neither does a cluster with a voter whose zone is unknown.
+    """
+    voters = [member for member in members if not member.learner]
+    counts = collections.Counter(by_member(voters, units).values())
+    if len(counts) < 2 or counts.total() < len(voters):
+        return ""
+    quorum = len(voters) // 2 + 1
+    needed = sorted(zone for zone, count in counts.items() if len(voters) - count < quorum)
+    if not needed:
+        return ""
+    advice = "Use a third zone" if len(counts) == 2 else "Spread the units evenly"
+    share = f"{counts[needed[0]]} of {len(voters)} voters"
+    return f"losing zone {' or '.join(needed)} ({share}) would cost quorum. {advice}"

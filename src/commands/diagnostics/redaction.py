@@ -1,0 +1,130 @@
+"""Remove clients' keys and values, and all secrets, from the text of a support report.
+
+etcd logs whole requests, for example the slow ones. Its log is therefore filtered by a list of the
+fields that are known to be safe, so that a field of a future release is left out. In other text,
+whatever a client has sent appears in quotes.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import re
+from typing import TYPE_CHECKING, Any
+
+from backup import keeper_files
+from backup.remote.error_map import RemoteError
+from backup.remote.settings import Settings
+from machine import untrusted
+from machine.untrusted import InputError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+REDACTED = "[redacted]"
+_MIN_SECRET = 4  # characters; replacing a shorter text everywhere would reveal it
+_SAFE_FIELD = re.compile(
+    r"level|ts|caller|logger|msg|error|reason|took|duration|timeout|stacktrace|path|address"
+    r"|from|to|leader|name|signal|remote-addr|server-name|stream-(reader|writer)-type"
+    r"|[a-z-]+-(ids?|urls?|version|size|size-in-use|duration|interval|timeout|dir|path)"
+)
+"""Fields of etcd's log that hold no text from clients. Numbers and booleans are always kept."""
+_JOURNAL_PREFIX = re.compile(r"\d{4}-[\d:TZ+-]+ [\w.()-]+\[\d+\]: ")
+_CRASH = re.compile(r"(panic: |fatal error: |goroutine \d+ \[).*|\s+\S+\.go:\d+( \+0x[0-9a-f]+)?")
+_SECRET_NAME = re.compile(r"key|pass|secret|token|credential|account|auth|sas_|headers|pem", re.I)
+_SWITCHES = ("true", "false")
+_PRIVATE_KEY = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(-----END [A-Z ]*-----|\Z)", re.S)
+_URL_PASSWORD = re.compile(r"(?<=://)[^\s/@]+(?=@)")
+_URL_QUERY = re.compile(r"(https?://[^\s?\"']{1,2000}\?)[^\s\"']+")
+_INLINE_OPTIONS = re.compile(r",[a-z0-9_]+=.*")  # of an rclone path, as in `:s3,key=...:bucket`
+_FULL_DATABASE = re.compile(r"(Database is full).*")  # that status names prefixes
+_QUOTED = re.compile(r""""(?:[^"\\\n]|\\.)*"?|(?<!\w)b?'(?:[^'\\\n]|\\.)*'?""")
+_SOURCE_LINE = re.compile(r'File "/[\w./-]+\.py", line \d+, in [\w<>]+$')
+_HARMLESS = re.compile(r"|https://[\w.:\[\]-]+|[a-z-]*etcd[a-z-]*[-/]\d+|[a-z-]+-relation-[a-z]+")
+_HEX_DUMP = re.compile(r"(?<=\(hex\))[0-9a-f]+")  # bbolt prints keys so when it finds damage
+
+
+class Redactor:
+    """Cleans the text of a report.
+
+    Args:
+        secrets: texts that must not appear anywhere.
+    """
+
+    def __init__(self, secrets: Iterable[str]) -> None:
+        usable = {each for each in secrets if len(each) >= _MIN_SECRET}
+        self._secrets = sorted(usable, key=len, reverse=True)
+
+    def remove_secrets(self, text: str) -> str:
+        """Return text without the known secrets, private keys, and credentials in URLs."""
+        for secret in self._secrets:
+            text = text.replace(secret, REDACTED)
+        text = _URL_PASSWORD.sub(REDACTED, _PRIVATE_KEY.sub(REDACTED, text))
+        return _URL_QUERY.sub(rf"\1{REDACTED}", text)
+
+
+def clean_message(text: str) -> str:
+    """Return a status or a log without the parts that may come from clients."""
+    return "\n".join(map(_clean_line, text.split("\n")))
+
+
+def _clean_line(line: str) -> str:
+    def replace(quoted: re.Match[str]) -> str:
+        return quoted[0] if _HARMLESS.fullmatch(quoted[0].strip("\"'")) else REDACTED
+
+    source = _SOURCE_LINE.search(line)  # a traceback's file names are worth keeping
+    line, kept = (line[: source.start()], source[0]) if source else (line, "")
+    line = _HEX_DUMP.sub(REDACTED, _FULL_DATABASE.sub(rf"\1: {REDACTED}", line))
+    return untrusted.printable(_QUOTED.sub(replace, line), len(line) + 2000) + kept
+
+
+def clean_record(value: Any) -> Any:
+    """Return JSON data with `clean_message` applied to each string."""
+    if isinstance(value, dict):
+        return {name: clean_record(each) for name, each in value.items()}  # pyright: ignore
+    if isinstance(value, (list, tuple)):
+        return [clean_record(each) for each in value]  # pyright: ignore
+    return clean_message(value) if isinstance(value, str) else value
+
+
+def clean_etcd_log(text: str) -> str:
+    """Return etcd's log, in which each entry has only its safe fields."""
+    return "\n".join(map(_clean_etcd_line, text.split("\n")))
+
+
+def _clean_etcd_line(line: str) -> str:
+    source = _JOURNAL_PREFIX.match(line)
+    start = source[0] if source else ""
+    if start.endswith("systemd[1]: ") or _CRASH.fullmatch(line, len(start)):
+        return _clean_line(line)
+    try:
+        entry = untrusted.json_object(line[len(start) :])
+    except InputError:  # for example, a piece of an entry that was too long for the journal
+        return line and start + REDACTED
+    safe = {
+        name: clean_record(value) if _is_safe(name, value) else REDACTED
+        for name, value in entry.items()
+    }
+    return start + json.dumps(safe)
+
+
+def _is_safe(name: str, value: Any) -> bool:
+    return isinstance(value, (int, float)) or bool(_SAFE_FIELD.fullmatch(name))
+
+
+def clean_option(value: Any) -> Any:
+    """Return a charm option's value without any credentials in the path of a remote."""
+    is_path = isinstance(value, str) and ":" in value
+    return _INLINE_OPTIONS.sub(f",{REDACTED}", value) if is_path else value
+
+
+def read_secrets() -> Iterator[str]:
+    """Yield the credentials of the remotes and the backup signing keys that this unit holds."""
+    yield from (key.value for key in keeper_files.read_keys(keeper_files.KEYS).keys)
+    for path in (keeper_files.REMOTE, keeper_files.CHOSEN, keeper_files.COPY):
+        with contextlib.suppress(OSError, RemoteError):
+            settings = Settings.from_json(path.read_text())
+            options = [line.partition("=")[::2] for line in settings.config.splitlines()]
+            for name, value in (*options, *settings.environment):
+                if _SECRET_NAME.search(name) and value.strip().lower() not in _SWITCHES:
+                    yield value.strip()

@@ -1,0 +1,141 @@
+"""The `report` command: one tarball about this unit, for whoever gives support.
+
+A report is needed most when things are broken. A section that cannot be collected is therefore
+only noted in the tarball, and the others are still written.
+"""
+
+from __future__ import annotations
+
+import datetime
+import io
+import itertools
+import os
+import pathlib
+import tarfile
+import time
+from typing import TYPE_CHECKING
+
+import errors
+import progress
+from commands import operations
+from commands.diagnostics import redaction, report_sections
+from commands.operations import CommandResult
+from etcd.admin import formatting
+from hook.backups import restore
+from machine import files
+from values import durations
+from values.invalid import InvalidValueError
+
+if TYPE_CHECKING:
+    from commands.diagnostics.report_sections import Sections
+
+DEFAULT_TARGET = "/home/ubuntu"
+DEFAULT_SINCE = "1d"
+_README = """\
+Support report of {unit}, created at {now:%Y-%m-%dT%H:%M:%SZ}. The logs cover the last {since}.
+
+It holds no etcd keys or values, private keys, passwords or credentials. Text that could hold any
+of these is replaced by {redacted}. It does hold addresses, host names and the names of remotes.
+"""
+
+
+class ReportError(errors.Error):
+    """No report was written."""
+
+
+def run(unit: str, target: str, since: str, more: Sections | None = None) -> CommandResult:
+    """Write a report, and return its path and a command that fetches it.
+
+    Args:
+        unit: this unit's name.
+        target: the directory. It is created if necessary, and no file in it is replaced.
+        since: how far back the logs go, as a duration.
+        more: sections that only the caller can collect.
+
+    Raises:
+        ReportError: a parameter is invalid, or the file cannot be written.
+    """
+    directory, seconds = pathlib.Path(target), _parse_since(since)
+    if not directory.is_absolute():
+        raise ReportError(f"target {target!r} is not an absolute path. No report was written")
+    now = datetime.datetime.now(datetime.timezone.utc)
+    stem = f"report-{unit.replace('/', '-')}-{now:%Y%m%d-%H%M%S}"
+    try:
+        with files.open_directory_safely(directory, create=True) as parent_fd:
+            contents, missing = _collect(
+                {**(more or {}), **report_sections.for_unit(unit, seconds)}
+            )
+            readme = _README.format(
+                unit=unit,
+                now=now,
+                since=durations.format_seconds(seconds),
+                redacted=redaction.REDACTED,
+            )
+            readme += "".join(f"\n{name} is missing: {why}" for name, why in missing.items())
+            tarball = _pack(stem, {"README.txt": readme, **contents})
+            path = directory / _save(tarball, stem, parent_fd)
+    except OSError as error:
+        raise ReportError(
+            f"Cannot write to {directory}: {error.strerror}. No report was written. Choose "
+            "another target, such as /run if the disk is full"
+        ) from error
+    command = operations.fetch_command(unit, path)
+    message = f"Saved {path}, {formatting.format_size(len(tarball))}"
+    results = {"path": str(path), "size": str(len(tarball)), "command": command}
+    if missing:
+        results["missing"] = ", ".join(missing)
+        message += ". Some parts are missing, and its README.txt says why"
+    results["message"] = message
+    return CommandResult(f"{message}\nTo fetch it, run: {command}", results, results)
+
+
+def _parse_since(text: str) -> float:
+    try:
+        seconds = durations.parse(text.strip().removesuffix(" ago"))
+    except InvalidValueError as error:
+        raise ReportError(f"Invalid since {text!r}. {error}") from error
+    if seconds < 1:
+        raise ReportError(f"Invalid since {text!r}. Use a duration such as 2h or 7d")
+    return seconds
+
+
+def _collect(sections: Sections) -> tuple[dict[str, str], dict[str, str]]:
+    """Return the content of each section, and the reason for each one that is missing."""
+    contents: dict[str, str] = {}
+    missing: dict[str, str] = {}
+    with progress.phase("Collecting the report", len(sections), "files") as phase:
+        for name, collect in phase.track(sections.items()):
+            try:
+                contents[name] = collect()
+            except Exception as error:  # noqa: PERF203 - it may be the very bug to be reported
+                missing[name] = redaction.clean_message(f"{type(error).__name__}: {error}")
+    return contents, missing
+
+
+def _pack(folder: str, contents: dict[str, str]) -> bytes:
+    """Return a compressed tarball. Secrets are removed here, so that no file can be overlooked."""
+    redactor, buffer = redaction.Redactor(redaction.read_secrets()), io.BytesIO()
+    with tarfile.open(fileobj=buffer, mode="w:gz", compresslevel=6) as tarball:
+        for name, text in contents.items():
+            data = f"{redactor.remove_secrets(text).strip()}\n".encode(errors="replace")
+            entry = tarfile.TarInfo(f"{folder}/{name}")
+            entry.size, entry.mtime = len(data), int(time.time())
+            tarball.addfile(entry, io.BytesIO(data))
+    return buffer.getvalue()
+
+
+def _save(tarball: bytes, stem: str, parent_fd: int) -> str:
+    """Write a new private file into an open directory, and return its name."""
+    taken = set(os.listdir(parent_fd))
+    names = (f"{stem}{f'-{number}' if number else ''}.tar.gz" for number in itertools.count())
+    name = next(name for name in names if name not in taken)
+    descriptor = os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=parent_fd)
+    try:
+        with os.fdopen(descriptor, "wb") as file:
+            file.write(tarball)
+            if owner := restore.home_owner(parent_fd):
+                os.fchown(descriptor, *files.owner_ids(owner))
+    except OSError:
+        os.unlink(name, dir_fd=parent_fd)
+        raise
+    return name

@@ -1,0 +1,167 @@
+"""The files of a support report that can be collected without Juju.
+
+Every file is named here. Nothing is collected by a wildcard, because the directories that hold
+the configuration also hold private keys and credentials.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import datetime
+import functools
+import json
+import os
+import pathlib
+import re
+import time
+from typing import TYPE_CHECKING, TypeAlias
+
+import errors
+from backup import archiver_status, keeper_files
+from commands import operations
+from commands.diagnostics import redaction
+from etcd.admin import formatting
+from etcd.server import config as etcd_config
+from etcd.server import service
+from hook.lifecycle import admin_command
+from hook.lifecycle.admin_command import AdminConfig
+from keeper import systemd_unit
+from machine import juju_exec, processes
+from tls import store
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcd.client.api import Client
+
+Sections: TypeAlias = "dict[str, Callable[[], str]]"
+"""A function that returns the content of each file, by the file's name in the report."""
+
+JUJU_LOGS = pathlib.Path("/var/log/juju")
+_MAX_LINES = 20_000  # of each log
+_MAX_LOG_BYTES = 4 << 20  # read from the end of Juju's log
+_LOG_TIME = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d")
+_TIMEOUT = 60.0  # seconds for each program
+_UNITS = (service.UNIT, systemd_unit.UNIT, juju_exec.WAKE_UNIT, juju_exec.FAILED_UNIT)
+_UNIT_PROPERTIES = "Id,ActiveState,SubState,Result,NRestarts,ActiveEnterTimestamp,MemoryCurrent"
+_KERNEL_FILES = ("loadavg", "uptime", "meminfo", "pressure/io", "pressure/cpu", "diskstats")
+
+
+def for_unit(unit: str, since: float) -> Sections:
+    """Return the sections for this unit and its cluster.
+
+    Args:
+        unit: this unit's name.
+        since: seconds of logs to include.
+    """
+    start = time.time() - since
+    return {
+        "cluster/health.txt": _health,
+        "cluster/members.txt": _members,
+        "cluster/endpoints.txt": lambda: _ask(operations.endpoint_status),
+        "cluster/alarms.txt": lambda: _ask(operations.alarm_list),
+        "status/reason.txt": keeper_files.read_reason,
+        "status/keeper.json": functools.partial(_record, keeper_files.STATUS),
+        "status/archive.json": functools.partial(_record, archiver_status.FILE),
+        "status/certificates.txt": lambda: operations.certificates(store.Store()).text,
+        "status/services.txt": functools.partial(
+            _output, "systemctl", "show", f"--property={_UNIT_PROPERTIES}", *_UNITS
+        ),
+        "config/etcd.conf.yaml": etcd_config.CONFIG.read_text,
+        "config/etcd.service": service.UNIT_FILE.read_text,
+        "config/keeper.json": functools.partial(_record, keeper_files.CONFIG),
+        "config/admin.json": functools.partial(_record, admin_command.CONFIG_FILE),
+        "logs/etcd.log": lambda: redaction.clean_etcd_log(_journal(service.UNIT, start)),
+        "logs/keeper.log": lambda: redaction.clean_message(_journal(systemd_unit.UNIT, start)),
+        "logs/charm.log": lambda: redaction.clean_message(_juju_log(unit, start)),
+        "metrics.txt": _metrics,
+        "machine/system.txt": _system,
+        "machine/disks.txt": functools.partial(_output, "df", "--local", "-hT"),
+        "machine/data-files.txt": _data_files,
+    }
+
+
+def _ask(operation: Callable[[Client], operations.CommandResult]) -> str:
+    with AdminConfig.read().client() as client:
+        return operation(client).text
+
+
+def _health() -> str:
+    quota = AdminConfig.read().quota
+    return redaction.clean_message(_ask(lambda client: operations.health(client, quota, {})))
+
+
+def _members() -> str:
+    """Return the member list. Without quorum, return one member's own view of it."""
+    place = AdminConfig.read()
+    with place.client() as client:
+        with contextlib.suppress(errors.EtcdError):
+            return operations.member_list(client, place.units).text
+        return formatting.member_table(client.members(linearizable=False).members)
+
+
+def _metrics() -> str:
+    """Return the keeper's metrics, which include etcd's, or else only etcd's."""
+    with AdminConfig.read().client() as client:
+        with contextlib.suppress(ValueError, errors.EtcdError):
+            if port := keeper_files.Config.read(keeper_files.CONFIG).metrics_port:
+                return client.metrics(etcd_config.url(keeper_files.METRICS_HOST, port))
+        return client.metrics(client.endpoints[0])
+
+
+def _record(path: pathlib.Path) -> str:
+    if not path.exists():
+        return f"{path} does not exist"
+    return formatting.to_json(redaction.clean_record(json.loads(path.read_text())))
+
+
+def _output(*command: str) -> str:
+    done = processes.run_tool(command, _TIMEOUT)
+    if done.returncode and not done.stdout:
+        raise errors.ToolError(f"{command[0]} failed: {done.stderr.strip()}")
+    return done.stdout
+
+
+def _journal(unit: str, start: float) -> str:
+    """Return a service's newest entries."""
+    # Without --reverse, some versions of systemd return the oldest entries after --since.
+    options = (
+        "--no-pager",
+        "--quiet",
+        "--utc",
+        "--no-hostname",
+        "--output=short-iso",
+        "--reverse",
+    )
+    limits = (f"--since=@{max(start, 0):.0f}", f"--lines={_MAX_LINES}")
+    return "\n".join(
+        reversed(_output("journalctl", f"--unit={unit}", *options, *limits).split("\n"))
+    )
+
+
+def _juju_log(unit: str, start: float) -> str:
+    with (JUJU_LOGS / f"unit-{unit.replace('/', '-')}.log").open("rb") as file:
+        if file.seek(max(os.fstat(file.fileno()).st_size - _MAX_LOG_BYTES, 0)):
+            file.readline()  # the rest of a line
+        lines = file.read().decode(errors="replace").split("\n")[-_MAX_LINES:]
+    oldest = f"{datetime.datetime.fromtimestamp(max(start, 0), datetime.timezone.utc):%F %T}"
+    old = [n for n, line in enumerate(lines) if _LOG_TIME.match(line) and line < oldest]
+    return "\n".join(lines[old[-1] + 1 :] if old else lines)
+
+
+def _system() -> str:
+    parts = [f"{' '.join(os.uname())}\n{os.cpu_count()} processors"]
+    for command in (("etcd", "--version"), ("rclone", "version"), ("timedatectl",)):
+        with contextlib.suppress(errors.ToolError):
+            program = str(service.binary("etcd")) if command[0] == "etcd" else command[0]
+            parts.append(f"$ {' '.join(command)}\n{_output(program, *command[1:])}")
+    for path in ("/etc/os-release", *(f"/proc/{name}" for name in _KERNEL_FILES)):
+        with contextlib.suppress(OSError):
+            parts.append(f"$ cat {path}\n{pathlib.Path(path).read_text()}")
+    return "\n".join(parts)
+
+
+def _data_files() -> str:
+    """Return the names, sizes and times of the files in the data root, but not their content."""
+    root = str(service.configured_data_root() or service.DATA_ROOT)
+    return _output("find", root, "-maxdepth", "6", "-printf", r"%M %u %12s %TF %TR %p\n")

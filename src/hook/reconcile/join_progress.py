@@ -1,0 +1,53 @@
+"""How much of the database this unit's learner has received.
+
+A learner does not respond while it receives the database, so this is read from its disk. The
+transfer can outlast many hooks. Its rate is therefore the average since the learner first started.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from typing import TYPE_CHECKING
+
+import progress
+from cluster.status.messages import CATCHING_UP
+
+if TYPE_CHECKING:
+    import pathlib
+
+    from hook.context.unit import Node
+
+
+def report(node: Node) -> progress.Report | None:
+    """Return the progress of this unit's learner, given the sizes that the hook last observed."""
+    members = node.state.seen[0].members if node.state.seen else None
+    return measure(node.root.etcd_dir, max((m.size for m in members or ()), default=0))
+
+
+def measure(data_dir: pathlib.Path, total: int) -> progress.Report | None:
+    """Return the progress of a learner, or None if it has not started.
+
+    etcd receives a snapshot into a temporary file next to the database. If the leader still has
+    its whole raft log, it sends that instead, and the database itself grows.
+
+    Args:
+        data_dir: the learner's `--data-dir`.
+        total: the bytes of the other members' database, or 0 if that is unknown.
+    """
+    with contextlib.suppress(OSError):
+        # etcd changes this directory only at its first start.
+        elapsed = max(time.time() - (data_dir / "member").stat().st_mtime, 0.0)
+        done = max(
+            (each.lstat().st_size for each in (data_dir / "member/snap").iterdir()), default=0
+        )
+        has_rate = total // 100 < done < total
+        left = (total - done) * elapsed / done if has_rate else None
+        return progress.Report(CATCHING_UP, done, total, elapsed=elapsed, left=left)
+    return None
+
+
+def add_to_message(node: Node, message: str) -> str:
+    """Return a status message with the figures added, if it says that this unit is catching up."""
+    found = report(node) if message == CATCHING_UP else None
+    return str(found) if found else message

@@ -1,0 +1,26 @@
+"""A real etcd's log, at its most detailed, holds no key or value after it has been cleaned."""
+
+from __future__ import annotations
+
+import base64
+
+from commands.diagnostics import redaction
+
+
+def test_debug_log_loses_keys_and_values(cluster):
+    cluster.found(1, log_level="debug")
+    client = cluster.client()
+    client.put("/planted/put", "planted-value", client.grant(60))
+    client.create("/planted/txn", "planted-value")
+    client.get_prefix("/planted/")
+    client.delete("/planted/put")
+    cluster.etcdctl("user", "add", "planted-user:planted-password")
+    cluster.etcdctl("role", "add", "planted-role")
+    cluster.etcdctl("role", "grant-permission", "planted-role", "read", "/planted/grant")
+    cluster.nodes[0].stop()
+
+    log = cluster.nodes[0].log.read_text()
+    cleaned = redaction.clean_etcd_log(log)
+    assert "/planted/put" in log
+    assert "planted" not in cleaned and base64.b64encode(b"/planted/").decode() not in cleaned
+    assert "became leader at term" in cleaned and cluster.nodes[0].peer_url in cleaned
