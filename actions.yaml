@@ -195,7 +195,9 @@ finish-rotation:
   additionalProperties: false
 
 member-list:
-  description: List etcd's members, with ID, name, URLs, and whether each is a learner.
+  description: |
+    List etcd's members, with ID, name, URLs, availability zone, and whether each is a learner.
+    Also returns a warning if the members are in several zones but quorum depends on one of them.
   params:
     format:
       type: string
@@ -279,6 +281,38 @@ usage:
       enum: [table, json]
       default: table
       description: Output format, table or json.
+  additionalProperties: false
+
+report:
+  description: |
+    Save a tarball on this unit for whoever gives support: statuses, health, members, recent logs,
+    configuration and metrics. It holds no etcd keys or values, and no secrets. It also works while
+    etcd is down. Returns path, size (in bytes), message, command, which downloads the file, and
+    missing, if some parts could not be collected.
+  params:
+    target:
+      type: string
+      default: /home/ubuntu
+      description: |
+        Absolute path of the directory to save the report in. It is created if it is missing.
+    since:
+      type: [string, integer]
+      default: 1d
+      description: How far back the logs go, such as 2h or 7d. Each has at most 20000 lines.
+  additionalProperties: false
+
+debug:
+  description: Another name for report, for users of the classic etcd charm.
+  params:
+    target:
+      type: string
+      default: /home/ubuntu
+      description: |
+        Absolute path of the directory to save the report in. It is created if it is missing.
+    since:
+      type: [string, integer]
+      default: 1d
+      description: How far back the logs go, such as 2h or 7d. Each has at most 20000 lines.
   additionalProperties: false
 
 member-remove:

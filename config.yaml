@@ -74,6 +74,14 @@ options:
       How often etcd sends the current revision to an idle watch that asked for progress
       notifications. Give a duration from 1s to 1h, such as 5s or 10m. The default lets the
       Kubernetes API server serve reads from its cache.
+  lease-checkpoints:
+    type: boolean
+    default: false
+    description: |
+      Record the remaining time of each long lease every 5 minutes. Without this, every change of
+      the raft leader gives all leases their full time again, so keys with a long lease may never
+      expire. Leases of 5 minutes or less are not affected. Changing this option restarts the
+      members one at a time.
   log-level:
     type: string
     default: info

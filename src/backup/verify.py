@@ -13,6 +13,7 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
+import progress
 from backup.catalog.manifest import Manifest
 from etcd.client import responses
 from etcd.client.api import Client
@@ -120,9 +121,10 @@ def verify_snapshot(
                     "its manifest says"
                 )
             left = max(1.0, limits.seconds - (time.monotonic() - started))
-            found = client.hash_kv(endpoint, revision, timeout=left)
-            keys = client.count(revision)
-            expected = cluster(revision) if cluster else None
+            with progress.phase("Comparing hashes"):
+                found = client.hash_kv(endpoint, revision, timeout=left)
+                keys = client.count(revision)
+                expected = cluster(revision) if cluster else None
             matched = None
             if expected is not None and expected.compact_revision == found.compact_revision:
                 matched = expected.hash == found.hash
@@ -235,7 +237,8 @@ def _temporary_etcd(
         try:
             monitor = _LimitMonitor(member.process, limits, started)
             with member.client() as client:
-                member.await_healthy(client, monitor.check)
+                with progress.phase("Starting the temporary etcd"):
+                    member.await_healthy(client, monitor.check)
                 yield client, member.endpoint, monitor
         except TemporaryEtcdError as error:
             kind = InconclusiveError if error.machine else VerificationError

@@ -36,7 +36,7 @@ EXPECTED_ERRORS = (errors.Error, OSError)
 """Errors that are shown to the operator as a message, without a traceback."""
 _MAX_RESULT_BYTES = 130_000
 """`action-set` takes each result as an argument, and Linux limits an argument to 128 KiB."""
-_COMMAND_KEYS = ("run", "cmd")
+_COMMAND_KEYS = ("run", "cmd", "command")
 """Keys of results that hold a command to type."""
 _WRAP_LENGTH = 70
 """Juju wraps results at column 80. A value up to this length is not wrapped."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import json
+import logging
 import os
 import re
 import sys
@@ -23,7 +24,7 @@ from commands import (
 from commands.action_base import CharmInterface, RefusedError
 from commands.diagnostics.actions import DiagnosticActions
 from hook.backups import restore as backups_restore
-from hook.context import client_endpoints
+from hook.context import client_endpoints, progress_status
 from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import AdminConfig
 from hook.reconcile import fast_path
@@ -31,6 +32,8 @@ from hook.reconcile.observe import Observer
 
 if TYPE_CHECKING:
     import ops
+
+log = logging.getLogger(__name__)
 
 
 class Actions(action_base.ActionGroup):
@@ -93,7 +96,8 @@ class Actions(action_base.ActionGroup):
         params = json.loads(os.environ[admin_command.REQUEST_VARIABLE])
         command = self._recover if params.pop("action", "") == "recover" else self._restore
         try:
-            reply = {"results": command(params)}
+            with progress_status.reporting(self._charm.unit, log.info):
+                reply = {"results": command(params)}
         except action_base.EXPECTED_ERRORS as error:
             reply = {"refused": str(error)}
         else:
@@ -111,8 +115,10 @@ class Actions(action_base.ActionGroup):
 
     @action_base.action_handler
     def _on_member_list(self, event: ops.ActionEvent) -> dict[str, Any]:
-        with self._charm.build_node().client() as client:
-            return operations.member_list(client).as_results(event.params["format"])
+        node = self._charm.build_node()
+        with node.client() as client:
+            result = operations.member_list(client, node.peers.units())
+        return result.as_results(event.params["format"])
 
     @action_base.action_handler
     def _on_endpoints(self, event: ops.ActionEvent) -> dict[str, Any]:

@@ -13,18 +13,20 @@ import sys
 from typing import TYPE_CHECKING, Any
 
 import errors
+import progress
 from backup import create, keeper_files, worker
 from backup.admin.operations import BackupError, Operations
 from backup.restore import snapshot_file
 from cluster.analysis import queries
 from cluster.model import generation
 from commands import endpoints, operations, progress_bar, restore_wait
-from commands.diagnostics import usage
+from commands.diagnostics import report, usage
 from commands.operations import CommandResult
 from etcd.admin import formatting
 from etcd.datadir.root import DataRoot
 from etcd.server import service
 from hook.backups import restore
+from hook.context import progress_file
 from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import AdminConfig
 from machine import juju_exec, untrusted
@@ -81,6 +83,11 @@ def _endpoint_subcommand(call: Callable[[AdminConfig], CommandResult]) -> Callab
     return run
 
 
+def _member_list(place: AdminConfig) -> CommandResult:
+    with place.client() as client:
+        return operations.member_list(client, place.units)
+
+
 def _member_remove(place: AdminConfig, wanted: str) -> CommandResult:
     with place.client() as client:
         return operations.member_remove(client, wanted, place.units)
@@ -129,6 +136,10 @@ def _data_root() -> DataRoot:
 
 def _usage(place: AdminConfig, **parameters: Any) -> CommandResult:
     return usage.run(place.client, _data_root().etcd_dir, usage.Request(**parameters))
+
+
+def _report(place: AdminConfig, target: str, since: str) -> CommandResult:
+    return report.run(generation.unit_name(place.member), target, since)
 
 
 def _backup_diff(
@@ -244,7 +255,8 @@ def _restore(
     if not wait:
         return CommandResult(f"Restoring {output}: {results['message']}", results)
     _progress(results["message"])
-    restore_wait.wait(int(results["generation"]), timeout)
+    with progress.phase("Waiting for all members"), progress.relay(progress_file.read):
+        restore_wait.wait(int(results["generation"]), timeout)
     return CommandResult(f"Restored {output}", {**results, "outcome": "restored"})
 
 
@@ -311,9 +323,11 @@ def _ask_charm(request: dict[str, Any], seconds: float) -> dict[str, Any]:
     """Run the charm with a request, and return its results."""
     config = _keeper_config()
     environment = {admin_command.REQUEST_VARIABLE: json.dumps(request)}
-    return _parse_reply(
-        juju_exec.run_hook(config.unit, pathlib.Path(config.charm_dir), environment, seconds)
-    )
+    with progress.phase("Waiting for the charm"), progress.relay(progress_file.read):
+        printed = juju_exec.run_hook(
+            config.unit, pathlib.Path(config.charm_dir), environment, seconds
+        )
+    return _parse_reply(printed)
 
 
 def _parse_reply(printed: str) -> dict[str, Any]:
@@ -430,7 +444,7 @@ def _add_cluster_commands(add: Callable[..., argparse.ArgumentParser]) -> None:
     member = "a unit name, a member name or a member ID"
     health = "report the cluster's health; exit with code 1 if it is unhealthy"
     add("health", health, _health, ("cluster-health",))
-    add("member list", "list etcd's members", _with_client(operations.member_list))
+    add("member list", "list etcd's members", _member_list)
     cmd = add("member remove", "remove a member that belongs to no unit", _member_remove)
     cmd.add_argument("wanted", metavar="member", help="a member name or a member ID")
     add("open", "unblock client access to this member after a restore, if the charm cannot", _open)
@@ -485,6 +499,15 @@ def _add_diagnostic_commands(add: Callable[..., argparse.ArgumentParser]) -> Non
         ("--sample", str, "how long to measure the write rate; 0 to skip that"),
     ):
         cmd.add_argument(name, type=kind, help=f"{summary} (default: {cmd.get_default(name[2:])})")
+    cmd = add("report", "save a tarball for support, without keys or secrets", _report, ("debug",))
+    cmd.add_argument(
+        "--target", type=_absolute, default=report.DEFAULT_TARGET,
+        help=f"the directory to save it in (default: {report.DEFAULT_TARGET})",
+    )  # fmt: skip
+    cmd.add_argument(
+        "--since", default=report.DEFAULT_SINCE,
+        help=f"how far back the logs go (default: {report.DEFAULT_SINCE})",
+    )  # fmt: skip
 
 
 def _add_backup_commands(add: Callable[..., argparse.ArgumentParser]) -> None:

@@ -15,6 +15,7 @@ import shlex
 import time
 from typing import TYPE_CHECKING, Any
 
+import progress
 from backup import archiver_status, create, keeper_files
 from backup.admin import diff, operations, restore_target
 from backup.admin.diff import DiffSummary
@@ -22,6 +23,7 @@ from backup.admin.operations import BackupError, Operations
 from backup.catalog import manifest
 from backup.pitr.history import Change
 from backup.pitr.recovery_points import Window
+from cluster.analysis import zones
 from cluster.model import upgrade_record
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import Member, Unit, View
@@ -29,6 +31,7 @@ from cluster.upgrade import preflight, rollout
 from etcd.admin import compact_defrag, formatting, membership
 from etcd.admin import health as admin_health
 from etcd.client.api import Client
+from etcd.client.responses import KeyValue
 from etcd.datadir.root import DataRoot
 from etcd.offline.snapshot import SnapshotInfo
 from etcd.server import service
@@ -36,7 +39,7 @@ from hook.backups import restore
 from tls import certificate, client_archive, inventory, store
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
+    from collections.abc import Callable, Iterable, Mapping, Sequence
 
 
 _LONG_JSON = 100_000  # characters; Juju accepts about 128 KiB in one result
@@ -107,12 +110,16 @@ def health(client: Client, quota: int, expiries: Mapping[str, float]) -> Command
     return CommandResult(found.to_text(), keys, results, ok=found.healthy)
 
 
-def member_list(client: Client) -> CommandResult:
-    """List etcd's members."""
+def member_list(client: Client, units: Sequence[Unit]) -> CommandResult:
+    """List etcd's members, with the availability zones of their units."""
     found = client.observe().members
-    return CommandResult(
-        formatting.member_table(found), formatting.member_records(found), output_key="members"
-    )
+    zone_of, warning = zones.by_member(found, units), zones.warning(found, units)
+    text = formatting.member_table(found, zone_of) + (f"\nWarning: {warning}" if warning else "")
+    records = [
+        {**record, "zone": zone_of.get(member.id)}
+        for member, record in zip(found, formatting.member_records(found), strict=True)
+    ]
+    return CommandResult(text, records, {"warning": warning} if warning else {}, "members")
 
 
 def endpoint_status(client: Client) -> CommandResult:
@@ -175,7 +182,7 @@ def compact(client: Client, revision: int, physical: bool) -> CommandResult:
 
 
 def defrag(
-    client: Client, wanted: str, local_member: str, progress: Callable[[str], None]
+    client: Client, wanted: str, local_member: str, say: Callable[[str], None]
 ) -> CommandResult:
     """Defragment the members one at a time, the raft leader last.
 
@@ -183,12 +190,12 @@ def defrag(
         client: a client of the cluster.
         wanted: the only member to defragment, or "" for all.
         local_member: this unit's member, which is not defragmented while a backup reads from it.
-        progress: receives a message for each member.
+        say: receives a message for each member.
     """
     root = service.configured_data_root()
     free = {local_member: DataRoot(root).free_bytes()} if root else {}
     done = compact_defrag.defragment(
-        client, wanted, create.local_member_lock(local_member), progress, free
+        client, wanted, create.local_member_lock(local_member), say, free
     )
     reclaimed = {"reclaimed": str(sum(each.reclaimed for each in done))}
     return CommandResult(
@@ -196,15 +203,18 @@ def defrag(
     )
 
 
+def fetch_command(unit: str, path: pathlib.Path) -> str:
+    """Return the command that copies a file from `unit` to the operator's machine."""
+    if restore.can_be_copied(path):
+        return client_archive.copy_command(unit, path)
+    read = shlex.quote(shlex.join(("sudo", "cat", str(path))))
+    # A pseudo-terminal would change the bytes.
+    return f"(umask 077; juju ssh --pty=false {unit} {read} > {shlex.quote(path.name)})"
+
+
 def describe_snapshot(info: SnapshotInfo, unit: str) -> CommandResult:
     """Describe a snapshot that was saved on `unit`, with a command that fetches it."""
-    if restore.can_be_copied(info.path):
-        command = client_archive.copy_command(unit, info.path)
-    else:  # a pseudo-terminal would change the bytes
-        read = shlex.quote(shlex.join(("sudo", "cat", str(info.path))))
-        command = (
-            f"(umask 077; juju ssh --pty=false {unit} {read} > {shlex.quote(info.path.name)})"
-        )
+    command = fetch_command(unit, info.path)
     snapshot = {
         "path": str(info.path),
         "size": str(info.size),
@@ -277,10 +287,10 @@ def certificates(cert_store: store.Store) -> CommandResult:
 
 
 def backup_create(
-    backups: Operations, progress: Callable[[str], None], take_over: bool
+    backups: Operations, say: Callable[[str], None], take_over: bool
 ) -> CommandResult:
     """Take a backup now."""
-    backup = operations.backup_results(backups.create(progress, take_over=take_over))
+    backup = operations.backup_results(backups.create(say, take_over=take_over))
     return CommandResult(
         f"{backup['id']}, revision {backup['revision']}", backup, {"backup": backup}
     )
@@ -367,7 +377,7 @@ def backup_diff(
     """Compare a point in time with the cluster. `path` is a new file for all differences."""
     moment = restore_target.choose(backups, revision, time_text)
     with diff.read_target(backups, moment, prefix) as then, backups.cluster.client() as now:
-        outcome = diff.summarise(diff.differences(then, now.iter_prefix(prefix)), count, path)
+        outcome = _compare(then, now, prefix, count, path)
     return _diff_result(outcome, moment.description, moment.way.revision, path)
 
 
@@ -384,8 +394,16 @@ def file_diff(
         connect() as now,
         diff.read_file(pathlib.Path(path), workdir, prefix) as (revision, then),
     ):
-        outcome = diff.summarise(diff.differences(then, now.iter_prefix(prefix)), count, save_to)
+        outcome = _compare(then, now, prefix, count, save_to)
     return _diff_result(outcome, f"revision {revision} in {path}", revision, save_to)
+
+
+def _compare(
+    then: Iterable[KeyValue], now: Client, prefix: str, count: int, save_to: str
+) -> DiffSummary:
+    with progress.phase("Comparing keys", now.count(prefix=prefix), "keys") as phase:
+        found = diff.differences(then, phase.track(now.iter_prefix(prefix)))
+        return diff.summarise(found, count, save_to)
 
 
 def resolve_diff_paths(revision: int, time_text: str, path: str, save_to: str) -> tuple[str, str]:

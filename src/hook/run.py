@@ -24,7 +24,7 @@ from hook.context import unit as unit_context
 from hook.context.configurator import EtcdConfigurator
 from hook.lifecycle import admin_command, upgrade
 from hook.lifecycle.admin_command import AdminConfig
-from hook.reconcile import fast_path
+from hook.reconcile import fast_path, join_progress
 from hook.reconcile.driver import Reconciler
 from hook.reconcile.execute import Executor
 from hook.reconcile.load_balancer import LoadBalancer
@@ -156,6 +156,7 @@ def run(
     record = charm.peers.generation() if leader else None
     outcome = messages.describe_last_failure(plan.state, withdrawn, record)
     notice = outcome or balancer.notice or node.settings.notice
+    plan = dataclasses.replace(plan, message=join_progress.add_to_message(node, plan.message))
     status = unit_status.choose_status(plan, certs, problem, notice)
     busy = certs.message or plan.steps or plan.timers or outcome or leaving
     busy = busy or charm.peers.rotations()  # No event announces a rotation's deadlines.

@@ -31,14 +31,16 @@ _ETCD_DURATION = re.compile(r"[0-9]+|(?:[0-9]+[hms])+")
 
 @dataclasses.dataclass(frozen=True)
 class Option:
-    """How one option is parsed. Exactly one of `limits`, `choices` and `normalize` is set.
+    """How one option is parsed: by exactly one of `limits`, `choices`, `normalize`, `switch`.
 
     Attributes:
-        name: the option's name, both in `config.yaml` and in etcd's configuration file.
+        name: the option's name in `config.yaml`, and usually also in etcd's configuration file.
         limits: the lowest and highest value of an integer.
         choices: each canonical word, with its aliases.
         normalize: validates a text, given all other options, and returns its canonical spelling.
         convert: turns the canonical spelling into the value of the field.
+        switch: it is a boolean that is off by default. While it is off, it is left out of the
+            fingerprint and the file, which then equal those of a revision without the option.
     """
 
     name: str
@@ -46,6 +48,7 @@ class Option:
     choices: Mapping[str, Sequence[str]] | None = None
     normalize: Callable[[str, Mapping[str, object]], str] | None = None
     convert: Callable[[str], object] = str
+    switch: bool = False
 
 
 def history_seconds(text: str) -> float:
@@ -128,6 +131,7 @@ class EtcdOptions:
             },
         ),
     )
+    lease_checkpoints: bool = _field(False, Option("lease-checkpoints", switch=True))
 
     def etcd_values(self) -> dict[str, Any]:
         """Return the options by field name, as arguments for another subclass's constructor."""

@@ -10,6 +10,7 @@ import subprocess
 import zlib
 from typing import TYPE_CHECKING
 
+import progress
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from machine import files, processes
@@ -40,10 +41,14 @@ class Digest:
 def digest(path: pathlib.Path) -> Digest:
     """Return the size and SHA-256 of a file."""
     hashed, size = hashlib.sha256(), 0
-    with path.open("rb") as file:
+    with (
+        path.open("rb") as file,
+        progress.phase("Checking the SHA-256", path.stat().st_size) as phase,
+    ):
         while block := file.read(_CHUNK):
             hashed.update(block)
             size += len(block)
+            phase.update(size)
     return Digest(size, hashed.hexdigest())
 
 
@@ -64,6 +69,7 @@ def copy(path: pathlib.Path, target: pathlib.Path, limit: int) -> Digest:
     with (
         open(path, "rb", opener=files.regular_file_opener) as read,
         open(target, "xb", opener=_open_private) as output,
+        progress.file_phase("Copying the snapshot", target, limit),
     ):
         while block := read.read(_CHUNK):
             hashed.update(block)
@@ -134,7 +140,7 @@ def decompress(source: pathlib.Path, target: pathlib.Path, compression: str, lim
         hashed.update(block)
         file.write(block)
 
-    with target.open("wb") as file:
+    with target.open("wb") as file, progress.file_phase("Decompressing the backup", target, limit):
         _pipe_through(compression, _DECOMPRESS[compression], source, write)
         file.flush()
     return Digest(size, hashed.hexdigest())

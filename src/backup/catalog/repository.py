@@ -19,6 +19,7 @@ import tempfile
 import time
 from typing import TYPE_CHECKING
 
+import progress
 from backup.catalog import listing, pins
 from backup.catalog import manifest as backup_manifest
 from backup.catalog import owner as catalog_owner
@@ -254,7 +255,8 @@ class Catalog:
         Raises:
             RemoteError: the download failed.
         """
-        self._snapshots.get(manifest.file, local, size=manifest.stored_size)
+        with progress.file_phase("Downloading the backup", f"{local}.part", manifest.stored_size):
+            self._snapshots.get(manifest.file, local, size=manifest.stored_size)
 
     def delete(self, manifest: Manifest) -> None:
         """Delete a backup. The manifest goes first, so an incomplete backup is never listed.

@@ -15,6 +15,7 @@ import socket
 import subprocess
 from typing import TYPE_CHECKING
 
+import progress
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
 from backup.remote.settings import Settings
@@ -168,4 +169,5 @@ def fetch(
         ) from error
     settings = Settings(config=f"[peer]\ntype = http\nurl = {base}/\n", path="peer:", ca=trusted)
     peer = rclone.Remote(settings, client=(cert, key))
-    peer.get(name, local, size=size)
+    with progress.file_phase("Downloading from another unit", f"{local}.part", size):
+        peer.get(name, local, size=size)

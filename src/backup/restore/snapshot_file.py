@@ -15,6 +15,7 @@ import subprocess
 from typing import TYPE_CHECKING, Any
 
 import errors
+import progress
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch, unpacker
 from backup.restore.unpacker import Reason, UnpackError
@@ -94,7 +95,8 @@ def _unpack(path: pathlib.Path, directory: pathlib.Path, max_size: int) -> Copy:
         stack.callback(files.remove, output)
         inputs = _Inputs(path, stack)
         descriptor = stack.enter_context(files.open_directory(output))
-        result = _run_unpacker(path, inputs, descriptor, limits)
+        with progress.phase("Unpacking the database", measure=lambda: _written(output)):
+            result = _run_unpacker(path, inputs, descriptor, limits)
         if "reason" in result:
             raise _error_of(result, limits)
         with files.open_file(unpacker.DATABASE, descriptor) as database:
@@ -102,6 +104,10 @@ def _unpack(path: pathlib.Path, directory: pathlib.Path, max_size: int) -> Copy:
         os.rename(unpacker.DATABASE, target, src_dir_fd=descriptor)
     name = untrusted.printable(str(result["name"]), 200)
     return Copy(target, unpacked=True, archived=bool(result["archived"]), name=name)
+
+
+def _written(output: pathlib.Path) -> int:
+    return sum(each.lstat().st_size for each in output.iterdir())
 
 
 def _error_of(result: dict[str, Any], limits: unpacker.Limits) -> UnpackError:

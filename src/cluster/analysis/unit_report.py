@@ -33,6 +33,7 @@ class LocalFacts:
         trusted_cas: short fingerprints of the CAs in rotation that are in its trust files on disk.
         presented_cas: short fingerprints of the CAs in rotation that signed its certificates.
         hung_restarts: how often its hung etcd was restarted within the last hour.
+        zone: its machine's availability zone, "" to keep the published one.
     """
 
     voters: KnownVoters
@@ -46,6 +47,7 @@ class LocalFacts:
     trusted_cas: tuple[str, ...] = ()
     presented_cas: tuple[str, ...] = ()
     hung_restarts: int = 0
+    zone: str = ""
 
 
 def describe_unit(
@@ -111,6 +113,7 @@ def describe_unit(
         "cut_off": known.cut_off,
         "fault": etcd.fault,
         "hung_restarts": known.hung_restarts,
+        "zone": known.zone or me.zone,
         "believes": me.believes if etcd.stale else known.trusted_cas,
     }
     now: dict[str, Any] = {**vars(me), **of_disk, **of_etcd}

@@ -160,6 +160,7 @@ class Unit:
         fault: what is wrong with its running member.
         hung_restarts: how often its hung etcd was restarted within the last hour.
         replay_failed: `failure` arose because archived changes could not be replayed.
+        zone: its machine's availability zone, "" if it has none or has not published it.
     """
 
     name: str
@@ -199,6 +200,7 @@ class Unit:
     fault: Fault = Fault.NONE
     hung_restarts: int = 0
     replay_failed: bool = False
+    zone: str = ""
 
 
 @dataclasses.dataclass(frozen=True)

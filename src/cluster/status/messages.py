@@ -9,7 +9,7 @@ from __future__ import annotations
 import datetime
 import enum
 
-from cluster.analysis import queries, quorum_loss, wording
+from cluster.analysis import queries, quorum_loss, wording, zones
 from cluster.ca import rotation
 from cluster.model import versions
 from cluster.model import view as view_model
@@ -19,6 +19,8 @@ from cluster.rules import alarms, bootstrap, join, leave, restore, stalls
 from cluster.status import degraded, reasons
 from cluster.upgrade import direct_switch, rollout
 
+CATCHING_UP = "Catching up as a learner"
+"""The hook adds the bytes received and the time left to this message."""
 _PASSES = 6
 """How many times a recovery reads or writes the survivor's database."""
 
@@ -405,7 +407,7 @@ def _check_joining(view: View) -> Status | None:
     if member is not None and not member.learner and view.disk.token is not None:
         return None
     if member is not None and view.disk.token is not None:
-        return State.JOINING, "Catching up as a learner"
+        return State.JOINING, CATCHING_UP
     if join.join_limit_reached(view):
         return _describe_stuck(view)
     if message := join.describe_release_wait(view):
@@ -434,6 +436,7 @@ def _describe_cluster(view: View) -> Status:
         f"Healthy with {len(view.etcd.members or ())} known peers",
         versions.outdated_warning(own.version) if own else "",
         *_version_mismatches(view),
+        zones.warning(view.etcd.members or (), view.units),
         *rotation.describe_progress(view),
         *rollout.status_notes(view),
     ]

@@ -16,7 +16,7 @@ from etcd.client.api import Client
 from machine import untrusted
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
 
 
 _KEY = re.compile(r"[a-z]([a-z0-9-]*[a-z0-9])?")
@@ -84,8 +84,8 @@ def query_endpoints(client: Client) -> Endpoints:
     return Endpoints(client.statuses(urls), version)
 
 
-def member_table(members: Sequence[Member]) -> str:
-    """Return a table like that of `etcdctl member list`."""
+def member_table(members: Sequence[Member], zones: Mapping[int, str] | None = None) -> str:
+    """Return a table like that of `etcdctl member list`, and each member's zone if any has one."""
     rows = [
         (
             f"{m.id:x}",
@@ -94,10 +94,11 @@ def member_table(members: Sequence[Member]) -> str:
             ",".join(m.peer_urls),
             ",".join(m.client_urls),
             str(m.learner).lower(),
+            *([zones.get(m.id, "")] if zones else []),
         )
         for m in members
     ]
-    return format_table(_MEMBER_COLUMNS, rows)
+    return format_table((*_MEMBER_COLUMNS, "ZONE") if zones else _MEMBER_COLUMNS, rows)
 
 
 def member_records(members: Sequence[Member]) -> list[dict[str, Any]]:

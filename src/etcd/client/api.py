@@ -128,9 +128,10 @@ class Client:
             else:
                 start, narrowed = end, narrowed.rstrip(b"\xff")[:-1]
 
-    def count(self, revision: int = 0) -> int:
-        """Return the number of keys at a revision (0 for now). etcd scans its whole index."""
-        return self._range(key=b"\0", range_end=b"\0", count_only=True, revision=revision).count
+    def count(self, revision: int = 0, prefix: str = "") -> int:
+        """Return the number of keys with a prefix at a revision (0 for now). etcd visits each."""
+        start, end = _bytes(prefix) or b"\0", _prefix_end(_bytes(prefix))
+        return self._range(key=start, range_end=end, count_only=True, revision=revision).count
 
     def has_revision(self, revision: int) -> bool:
         """Return whether a revision can still be read, that is, it has not been compacted."""

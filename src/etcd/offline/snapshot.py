@@ -13,6 +13,7 @@ import shutil
 from typing import TYPE_CHECKING, Any
 
 import errors
+import progress
 from cluster.analysis import queries
 from cluster.model import versions
 from etcd.client import snapshot_stream
@@ -236,7 +237,8 @@ def restore(
         command.append("--skip-hash-check")
     database = part / "member" / "snap" / "db"
     try:
-        etcdutl.run(command, f"{snapshot} cannot be restored", size)
+        with progress.file_phase("Restoring the database", database, size):
+            etcdutl.run(command, f"{snapshot} cannot be restored", size)
         if bump and not etcdutl.can_bump():
             bbolt_writer.bump_revision(database, bump)
         files.fsync_tree(part)
@@ -284,7 +286,9 @@ def restore_untrusted(
             f"--initial-advertise-peer-urls={peer_url}",
         ]  # fmt: skip
         failure = f"{snapshot.name} cannot be restored"
-        etcdutl.run(command, failure, size, descriptors=(folder, file.fileno()), outside=True)
+        database = files.descriptor_path(folder) / "data/member/snap/db"
+        with progress.file_phase("Restoring into a temporary etcd", database, size):
+            etcdutl.run(command, failure, size, descriptors=(folder, file.fileno()), outside=True)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -371,10 +375,11 @@ def _hash(path: pathlib.Path, size: int, hashed: bool) -> str:
     """Return the SHA-256 of the whole file, and check its trailing hash if it has one."""
     left = size - snapshot_stream.SNAPSHOT_HASH if hashed else size
     digest = hashlib.sha256()
-    with path.open("rb") as file:
+    with path.open("rb") as file, progress.phase("Checking the SHA-256", size) as phase:
         while left > 0 and (block := file.read(min(_CHUNK, left))):
             digest.update(block)
             left -= len(block)
+            phase.update(size - left)
         tail = file.read(snapshot_stream.SNAPSHOT_HASH) if hashed else b""
     if left > 0:
         raise errors.SnapshotError(f"{path} became shorter while it was read")
@@ -388,7 +393,8 @@ def _status(path: pathlib.Path) -> dict[str, Any]:
     """Return the output of `etcdutl snapshot status`, which reads every page."""
     command = [*etcdutl.program(), "snapshot", "status", str(path.absolute()), "--write-out=json"]
     try:
-        completed = etcdutl.run(command, f"Cannot check {path}", path.stat().st_size)
+        with progress.phase("Checking every page"):
+            completed = etcdutl.run(command, f"Cannot check {path}", path.stat().st_size)
     except errors.ToolError as error:
         if not error.output or temporary.is_resource_error(error.output):  # not the file's fault
             raise

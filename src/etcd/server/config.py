@@ -41,6 +41,7 @@ TLS_1_2 = "TLS1.2"
 TLS_1_3_FROM = {(3, 4): (3, 4, 25), (3, 5): (3, 5, 8)}
 """The first release of 3.4 and of 3.5 that has `tls-min-version`. Later versions all have it."""
 GiB = 1024**3
+_LEASE_CHECKPOINT_GATES = ("LeaseCheckpoint=true", "LeaseCheckpointPersist=true")
 
 
 class InitialClusterState(enum.Enum):
@@ -141,6 +142,7 @@ def render(config: Config, force_new_cluster: bool = False) -> str:
             f"InitialCorruptCheck={str(config.compare).lower()}",
             "CompactHashCheck=true",
             "StopGRPCServiceOnDefrag=true",
+            *(_LEASE_CHECKPOINT_GATES if config.lease_checkpoints else ()),
         ],
         "ciphers": CIPHERS,
         "own_gateway": GATEWAY_CERT_SINCE,

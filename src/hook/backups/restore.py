@@ -25,6 +25,7 @@ import urllib.parse
 from typing import TYPE_CHECKING
 
 import errors
+import progress
 from backup import create, keeper_files
 from backup.admin import operations
 from backup.remote.error_map import RemoteError
@@ -133,7 +134,7 @@ def save_snapshot(
                 )
             with _private_dir(parent_fd) as own:
                 info = _take_verified(client, files.descriptor_path(own) / name, directory / name)
-                files.chown_file(name, _home_owner(parent_fd), own)
+                files.chown_file(name, home_owner(parent_fd), own)
                 kept = _reserve_name(name, parent_fd)
                 os.rename(name, kept, src_dir_fd=own, dst_dir_fd=parent_fd)
             os.fsync(parent_fd)
@@ -166,7 +167,8 @@ def _reserve_name(name: str, parent_fd: int) -> str:
 def _take_verified(client: Client, path: pathlib.Path, shown: pathlib.Path) -> SnapshotInfo:
     """Take and verify a snapshot at `path`. Errors and the result refer to it as `shown`."""
     with _display_name(shown, path), create.snapshot_lock(wait=600.0):
-        taken = client.snapshot(path)
+        with progress.phase("Saving the snapshot", client.status().db_size) as phase:
+            taken = client.snapshot(path, progress=phase.update)
         info = snapshot.verify(path, sha256=taken.sha256)
     return dataclasses.replace(info, path=shown)
 
@@ -211,7 +213,7 @@ def _check_outside_data(root: DataRoot, directory: pathlib.Path) -> None:
             )
 
 
-def _home_owner(parent_fd: int) -> str | None:
+def home_owner(parent_fd: int) -> str | None:
     """Return the user ubuntu if an open directory is in that user's home, otherwise None."""
     with contextlib.suppress(KeyError):  # no such user: root keeps the file
         home = pathlib.Path(pwd.getpwnam(_LOGIN_USER).pw_dir)

@@ -306,7 +306,8 @@ def _assignments(raw: Raw, keys: Sequence[str]) -> str:
 
 
 def _fingerprint(raw: Raw) -> str:
-    text = json.dumps({key: raw.get(key) for key in ETCD})
+    off = [each.name for each in OPTIONS.values() if each.switch and not raw.get(each.name)]
+    text = json.dumps({key: raw.get(key) for key in ETCD if key not in off})
     return hashlib.sha256(text.encode()).hexdigest()[:16]
 
 
@@ -320,7 +321,9 @@ def _canonical(raw: Raw) -> Raw:
     for key, words in CHOICES.items():
         result[key] = _parse(raw, key, lambda text, words=words: choices.parse(text, words))
     for option in OPTIONS.values():
-        if normalize := option.normalize:
+        if option.switch:
+            result[option.name] = bool(raw.get(option.name))
+        elif normalize := option.normalize:
             result[option.name] = _parse(
                 raw, option.name, lambda text, f=normalize: f(text, result)
             )
@@ -329,10 +332,17 @@ def _canonical(raw: Raw) -> Raw:
 
 def _etcd_values(raw: Raw) -> dict[str, Any]:
     """Return the fields of `EtcdOptions` for options in canonical spelling."""
-    return {
-        field: _integer(raw, each.name) if each.limits else _parse(raw, each.name, each.convert)
-        for field, each in OPTIONS.items()
-    }
+
+    def value(option: etcd_options.Option) -> object:
+        if option.switch:
+            return raw[option.name]
+        return (
+            _integer(raw, option.name)
+            if option.limits
+            else _parse(raw, option.name, option.convert)
+        )
+
+    return {field: value(option) for field, option in OPTIONS.items()}
 
 
 def _text(raw: Raw, key: str) -> str:

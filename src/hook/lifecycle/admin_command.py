@@ -94,7 +94,7 @@ class AdminConfig:
         endpoints: client URLs, this unit's first.
         quota: the configured database quota, in bytes.
         member: the name of this unit's member.
-        units: the living units, with the peer URL and member ID of each.
+        units: the living units, with the peer URL, member ID and zone of each.
         progress: the progress of a restore or a recovery.
         published: the endpoints that clients are given.
     """
@@ -110,7 +110,7 @@ class AdminConfig:
     def from_node(cls, node: Node) -> AdminConfig:
         """Return the configuration for the cluster's current state."""
         units = (
-            Unit(u.name, peer_url=u.peer_url, member_id=u.member_id)
+            Unit(u.name, peer_url=u.peer_url, member_id=u.member_id, zone=u.zone)
             for u in node.peers.units()
             if u.alive
         )

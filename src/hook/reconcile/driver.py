@@ -15,7 +15,7 @@ from cluster.model.view import Failure
 from cluster.plan import Plan, State
 from etcd.release import install
 from hook.backups import restore
-from hook.context import config_rollout
+from hook.context import config_rollout, progress_status
 from machine import systemd
 
 if TYPE_CHECKING:
@@ -121,7 +121,8 @@ class Reconciler:
         last_started = node.state.me.last_started
         boundary("before", step)
         try:
-            self._executor.do(step)
+            with progress_status.reporting(self._unit):
+                self._executor.do(step)
         except (errors.EtcdError, OSError) as error:
             log.warning("Step %s failed: %s", type(step).__name__, error)
             if node.root.inspect_disk().token is None:

@@ -10,6 +10,7 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
+import progress
 from cluster.model import steps
 from cluster.model.view import Failure, RestartLock, Service
 from etcd.admin import hash_check
@@ -22,7 +23,7 @@ from etcd.server.config import InitialClusterState
 from hook.backups import archive_tail, restore
 from hook.context import config_rollout
 from hook.lifecycle import release_transfer, upgrade
-from hook.reconcile import hung_restarts, observe
+from hook.reconcile import hung_restarts, join_progress, observe
 from machine import files
 
 if TYPE_CHECKING:
@@ -142,7 +143,10 @@ class Executor:
     @do.register
     def _(self, step: steps.CatchUp) -> None:
         until = time.monotonic() + START_WAIT
-        with self._node.client(others=True) as client:
+        with (
+            self._node.client(others=True) as client,
+            progress.relay(lambda: join_progress.report(self._node)),
+        ):
             member = client.members().by_url(step.peer_url)
             if member is None:
                 raise errors.NoSuchMemberError(f"no member has the peer URL {step.peer_url}")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import os
 import time
 from typing import TYPE_CHECKING
 
@@ -12,6 +13,7 @@ from etcd.client import connected
 from hook.certificates import trust_state
 from hook.context import configurator
 from hook.reconcile import hung_restarts
+from machine import untrusted
 
 if TYPE_CHECKING:
     from cluster.model.view import Disk, Etcd, Releases
@@ -52,6 +54,7 @@ def publish_unit_state(node: Node, etcd: Etcd, disk: Disk, releases: Releases) -
             trusted_cas=trust_state.trusted_cas(node.certificates, rotations),
             presented_cas=trust_state.signing_cas(node.certificates, rotations),
             hung_restarts=hung_restarts.count(),
+            zone=untrusted.printable(os.environ.get("JUJU_AVAILABILITY_ZONE", ""), 100),
         ),
         committed=committed,
         proposal=proposal,

@@ -38,6 +38,7 @@ BOUNDS = {
         **HIGH,
         "log_level": LOG_LEVELS[-1],
         "auto_compaction_retention": f"{LONGEST}h",
+        "lease_checkpoints": True,
     },
     "hours": {
         "log_level": LOG_LEVELS[1],
@@ -69,7 +70,7 @@ def test_idle_watch_gets_progress(cluster):
 
 def test_etcd_knows_every_rendered_option(cluster, etcd):
     """etcd passes over what it does not know in its file, without a word."""
-    lines = etcd_config.render(cluster.node().config).splitlines()
+    lines = etcd_config.render(cluster.node(lease_checkpoints=True).config).splitlines()
     names = [line.partition(":")[0] for line in lines if line[:1].isalpha() and ":" in line]
     names = [name for name in names if not name.endswith("-transport-security")]
     assert len(names) > 15

@@ -266,6 +266,8 @@ def params(action: str, folder: pathlib.Path) -> list[dict[str, Any]]:
             {"domain": "client"},
             {"domain": "peer", "confirm": True},
         ],
+        "report": [{"target": str(folder)}],
+        "debug": [{"target": "relative"}],
         "usage": [{"sample": 0}],
         "member-list": [{}, {"format": "json"}],
         "endpoint-status": [{}, {"format": "json"}],

@@ -273,3 +273,10 @@ def test_multiline_retention_reaches_keeper():
     found = Settings.parse({**DEFAULTS, "backup-retention": "last=24\nage=90d\n"})
     told = keeper_config.told(retention=found.backup_retention)
     assert keeper_files.Config.from_json(told.to_json()).retention == "last=24 age=90d"
+
+
+def test_lease_checkpoints_change_fingerprint_only_when_on():
+    """Units of a revision without the option compare the fingerprint during a refresh."""
+    off, on = (Settings.parse({**DEFAULTS, "lease-checkpoints": each}) for each in (False, True))
+    assert (off.lease_checkpoints, on.lease_checkpoints) == (False, True)
+    assert on.fingerprint != off.fingerprint == "1917172c64ffbb87"
