@@ -68,7 +68,7 @@ class KnownPeers:
         """Read the file. Return None if it is missing or malformed.
 
         Raises:
-            errors.UnreadError: the file exists but cannot be read. It must not be treated as
+            errors.UnreadableError: the file exists but cannot be read. It must not be treated as
                 missing, because it is the only record of former members.
         """
         try:

@@ -70,7 +70,7 @@ class Peers:
     dying: bool = False
     upgraded: Upgrade | None = None
     last_restore: Generation | None = None
-    place: tuple[str, str, str] = ("etcd", "prod", "01234567-89ab")
+    identity: tuple[str, str, str] = ("etcd", "prod", "01234567-89ab")
 
     def generation(self) -> Generation | None:
         return self.record
@@ -99,10 +99,10 @@ class Peers:
             self.free[key] = value
         return self.free != before
 
-    def turn(self) -> RestartLock:
+    def restart_lock(self) -> RestartLock:
         return self.granted
 
-    def set_turn(self, turn: RestartLock) -> bool:
+    def set_restart_lock(self, turn: RestartLock) -> bool:
         changed, self.granted = turn != self.granted, turn
         return changed
 
@@ -132,7 +132,7 @@ class Peers:
     def planned(self) -> int:
         return sum(unit.alive for unit in self.units())
 
-    def look_again(self) -> None:
+    def refresh_units(self) -> None:
         """Do nothing, because this fake has no cache."""
 
     def addresses(self) -> network.Addresses:
@@ -182,5 +182,5 @@ def made(
 
 def executor(node: Node) -> Executor:
     """Return an executor for a unit that has no remote and no certificates."""
-    keyring: Any = types.SimpleNamespace(announce=lambda: None)
+    keyring: Any = types.SimpleNamespace(announce_generation=lambda: None)
     return Executor(node, EtcdConfigurator(node), Backups(node, selection.OFF, "here"), keyring)

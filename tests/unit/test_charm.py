@@ -335,7 +335,7 @@ def test_lost_leadership_fails_hook(context: testing.Context, monkeypatch: pytes
     def lost(_: Peers) -> None:
         raise LeadershipLostError("another unit may have led")
 
-    monkeypatch.setattr(Peers, "check_lead", lost)
+    monkeypatch.setattr(Peers, "check_leadership", lost)
     with pytest.raises(testing.errors.UncaughtCharmError, match="another unit may have led"):
         context.run(context.on.config_changed(), state(leader=True))
 
@@ -353,7 +353,7 @@ def test_full_disk_does_not_fail_hook(context: testing.Context, monkeypatch: pyt
 
 def test_keeper_config_has_units_and_port(context: testing.Context):
     with context(context.on.update_status(), state(config={"metrics-port": 9381})) as manager:
-        told = manager.charm.backups(manager.charm.node())._keeper_config()
+        told = manager.charm.build_backups(manager.charm.build_node())._keeper_config()
     assert told.units == 3
     assert told.metrics_port == 9381
     assert keeper_files.Config.from_json(told.to_json()) == told

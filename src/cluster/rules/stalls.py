@@ -54,7 +54,7 @@ def restart_hung(view: View) -> Steps | None:
 
     A hung member may still acknowledge raft entries, so the others must be able to spare it.
     Without a quorum there is no restart lock. The restart then waits until the cluster has served
-    no reads for `Policy.answer_wait`.
+    no reads for `Policy.quorum_wait`.
     """
     own = queries.own_unit(view)
     if not view.ready or not needs_restart(view, own):

@@ -23,9 +23,9 @@ class UndecidedError(errors.EtcdError):
 def identify_corrupt_members(client: Client) -> tuple[Member, ...]:
     """Raise a CORRUPT alarm for each member that differs from the majority, and return them.
 
-    Call this while the alarm `view.UNNAMED` is active. That alarm blocks writes, so all members
-    with correct data have the same revision and hash. It is disarmed on success. The result is
-    empty if all members agree.
+    Call this while the alarm `view.UNATTRIBUTED_CORRUPT` is active. That alarm blocks writes, so
+    all members with correct data have the same revision and hash. It is disarmed on success. The
+    result is empty if all members agree.
 
     Raises:
         UndecidedError: no majority agrees, or the responding members agree but one is missing.

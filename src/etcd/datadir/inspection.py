@@ -89,7 +89,7 @@ def read_facts(data_dir: pathlib.Path) -> DiskFacts | None:
 
     Raises:
         errors.DataError: the WAL or the database cannot be read.
-        errors.UnreadError: the machine lacks the resources to read them.
+        errors.UnreadableError: the machine lacks the resources to read them.
     """
     database = _database(data_dir)
     try:
@@ -105,7 +105,7 @@ def read_database_facts(data_dir: pathlib.Path) -> DiskFacts:
     """Return what the database file alone holds; all zeros if it cannot be read.
 
     Raises:
-        errors.UnreadError: the machine lacks the resources to read it.
+        errors.UnreadableError: the machine lacks the resources to read it.
     """
     try:
         return DiskFacts(0, 0, _revision(_database(data_dir)), database_size(data_dir))

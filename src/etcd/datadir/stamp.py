@@ -75,7 +75,7 @@ def read_stamp(folder: pathlib.Path) -> Stamp:
 
     Raises:
         errors.DataError: the stamp is missing or malformed, so the data will be moved aside.
-        errors.UnreadError: the stamp is temporarily unreadable, so the data must stay in place.
+        errors.UnreadableError: the stamp is temporarily unreadable, so the data must be kept.
     """
     try:
         return Stamp.from_json(files.read(folder / STAMP_FILE))

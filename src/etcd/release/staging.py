@@ -218,7 +218,7 @@ def _linked_release(link: pathlib.Path) -> str:
     """Return the name of the release that a link points to, or "" if there is no link.
 
     Raises:
-        errors.UnreadError: the link cannot be read. Returning "" would get its release removed.
+        errors.UnreadableError: the link cannot be read. Returning "" would delete its release.
     """
     try:
         return pathlib.Path(os.readlink(link)).name.removeprefix("etcd-")

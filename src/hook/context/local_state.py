@@ -97,8 +97,8 @@ class LocalState:
         `restarted` the last one under which etcd was really restarted.
 
         Raises:
-            errors.UnreadError: the file cannot be read now. It must not be treated as empty: the
-                next update would overwrite it, and the unit could bootstrap a generation twice.
+            errors.UnreadableError: the file cannot be read now. It must not be treated as empty:
+                an update would overwrite it, and the unit could bootstrap a generation twice.
         """
         try:
             return dict(json.loads(self._counters.read_text()))
@@ -140,7 +140,7 @@ class LocalState:
         Raises:
             errors.DataError: the storage was mounted before, and did not return within
                 `MOUNT_WAIT`.
-            errors.UnreadError: the record of earlier mounts cannot be read now.
+            errors.UnreadableError: the record of earlier mounts cannot be read now.
         """
         until = time.monotonic() + (0 if _read_path(MISSING_MOUNT_FILE) == place else MOUNT_WAIT)
         while not files.is_mount(place):

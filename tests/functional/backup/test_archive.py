@@ -191,12 +191,12 @@ def test_both_rebuild_methods_give_exact_data(
         known[online.revision()] = (state(online), time.time())
         time.sleep(0.05)
     keeper.until(lambda s: s.stored >= max(known))
-    rolled = scene.own.moments()
+    rolled = scene.own.recovery_points()
     scene.write(3)
     later = scene.back_up()
     revision = random.choice(sorted(known)[2:])  # there are two changes before it
     expected, at = known[revision]
-    way = rolled.way(revision)
+    way = rolled.plan_rebuild(revision)
     assert way.segments and scene.restored(way) == expected
     assert scene.restored(RebuildPlan(revision, later)) == expected
     named = datetime.datetime.fromtimestamp(at, datetime.timezone.utc).isoformat()
@@ -221,7 +221,7 @@ def test_truncation_keeps_ttl_of_expired_lease(
     keeper.until(lambda s: s.stored >= revision)
     online.revoke(lease)
     way = RebuildPlan(revision, scene.back_up())
-    assert scene.restored(way, lambda restored: restored.granted(lease)) == 7200
+    assert scene.restored(way, lambda restored: restored.granted_ttl(lease)) == 7200
 
 
 def test_killed_archiver_and_outage_lose_nothing(three, s3_server, bucket, proxy, tmp_path):
@@ -279,12 +279,12 @@ def test_compaction_gap_is_reported(scene, monkeypatch):
     after = scene.write(5)
     unit.until(lambda s: s.stored >= after)
     later = scene.back_up()
-    found = scene.own.moments()
+    found = scene.own.recovery_points()
     before, now = found.windows
     assert (before.last, now.first) == (last, lost) and now.last >= later.revision
     with pytest.raises(RecoveryPointError, match=f"revision {lost - 1} cannot be restored"):
-        found.way(lost - 1)
-    assert scene.restored(found.way(last))[b"/4"][2] == last
+        found.plan_rebuild(lost - 1)
+    assert scene.restored(found.plan_rebuild(last))[b"/4"][2] == last
 
 
 def test_user_exists_only_after_creation(scene, tmp_path):
@@ -375,9 +375,10 @@ def test_hash_check_rejects_tampered_segment(scene, tmp_path):
     unit.until(lambda s: s.stored >= last)
     proven = unit.prove(scene.back_up())
     assert (
-        proven.archive_proven_at and scene.own.moments().listing.newest_archive_verified == proven
+        proven.archive_proven_at
+        and scene.own.recovery_points().listing.newest_archive_verified == proven
     )
-    way = scene.own.moments().plan_roll_forward(last, base.cluster_id)
+    way = scene.own.recovery_points().plan_roll_forward(last, base.cluster_id)
     assert way and scene.restored(way)[b"/told"][0] == value
     recorded = scene.own.archive()
     (tmp_path / "seen").mkdir()
@@ -391,7 +392,7 @@ def test_hash_check_rejects_tampered_segment(scene, tmp_path):
         changed = dataclasses.replace(held, digest=hashlib.sha256(forged).hexdigest()[:32])
         recorded.remote.put(path, changed.name)
     with pytest.raises(RemoteError, match="does not match the cluster's hash"):
-        scene.restored(scene.own.moments().plan_roll_forward(last, base.cluster_id))
+        scene.restored(scene.own.recovery_points().plan_roll_forward(last, base.cluster_id))
     with pytest.raises(VerificationError, match="does not match the cluster's hash") as refused:
         unit.prove(proven)
     assert verifier.is_backup_at_fault(refused.value)
@@ -408,9 +409,9 @@ def test_pruning_keeps_recent_points(scene):
     time.sleep(1.5)
     last = scene.write(5)
     unit.until(lambda s: s.stored >= last)
-    found = scene.own.moments()
-    unit.thin(found.listing, since=time.time() - old)
-    left = scene.own.moments()
-    assert unit.archiving.needed == {middle.id}
+    found = scene.own.recovery_points()
+    unit.prune(found.listing, since=time.time() - old)
+    left = scene.own.recovery_points()
+    assert unit.archiving.needed_backups == {middle.id}
     assert 0 < len(left.segments) < len(found.segments)
-    assert scene.restored(left.way(last)) == state(online)
+    assert scene.restored(left.plan_rebuild(last)) == state(online)

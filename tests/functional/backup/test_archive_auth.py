@@ -66,7 +66,7 @@ def test_restore_to_revision_keeps_auth_enabled(site):
     revision = site.online.put("/secret", "x")
     site.wait_archived(revision)
 
-    explicit, _ = site.backups.moment(revision, "")
+    explicit, _ = site.backups.select_point_in_time(revision, "")
     automatic, _ = site.backups.find_recovery_source()
 
     for detail in (explicit, automatic):
@@ -127,7 +127,7 @@ def test_restore_to_revision_keeps_user_deleted_in_same_segment(site):
     site.wait_archived(later)
     site.back_up()
 
-    detail, _ = site.backups.moment(revision, "")
+    detail, _ = site.backups.select_point_in_time(revision, "")
 
     assert stored_auth(site.snapshot_of(detail)) == (False, [b"alice"])
 
@@ -141,4 +141,4 @@ def test_time_after_end_of_archive_names_last_archived_revision(site):
     time.sleep(1.0)
 
     with pytest.raises(operations.BackupError, match=f"pass revision {last} "):
-        site.backups.moment(0, "0s")
+        site.backups.select_point_in_time(0, "0s")

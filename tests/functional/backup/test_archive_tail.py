@@ -80,12 +80,14 @@ def test_tail_of_replaced_cluster_is_restorable(site):
 
     archive_tail.archive_tail(kept, site.folder / "keeper.json")
 
-    restored = site.snapshot_of(site.backups.moment(last, "")[0])
+    restored = site.snapshot_of(site.backups.select_point_in_time(last, "")[0])
     for name in (b"key", b"lease"):
         assert bucket(restored, name) == bucket(kept.path / "etcd/member/snap/db", name)
-    segments = site.operations.moments().segments
+    segments = site.operations.recovery_points().segments
     archive_tail.archive_tail(kept, site.folder / "keeper.json")
-    assert site.operations.moments().segments == segments, "a second unit has nothing to add"
+    assert site.operations.recovery_points().segments == segments, (
+        "a second unit has nothing to add"
+    )
 
 
 @pytest.mark.slow
@@ -103,7 +105,7 @@ def test_tail_waits_in_outbox_while_remote_is_down(site, tmp_path):
     (tmp_path / "away").rename(tmp_path / "disk")
     site.archiving.upload_leftovers(site.config)
     archive_site.wait_until(lambda: not list(outbox.FOLDER.glob("*/*.seg")))
-    assert site.snapshot_of(site.backups.moment(last, "")[0]).exists()
+    assert site.snapshot_of(site.backups.select_point_in_time(last, "")[0]).exists()
 
 
 @pytest.mark.slow
@@ -127,11 +129,11 @@ def test_archiver_catches_up_on_large_writes_in_bounded_memory(site):
     base, value = site.back_up(), os.urandom(500 << 10)
     last = [site.online.put(f"/large/{number}", value) for number in range(200)][-1]
 
-    site.archiving.follow(site.config, base)
+    site.archiving.ensure(site.config, base)
     status = site.wait_for(lambda status: status.stored >= last or status.gap)
 
     memory = pathlib.Path(f"/proc/{site.archiving._process.pid}/status").read_text()
     peak = int(re.search(r"VmHWM:\s+(\d+) kB", memory)[1]) << 10
     assert not status.gap and last_restorable(site) == last
     assert peak < 150 << 20, f"{peak >> 20} MiB for a backlog of 98 MiB"
-    assert max(s.size for s in site.operations.moments().segments) < 32 << 20
+    assert max(s.size for s in site.operations.recovery_points().segments) < 32 << 20

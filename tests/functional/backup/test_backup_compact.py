@@ -99,6 +99,6 @@ def test_unparsable_database_is_stored_whole(etcd, s3, tmp_path, monkeypatch):
 
 def test_mismatching_compact_copy_is_discarded(etcd, s3, tmp_path, monkeypatch):
     checksums = iter((1, 2))
-    monkeypatch.setattr(create.etcd_snapshot, "examine", lambda _: next(checksums))
+    monkeypatch.setattr(create.etcd_snapshot, "check_pages", lambda _: next(checksums))
     manifest = take(etcd, s3, tmp_path, compact=True)
     assert manifest.size == manifest.database_size

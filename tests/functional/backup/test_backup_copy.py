@@ -69,9 +69,9 @@ def test_secondary_failures_cost_no_backup(unit, etcd, s3, copy, odd, own):
     odd.refusals = [store_proxy.Refusal("PUT", 507, "InsufficientStorage", "no space left")]
     second = take(unit, etcd, s3, "while the second remote is full")
     failed = unit.until(lambda s: s.copy_error and s.proven == second)
-    assert (failed.error, failed.failures, failed.trouble(time.time())) == ("", 0, "")
-    assert "backups are not copied (newest copy" in failed.words(time.time())
-    assert own.moments().listing.copy_state(second) == "no"
+    assert (failed.error, failed.failures, failed.problem_message(time.time())) == ("", 0, "")
+    assert "backups are not copied (newest copy" in failed.summary(time.time())
+    assert own.recovery_points().listing.copy_state(second) == "no"
 
     odd.refusals = []
     well = unit.until(lambda s: s.copies == 2)
@@ -83,7 +83,7 @@ def test_secondary_failures_cost_no_backup(unit, etcd, s3, copy, odd, own):
     third = take(unit, etcd, s3, "the only one that is to stay")
     locked = unit.until(lambda s: s.copies == 3)
     assert locked.copy_error == ""
-    listing = dataclasses.replace(own, retention="last=1").moments().listing
+    listing = dataclasses.replace(own, retention="last=1").recovery_points().listing
     assert {m.id: listing.copy_state(m.id) for m in listing.manifests} == {
         third: "yes",
         second: "locked",
@@ -99,7 +99,7 @@ def test_secondary_only_backups_are_found_by_id(unit, s3, copy, own, s3_server, 
     first = s3.child("here/snapshots")
     for entry in first.list():
         first.delete(entry.name)
-    assert own.moments().listing.copy_state(made) == "only"
+    assert own.recovery_points().listing.copy_state(made) == "only"
     manifest, found = own.verify(made[-6:])
     assert manifest.id == made and found.matched is True
 
@@ -113,7 +113,7 @@ def test_secondary_only_backups_are_found_by_id(unit, s3, copy, own, s3_server, 
 
     lost = rclone.Remote(parts.s3_settings(bucket, parts.port(), s3_server.ca))
     alone = dataclasses.replace(own, remote=lost)
-    listing = alone.moments().listing
+    listing = alone.recovery_points().listing
     assert [m.id for m in listing.manifests] == [made]
     assert "only copies are listed" in listing.problems[0]
     with pytest.raises(operations.BackupError, match="list-backups"):

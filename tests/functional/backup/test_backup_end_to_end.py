@@ -419,7 +419,7 @@ from machine import processes
 processes.WORKER, processes.PATH = "nobody", {path!r}
 from backup import verify
 left = pathlib.Path({folder!r})
-found = verify.prove(pathlib.Path({snapshot!r}), left)
+found = verify.verify_snapshot(pathlib.Path({snapshot!r}), left)
 print(found.revision, found.memory > 0, left.exists())
 """
 

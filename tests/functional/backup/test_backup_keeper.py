@@ -101,7 +101,7 @@ def test_backups_are_taken_and_verified(unit, etcd, remote, monkeypatch):
     (manifest,) = Catalog(remote, "here").read().manifests
     assert manifest.proven_at and manifest.hash and manifest.keys
     assert manifest.taken_by == "etcd/0"
-    assert "newest proven" in proven.words(time.time())
+    assert "newest verified" in proven.summary(time.time())
     assert not list((unit.folder / "work").rglob("keeper/*"))
 
 
@@ -110,14 +110,14 @@ def test_foreign_election_key_is_taken_over(unit, etcd):
         client.put(election.KEY, "ghost")
     status = unit.until(lambda s: s.newest)
     assert status.role == "holder"
-    assert "a client wrote 'ghost' to the keeper's key" in status.words(time.time())
+    assert "a client wrote 'ghost' to the keeper's key" in status.summary(time.time())
 
 
 def test_unchanged_cluster_skips_backup(unit, etcd):
     first = unit.until(lambda s: s.newest)
     skipped = unit.until(lambda s: s.unchanged_at)
     assert skipped.newest == first.newest
-    assert skipped.trouble(time.time()) == ""
+    assert skipped.problem_message(time.time()) == ""
     write(etcd, "new")
     assert unit.until(lambda s: s.newest != first.newest).count == 2
 
@@ -126,7 +126,7 @@ def test_other_units_know_of_skipped_backup(unit, etcd, tmp_path):
     first = unit.until(lambda s: s.newest)
     other = Unit(etcd, tmp_path, 1)
     try:
-        with unit.keeper._election.holding():
+        with unit.keeper._election.keep_alive():
             skipped = other.until(lambda s: s.unchanged_at)
         assert skipped.role == "candidate" and skipped.newest == first.newest
         assert skipped.problem_message(time.time()) == ""
@@ -175,12 +175,12 @@ def test_retention_deletes_old_backups(unit, etcd, remote):
 def test_broken_remote_retries_and_wakes_charm(unit, etcd, tmp_path, monkeypatch):
     monkeypatch.setattr(schedule, "_RETRY", (0.2, 0.2))
     first = unit.until(lambda s: s.newest)
-    assert first.trouble(time.time()) == "" and unit.woken == 0
+    assert first.problem_message(time.time()) == "" and unit.woken == 0
     (tmp_path / "disk").rename(tmp_path / "away")
     (tmp_path / "disk").write_text("in the way")
     write(etcd, "while broken")
     failed = unit.until(lambda s: s.failures >= 3)
-    assert failed.error and "Backups fail" in failed.trouble(time.time())
+    assert failed.error and "Backups are failing" in failed.problem_message(time.time())
     assert unit.woken == 1
     (tmp_path / "disk").unlink()
     (tmp_path / "away").rename(tmp_path / "disk")
@@ -196,7 +196,7 @@ def test_failed_verification_is_reported(unit, monkeypatch):
     unit.until(lambda s: s.newest)
     unit.write(dataclasses.replace(unit.config, interval=3600.0))
     status = unit.until(lambda s: s.proof_error)
-    assert "not proven" in status.trouble(time.time()) and status.proven == ""
+    assert "failed verification" in status.problem_message(time.time()) and status.proven == ""
 
 
 def test_stuck_verification_delays_no_backup(unit, etcd, monkeypatch):
@@ -226,13 +226,13 @@ def test_full_disk_does_not_blame_backup(unit, monkeypatch):
     unit.until(lambda s: s.newest)
     unit.write(dataclasses.replace(unit.config, interval=3600.0))
     status = unit.until(lambda s: s.hindered)
-    assert status.proof_error == "" and status.trouble(time.time()) == ""
-    assert "the last proof could not be made: the disk is full" in status.words(time.time())
+    assert status.proof_error == "" and status.problem_message(time.time()) == ""
+    assert "the last proof could not be made: the disk is full" in status.summary(time.time())
 
 
 def test_future_backup_is_reported(unit, etcd, remote):
     first = unit.until(lambda s: s.newest)
-    assert not unit.keeper._verifier.reads, "a proof would write the manifest anew"
+    assert not unit.keeper._verifier.backups_in_use, "a proof would write the manifest anew"
     backups = Catalog(remote, "here")
     (manifest,) = backups.read().manifests
     late = time.time() + 30 * 86400
@@ -241,7 +241,7 @@ def test_future_backup_is_reported(unit, etcd, remote):
     unit.keeper._listed = 0.0
     write(etcd, "after the wrong clock")
     status = unit.until(lambda s: s.newest != first.newest)
-    assert abs(status.newest_at - time.time()) < 60 and status.trouble(time.time()) == ""
+    assert abs(status.newest_at - time.time()) < 60 and status.problem_message(time.time()) == ""
     assert any("the clock of etcd/7 was wrong" in problem for problem in status.problems)
     skipped = unit.until(lambda s: s.unchanged_at)
     assert skipped.newest == status.newest
@@ -280,16 +280,16 @@ def test_foreign_folder_is_only_read(unit, etcd, remote):
     write(etcd, "never stored there")
     for _ in range(3):
         assert unit.step().newest == ""
-    assert "belongs to application etcd of model stage" in status.trouble(time.time())
-    assert "create-backup take-over=true" in status.trouble(time.time())
+    assert "belongs to application etcd of model stage" in status.problem_message(time.time())
+    assert "create-backup take-over=true" in status.problem_message(time.time())
     assert backups.read() == Listing((), owner=theirs, has_owner_file=True, store_time=ANY)
-    backups.write_owner(told.claimant.owner(0))  # as `take-over` does
+    backups.write_owner(told.claimant.to_owner(0))  # as `take-over` does
     unit.keeper._listed = 0.0
     taken = unit.until(lambda s: s.newest)
     assert taken.foreign == ""
     with etcd.client() as online:
         cluster_id = online.members().cluster_id
-    assert backups.read().owner == told.claimant.owner(cluster_id)
+    assert backups.read().owner == told.claimant.to_owner(cluster_id)
 
 
 def test_verified_manifest_stays_signed(unit, remote, monkeypatch):
@@ -333,15 +333,15 @@ def test_refused_deletes_are_reported(unit, etcd, monkeypatch, kind, told):
         status = unit.until(lambda s, count=count: s.count == count)
     status = unit.until(lambda s: s.overdue)
     assert status.error == "" and status.failures == 0
-    assert status.trouble(time.time()) == told
-    assert "backups stay that backup-retention does not keep" in status.words(time.time())
+    assert status.problem_message(time.time()) == told
+    assert "backups are past backup-retention" in status.summary(time.time())
 
 
 def test_off_without_remote_or_interval(unit):
     unit.until(lambda s: s.newest)
     unit.write(dataclasses.replace(unit.config, interval=0.0))
     assert unit.step().role == "off"
-    assert unit.step().trouble(time.time() + 1e6) == ""
+    assert unit.step().problem_message(time.time() + 1e6) == ""
     (unit.folder / "keeper.json").unlink()
     assert unit.step().role == "off"
 
@@ -357,7 +357,7 @@ def test_blocked_clients_pause_backups(unit):
     unit.closed = True
     told = unit.step()
     assert (told.role, told.failures, unit.woken) == ("blind", 0, 0)
-    assert "until the restore is confirmed" in told.error and not told.trouble(time.time())
+    assert "until the restore is confirmed" in told.error and not told.problem_message(time.time())
     unit.closed = False
     told = unit.step()
     assert (told.role, told.error) == ("holder", "")

@@ -36,7 +36,7 @@ processes.PATH = os.environ["PATH"]
 election.TTL = 2
 folder = pathlib.Path(sys.argv[1])
 names = ("keeper.json", "status.json", "cache", "lock")
-made = scheduler.Keeper(*(folder / name for name in names))
+made = scheduler.BackupScheduler(*(folder / name for name in names))
 while True:
     time.sleep(min(made.step(), 0.2))
 """

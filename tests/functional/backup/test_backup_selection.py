@@ -93,21 +93,21 @@ def test_failing_new_remote_still_updates_endpoints(unit, works, fails):
     unit.endpoints = (*unit.endpoints, "https://198.18.0.2:2379")
     problem = unit.settle(fails)
     assert problem is not None and not problem.waiting
-    assert problem.sentence.startswith("Backups still go to the previous remote")
+    assert problem.message.startswith("Backups still go to the previous remote")
     assert unit.remote == works.settings and unit.chosen == fails.settings
     assert unit.config.endpoints == unit.endpoints
 
 
 def test_failing_first_remote_is_not_used(unit, fails):
     problem = unit.settle(fails)
-    assert problem is not None and problem.sentence.startswith("Backups are not running: ")
+    assert problem is not None and problem.message.startswith("Backups are not running: ")
     assert unit.remote is None and unit.config.endpoints == unit.endpoints
 
 
 def test_current_remote_is_kept_after_a_failed_check(unit, fails):
     unit.remote = fails.settings
     problem = unit.settle(fails)
-    assert problem is not None and problem.sentence.startswith("Backups are not running: ")
+    assert problem is not None and problem.message.startswith("Backups are not running: ")
     assert unit.remote == fails.settings
 
 
@@ -121,7 +121,7 @@ def test_unreadable_secret_keeps_backups_running(unit, works):
     unit.settle(works)
     unread = selection.choose(selection.OFF, "x:y", "")
     problem = unit.settle(unread)
-    assert problem is not None and not problem.waiting and "cannot be read" in problem.sentence
+    assert problem is not None and not problem.waiting and "cannot be read" in problem.message
     assert unit.remote == works.settings
 
 

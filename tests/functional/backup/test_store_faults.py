@@ -86,7 +86,7 @@ def test_sftp_failed_listing_is_an_error(sftp, odd, backups):
 def test_sftp_missing_key_file_is_an_error(sftp, backups, tmp_path):
     (tmp_path / "id").unlink()
     assert failure_of(Catalog(sftp, "here").read).kind is Kind.CONFIG
-    assert failure_of(sftp.refuse_unseen).kind is Kind.CONFIG
+    assert failure_of(sftp.check_visible).kind is Kind.CONFIG
 
 
 @slow

@@ -69,7 +69,7 @@ def test_negative_lease_id_can_be_looked_up(cluster):
     stream = WatchStream(online.endpoints[0], cluster.tls, 2)
     (change,) = next(filter(None, map(chain.decode_next, stream)))
     stream.close()
-    assert online.granted(change.lease) == online.granted(-5) == 600
+    assert online.granted_ttl(change.lease) == online.granted_ttl(-5) == 600
 
 
 def test_election_moves_when_a_lease_ends(cluster):
@@ -82,7 +82,7 @@ def test_election_moves_when_a_lease_ends(cluster):
     assert not second.campaign()
     assert second.holder() == "etcd/0"
     lease = online.get("holder").lease
-    assert online.granted(lease) == 15
+    assert online.granted_ttl(lease) == 15
     online.revoke(lease)  # as etcd does when its seconds are over
     assert second.campaign() and second.holder() == "etcd/1"
     assert not first.campaign()

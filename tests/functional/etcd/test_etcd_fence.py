@@ -133,7 +133,7 @@ def test_old_majority_stops_for_later_generation(members, cluster, tmp_path, rot
         )  # fmt: skip
         roots[index] = root
     until = time.monotonic() + waiting.NEVER
-    while any(guard.look() != fencing.NORMAL_INTERVAL for guard in guards):
+    while any(guard.check() != fencing.NORMAL_INTERVAL for guard in guards):
         assert time.monotonic() < until, "all take part"
         time.sleep(0.2)
     assert all(node.process for node in old)
@@ -152,10 +152,10 @@ def test_old_majority_stops_for_later_generation(members, cluster, tmp_path, rot
     while any(old[index].process for index in (1, 2)):
         assert time.monotonic() < until, "the old majority is to stop"
         for guard in guards:
-            guard.look()
+            guard.check()
         time.sleep(0.2)
     for root in roots.values():
-        found = root.fenced()
+        found = root.read_fence()
         assert found is not None
         assert (found.number, found.where) == (2, survivor)
     with pytest.raises(errors.EtcdError):

@@ -192,7 +192,7 @@ def test_port_change_is_applied(cluster, exporter):
     (port,) = etcd_cluster.free_ports(1)
     text = exporter._config.read_text().replace(str(before), str(port))
     exporter._config.write_text(text)
-    exporter.follow()
+    exporter.apply_config()
     assert scrape(exporter)[0] == 200
     with pytest.raises(OSError):
         socket.create_connection(("127.0.0.1", before), timeout=5)
@@ -203,7 +203,7 @@ def test_busy_port_is_retried(cluster, exporter, caplog):
     text = exporter._config.read_text().replace(str(port_of(exporter)), str(port))
     with socket.create_server(("127.0.0.1", port)), caplog.at_level("INFO"):
         exporter._config.write_text(text)
-        exporter.follow()
+        exporter.apply_config()
     assert "cannot serve metrics" in caplog.text
-    exporter.follow()
+    exporter.apply_config()
     assert scrape(exporter)[0] == 200

@@ -213,7 +213,7 @@ def test_special_file_reads_as_damaged_data(root, name, kind):
     assert other_user.run("mkdir", "-p", path.parent) == ""
     plant = ["mkfifo", path] if kind == "pipe" else [*other_user.LINK, "/dev/zero", path]
     assert other_user.run(*plant) == ""
-    disk = root.disk(facts=True)
+    disk = root.inspect_disk(facts=True)
     assert disk.token == ONE.token and "cannot be read" in disk.broken
 
 
@@ -223,8 +223,8 @@ def test_move_retained_rejects_special_files(at, root, secret, kind):
     plant(kind, secret, begun(root) / "planted")
     root.move_aside("restore")
     with pytest.raises(errors.DataError, match="planted is a link or a special file"):
-        root.move_retained(root.kept()[0], at / "elsewhere")
-    assert (root.kept()[0].path / "etcd" / "file").read_text() == "of etcd\n"
+        root.move_retained(root.list_retained()[0], at / "elsewhere")
+    assert (root.list_retained()[0].path / "etcd" / "file").read_text() == "of etcd\n"
 
 
 @pytest.mark.timeout(30)
@@ -248,7 +248,7 @@ def test_etcd_on_a_copy_runs_unprivileged(at, root, what, monkeypatch):
     ends = f"etcd exited with code {len(str(other_user.UID)) + 1}"
     begun(root)
     if what == "salvage":
-        monkeypatch.setattr(service, "binary", lambda _: program)
+        monkeypatch.setattr(service, "find_binary", lambda _: program)
         monkeypatch.setattr(inspection, "has_data", lambda _: True)
         monkeypatch.setattr(salvage.wal, "commit_tail", lambda _: 0)
         with pytest.raises(errors.DataError, match=ends):
@@ -272,7 +272,7 @@ def test_prepare_rejects_special_files(root, secret, kind):
         (folder / "etcd" / "planted").symlink_to(secret if kind == "link" else secret.parent)
     with pytest.raises(errors.DataError, match="planted is a link or a special file"):
         root.finish_prepare(TWO.token)
-    assert root.prepared() == ()
+    assert root.prepared_tokens() == ()
 
 
 def test_move_to_shared_directory_is_complete(at, root):
@@ -281,16 +281,16 @@ def test_move_to_shared_directory_is_complete(at, root):
     place = at / "home"
     place.mkdir()
     os.chown(place, other_user.UID, other_user.UID)
-    target = root.move_retained(root.kept()[0], place)
+    target = root.move_retained(root.list_retained()[0], place)
     assert modes(target)["etcd"] == (other_user.UID, 0o700) and modes(target)["."][0] == 0
-    assert (target / "etcd" / "file").read_text() == "of etcd\n" and root.kept() == ()
+    assert (target / "etcd" / "file").read_text() == "of etcd\n" and root.list_retained() == ()
 
 
 @pytest.mark.parametrize("planted", ["target", "part", "way"])
 def test_move_survives_planted_target(at, root, secret, planted):
     begun(root)
     root.move_aside("restore")
-    kept, place = root.kept()[0], at / "home"
+    kept, place = root.list_retained()[0], at / "home"
     place.mkdir()
     os.chown(place, other_user.UID, other_user.UID)
     if planted == "part":
@@ -307,7 +307,7 @@ def test_move_survives_planted_target(at, root, secret, planted):
         place /= "data"
     with pytest.raises(errors.DataError, match=f"stays in {kept.path}"):
         root.move_retained(kept, place)
-    assert (root.kept()[0].path / "etcd" / "file").read_text() == "of etcd\n"
+    assert (root.list_retained()[0].path / "etcd" / "file").read_text() == "of etcd\n"
 
 
 def test_only_root_owned_links_are_followed(at, secret):

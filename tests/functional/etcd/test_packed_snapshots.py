@@ -167,7 +167,7 @@ def test_quota_check_agrees_with_etcd(cluster, node, online, tmp_path):
     node.state.settings = Settings(quota_bytes=size)
     with pytest.raises(QuotaError), backups_restore.verified_file(node, str(path)):
         pass
-    node.root.discard("two")
+    node.root.discard_prepared("two")
     node.state.settings = Settings(quota_bytes=size + (2 << 20))
     restored(cluster, node, path, quota_bytes=node.settings.quota_bytes).put("key", "value")
 

@@ -18,7 +18,7 @@ points = st.lists(
         schedule.Point,
         id=st.text("abcdef0123456789", min_size=4, max_size=8),
         at=st.floats(NOW - 900 * DAY, NOW + DAY),
-        proven=st.booleans(),
+        verified=st.booleans(),
     ),
     max_size=60,
     unique_by=lambda point: point.id,
@@ -80,25 +80,25 @@ def test_retention_parses_all_rules():
 
 @hypothesis.given(points, retentions)
 def test_prune_keeps_newest_and_verified(found, rule):
-    doomed = rule.doomed(found, NOW)
+    doomed = rule.select_expired(found, NOW)
     stay = [p for p in found if p.id not in doomed]
     if found:
         assert max(found, key=lambda p: (p.at, p.id)) in stay
-    if proven := [p for p in found if p.proven]:
+    if proven := [p for p in found if p.verified]:
         assert max(proven, key=lambda p: (p.at, p.id)) in stay
 
 
 @hypothesis.given(points, retentions)
 def test_prune_is_idempotent(found, rule):
-    doomed = rule.doomed(found, NOW)
+    doomed = rule.select_expired(found, NOW)
     stay = [p for p in found if p.id not in doomed]
-    assert rule.doomed(stay, NOW) == frozenset()
+    assert rule.select_expired(stay, NOW) == frozenset()
 
 
 @hypothesis.given(points, retentions)
 def test_prune_keeps_no_more_than_the_rules(found, rule):
     limit = rule.last + rule.hourly + rule.daily + rule.weekly + rule.monthly
-    stay = len(found) - len(rule.doomed(found, NOW))
+    stay = len(found) - len(rule.select_expired(found, NOW))
     if limit:
         assert stay <= limit + 2
 
@@ -106,7 +106,7 @@ def test_prune_keeps_no_more_than_the_rules(found, rule):
 @hypothesis.given(points, retentions)
 def test_age_spares_only_protected_backups(found, rule):
     hypothesis.assume(rule.age)
-    doomed = rule.doomed(found, NOW)
+    doomed = rule.select_expired(found, NOW)
     old = [p for p in found if p.id not in doomed and NOW - p.at > rule.age]
     assert len(old) <= 2
 

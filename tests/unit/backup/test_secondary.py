@@ -98,7 +98,7 @@ def test_copies_count_when_primary_is_empty():
 class Elsewhere(memory_store.Store):
     """A remote that looks empty because its disk is not mounted."""
 
-    def refuse_unseen(self) -> None:
+    def check_visible(self) -> None:
         raise RemoteError(error_map.Kind.NOT_FOUND, "it is not mounted")
 
 

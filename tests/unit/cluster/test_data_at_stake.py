@@ -72,7 +72,7 @@ def test_backup_needs_total_loss_and_consent(allowed: bool) -> None:
         disk=Disk(),
         units=tuple(emptied(n) for n in range(3)),
         etcd=silent(STOPPED),
-        since=LOST,
+        timers=LOST,
         policy=Policy(recover_total_loss=allowed),
         newest_backup=LocalFile(path="b"),
     )
@@ -92,7 +92,7 @@ def test_attached_disks_wait_for_planned_unit():
     own = Disk(token="old", facts=DiskFacts(1, 5, 5))
     v = changed(fresh(disk=own), 2, peer_url=None)
     assert do(v) == []
-    assert chosen(dataclasses.replace(v, since=(("founding", v.now - 91),))) == founders(0)
+    assert chosen(dataclasses.replace(v, timers=(("founding", v.now - 91),))) == founders(0)
 
 
 def test_older_generation_is_not_recovered():
@@ -103,7 +103,7 @@ def test_older_generation_is_not_recovered():
         disk=Disk(token="one", facts=DiskFacts(2, 9, 8)),
         units=(unit(0, voters=voters, voters_of="one"), older),
         etcd=silent(STOPPED),
-        since=LOST,
+        timers=LOST,
         policy=Policy(recover_quorum_loss=True),
     )
     assert chosen(v) == founders(0)
@@ -125,7 +125,7 @@ def test_recovery_waits_for_possible_old_disks():
 
 def test_no_rollback_without_old_data():
     restored = record(0, 1, 2, source=BACKUP, confirmed=False)
-    v = view(generation=restored, etcd=silent(), since=(("confirm:1", 0.0),))
+    v = view(generation=restored, etcd=silent(), timers=(("confirm:1", 0.0),))
     v = changed(v, 1, failure=Failure("one", "its disk is full"))
     assert "Commit" not in do(v)
 
@@ -137,7 +137,7 @@ def restored_from_nothing(me: int = 0) -> View:
     units = tuple(unit(n, token="two", heard="two", last_started=2) for n in range(3))
     since = (("confirm:2", 10_000.0 - 301), ("silent:2", 10_000.0 - 301))
     disk = Disk(token="two", closed=True)
-    return view(me, generation=made, units=units, disk=disk, etcd=silent(), since=since)
+    return view(me, generation=made, units=units, disk=disk, etcd=silent(), timers=since)
 
 
 def test_late_restore_without_old_data_blocks():

@@ -202,7 +202,7 @@ class TestBootstrap:
         assert "2 of 3" in planner.plan(v).message
 
     def test_bootstraps_without_late_unit(self) -> None:
-        v = changed(fresh(since=(("founding", 10_000.0 - 91),)), 2, peer_url=None)
+        v = changed(fresh(timers=(("founding", 10_000.0 - 91),)), 2, peer_url=None)
         (commit,) = planner.plan(v).steps
         assert isinstance(commit, steps.Commit)
         assert commit.generation.founders == founders(0, 1)
@@ -248,13 +248,13 @@ class TestBootstrap:
         assert do(v) == []
         for waited, planned in ((200, []), (301, ["Propose"])):
             assert (
-                do(dataclasses.replace(v, since=((bootstrap.RETRY_TIMER, v.now - waited),)))
+                do(dataclasses.replace(v, timers=((bootstrap.RETRY_TIMER, v.now - waited),)))
                 == planned
             )
 
     def test_existing_backups_block_bootstrap(self) -> None:
-        plan = planner.plan(fresh(held="the remote has backups: run restore"))
-        assert do(fresh(held="the remote has backups: run restore")) == []
+        plan = planner.plan(fresh(bootstrap_blocker="the remote has backups: run restore"))
+        assert do(fresh(bootstrap_blocker="the remote has backups: run restore")) == []
         assert plan.status == "blocked"
         assert plan.message.endswith("the remote has backups: run restore")
 
@@ -295,7 +295,7 @@ class TestJoining:
         assert join.initial_cluster == ",".join(f"etcd-{n}={url(n)}" for n in range(4))
 
     def test_no_promotion_during_restart(self) -> None:
-        v = self.joiner(turn=RestartLock("etcd/1", 1))
+        v = self.joiner(restart_lock=RestartLock("etcd/1", 1))
         assert do(v) == ["AddLearner", "Join"]
 
     def test_no_join_during_restore(self) -> None:
@@ -325,7 +325,7 @@ class TestJoining:
             v, me="etcd/4", units=(*v.units, unit(4, token=None, last_started=0))
         )
         assert do(v) == []
-        patient = dataclasses.replace(v, since=(("queue:etcd/3", 10_000.0 - 31),))
+        patient = dataclasses.replace(v, timers=(("queue:etcd/3", 10_000.0 - 31),))
         assert do(patient)[0] == "AddLearner"
 
     def test_join_limit_blocks_unit(self) -> None:
@@ -340,10 +340,10 @@ class TestJoining:
         assert do(v) == ["Bootstrap"]
 
     def test_join_waits_for_cleared_flag(self) -> None:
-        said = self.joiner(said_unanswered=True)
+        said = self.joiner(published_no_quorum=True)
         assert do(said) == []
         assert planner.plan(said).steps == (steps.ScheduleReconcile(2.0),)
-        assert "AddLearner" in do(dataclasses.replace(said, said_unanswered=False))
+        assert "AddLearner" in do(dataclasses.replace(said, published_no_quorum=False))
 
     def test_member_with_moved_storage_stays(self) -> None:
         v = self.joiner(0, 1, 2, member(3))
@@ -367,7 +367,7 @@ class TestJoining:
         v = view(etcd=listed)
         assert do(v) == []
         assert "learner:103:0" in planner.plan(v).timers
-        v = dataclasses.replace(v, since=(("learner:103:0", 10_000.0 - 901),))
+        v = dataclasses.replace(v, timers=(("learner:103:0", 10_000.0 - 901),))
         assert do(v) == ["RemoveMember"]
 
 
@@ -414,7 +414,7 @@ class TestBootstrapAgain:
             generation=record(0, 1, 2, confirmed=False),
             disk=Disk(),
             etcd=silent(STOPPED),
-            since=(("confirm:1", 10_000.0 - 301),),
+            timers=(("confirm:1", 10_000.0 - 301),),
         )
         found = planner.plan(v)
         assert do(v) == []
@@ -468,7 +468,7 @@ class TestRestore:
         )
 
     def test_timeout_reason_names_silent_unit(self) -> None:
-        v = self.committed(since=(("confirm:2", 10_000.0 - 301),))
+        v = self.committed(timers=(("confirm:2", 10_000.0 - 301),))
         v = dataclasses.replace(v, units=(*v.units, Unit("etcd/7")))
         (commit,) = (x for x in planner.plan(v).steps if isinstance(x, steps.Commit))
         assert commit.generation.source is generation_model.Source.PREVIOUS
@@ -505,24 +505,24 @@ class TestRestore:
         assert planner.plan(v).steps == (steps.Propose(None, "etcd/1: no space left"),)
 
     def test_late_prepare_withdraws(self) -> None:
-        v = self.proposed(since=(("proposal:two", 10_000.0 - 3601),))
+        v = self.proposed(timers=(("proposal:two", 10_000.0 - 3601),))
         assert do(v) == ["Propose"]
 
     def test_large_snapshot_extends_timeout(self) -> None:
         """At a `backup-bandwidth` of 1024, 6 GB take longer than an hour."""
-        v = self.proposed(since=(("proposal:two", 10_000.0 - 6000),))
+        v = self.proposed(timers=(("proposal:two", 10_000.0 - 6000),))
         assert v.proposal is not None
         large = dataclasses.replace(v.proposal, detail=SourceDetail(size=6 * 10**9))
         assert do(dataclasses.replace(v, proposal=large)) == ["Prepare"]
         v = changed(dataclasses.replace(v, proposal=large), 1, prepared="two")
         for since, steps_ in ((5900.0, ["Propose"]), (1000.0, ["Prepare"])):
             ready = (*v.timers, ("ready:two", 10_000.0 - since))
-            assert do(dataclasses.replace(v, since=ready)) == steps_, "scaled by the first founder"
+            assert do(dataclasses.replace(v, timers=ready)) == steps_
 
     def lagging(self, **values: Any) -> View:
         """Return a view in which etcd/1 prepared in 10 s, 301 s ago, and etcd/2 has not."""
         since = (("proposal:two", 10_000.0 - 311), ("ready:two", 10_000.0 - 301))
-        return changed(self.proposed(since=since, **values), 1, prepared="two")
+        return changed(self.proposed(timers=since, **values), 1, prepared="two")
 
     def test_voters_are_fixed_during_restore(self) -> None:
         """The voter lists decide whether the old cluster could serve alongside the new one."""
@@ -589,7 +589,7 @@ class TestRestore:
 
     def test_slow_first_founder_extends_lag(self) -> None:
         since = (("proposal:two", 10_000.0 - 700), ("ready:two", 10_000.0 - 310))
-        v = dataclasses.replace(self.lagging(etcd=silent()), since=since)
+        v = dataclasses.replace(self.lagging(etcd=silent()), timers=since)
         assert do(v) != ["Propose"]
 
     def test_removed_founder_withdraws(self) -> None:
@@ -627,11 +627,11 @@ class TestRestore:
         assert back.rollback_reason == "etcd/2: bad disk"
 
     def test_confirm_timeout_rolls_back(self) -> None:
-        assert do(self.committed(since=(("confirm:2", 10_000.0 - 301),))) == ["Commit"]
+        assert do(self.committed(timers=(("confirm:2", 10_000.0 - 301),))) == ["Commit"]
 
     def test_large_backup_delays_rollback(self) -> None:
         """Otherwise a large backup could never be restored."""
-        late = self.committed(since=(("confirm:2", 10_000.0 - 600),))
+        late = self.committed(timers=(("confirm:2", 10_000.0 - 600),))
         assert late.generation is not None
         detail = dataclasses.replace(late.generation.detail, size=8 * 10**9)
         large = dataclasses.replace(late.generation, detail=detail)
@@ -639,10 +639,10 @@ class TestRestore:
         assert "Commit" not in do(dataclasses.replace(late, generation=large))
 
     def test_peer_report_of_quorum_confirms(self) -> None:
-        early = self.committed(since=(("confirm:2", 10_000.0 - 299),))
+        early = self.committed(timers=(("confirm:2", 10_000.0 - 299),))
         early = changed(early, 1, token="two", voters=("etcd/1", "etcd/2"), voters_of="two")
         assert "Commit" not in do(early)
-        v = dataclasses.replace(early, since=(("confirm:2", 10_000.0 - 301),))
+        v = dataclasses.replace(early, timers=(("confirm:2", 10_000.0 - 301),))
         (commit,) = planner.plan(v).steps
         assert isinstance(commit, steps.Commit)
         assert commit.generation.confirmed
@@ -676,10 +676,10 @@ class TestRestore:
 
     def test_old_member_delays_confirmation(self) -> None:
         v = self.committed(disk=Disk(token="two"), etcd=etcd(0, 0, 1, 2))
-        v = dataclasses.replace(v, beside=("etcd/7 at 198.18.0.7:2380",))
+        v = dataclasses.replace(v, old_members_serving=("etcd/7 at 198.18.0.7:2380",))
         assert do(v) == []
         assert "etcd/7 at 198.18.0.7:2380" in planner.plan(v).message
-        late = dataclasses.replace(v, since=(("confirm:2", 10_000.0 - 301),))
+        late = dataclasses.replace(v, timers=(("confirm:2", 10_000.0 - 301),))
         assert do(late) == ["Commit"]
 
     def test_recovery_names_dead_machines(self) -> None:
@@ -692,7 +692,7 @@ class TestRestore:
         v = view(generation=survivor, disk=disk, etcd=silent(STOPPED))
         v = changed(v, 0, token=None, started=False)
         assert do(v) == [] and "--force" not in planner.plan(v).message
-        late = dataclasses.replace(v, since=(("confirm:2", v.now - 61),))
+        late = dataclasses.replace(v, timers=(("confirm:2", v.now - 61),))
         assert "`juju remove-unit --force etcd/1 etcd/2`" in planner.plan(late).message
         assert do(dataclasses.replace(late, units=v.units[:1])) == ["Adopt", "Start"]
 
@@ -748,7 +748,7 @@ class TestRestore:
         listed = etcd(0, 0, 1, member(2, healthy=False))
         v = self.committed(disk=Disk(token="two"), etcd=listed)
         assert do(v) == []
-        late = dataclasses.replace(v, since=(("confirm:2", 10_000.0 - 301),))
+        late = dataclasses.replace(v, timers=(("confirm:2", 10_000.0 - 301),))
         assert do(late) == ["Commit"]
 
     def test_withdrawn_data_is_discarded(self) -> None:
@@ -784,10 +784,10 @@ class TestLeaving:
             plan = planner.plan(v)
             assert plan.steps == (steps.ScheduleReconcile(1.0),)
             assert "Start the machines" in plan.message
-            assert planner.plan(dataclasses.replace(v, since=(("silent:1", 0.0),))).steps == later
+            assert planner.plan(dataclasses.replace(v, timers=(("silent:1", 0.0),))).steps == later
         for number in (1, 2):
             v = changed(v, number, unanswered=True)
-        message = planner.plan(dataclasses.replace(v, since=(("silent:1", 0.0),))).message
+        message = planner.plan(dataclasses.replace(v, timers=(("silent:1", 0.0),))).message
         assert "`juju run etcd/leader recover`" in message
         for disk in (Disk(), Disk(token="old"), Disk("one", broken="bad WAL")):
             v = self.leaving(etcd=silent(), disk=disk)
@@ -798,7 +798,7 @@ class TestLeaving:
         """No client knows the cluster, and the remaining units bootstrap once its data is gone."""
         new = unit(3, token=None, started=False, last_started=0)
         v = self.leaving(generation=record(0, 1, confirmed=confirmed), etcd=silent(STOPPED))
-        v = dataclasses.replace(v, units=(v.units[0], new), since=(("silent:1", 0.0),))
+        v = dataclasses.replace(v, units=(v.units[0], new), timers=(("silent:1", 0.0),))
         assert bool(planner.plan(v).steps) is confirmed
 
     def test_last_units_stop_and_keep_data(self) -> None:
@@ -910,7 +910,7 @@ class TestRepair:
         assert do(v) == []
         assert planner.plan(v).state is planner.State.CORRUPT
         assert "Start the machines" in planner.plan(v).message
-        v = dataclasses.replace(v, since=(("silent:1", 10_000.0 - 61),))
+        v = dataclasses.replace(v, timers=(("silent:1", 10_000.0 - 61),))
         for number in (1, 2):
             assert "recover" not in planner.plan(v).message, "another unit may have quorum"
             v = changed(v, number, unanswered=True)
@@ -985,7 +985,7 @@ class TestQuorumLost:
         """Return a view in which two of three units were removed."""
         v = view(etcd=silent(), policy=Policy(recover_quorum_loss=True))
         v = changed(v, 0, voters=("etcd/0", "etcd/1", "etcd/2"), voters_of="one")
-        v = dataclasses.replace(v, since=(("silent:1", 10_000.0 - 61),))
+        v = dataclasses.replace(v, timers=(("silent:1", 10_000.0 - 61),))
         return dataclasses.replace(v, units=v.units[:1], **values)
 
     def test_auto_recovery_stops_then_proposes(self) -> None:
@@ -1004,7 +1004,7 @@ class TestQuorumLost:
         assert planner.plan(proposed).steps[0] == steps.Stop(last=True)
 
     def test_auto_recovery_waits_for_timeout(self) -> None:
-        assert do(self.lost(since=(("silent:1", 10_000.0 - 59),))) == []
+        assert do(self.lost(timers=(("silent:1", 10_000.0 - 59),))) == []
 
     def test_removed_majority_suggests_recover(self) -> None:
         v = self.lost(policy=Policy())
@@ -1013,7 +1013,7 @@ class TestQuorumLost:
         assert "juju run etcd/leader recover" in planner.plan(v).message
 
     def test_new_unit_reports_joining(self) -> None:
-        v = view(2, etcd=silent(STOPPED), since=(("silent:1", 1.0),), disk=Disk())
+        v = view(2, etcd=silent(STOPPED), timers=(("silent:1", 1.0),), disk=Disk())
         assert planner.plan(changed(v, 2, last_started=0)).state is planner.State.JOINING
         assert planner.plan(changed(v, 2, last_started=1)).state is planner.State.QUORUM_LOST
 
@@ -1023,7 +1023,7 @@ class TestQuorumLost:
         assert not quorum_loss.majority_removed(v)
 
     def test_new_addresses_are_reported(self) -> None:
-        v = view(1, leader=False, etcd=silent(), since=(("silent:1", 1.0),))
+        v = view(1, leader=False, etcd=silent(), timers=(("silent:1", 1.0),))
         units = tuple(
             unit(n, registered_peer_url=url(n), started=False, peer_url=url(90 + n))
             for n in range(3)
@@ -1036,7 +1036,7 @@ class TestQuorumLost:
         assert "recover" not in planner.plan(one_stays).message
 
     def test_moved_disks_suggest_recover(self) -> None:
-        v = view(3, etcd=silent(), since=(("silent:1", 1.0),))
+        v = view(3, etcd=silent(), timers=(("silent:1", 1.0),))
         v = dataclasses.replace(v, disk=Disk(token="one", member="etcd-0"))
         units = tuple(unit(n + 3, member=f"etcd-{n}") for n in range(3))
         moved = dataclasses.replace(v, units=units)
@@ -1087,7 +1087,7 @@ class TestQuorumLost:
 
     def test_intact_disks_suggest_network_first(self) -> None:
         """A recovery uses one disk, and may lose writes that the others still have."""
-        v = view(etcd=silent(), since=(("silent:1", 10_000.0 - 61),))
+        v = view(etcd=silent(), timers=(("silent:1", 10_000.0 - 61),))
         v = dataclasses.replace(v, units=tuple(unit(n, unanswered=True) for n in range(3)))
         assert re.search("network.*`juju run etcd/leader recover`", planner.plan(v).message)
         for lost in ({"token": None, "heard": "one"}, {"broken": True}):
@@ -1107,7 +1107,7 @@ class TestQuorumLost:
     def test_large_survivor_is_not_presumed_lost(self) -> None:
         since = (("proposal:two", 10_000.0 - 600),)
         detail = Survivor(unit="etcd/0")
-        v = view(proposal=self.survivor(detail=detail), etcd=silent(STOPPED), since=since)
+        v = view(proposal=self.survivor(detail=detail), etcd=silent(STOPPED), timers=since)
         assert "`juju remove-unit --force etcd/0`" in planner.plan(v).message
         large = self.survivor(detail=dataclasses.replace(detail, size=8 * 10**9))
         assert "--force" not in planner.plan(dataclasses.replace(v, proposal=large)).message
@@ -1116,7 +1116,7 @@ class TestQuorumLost:
     def test_damaged_data_suggests_usable_source(self, usable: bool) -> None:
         """`recover` cannot start etcd from damaged data."""
         disk = Disk(token="one", broken="its database is corrupt")
-        v = view(disk=disk, etcd=silent(STOPPED), since=(("silent:1", 1.0),))
+        v = view(disk=disk, etcd=silent(STOPPED), timers=(("silent:1", 1.0),))
         v = dataclasses.replace(v, units=(unit(0), unit(1, broken=not usable, unanswered=True)))
         order = "recover" if usable else "restore backup-id=latest"
         assert planner.plan(v).state is planner.State.CORRUPT
@@ -1128,7 +1128,7 @@ class TestQuorumLost:
         facts = view_model.DiskFacts(2, 9, revision)
         disk = Disk(token="one", facts=facts, broken="bad WAL", wal_damaged=True)
         failed = silent(view_model.Service.FAILED)
-        v = view(disk=disk, etcd=failed, units=(unit(0),), planned=1, since=(("silent:1", 1.0),))
+        v = view(disk=disk, etcd=failed, units=(unit(0),), planned=1, timers=(("silent:1", 1.0),))
         assert f"juju run etcd/leader {action}" in planner.plan(v).message
         (step,) = planner.plan(dataclasses.replace(v, recover="etcd/0")).steps[:1]
         assert isinstance(step, steps.Propose) and step.proposal is not None
@@ -1161,7 +1161,7 @@ class TestQuorumLost:
         assert "no space left" in plan.message
         assert "`juju run etcd/leader recover unit=UNIT`" in plan.message
         (again,) = planner.plan(
-            dataclasses.replace(v, since=(*v.timers, ("retry", 10_000.0 - 61)))
+            dataclasses.replace(v, timers=(*v.timers, ("retry", 10_000.0 - 61)))
         ).steps
         assert isinstance(again, steps.Propose)
         assert again.proposal is not None
@@ -1216,7 +1216,7 @@ class TestQuorumLost:
     def test_total_loss_suggests_restore(self) -> None:
         v = view(etcd=silent(STOPPED), disk=Disk())
         v = dataclasses.replace(v, units=tuple(emptied(n) for n in range(3)))
-        v = dataclasses.replace(v, since=(("silent:1", 10_000.0 - 61),))
+        v = dataclasses.replace(v, timers=(("silent:1", 10_000.0 - 61),))
         assert do(v) == []
         assert planner.plan(v).state is planner.State.DATA_LOST
         assert "juju run etcd/leader restore" in planner.plan(v).message
@@ -1227,16 +1227,16 @@ class TestQuorumLost:
 
     def test_total_loss_reports_backup_problem(self) -> None:
         """The status must not suggest a new deployment while the backups cannot be checked."""
-        v = view(etcd=silent(STOPPED), disk=Disk(), since=(("silent:1", 10_000.0 - 61),))
+        v = view(etcd=silent(STOPPED), disk=Disk(), timers=(("silent:1", 10_000.0 - 61),))
         v = dataclasses.replace(v, units=tuple(emptied(n) for n in range(3)))
         held = "whether prod/etcd has backups cannot be seen: the store cannot be reached"
-        assert planner.plan(dataclasses.replace(v, held=held)).message.endswith(held)
+        assert planner.plan(dataclasses.replace(v, bootstrap_blocker=held)).message.endswith(held)
 
     def test_joining_unit_rules_out_total_loss(self) -> None:
         v = view(etcd=silent(STOPPED), disk=Disk())
         v = dataclasses.replace(v, units=tuple(emptied(n) for n in range(3)))
         asked = (("silent:1", 10_000.0 - 61),)
-        lost = dataclasses.replace(v, since=asked)
+        lost = dataclasses.replace(v, timers=asked)
         for told in (changed(lost, 2, unanswered=False), v):
             assert planner.plan(told).state is not planner.State.DATA_LOST
             assert "recover" not in planner.plan(told).message
@@ -1247,7 +1247,7 @@ class TestQuorumLost:
         back = record(0, 1, 2, number=3, source=generation_model.Source.PREVIOUS)
         v = view(etcd=silent(STOPPED), disk=Disk(), generation=back)
         v = dataclasses.replace(v, units=tuple(emptied(n, last_started=2) for n in range(3)))
-        v = dataclasses.replace(v, since=(("silent:3", 10_000.0 - 61),))
+        v = dataclasses.replace(v, timers=(("silent:3", 10_000.0 - 61),))
         assert planner.plan(v).state is planner.State.DATA_LOST
         assert planner.plan(changed(v, 1, prepared="one")).state is not planner.State.DATA_LOST
         own = dataclasses.replace(v, disk=Disk(kept=("one",)))
@@ -1258,7 +1258,7 @@ class TestQuorumLost:
         v = view(1, etcd=silent(STOPPED), disk=Disk(), generation=late)
         v = dataclasses.replace(v, units=tuple(emptied(n) for n in range(3)))
         since = (("silent:1", 10_000.0 - 301), ("confirm:1", 10_000.0 - 301))
-        v = dataclasses.replace(v, since=since)
+        v = dataclasses.replace(v, timers=since)
         assert planner.plan(v).state is planner.State.DATA_LOST
         assert planner.plan(changed(v, 2, last_started=0)).state is not planner.State.DATA_LOST
         backup = dataclasses.replace(late, source=generation_model.Source.BACKUP)
@@ -1277,7 +1277,7 @@ class TestQuorumLost:
     def test_total_loss_names_unreported_unit(self) -> None:
         v = view(etcd=silent(STOPPED), disk=Disk())
         units = (*(emptied(n) for n in range(3)), Unit("etcd/3"))
-        v = dataclasses.replace(v, units=units, since=(("silent:1", 10_000.0 - 61),))
+        v = dataclasses.replace(v, units=units, timers=(("silent:1", 10_000.0 - 61),))
         message = planner.plan(v).message
         assert "etcd/1, etcd/2" in message
         assert "`juju remove-unit --force etcd/3`" in message
@@ -1290,7 +1290,7 @@ class TestRestartLock:
     def test_lock_is_granted_to_one_unit(self) -> None:
         v = changed(changed(view(), 1, stale=True), 2, stale=True)
         assert planner.plan(v).steps == (steps.Grant("etcd/1", 1),)
-        v = dataclasses.replace(v, turn=RestartLock("etcd/1", 1))
+        v = dataclasses.replace(v, restart_lock=RestartLock("etcd/1", 1))
         assert do(v) == []
         v = changed(v, 1, stale=False, turn_done=1)
         assert planner.plan(v).steps == (steps.Grant("etcd/2", 2),)
@@ -1305,7 +1305,7 @@ class TestRestartLock:
 
     def test_holder_transfers_then_restarts(self) -> None:
         v = changed(view(etcd=etcd(0, 0, 1, 2, stale=True)), 0, stale=True)
-        v = dataclasses.replace(v, turn=RestartLock("etcd/0", 4))
+        v = dataclasses.replace(v, restart_lock=RestartLock("etcd/0", 4))
         assert do(v) == ["MoveLeader"]
         assert do(changed(v, 0, turn_done=4)) == ["Grant"]
         handed = dataclasses.replace(v.etcd, leader=member(1).id)
@@ -1316,7 +1316,7 @@ class TestRestartLock:
         assert "Restart" not in do(dataclasses.replace(v, etcd=broken))
 
     def test_holder_yields_to_leaving_unit(self) -> None:
-        v = view(1, turn=RestartLock("etcd/1", 4), etcd=etcd(1, 0, 1, 2, stale=True))
+        v = view(1, restart_lock=RestartLock("etcd/1", 4), etcd=etcd(1, 0, 1, 2, stale=True))
         v = changed(changed(v, 1, stale=True), 2, alive=False)
         assert planner.plan(v).steps == (steps.ReleaseLock(),)
         leaver = dataclasses.replace(v, me="etcd/2", dying=True, etcd=etcd(2, 0, 1, 2))
@@ -1333,36 +1333,38 @@ class TestRestartLock:
         unreached = etcd(2, 0, member(1, healthy=False), 2)
         assert do(dataclasses.replace(leaver, etcd=unreached)) == []
         assert planner.plan(v).steps == (steps.Grant("etcd/1", 1),)
-        mine = dataclasses.replace(v, me="etcd/1", leader=False, turn=RestartLock("etcd/1", 1))
+        mine = dataclasses.replace(
+            v, me="etcd/1", leader=False, restart_lock=RestartLock("etcd/1", 1)
+        )
         assert do(dataclasses.replace(mine, etcd=etcd(1, 0, 1, 2))) == ["UpdateMember", "Restart"]
         assert do(changed(v, 1, peer_url=url(1), stale=True)) == []
 
     def test_unused_lock_is_revoked(self) -> None:
-        v = changed(view(turn=RestartLock("etcd/1", 4)), 1, stale=True)
+        v = changed(view(restart_lock=RestartLock("etcd/1", 4)), 1, stale=True)
         v = changed(v, 2, alive=False)
         assert do(v) == []
-        late = dataclasses.replace(v, since=((queries.lock_timer_key(v), v.now - 901),))
+        late = dataclasses.replace(v, timers=((queries.lock_timer_key(v), v.now - 901),))
         assert planner.plan(late).steps == (steps.Grant("", 5),)
-        assert do(dataclasses.replace(v, turn=RestartLock("", 5))) == []
+        assert do(dataclasses.replace(v, restart_lock=RestartLock("", 5))) == []
 
     def test_needless_lock_is_released(self) -> None:
-        v = view(1, turn=RestartLock("etcd/1", 5))
+        v = view(1, restart_lock=RestartLock("etcd/1", 5))
         assert planner.plan(v).steps == (steps.ReleaseLock(),)
         assert do(changed(v, 1, turn_done=5)) == []
         assert do(changed(v, 1, peer_url="https://198.18.9.9:2380")) == ["UpdateMember", "Restart"]
 
     def test_released_lock_has_no_timer(self) -> None:
         """A running timer would disable the fast path of `update-status`."""
-        v = view(turn=RestartLock("etcd/1", 5))
+        v = view(restart_lock=RestartLock("etcd/1", 5))
         assert planner.plan(v).timers == (queries.lock_timer_key(v),)
         assert planner.plan(changed(v, 1, turn_done=5)).timers == ()
-        gone = dataclasses.replace(v, turn=RestartLock("etcd/7", 5))
+        gone = dataclasses.replace(v, restart_lock=RestartLock("etcd/7", 5))
         assert planner.plan(gone).timers == ()
 
     def test_leader_polls_for_held_lock(self) -> None:
-        v = changed(view(turn=RestartLock("etcd/1", 5)), 0, stale=True)
+        v = changed(view(restart_lock=RestartLock("etcd/1", 5)), 0, stale=True)
         assert [type(x) for x in planner.plan(v).steps] == [steps.ScheduleReconcile]
-        late = dataclasses.replace(v, since=((queries.lock_timer_key(v), v.now - 61),))
+        late = dataclasses.replace(v, timers=((queries.lock_timer_key(v), v.now - 61),))
         assert planner.plan(late).steps == (steps.Grant("etcd/0", 6),)
         other = dataclasses.replace(v, me="etcd/2", leader=False)
         assert planner.plan(other).steps == (), "it gets an event"
@@ -1377,7 +1379,9 @@ class TestRestartLock:
         assert do(v) == ["Restart"]
 
     def test_new_address_is_registered_first(self) -> None:
-        v = changed(view(1, turn=RestartLock("etcd/1", 1)), 1, peer_url="https://198.18.9.9:2380")
+        v = changed(
+            view(1, restart_lock=RestartLock("etcd/1", 1)), 1, peer_url="https://198.18.9.9:2380"
+        )
         planned = planner.plan(v).steps
         assert planned == (steps.UpdateMember(101, "https://198.18.9.9:2380"), steps.Restart())
 
@@ -1386,7 +1390,9 @@ class TestRestartLock:
         v = dataclasses.replace(v, units=v.units[:2])
         v = changed(v, 1, peer_url="https://198.18.9.9:2380")
         assert planner.plan(v).steps == (steps.Grant("etcd/1", 1),)
-        mine = dataclasses.replace(v, me="etcd/1", leader=False, turn=RestartLock("etcd/1", 1))
+        mine = dataclasses.replace(
+            v, me="etcd/1", leader=False, restart_lock=RestartLock("etcd/1", 1)
+        )
         mine = dataclasses.replace(mine, etcd=etcd(1, 0, member(1, healthy=False)))
         assert do(mine) == ["UpdateMember", "Restart"]
 
@@ -1527,10 +1533,10 @@ def test_nospace_lists_commands_in_order() -> None:
 
 
 def test_invalid_dates_report_clock() -> None:
-    lost = view(etcd=silent(clock_skewed=True), since=(("silent:1", 10_000.0 - 61),))
+    lost = view(etcd=silent(clock_skewed=True), timers=(("silent:1", 10_000.0 - 61),))
     assert planner.plan(lost).state is planner.State.CLOCK
     assert "1970-01-01 02:46 UTC" in planner.plan(lost).message
-    brief = dataclasses.replace(lost, since=())
+    brief = dataclasses.replace(lost, timers=())
     assert planner.plan(brief).state is planner.State.DEGRADED
 
 
@@ -1596,8 +1602,8 @@ def test_large_database_extends_join() -> None:
         joining = etcd(0, member(0, size=size), member(1, size=size), blank(2))
         units = (unit(0), unit(1), unit(2, token=None, started=False))
         v = view(units=units, etcd=joining)
-        assert do(dataclasses.replace(v, since=(("learner:102:0", v.now - waited),))) == done
-        without = dataclasses.replace(v, units=units[:2], since=(("learner:102:0", 0.0),))
+        assert do(dataclasses.replace(v, timers=(("learner:102:0", v.now - waited),))) == done
+        without = dataclasses.replace(v, units=units[:2], timers=(("learner:102:0", 0.0),))
         assert do(without) == ["RemoveMember"], "a learner without a unit gets no extra time"
 
 
@@ -1606,14 +1612,14 @@ def test_large_survivor_extends_confirm(started: bool) -> None:
     """Otherwise the recovery is rolled back while etcd starts, to data that has no quorum."""
     facts = DiskFacts(2, 9, 8, size=8 * 10**9)
     units = (unit(0, started=False), unit(1, started=started, facts=facts))
-    v = view(units=units, etcd=silent(), recover="etcd/1", since=(("silent:1", 1.0),))
+    v = view(units=units, etcd=silent(), recover="etcd/1", timers=(("silent:1", 1.0),))
     (step,) = planner.plan(v).steps
     assert isinstance(step, steps.Propose) and step.proposal is not None
     committed = dataclasses.replace(
         step.proposal, detail=dataclasses.replace(step.proposal.detail, previous_token="one")
     )
     since = ((queries.confirm_timer_key(committed), v.now - 600),)
-    starting = view(units=units, generation=committed, etcd=silent(), since=since)
+    starting = view(units=units, generation=committed, etcd=silent(), timers=since)
     assert "Commit" not in do(starting)
 
 
@@ -1621,7 +1627,7 @@ def test_large_survivor_extends_confirm(started: bool) -> None:
 def test_loading_does_not_suggest_recover(size: int, state: str) -> None:
     disk = Disk(token="one", facts=DiskFacts(2, 9, 8, size=size))
     units = tuple(unit(n, started=False, unanswered=True) for n in range(3))
-    v = view(units=units, disk=disk, etcd=silent(), since=(("silent:1", 10_000.0 - 300),))
+    v = view(units=units, disk=disk, etcd=silent(), timers=(("silent:1", 10_000.0 - 300),))
     found = planner.plan(v)
     assert found.state is planner.State[state]
     assert ("recover" in found.message) is (size == 0)

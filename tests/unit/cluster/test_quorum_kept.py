@@ -29,7 +29,7 @@ def test_leader_promotes_silent_learner():
     listed = etcd(0, 0, 1, member(2, learner=True))
     v = view(etcd=listed)
     assert do(v) == []
-    v = dataclasses.replace(v, since=(("sync:102", v.now - 31),))
+    v = dataclasses.replace(v, timers=(("sync:102", v.now - 31),))
     assert plan.plan(v).steps == (steps.Promote(102),)
 
 

@@ -155,12 +155,12 @@ def test_interrupt_prints_one_line(monkeypatch: pytest.MonkeyPatch, capsys):
 def test_missing_remote_fails_like_the_action(
     monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path, chosen: Choice
 ):
-    """The keeper may still use the remote of before, from which nobody means to delete."""
+    """The keeper may still use the previous remote, which must not be touched."""
     mine = Backups(fake_unit.made(tmp_path), chosen, "here")
     with pytest.raises(operations.BackupError) as refused:
         mine.build_operations()
     (tmp_path / "remote.json").write_text(Settings("", str(tmp_path)).to_json())
-    told = dataclasses.replace(mine._config(), remote=str(tmp_path / "remote.json"))
+    told = dataclasses.replace(mine._keeper_config(), remote=str(tmp_path / "remote.json"))
     told = keeper_files.Config.from_json(told.to_json())
     monkeypatch.setattr(etcd_admin, "_keeper_config", lambda: told)
     with pytest.raises(operations.BackupError) as twin:

@@ -34,7 +34,7 @@ def test_backup_list_has_windows_gaps_and_problems():
         cluster_id=7, first=11, last=20, began=1000.0, ended=1100.0, digest="ab"
     )
     found = RecoveryPoints(listing, (segment,))
-    answer = operations.backup_list(types.SimpleNamespace(moments=lambda _: found), "")
+    answer = operations.backup_list(types.SimpleNamespace(recovery_points=lambda _: found), "")
     records = json.loads(answer.as_results("json")["backups"])
     assert [record["id"] for record in records] == [m.id for m in taken]
     windows = [

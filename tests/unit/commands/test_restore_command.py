@@ -43,7 +43,7 @@ STORED = [{"backup-id": "latest"}, {"time": "10m"}, {"revision": 7}]
 
 
 class Peers(fake_unit.Peers):
-    leading = contextlib.nullcontext
+    tracking_leadership = contextlib.nullcontext
 
 
 @pytest.fixture
@@ -55,7 +55,7 @@ def charm(tmp_path, monkeypatch):
     node = fake_unit.made(
         tmp_path, Peers(record=CURRENT, told=me), online=online, settings=settings
     )
-    made = types.SimpleNamespace(node=lambda: node, peers=node.peers, model=None)
+    made = types.SimpleNamespace(build_node=lambda: node, peers=node.peers, model=None)
     made.unit = types.SimpleNamespace()
     made.detail = RemoteBackup(id=BACKUP_ID, revision=7, size=MIB)
     made.backups = lambda _: types.SimpleNamespace(
@@ -117,9 +117,9 @@ def test_empty_backup_id_means_latest(command):
 @pytest.mark.parametrize("enabled", [True, False, None])
 def test_turning_authentication_off_is_reported(charm, params, enabled):
     if enabled is None:
-        charm.node().online = None
+        charm.build_node().online = None
     else:
-        charm.node().online.auth_enabled = lambda: enabled
+        charm.build_node().online.auth_enabled = lambda: enabled
     results = run(charm, params)
     assert results["authentication"] == "off"
     assert ("warning" in results) is (enabled is not False)
@@ -127,7 +127,7 @@ def test_turning_authentication_off_is_reported(charm, params, enabled):
 
 
 def test_keeping_authentication_on_gives_no_warning(charm):
-    charm.node().online.auth_enabled = lambda: True
+    charm.build_node().online.auth_enabled = lambda: True
     charm.detail = dataclasses.replace(charm.detail, carries="authentication,alarms")
     results = run(charm, {"backup-id": "latest"})
     assert results["authentication"] == "on" and "warning" not in results
@@ -148,17 +148,17 @@ def test_backup_over_quota_is_rejected(charm, params):
 )
 def test_file_over_quota_is_rejected(charm, content, quota):
     charm.file.write_bytes(content)
-    charm.node().state.settings = Settings(quota_bytes=quota)
+    charm.build_node().state.settings = Settings(quota_bytes=quota)
     with pytest.raises(QuotaError):
         run(charm, {})
-    assert charm.peers.proposal() is None and not charm.node().download_dir.exists()
+    assert charm.peers.proposal() is None and not charm.build_node().download_dir.exists()
 
 
 @pytest.mark.parametrize("has_data", [True, False])
 def test_prepare_checks_quota_unless_all_data_is_lost(charm, monkeypatch, has_data):
     """A point in time can be larger than the backup that it starts from."""
     run(charm, {"revision": 7})
-    node, proposal, restored = charm.node(), charm.peers.proposal(), []
+    node, proposal, restored = charm.build_node(), charm.peers.proposal(), []
     node.state.settings = Settings(quota_bytes=MIB)
     node.peers.told = dataclasses.replace(node.peers.told, token="one" if has_data else None)
     monkeypatch.setattr(backups_restore, "_source", lambda *_: fetch.File(str(charm.file)))
@@ -206,7 +206,7 @@ def admin(charm, monkeypatch):
     monkeypatch.setattr(juju_exec, "run_hook", ask)
     monkeypatch.setattr(service, "blocks_clients", lambda: False)
     monkeypatch.setattr(AdminConfig, "read", lambda: AdminConfig((), progress=charm.progress))
-    monkeypatch.setattr(AdminConfig, "client", lambda _: charm.node().client())
+    monkeypatch.setattr(AdminConfig, "client", lambda _: charm.build_node().client())
     return main
 
 
@@ -268,7 +268,7 @@ def test_wait_times_out(charm, admin):
 def test_progress_of_a_rollback_survives_the_file(charm, tmp_path):
     detail = Rollback(reason="etcd/1: it did not\nstart")
     charm.peers.record = Generation(3, "one", generation.Source.PREVIOUS, (), detail)
-    place = AdminConfig((), progress=Progress.from_node(charm.node()))
+    place = AdminConfig((), progress=Progress.from_node(charm.build_node()))
     (tmp_path / "admin.json").write_text(place.to_json())
     with pytest.raises(restore_wait.NotRestoredError, match="etcd/1"):
         restore_wait.is_confirmed(AdminConfig.read(tmp_path / "admin.json").progress, 2)

@@ -33,7 +33,7 @@ class Peers(fake_unit.Peers):
     def authorities(self) -> Authorities:
         return self.ours
 
-    def handed_out(self) -> tuple[str, ...]:
+    def client_certificates(self) -> tuple[str, ...]:
         return (self.handed,)
 
     def revoked(self) -> str:

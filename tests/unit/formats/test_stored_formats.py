@@ -122,7 +122,10 @@ def test_machine_owner(path):
 
 @samples("idle.json")
 def test_fast_path_cache(path):
-    assert_kept(path.read_text(), recode(fast_path, path.read_text()))
+    stored = load(path)
+    for constant in ("ready", "storage"):  # always true and null
+        del stored["place"][constant]
+    assert_kept(json.dumps(stored), recode(fast_path, path.read_text()))
 
 
 @samples("kept.json")
@@ -221,8 +224,9 @@ def run_hook(state: testing.State, act: Any) -> tuple[Any, testing.State]:
         return act(manager.charm), manager.run()
 
 
-# The sample record of efea249 fills every field of `detail`. A real record has only the fields of
-# its kind: these, and the ones that all kinds share.
+# A sample record fills every field of `detail`. A real record has only the fields of
+# its kind: these, and the ones that all kinds share. 1175b61 also wrote `failed_token` into a
+# rollback record, which no revision has ever read.
 SHARED_FIELDS = "size revision high bump previous_token previous_number"
 DETAIL_KINDS = {
     "file": ("backup", "", "unit path sha256 carries"),
@@ -238,7 +242,8 @@ def as_kind(text: str, kind: str) -> str:
     """Return a sample generation record, reduced to the fields of one kind of source."""
     source, snapshot_kind, fields = DETAIL_KINDS[kind]
     record = json.loads(text)
-    detail = {name: record["detail"][name] for name in f"{SHARED_FIELDS} {fields}".split()}
+    names = f"{SHARED_FIELDS} {fields}".split()
+    detail = {name: value for name, value in record["detail"].items() if name in names}
     if snapshot_kind:
         detail["source"] = snapshot_kind
     return json.dumps({**record, "source": source, "detail": detail}, sort_keys=True)
@@ -314,9 +319,8 @@ def test_peer_relation(commit, monkeypatch):
     monkeypatch.setattr(goal_state, "goal_state", lambda: {"etcd/0": "active"})
     monkeypatch.setattr(time, "time", lambda: 1_790_000_001.0)  # the backup keys are not yet due
     app, unit = (load(SAMPLES / commit / f"databag-cluster-{n}.json") for n in ("app", "unit"))
-    if commit == "efea249":
-        app |= {key: as_kind(app[key], "remote") for key in ("generation", "restored")}
-        app["proposal"] = as_kind(app["proposal"], "survivor")
+    app |= {key: as_kind(app[key], "remote") for key in ("generation", "restored") if key in app}
+    app["proposal"] = as_kind(app["proposal"], "rollback")
     secrets = {
         path.stem.removeprefix("secret-"): load(path)
         for path in (SAMPLES / commit).glob("secret-*.json")
@@ -329,11 +333,8 @@ def test_peer_relation(commit, monkeypatch):
     empty = testing.PeerRelation("cluster")
     _, written = run_hook(testing.State(relations=[empty]), lambda c: write_peers(c, read))
 
-    # 1175b61 wrote `failed_token` into a rollback record. No revision has ever read it.
-    proposal = json.loads(app["proposal"])
-    proposal["detail"].pop("failed_token", None)
     relation = written.get_relation(empty.id)
-    assert_kept({**app, "proposal": json.dumps(proposal)}, relation.local_app_data)
+    assert_kept(app, relation.local_app_data)
     assert_kept(unit, relation.local_unit_data)
     assert_kept(secrets, {secret.label: secret.latest_content for secret in written.secrets})
 

@@ -73,8 +73,8 @@ def node(peers: Any) -> fake_unit.Unit:
 
 def test_slow_remote_keeps_leadership(wait, leader, monkeypatch):
     """Otherwise every hook of the leader would fail until the remote was back."""
-    backups: Any = types.SimpleNamespace(ensure=wait)
-    assert leader.peers.set_turn(RestartLock("etcd/0", 1))
+    backups: Any = types.SimpleNamespace(configure_keeper=wait)
+    assert leader.peers.set_restart_lock(RestartLock("etcd/0", 1))
     assert run._configure_tools(node(leader.peers), backups) is None
     leader.peers.check_leadership()
 
@@ -99,14 +99,14 @@ def test_cos_waits_for_cluster_and_keeper(leader, monkeypatch, tmp_path, founded
 
 def test_slow_reconcile_keeps_leadership(wait, leader, monkeypatch):
     """Otherwise a cluster that is slow to observe could never be bootstrapped or recovered."""
-    keyring = types.SimpleNamespace(ensure=lambda: CertificateStatus(True))
+    keyring = types.SimpleNamespace(configure_keeper=lambda: CertificateStatus(True))
     monkeypatch.setattr(run, "_build_keyring", lambda *_: keyring)
     monkeypatch.setattr(install, "await_packages", lambda: True)
     monkeypatch.setattr(config_rollout, "apply_options", lambda *_, **__: None)
 
     def act(*_: Any, **__: Any) -> None:
         wait()
-        assert leader.peers.set_turn(RestartLock("etcd/0", 1))
+        assert leader.peers.set_restart_lock(RestartLock("etcd/0", 1))
         leader.peers.check_leadership()
         raise InterruptedError
 
@@ -119,7 +119,9 @@ def test_slow_reconcile_keeps_leadership(wait, leader, monkeypatch):
 def test_only_transient_problem_schedules_retry(monkeypatch: pytest.MonkeyPatch, passing: bool):
     """Wrong credentials must not cause a full reconcile every minute."""
     woken: list[float] = []
-    keyring = types.SimpleNamespace(is_fresh=lambda: True, heed=lambda: CertificateStatus(True))
+    keyring = types.SimpleNamespace(
+        is_fresh=lambda: True, update_crl=lambda: CertificateStatus(True)
+    )
     healthy = plan.Plan((), plan.State.HEALTHY, "Healthy")
     monkeypatch.setattr(run, "_build_keyring", lambda *_: keyring)
     monkeypatch.setattr(install, "await_packages", lambda: True)
@@ -129,10 +131,11 @@ def test_only_transient_problem_schedules_retry(monkeypatch: pytest.MonkeyPatch,
     problem = Problem("Backups are not taken: why", transient=passing)
     monkeypatch.setattr(run, "_configure_tools", lambda *_: problem)
     peers: Any = fake_unit.Peers()
-    peers.leads, peers.leading = lambda: False, contextlib.nullcontext
+    peers.is_leader, peers.tracking_leadership = lambda: False, contextlib.nullcontext
     unit = node(peers)
     unit.schedule_reconcile = woken.append
-    host: Any = types.SimpleNamespace(peers=peers, unit=None, backups=lambda _: None)
+    host: Any = types.SimpleNamespace(peers=peers, unit=None, build_backups=lambda _: None)
+    host.haproxy = types.SimpleNamespace(related=False)
     tick = ops.UpdateStatusEvent(None)  # type: ignore[arg-type]
     found = run.run(host, unit, event=tick)
     assert found.message == problem.message

@@ -225,15 +225,15 @@ def unit(tmp_path: pathlib.Path) -> Unit:
 def test_newer_generation_stops_etcd(unit, peers, tmp_path):
     later = serving(peers, tmp_path, 8, LATER)
     unit.tell("https://127.0.0.1:1", former=(later.url,))
-    assert unit.guard.look() == keeper_fencing.DEGRADED_INTERVAL
+    assert unit.guard.check() == keeper_fencing.DEGRADED_INTERVAL
     assert not unit.runs
     assert unit.woken == 1
-    found = unit.root.fenced()
+    found = unit.root.read_fence()
     assert found is not None
     assert (found.number, found.where) == (8, later.url)
-    assert unit.root.disk().fenced == Fenced(0, "")  # etcd never began with this data
+    assert unit.root.inspect_disk().fenced == Fenced(0, "")  # etcd never began with this data
     asked = later.asked
-    unit.guard.look()
+    unit.guard.check()
     assert later.asked == asked, "an etcd that stands still asks nobody"
 
 
@@ -242,19 +242,19 @@ def test_newer_generation_stops_etcd(unit, peers, tmp_path):
 )
 def test_etcd_runs_without_newer_generation(unit, peers, tmp_path, number, token):
     unit.tell(serving(peers, tmp_path, number, token).url)
-    assert unit.guard.look() == keeper_fencing.DEGRADED_INTERVAL
+    assert unit.guard.check() == keeper_fencing.DEGRADED_INTERVAL
     assert unit.runs
-    assert unit.root.fenced() is None
+    assert unit.root.read_fence() is None
 
 
 def test_rolled_back_data_is_not_fenced(unit, peers, tmp_path):
     rolled_back = GenerationId.of(9, TOKEN)
     certificate(tmp_path / "own", rolled_back.uri)
     unit.tell(serving(peers, tmp_path, 8, LATER).url)
-    unit.guard.look()
+    unit.guard.check()
     assert unit.runs
     unit.tell(serving(peers, tmp_path, 10, LATER).url)
-    unit.guard.look()
+    unit.guard.check()
     assert not unit.runs
 
 
@@ -265,12 +265,12 @@ def test_connected_cluster_probes_no_peer(unit, peers, tmp_path, monkeypatch):
     monkeypatch.setattr(
         keeper_fencing.connected.https, "get", lambda *_: f"# TYPE x gauge\n{line} 1\n"
     )
-    assert unit.guard.look() == keeper_fencing.NORMAL_INTERVAL
+    assert unit.guard.check() == keeper_fencing.NORMAL_INTERVAL
     assert later.asked == 0
     monkeypatch.setattr(
         keeper_fencing.connected.https, "get", lambda *_: f"# TYPE x gauge\n{line} 0\n"
     )
-    unit.guard.look()
+    unit.guard.check()
     assert not unit.runs
 
 
@@ -284,9 +284,9 @@ def test_newly_installed_data_is_not_fenced(unit, peers, tmp_path, monkeypatch):
         return ask(*arguments)
 
     monkeypatch.setattr(generation_uri, "probe_peers", swap)
-    unit.guard.look()
+    unit.guard.check()
     assert unit.runs
-    assert unit.root.fenced() is None
+    assert unit.root.read_fence() is None
 
 
 def test_data_being_replaced_is_not_fenced(unit, peers, tmp_path, monkeypatch):
@@ -300,7 +300,7 @@ def test_data_being_replaced_is_not_fenced(unit, peers, tmp_path, monkeypatch):
 
     monkeypatch.setattr(DataRoot, "fence", fence_late)
     unit.guard._stop_etcd = lambda: stopped.append(True)
-    unit.guard.look()
+    unit.guard.check()
     assert not stopped
 
 
@@ -308,12 +308,12 @@ def test_removed_unit_stops_etcd_and_keeper(unit, monkeypatch):
     now = 100.0
     monkeypatch.setattr(time, "monotonic", lambda: now)
     unit.home.rmdir()
-    assert unit.guard.look() == keeper_fencing.REMOVAL_GRACE
+    assert unit.guard.check() == keeper_fencing.REMOVAL_GRACE
     assert unit.runs
     now += keeper_fencing.REMOVAL_GRACE
-    assert unit.guard.look() == 0.0
+    assert unit.guard.check() == 0.0
     assert not unit.runs
-    found = unit.root.fenced()
+    found = unit.root.read_fence()
     assert found is not None
     assert found.number == 0
 
@@ -322,14 +322,14 @@ def test_returning_directory_keeps_etcd_running(unit, monkeypatch):
     now = 100.0
     monkeypatch.setattr(time, "monotonic", lambda: now)
     unit.home.rmdir()
-    unit.guard.look()
+    unit.guard.check()
     unit.home.mkdir()
-    unit.guard.look()
+    unit.guard.check()
     unit.home.rmdir()
     now += keeper_fencing.REMOVAL_GRACE
-    unit.guard.look()
+    unit.guard.check()
     assert unit.runs
-    assert unit.root.fenced() is None
+    assert unit.root.read_fence() is None
 
 
 def test_unreadable_directory_is_not_removal(unit, monkeypatch):
@@ -345,7 +345,7 @@ def test_unreadable_directory_is_not_removal(unit, monkeypatch):
     monkeypatch.setattr(keeper_fencing, "REMOVAL_GRACE", 0.0)
     for _ in range(2):
         with pytest.raises(OSError, match="Input/output error"):
-            unit.guard.look()
+            unit.guard.check()
     assert unit.runs
 
 
@@ -369,16 +369,16 @@ def test_etcd_stops_if_fence_file_fails(unit, peers, tmp_path, monkeypatch):
     monkeypatch.setattr(DataRoot, "fence", refuse)
     unit.guard._stop_etcd = lambda: stopped.append(True)
     unit.tell(serving(peers, tmp_path, 8, LATER).url)
-    unit.guard.look()
+    unit.guard.check()
     assert stopped
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", '{"home": 1}'])
 def test_unconfigured_guard_does_nothing(unit, text):
     unit.known.write_text(text)
-    assert unit.guard.look() == keeper_fencing.NORMAL_INTERVAL
+    assert unit.guard.check() == keeper_fencing.NORMAL_INTERVAL
     unit.known.unlink()
-    assert unit.guard.look() == keeper_fencing.NORMAL_INTERVAL
+    assert unit.guard.check() == keeper_fencing.NORMAL_INTERVAL
     assert unit.runs
 
 
@@ -394,24 +394,24 @@ def began(root: DataRoot) -> None:
 
 def test_fence_is_reported_until_next_start(unit):
     began(unit.root)
-    assert unit.root.disk().fenced == Fenced(0, "")
+    assert unit.root.inspect_disk().fenced == Fenced(0, "")
     assert unit.root.fence(TOKEN, Fence(8, "https://x:2380", "now"))
-    assert unit.root.disk().fenced == Fenced(8, "https://x:2380")
+    assert unit.root.inspect_disk().fenced == Fenced(8, "https://x:2380")
     unit.root.unfence()
-    assert unit.root.disk().fenced == Fenced(0, "")
+    assert unit.root.inspect_disk().fenced == Fenced(0, "")
 
 
 def test_empty_fence_file_still_fences(unit):
     began(unit.root)
     (unit.root.current / stamp.FENCE_FILE).touch()
-    assert unit.root.disk().fenced == Fenced(8, "")
+    assert unit.root.inspect_disk().fenced == Fenced(8, "")
 
 
 def test_replacement_data_is_not_fenced(unit):
     unit.root.fence(TOKEN, Fence(8, "", ""))
     assert unit.root.move_aside("replaced")
     unit.root.create_current(Stamp(LATER, 8, None, "etcd-0"))
-    assert unit.root.fenced() is None
+    assert unit.root.read_fence() is None
 
 
 # The charm
@@ -564,7 +564,7 @@ def test_guard_survives_any_error(unit, monkeypatch, error):
         return 0.0
 
     monkeypatch.setattr(keeper_fencing, "DEGRADED_INTERVAL", 0.01)
-    monkeypatch.setattr(unit.guard, "look", look)
+    monkeypatch.setattr(unit.guard, "check", look)
     stop = threading.Event()
     unit.guard.run(stop)
     assert len(looks) == 2

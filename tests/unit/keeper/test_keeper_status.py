@@ -22,23 +22,26 @@ def changed(**changes) -> keeper_files.Status:
 def test_healthy_status_is_summarised():
     assert WELL.problem_message(NOW) == ""
     assert WELL.summary(NOW) == (
-        "Newest backup 10 min old, 10 revisions behind; newest proven 2 h old; "
-        "at most 60 min can be lost"
+        "Newest backup 10 min old, 10 revisions behind; newest verified backup: 2 h old; "
+        "at most 60 min of writes can be lost"
     )
 
 
 def test_unchanged_cluster_is_mentioned():
-    assert ", nothing was written since;" in changed(newest_revision=100).summary(NOW)
+    assert ", no writes since;" in changed(newest_revision=100).summary(NOW)
 
 
 @pytest.mark.parametrize(
     ("changes", "sentence"),
     [
-        ({"error": "no way", "failures": 3}, "Backups fail: no way"),
-        ({"error": "no way", "failures": 1, "newest_at": NOW - 9000}, "Backups fail: no way"),
-        ({"proof_error": "it is not"}, "The newest backup is not proven: it is not"),
+        ({"error": "no way", "failures": 3}, "Backups are failing: no way"),
+        (
+            {"error": "no way", "failures": 1, "newest_at": NOW - 9000},
+            "Backups are failing: no way",
+        ),
+        ({"proof_error": "it is not"}, "The newest backup failed verification: it is not"),
         ({"newest_at": NOW - 9000}, "The newest backup is 2 h old"),
-        ({"proven_at": NOW - 3 * 86400}, "The newest proven backup is 3 days old"),
+        ({"proven_at": NOW - 3 * 86400}, "The newest verified backup is 3 days old"),
         ({"proven": "", "proven_at": 0.0}, ""),
         ({"error": "no way", "failures": 1}, ""),
         ({"newest_at": NOW - 9000, "unchanged_at": NOW - 60}, ""),
@@ -88,7 +91,7 @@ def test_missing_backup_is_mentioned():
     assert keeper_files.Status().summary(NOW) == "Backups are off"
     assert changed(newest="", error="full").summary(NOW) == "No backup yet: full"
     assert changed(newest="", role="candidate", holder="etcd-1").summary(NOW) == (
-        "etcd-1 takes the backups; this unit has seen none on the remote so far"
+        "etcd-1 takes the backups. This unit has not seen one on the remote yet"
     )
 
 

@@ -82,7 +82,7 @@ def test_returning_machine_wakes_again(world):
 def test_restart_wakes_nothing(world):
     world.run(60)
     world.silent = ("etcd-1",)
-    world.watch.look()
+    world.watch.poll()
     world.silent = ()
     world.run(60)
     assert world.woken == []

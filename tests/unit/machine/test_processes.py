@@ -183,7 +183,7 @@ def test_given_a_unit_of_ours_when_systemd_starts_it_then_its_environment_is_its
     removal.ensure_services(tmp_path, "etcd/0")
     texts["keeper"] = systemd_unit.unit_text(tmp_path, 1 << 20, str(tmp_path / "backup"))
     ran = []
-    for name in ("checked", "completed"):
+    for name in ("check_output", "run_tool"):
         monkeypatch.setattr(processes, name, lambda command, *_: ran.append(list(command)))
     juju_exec.schedule_hook(1, "etcd/0", tmp_path)
     monkeypatch.setattr(users, "ensure_user", lambda *_: None)
@@ -237,7 +237,7 @@ def test_given_nice_processes_when_they_give_way_at_once_then_their_own_sessions
     nice = min(os.getpriority(os.PRIO_PROCESS, 0) + 3, 19)
     script = (
         "import os, sys; from machine import processes as p; os.nice(3); sys.stdin.read(); "
-        "p.give_way(); print(p._AUTOGROUP.read_text())"
+        "p.lower_priority(); print(p._AUTOGROUP.read_text())"
     )
     without_rights = ["setpriv", "--bounding-set=-sys_admin"] * (os.geteuid() == 0)
     leader = [] if leads else ["sh", "-c", '"$@"; exit', "sh"]
@@ -268,7 +268,7 @@ def test_given_a_nice_process_when_it_gives_way_then_what_it_starts_has_a_longer
     script = (
         "import os; from machine import processes as p; os.nice(3); "
         "show = 'grep se.slice /proc/self/sched; nice'; "
-        "os.system(show); p.give_way(); os.system(show)"
+        "os.system(show); p.lower_priority(); os.system(show)"
     )
     told = subprocess.check_output([sys.executable, "-c", script], cwd=ROOT / "src", text=True)
     before, nice, after, as_nice = (int(line.split()[-1]) for line in told.splitlines())

@@ -47,7 +47,7 @@ def people(juju, monkeypatch, tmp_path):
             node = types.SimpleNamespace(
                 unit=unit,
                 peers=Peers(charm),
-                tls=lambda: types.SimpleNamespace(ca=tmp_path / "ca.pem"),
+                admin_tls=lambda: types.SimpleNamespace(ca=tmp_path / "ca.pem"),
             )
             found = act(node)
         kept["state"] = juju.out

@@ -61,7 +61,7 @@ class Unit:
                 state=types.SimpleNamespace(
                     me=types.SimpleNamespace(started=started), members=self.members
                 ),
-                tls=lambda: types.SimpleNamespace(ca=self._ca),
+                admin_tls=lambda: types.SimpleNamespace(ca=self._ca),
                 certificates=types.SimpleNamespace(
                     load=lambda _: types.SimpleNamespace(sans=self.sans)
                 ),

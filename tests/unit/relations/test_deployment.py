@@ -35,7 +35,7 @@ class Application:
         self.cas = cas
         now = int(time.time())
         records = [IssuedCertificate("ab", name, now, now + 9999, "etcd/0") for name in issued]
-        mark = {"authorities-mark": cas.mark} if cas else {}
+        mark = {"authorities-mark": cas.fingerprint} if cas else {}
         bag = {"state": json.dumps({**mark, **(state or {})})}
         bag |= {"handed-out": tls_issued.to_text(records)} if records else {}
         self._peers = testing.PeerRelation("cluster", local_app_data=bag)

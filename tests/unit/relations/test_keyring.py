@@ -439,7 +439,7 @@ def test_given_a_certificate_in_use_when_a_wrong_one_comes_then_blocked_and_it_g
     assert found.message.endswith(": mend easyrsa")  # no word of taking the good one away
     assert ("is valid until 20" in found.message) == bool(before)
     assert served is not None
-    assert unit.disk.holds("server", *served[:2])
+    assert unit.disk.has_pair("server", *served[:2])
 
 
 def test_given_a_certificate_in_use_when_related_then_the_new_authority_is_believed_early(unit):

@@ -159,7 +159,7 @@ class Cluster:
             found = keyring.ensure()
             folder = disk.path("client")
             node = types.SimpleNamespace(
-                peers=ours, tls=lambda: types.SimpleNamespace(ca=folder / "ca.pem")
+                peers=ours, admin_tls=lambda: types.SimpleNamespace(ca=folder / "ca.pem")
             )
             if consumers.related:
                 bundle = operator_clients.server_ca(node).decode()
@@ -250,9 +250,9 @@ def test_given_a_cluster_when_an_authority_answers_then_shown_after_all_believe_
     said = move(units, Provider("vault"))
     assert units.signers() == ours
     assert all(each.ready and not each.blocked for each in said)
-    assert all("Etcd shows the new certificate once" in each.message for each in said)
+    assert all("New server certificate is waiting for" in each.message for each in said)
     said = units.round()
-    assert "applications had a minute to learn its authority" in said[-1].message
+    assert "related applications to trust its CA" in said[-1].message
     units.settle()
     assert units.signers() == {"vault issuer"}
     assert {each.message for each in units.round()} == {""}
@@ -315,7 +315,7 @@ def test_given_an_authority_when_it_renews_its_root_then_held_back_and_both_are_
     units.settle()
     assert not {disk.load("server").fingerprint for disk in units.disks.values()} & before
     said = units.round()
-    assert "clients are told to believe vault issuer, vault root until 20" in said[0].message
+    assert "vault issuer, vault root stays in the client bundle until 20" in said[0].message
     assert {each.message for each in said[1:]} == {""}
     units.now += DAY + 1
     units.round()
@@ -363,7 +363,7 @@ def test_given_a_dead_unit_when_an_authority_answers_then_the_others_name_it(uni
     units.learn()
     units.round()
     said = units.round()
-    assert "once etcd/2 has published its authority" in said[0].message
+    assert "waiting for etcd/2" in said[0].message
     units.dead.clear()
     units.round()
     units.sign()

@@ -44,12 +44,14 @@ class Application:
         if self.members is not None:
             seen = tuple(Member(n, name, (), ()) for n, name in enumerate(self.members))
         node = types.SimpleNamespace(
-            state=types.SimpleNamespace(members=seen), peers=self, wake_in=self.wake_in
+            state=types.SimpleNamespace(members=seen),
+            peers=self,
+            schedule_reconcile_exactly=self.schedule_reconcile_exactly,
         )
         self.waits = certificate_manager.revoke_departed_units(node)  # type: ignore[arg-type]
         return set(revocation.parse_revoked_serials(self._revoked))
 
-    def wake_in(self, _: float) -> None:
+    def schedule_reconcile_exactly(self, _: float) -> None:
         self.woken += 1
 
     def goals(self) -> dict[str, bool]:

@@ -146,7 +146,7 @@ def test_given_an_authority_when_rotated_to_the_end_then_each_stage_believes_and
         assert again.rotated(domain, stage, "etcd", 2000.0) == now  # and does nothing twice
         stage = now.rotations[0].stage if now.rotations else None
         believed = len(certificate.split(own.ca))
-        seen.append((stage, believed, own.cert == old.cert, own.for_clients.cert == old.cert))
+        seen.append((stage, believed, own.cert == old.cert, own.client_signer.cert == old.cert))
         if stage is None:
             break
     steps = {

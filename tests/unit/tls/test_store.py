@@ -44,7 +44,7 @@ def names(disk: store.Store) -> set[str]:
 def test_given_nothing_when_read_then_there_is_nothing(disk):
     assert disk.read("peer") is None
     assert disk.load("peer") is None
-    assert not disk.holds("peer", b"", b"")
+    assert not disk.has_pair("peer", b"", b"")
 
 
 def test_given_a_pair_when_published_twice_then_only_the_first_changes_anything(disk):
@@ -52,7 +52,7 @@ def test_given_a_pair_when_published_twice_then_only_the_first_changes_anything(
     before = disk.path("peer").readlink()
     assert not publish(disk)
     assert disk.path("peer").readlink() == before
-    assert disk.holds("peer", pairs()[0].cert, pairs()[0].key)
+    assert disk.has_pair("peer", pairs()[0].cert, pairs()[0].key)
 
 
 def test_given_another_authority_when_published_then_that_is_a_change(disk):
@@ -80,7 +80,7 @@ def test_given_a_publication_that_died_half_way_when_published_then_it_is_replac
     half.mkdir()
     (half / "cert.pem").write_text("half")
     (disk.path("peer").parent / ".peer.new").symlink_to("peer-2")
-    assert disk.holds("peer", pairs()[0].cert, pairs()[0].key)
+    assert disk.has_pair("peer", pairs()[0].cert, pairs()[0].key)
     assert publish(disk, 1)
     assert names(disk) == {"peer", "peer-1", "peer-3"}
 
@@ -135,7 +135,7 @@ def test_given_a_key_of_nobody_when_published_then_what_was_there_stays(disk):
         disk.publish("peer", b"garbage", b"", signer().ca)
     with pytest.raises(certificate.CertificateError):
         disk.publish("peer", pairs()[1].cert, pairs()[1].key, Authority.create("x").ca)
-    assert disk.holds("peer", pairs()[0].cert, pairs()[0].key)
+    assert disk.has_pair("peer", pairs()[0].cert, pairs()[0].key)
     assert names(disk) == {"peer", "peer-1"}
 
 
@@ -146,7 +146,7 @@ def test_given_a_foreign_answer_when_accepted_then_refused_and_what_was_there_st
         disk.accept("server", other.cert, pair.key, signer().ca, "etcd-0", ["127.0.0.1"])
     with pytest.raises(certificate.CertificateError, match="not for 'etcd-1'"):
         disk.accept("server", other.cert, other.key, signer().ca, "etcd-1", ["127.0.0.1"])
-    assert disk.holds("server", pair.cert, pair.key)
+    assert disk.has_pair("server", pair.cert, pair.key)
 
 
 def test_given_more_trust_when_accepted_then_both_authorities_are_published(disk):

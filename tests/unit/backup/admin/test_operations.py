@@ -45,7 +45,7 @@ class Folder(Catalog):
 def ours(monkeypatch: pytest.MonkeyPatch):
     folder = Folder(Listing(()))
     monkeypatch.setattr(operations.Operations, "_catalog", lambda *_: folder)
-    archived = types.SimpleNamespace(read=tuple)
+    archived = types.SimpleNamespace(list_segments=tuple)
     monkeypatch.setattr(operations.Operations, "archive", lambda *_: archived)
     monkeypatch.setattr(operations.time, "time", lambda: NOW)
     asked = operations.Operations(
@@ -74,10 +74,10 @@ def test_delete_is_rejected_in_a_foreign_folder(ours):
 def test_undeleted_backups_are_reported_after_a_delay(ours):
     asked, folder = ours
     folder.listing = Listing((manifest(NOW - 60), manifest(NOW - 120)))
-    assert asked.moments().listing.problems == ()
+    assert asked.recovery_points().listing.problems == ()
     folder.listing = Listing((manifest(NOW - 3600), manifest(NOW - 7200)))
-    assert "1 backups are past backup-retention" in asked.moments().listing.problems[0]
-    assert asked.moments("another").listing.problems == ()
+    assert "1 backups are past backup-retention" in asked.recovery_points().listing.problems[0]
+    assert asked.recovery_points("another").listing.problems == ()
 
 
 def test_listing_shows_which_backups_are_authentic(ours):
@@ -117,5 +117,5 @@ def test_verify_keeps_the_archive_verification(tmp_path, monkeypatch):
     monkeypatch.setattr(fetch, "fetch", lambda *_: fetch.Fetched(tmp_path, 1, ""))
     monkeypatch.setattr(verify, "verify_snapshot", prove)
     asked.verify("latest")
-    (found,) = memory_store.folder(store, keys).read().manifests
+    (found,) = memory_store.folder(store, keys).list_segments().manifests
     assert found.archive_proven_at and found.proven_at and found.hash == 7

@@ -23,10 +23,10 @@ class Recorded(archive.Archive):
     def __init__(self, *segments: archive.Segment) -> None:
         self.segments = segments
 
-    def read(self, _: int | None = None) -> tuple[archive.Segment, ...]:
+    def list_segments(self, _: int | None = None) -> tuple[archive.Segment, ...]:
         return self.segments
 
-    def get(self, *_: object) -> NoReturn:
+    def download(self, *_: object) -> NoReturn:
         raise AssertionError("the disk would be full")
 
 

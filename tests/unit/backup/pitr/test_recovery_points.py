@@ -215,14 +215,14 @@ def test_history_spans_redeployment(monkeypatch, tmp_path):
         changes = [types.SimpleNamespace(revision=each.first, deleted=False, key=b"k")]
         yield types.SimpleNamespace(at=each.began * 1e9, changes=changes)
 
-    def get(wanted: list[archive.Segment], folder: pathlib.Path) -> list[pathlib.Path]:
+    def download(wanted: list[archive.Segment], folder: pathlib.Path) -> list[pathlib.Path]:
         paths = [folder / ("old" if each == old else "new") for each in wanted]
         for path in paths:
             path.touch()
         return paths
 
     monkeypatch.setattr(history.segment, "read", read)
-    place = types.SimpleNamespace(get=get)
+    place = types.SimpleNamespace(download=download)
     found = HistoryReader(held(new, old), place, tmp_path).recent_changes(b"k", 0.0, 9)  # type: ignore
     assert [change.revision for change in found] == [51, 5]
 
@@ -232,7 +232,7 @@ def test_time_before_redeployment_uses_old_data(monkeypatch, tmp_path):
         raise errors.UnreachableError("nobody answers")
 
     own = types.SimpleNamespace(
-        moments=lambda _: held(base(100, 50, cluster_id=8), base(90, 50)),
+        recovery_points=lambda _: held(base(100, 50, cluster_id=8), base(90, 50)),
         archive=lambda _: archive.Archive(memory_store.Store(), "here"),
         workdir=tmp_path,
         cluster=types.SimpleNamespace(client=client),
@@ -255,7 +255,7 @@ def test_unsigned_changes_are_not_authentic():
 @pytest.mark.parametrize(("revision", "named"), [(70, "10m"), (0, "")])
 def test_exactly_one_target_is_required(revision, named):
     own = types.SimpleNamespace(workdir=pathlib.Path("/nowhere"))
-    with pytest.raises(operations.BackupError, match="give a time or a revision, and not both"):
+    with pytest.raises(operations.BackupError, match="either a time or a revision"):
         restore_target.choose(own, revision, named)  # type: ignore[arg-type]
 
 
@@ -347,7 +347,7 @@ def test_archive_is_bounded_with_few_backups(
         backups = (base(at), *found.listing.manifests)
         found = held(*backups, *found.segments, *parts)
         needed, old = found.plan_pruning(since=max(at - 2000, 0))
-        listing = dataclasses.replace(found.listing, needed=needed)
+        listing = dataclasses.replace(found.listing, archive_bases=needed)
         listing = listing.without(listing.expired_ids(retention, at))
         found = RecoveryPoints(listing, tuple(s for s in found.segments if s not in old))
         counts.append(len(found.segments))
@@ -384,7 +384,7 @@ def test_damaged_segment_falls_back_to_backup(
         raise errors.UnreachableError("nobody answers")
 
     own = types.SimpleNamespace(
-        moments=lambda _: held(base(100, 50, size=100_000), base(50), changes),
+        recovery_points=lambda _: held(base(100, 50, size=100_000), base(50), changes),
         archive=lambda _: archive.Archive(store, "here"),
         workdir=tmp_path,
         cluster=types.SimpleNamespace(client=client),

@@ -77,7 +77,7 @@ def test_repeated_restore_reuses_no_revision() -> None:
         etcd=test_plan.silent(test_plan.STOPPED),
         policy=policy,
         newest_backup=backup,
-        since=(("silent:1", 0.0), ("silent:4", 0.0)),
+        timers=(("silent:1", 0.0), ("silent:4", 0.0)),
     )
     for unit in range(3):
         lost = test_plan.changed(lost, unit, token=None, heard="one", unanswered=True)

@@ -84,7 +84,7 @@ def test_stage_waits_for_every_unit(record, stage):
 def test_unstable_cluster_pauses_rotation(values):
     assert rotation.advance(view(PEER)) is not None
     assert rotation.advance(view(PEER, **values)) is None
-    assert rotation.begin(view(None, ending=("peer",), **values)) is None
+    assert rotation.begin(view(None, expiring_cas=("peer",), **values)) is None
 
 
 def test_learn_stage_lasts_for_the_overlap():
@@ -110,9 +110,9 @@ def test_future_stage_is_restarted():
 
 
 def test_expiring_ca_is_rotated_once():
-    assert rotation.begin(view(None, ending=("peer",))) == (steps.Rotate("peer"),)
-    assert rotation.begin(view(PEER, ending=("peer",))) is None
-    assert rotation.begin(view(PEER, ending=("peer", "client"))) == (steps.Rotate("client"),)
+    assert rotation.begin(view(None, expiring_cas=("peer",))) == (steps.Rotate("peer"),)
+    assert rotation.begin(view(PEER, expiring_cas=("peer",))) is None
+    assert rotation.begin(view(PEER, expiring_cas=("peer", "client"))) == (steps.Rotate("client"),)
 
 
 def test_learn_stage_needs_no_restarts():

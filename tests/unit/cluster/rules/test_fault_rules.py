@@ -32,13 +32,13 @@ def test_hung_member_gets_lock_first():
 
 def test_hung_member_waits_for_lock():
     assert do(stalled(1)) == []
-    assert plan.plan(stalled(1, turn=RestartLock("etcd/1", 1))).steps == (
+    assert plan.plan(stalled(1, restart_lock=RestartLock("etcd/1", 1))).steps == (
         steps.Restart(hung=True),
     )
 
 
 def test_hung_leader_yields_before_restart():
-    locked = stalled(1, raft_leader=101, turn=RestartLock("etcd/1", 1))
+    locked = stalled(1, raft_leader=101, restart_lock=RestartLock("etcd/1", 1))
     assert do(locked) == ["YieldLeadership", "Restart"]
 
 
@@ -51,14 +51,14 @@ def test_slow_member_yields_but_is_not_restarted(fault):
 
 def test_restarts_are_bounded():
     for me in (0, 1):
-        spent = stalled(me, turn=RestartLock("etcd/1", me))
+        spent = stalled(me, restart_lock=RestartLock("etcd/1", me))
         spent = changed(spent, 1, hung_restarts=stalls.RESTART_LIMIT)
         assert not {"Grant", "Restart"} & set(do(spent))
     assert plan.plan(spent).state is plan.State.HUNG
 
 
 def test_hung_member_needed_for_quorum_is_not_restarted():
-    needed = stalled(1, other=member(2, healthy=False), turn=RestartLock("etcd/1", 1))
+    needed = stalled(1, other=member(2, healthy=False), restart_lock=RestartLock("etcd/1", 1))
     assert do(needed) == []
     assert plan.plan(needed).state is plan.State.HUNG
 
@@ -72,7 +72,7 @@ def test_hung_member_without_quorum_restarts_after_timeout():
     alone = changed(view(1, etcd=silent(leader=None, fault=Fault.HUNG)), 1, fault=Fault.HUNG)
     assert do(alone) == []
     since = ((queries.no_quorum_timer_key(alone.generation), alone.now - 61),)
-    later = dataclasses.replace(alone, since=since)
+    later = dataclasses.replace(alone, timers=since)
     assert do(later) == ["Restart"]
     assert plan.plan(later).state is plan.State.DEGRADED
 

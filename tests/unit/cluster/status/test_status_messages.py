@@ -29,7 +29,7 @@ from unit.cluster.upgrade.test_rollout import cluster, in_phase
 
 RUN = "juju run etcd/leader"
 RESTORE = f"{RUN} restore backup-id=latest"
-TIMED_OUT = {"since": (("silent:1", 0.0),)}
+TIMED_OUT = {"timers": (("silent:1", 0.0),)}
 ATTACHED = fresh(disk=Disk(token="old", facts=DiskFacts(1, 5, 5)))
 ONE_DOWN = etcd(0, 0, 1, member(2, healthy=False))
 NEXT = record(0, 1, 2, number=2, token="two", confirmed=False)
@@ -38,7 +38,10 @@ ROLLBACK = Rollback(reason="etcd/1: the disk is full")
 TYPICAL: dict[State, tuple[View, list[str]]] = {
     State.INSTALLING: (view(ready=False), []),
     State.FOUNDING: (fresh(), []),
-    State.AWAITING_DECISION: (fresh(held=f"backups exist. Run `{RESTORE}`"), [RESTORE]),
+    State.AWAITING_DECISION: (
+        fresh(bootstrap_blocker=f"backups exist. Run `{RESTORE}`"),
+        [RESTORE],
+    ),
     State.JOINING: (view(etcd=etcd(0, member(0, learner=True), 1, 2)), []),
     State.HEALTHY: (view(), []),
     State.DEGRADED: (

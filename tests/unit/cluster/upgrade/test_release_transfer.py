@@ -86,4 +86,4 @@ def test_upgrade_waits_for_new_member():
     assert small.do(view) == ["RecordUpgrade"]
     untold = small.changed(view, 2, token=None, release="", turn_done=0)
     well = ((rollout.healthy_timer_key(untold), view.now - 60),)
-    assert small.do(dataclasses.replace(untold, since=well)) == []
+    assert small.do(dataclasses.replace(untold, timers=well)) == []

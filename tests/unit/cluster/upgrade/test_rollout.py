@@ -44,7 +44,7 @@ def in_phase(view: View, phase: Phase, *done: int, settled: bool = True) -> View
     etcd = dataclasses.replace(view.etcd, members=tuple(members))
     view = dataclasses.replace(view, upgrade=record, etcd=etcd)
     since = ((rollout.healthy_timer_key(view), view.now - 60 * settled),)
-    return dataclasses.replace(view, since=since)
+    return dataclasses.replace(view, timers=since)
 
 
 def test_staged_patch_starts_automatically() -> None:
@@ -143,8 +143,8 @@ def test_next_unit_waits_to_settle() -> None:
     """The lock is granted first, so that slow hooks on the leader add no delay."""
     view = in_phase(cluster(2), Phase.ROLLING, 1, settled=False)
     assert small.do(dataclasses.replace(view, me="etcd/0", leader=True)) == ["Grant"]
-    view = dataclasses.replace(view, turn=RestartLock("etcd/2", 7))
-    view = dataclasses.replace(view, since=((rollout.healthy_timer_key(view), view.now - 7),))
+    view = dataclasses.replace(view, restart_lock=RestartLock("etcd/2", 7))
+    view = dataclasses.replace(view, timers=((rollout.healthy_timer_key(view), view.now - 7),))
     assert planner.plan(view).steps == (
         steps.ScheduleReconcile(planner.QUICK, rollout.SETTLE_TIME - 7),
     )
@@ -164,26 +164,26 @@ def test_lagging_member_blocks_restart() -> None:
         etcd = dataclasses.replace(view.etcd, members=tuple(members))
         seen = dataclasses.replace(view, etcd=etcd)
         assert small.do(dataclasses.replace(seen, me="etcd/0", leader=True)) == leaders
-        assert small.do(dataclasses.replace(seen, turn=RestartLock("etcd/2", 7))) == turn
+        assert small.do(dataclasses.replace(seen, restart_lock=RestartLock("etcd/2", 7))) == turn
 
 
 def test_holder_restarts_with_release() -> None:
     view = in_phase(cluster(2), Phase.ROLLING, 1)
     assert small.do(view) == []
-    view = dataclasses.replace(view, turn=RestartLock("etcd/2", 7))
+    view = dataclasses.replace(view, restart_lock=RestartLock("etcd/2", 7))
     assert planner.plan(view).steps == (steps.Restart(NEW),)
 
 
 def test_unhealthy_member_releases_lock() -> None:
     """The unhealthy member may need the lock to recover, for a new address or new options."""
     view = dataclasses.replace(
-        in_phase(cluster(2), Phase.ROLLING, 1), turn=RestartLock("etcd/2", 7)
+        in_phase(cluster(2), Phase.ROLLING, 1), restart_lock=RestartLock("etcd/2", 7)
     )
     sick = dataclasses.replace((view.etcd.members or ())[0], healthy=False)
     etcd = dataclasses.replace(view.etcd, members=(sick, *(view.etcd.members or ())[1:]))
     for waited, planned in ((59, []), (61, ["ReleaseLock"])):
         since = ((queries.lock_timer_key(view), view.now - waited),)
-        assert small.do(dataclasses.replace(view, etcd=etcd, since=since)) == planned
+        assert small.do(dataclasses.replace(view, etcd=etcd, timers=since)) == planned
 
 
 @pytest.mark.parametrize("phase", [Phase.ROLLING, Phase.RETURNING])
@@ -218,7 +218,7 @@ def test_large_database_extends_start() -> None:
         (large, 500, True, view.policy),
     ):
         since = ((rollout.start_timer_key(Upgrade(1, OLD, NEW)), view.now - waited),)
-        seen = dataclasses.replace(view, releases=releases, since=since, policy=policy)
+        seen = dataclasses.replace(view, releases=releases, timers=since, policy=policy)
         found = small.do(seen)
         assert ("SwitchBack" in found) is planned
 
@@ -238,7 +238,7 @@ def test_failure_rolls_back_other_units() -> None:
 def test_raised_version_prevents_rollback(version: str, restarts: bool) -> None:
     view = in_phase(cluster(2, to=NEXT), Phase.RETURNING, 1, 2)
     releases = Releases(NEXT, NEXT, OLD, data=version)
-    view = dataclasses.replace(view, turn=RestartLock("etcd/2", 7), releases=releases)
+    view = dataclasses.replace(view, restart_lock=RestartLock("etcd/2", 7), releases=releases)
     assert small.do(view) == (["Restart"] if restarts else [])
 
 
@@ -340,7 +340,7 @@ def test_downgrade_converts_storage_first() -> None:
         seen = dataclasses.replace(view, etcd=dataclasses.replace(view.etcd, members=told))
         assert planner.plan(seen).steps == (wanted,)
     late = ((rollout.preparation_timer_key(step.record), view.now - rollout.DRY_RUN_TIMEOUT - 1),)
-    (step,) = planner.plan(dataclasses.replace(view, since=late)).steps
+    (step,) = planner.plan(dataclasses.replace(view, timers=late)).steps
     assert isinstance(step, steps.RecordUpgrade) and step.record.phase is Phase.FAILED
 
 
@@ -431,7 +431,7 @@ def test_pause_releases_lock() -> None:
     view = in_phase(cluster(1), Phase.ROLLING)
     assert view.upgrade is not None
     paused = dataclasses.replace(view.upgrade, paused=True)
-    view = dataclasses.replace(view, upgrade=paused, turn=RestartLock("etcd/1", 7))
+    view = dataclasses.replace(view, upgrade=paused, restart_lock=RestartLock("etcd/1", 7))
     assert small.do(view) == ["ReleaseLock"]
 
 
@@ -444,7 +444,7 @@ def test_large_database_extends_dry_run() -> None:
     )
     for size, given_up in ((0, True), (8 * 10**9, False)):
         releases = dataclasses.replace(view.releases, size=size)
-        late = dataclasses.replace(view, since=since, releases=releases)
+        late = dataclasses.replace(view, timers=since, releases=releases)
         assert ("RecordUpgrade" in small.do(late)) is given_up
 
 
@@ -513,7 +513,7 @@ def test_upgraded_storage_aborts_downgrade():
     view = downgrading(Phase.ROLLING, "3.6.0")
     (step,) = planner.plan(view).steps
     assert isinstance(step, steps.RecordUpgrade) and step.record.phase is Phase.RETURNING
-    turn = dataclasses.replace(view, turn=RestartLock(view.me, 7), leader=False)
+    turn = dataclasses.replace(view, restart_lock=RestartLock(view.me, 7), leader=False)
     assert steps.Restart("3.5.36-b") not in planner.plan(turn).steps
 
 

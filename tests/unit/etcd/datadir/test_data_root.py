@@ -33,7 +33,7 @@ def root(tmp_path):
 
 def prepare(root, stamp, content="x"):
     folder = root.begin_prepare(stamp)
-    assert root.prepared() == ()
+    assert root.prepared_tokens() == ()
     (folder / "etcd").mkdir()
     (folder / "etcd" / "file").write_text(content)
     root.finish_prepare(stamp.token)
@@ -43,10 +43,10 @@ def test_current_data_is_stamped_once(root):
     assert root.stamp() is None
     assert root.create_current(ONE) == root.etcd_dir
     assert root.etcd_dir.is_dir() and root.stamp() == ONE
-    assert root.disk().token is None  # after a crash before etcd's first start, there is no data
+    assert root.inspect_disk().token is None  # etcd has not started yet
     assert root.create_current(ONE) == root.etcd_dir
     (root.etcd_dir / "file").write_text("written by etcd")
-    assert root.disk().token == ONE.token
+    assert root.inspect_disk().token == ONE.token
     with pytest.raises(errors.DataError, match="already"):
         root.create_current(TWO)
 
@@ -62,11 +62,11 @@ def test_killed_ownership_change_keeps_stamp(root, monkeypatch):
     root.current.chmod(0o700)  # on another machine, the group ID differs
     monkeypatch.setattr(files, "write", killed)
     with pytest.raises(KeyboardInterrupt):
-        root.guard()
+        root.reclaim_ownership()
     assert root.stamp() == ONE
     root.current.chmod(0o700)
     monkeypatch.setattr(files, "write", write)
-    assert root.guard() and root.stamp() == ONE
+    assert root.reclaim_ownership() and root.stamp() == ONE
     details = (root.current / stamp.STAMP_FILE).stat()
     assert details.st_ino != before and details.st_mode & 0o777 == 0o600
 
@@ -96,7 +96,7 @@ def test_unlistable_data_is_not_empty(root, monkeypatch):
         return listed(path)
 
     monkeypatch.setattr(os, "scandir", stumbles)
-    assert root.disk().token == ONE.token
+    assert root.inspect_disk().token == ONE.token
     monkeypatch.setattr(data_root.files, "remove", lambda path: pytest.fail(f"{path} is removed"))
     with pytest.raises(errors.DataError, match="already"):
         root.create_current(ONE)
@@ -107,7 +107,7 @@ def test_data_behind_link_is_not_empty(root, tmp_path):
     (tmp_path / "faster").mkdir()
     (tmp_path / "faster" / "db").write_text("everything")
     (root.create_current(ONE) / "member").symlink_to(tmp_path / "faster")
-    assert root.disk().token == ONE.token
+    assert root.inspect_disk().token == ONE.token
     with pytest.raises(errors.DataError, match="already"):
         root.create_current(ONE)
 
@@ -115,7 +115,7 @@ def test_data_behind_link_is_not_empty(root, tmp_path):
 def test_adopted_data_can_be_rolled_back(root):
     (root.create_current(ONE) / "file").write_text("of one")
     prepare(root, TWO)
-    assert root.prepared() == (TWO.token,)
+    assert root.prepared_tokens() == (TWO.token,)
     with pytest.raises(errors.DataError, match="already"):
         root.adopt_prepared(TWO.token)
     kept = root.move_aside("restore")
@@ -127,21 +127,21 @@ def test_adopted_data_can_be_rolled_back(root):
     assert root.reinstate_retained(ONE.token)
     assert not root.reinstate_retained(ONE.token)
     assert root.stamp() == ONE
-    assert [k.reason for k in root.kept()] == ["it did not work"]
-    disk = root.disk()
+    assert [k.reason for k in root.list_retained()] == ["it did not work"]
+    disk = root.inspect_disk()
     assert (disk.token, disk.prepared, disk.kept) == (ONE.token, (), (TWO.token,))
 
 
 def test_client_block_survives_renames(root):
     (root.create_current(ONE, closed=True) / "file").write_text("joined a restore")
-    assert root.blocks_clients() and root.disk().closed
+    assert root.blocks_clients() and root.inspect_disk().closed
     root.move_aside("restore")
     assert not root.blocks_clients(), "nothing is there"
     prepare(root, TWO)
     assert root.adopt_prepared(TWO.token)
-    assert root.disk().closed, "closed from before its first start"
-    assert root.open() and not root.open()
-    assert not root.disk().closed
+    assert root.inspect_disk().closed, "closed from before its first start"
+    assert root.unblock_clients() and not root.unblock_clients()
+    assert not root.inspect_disk().closed
     root.move_aside("it failed")
     assert root.reinstate_retained(ONE.token)
     assert not root.blocks_clients(), "there is no way back from it"
@@ -166,7 +166,7 @@ def test_interrupted_delete_leaves_copy_current(root, tmp_path, monkeypatch):
 
     monkeypatch.setattr(files.shutil, "rmtree", killed)
     with pytest.raises(KeyboardInterrupt):
-        root.forget()
+        root.delete_current()
     monkeypatch.undo()
     assert data_root.locate_data(root.path, storage.path) == (storage.path, None)
     assert storage.inspect_disk().token == ONE.token
@@ -190,16 +190,16 @@ def test_rollback_without_retained_data_fails(root):
     with pytest.raises(errors.DataError, match="no data for generation"):
         root.reinstate_retained(ONE.token)
     assert root.move_aside("nothing there") is None
-    assert not root.discard("none")
+    assert not root.discard_prepared("none")
 
 
 def test_prepare_starts_clean_after_crash(root):
     folder = root.begin_prepare(ONE)
     (folder / "half").write_text("x")
-    assert root.prepared() == ()
+    assert root.prepared_tokens() == ()
     again = root.begin_prepare(TWO)
     assert not folder.exists(), "what a crash left takes room for nothing"
-    assert root.discard(TWO.token)
+    assert root.discard_prepared(TWO.token)
     assert not again.exists()
 
 
@@ -208,11 +208,11 @@ def test_malformed_stamp_is_reported_and_kept(root):
     (root.current / "stamp.json").write_text("{")
     with pytest.raises(errors.DataError, match="no readable stamp"):
         root.stamp()
-    disk = root.disk()
+    disk = root.inspect_disk()
     assert disk.token == "" and "stamp" in disk.broken
     kept = root.move_aside("broken")
     assert kept is not None and kept.name.endswith("-g0-unknown")
-    assert root.kept()[0].stamp is None
+    assert root.list_retained()[0].stamp is None
 
 
 def test_stamp_read_error_keeps_data_current(root, monkeypatch):
@@ -224,7 +224,7 @@ def test_stamp_read_error_keeps_data_current(root, monkeypatch):
 
     monkeypatch.setattr(files, "read", stumbles)
     with pytest.raises(errors.UnreadableError, match="unchanged"):
-        root.disk()
+        root.inspect_disk()
 
 
 def test_ownership_change_keeps_unreadable_stamp(root, monkeypatch):
@@ -237,7 +237,7 @@ def test_ownership_change_keeps_unreadable_stamp(root, monkeypatch):
         raise OSError(errno.EMFILE, os.strerror(errno.EMFILE), str(path))
 
     monkeypatch.setattr(files, "read", stumbles)
-    assert root.guard()
+    assert root.reclaim_ownership()
     monkeypatch.setattr(files, "read", read)
     assert root.stamp() == ONE
 
@@ -255,7 +255,10 @@ def test_stat_error_does_not_mean_missing_data(root, monkeypatch):
     monkeypatch.setattr(os, "stat", stumbles)
     monkeypatch.setattr(pathlib.Path, "is_dir", os.path.isdir)  # the behaviour of Python 3.14
     monkeypatch.setattr(pathlib.Path, "exists", os.path.exists)
-    for look in (root.disk, lambda: data_root.locate_data(root.path, pathlib.Path("/storage"))):
+    for look in (
+        root.inspect_disk,
+        lambda: data_root.locate_data(root.path, pathlib.Path("/storage")),
+    ):
         with pytest.raises(OSError, match="Input/output error"):
             look()
 
@@ -264,19 +267,19 @@ def test_move_retained_copies_then_deletes(root, tmp_path):
     root.create_current(ONE)
     (root.etcd_dir / "file").write_text("content")
     root.move_aside("restore")
-    target = root.move_retained(root.kept()[0], tmp_path / "elsewhere")
+    target = root.move_retained(root.list_retained()[0], tmp_path / "elsewhere")
     assert (target / "etcd" / "file").read_text() == "content"
-    assert root.kept() == ()
+    assert root.list_retained() == ()
     root.create_current(TWO)
     root.move_aside("again")
     (tmp_path / "file").write_text("")
     with pytest.raises(errors.DataError, match="stays in"):
-        root.move_retained(root.kept()[0], tmp_path / "file")
-    kept = root.kept()[0]
-    root.drop(kept)
+        root.move_retained(root.list_retained()[0], tmp_path / "file")
+    kept = root.list_retained()[0]
+    root.delete_retained(kept)
     assert not kept.path.exists()
     with pytest.raises(errors.DataError):
-        root.drop(RetainedData(tmp_path, None, "", ""))
+        root.delete_retained(RetainedData(tmp_path, None, "", ""))
 
 
 @pytest.mark.parametrize("name", ["etcd/kept", "link"])
@@ -285,9 +288,9 @@ def test_move_retained_to_same_place_keeps_it(root, tmp_path, name):
     (root.etcd_dir / "file").write_text("content")
     root.move_aside("restore")
     (tmp_path / "link").symlink_to(root.kept_dir)
-    [kept] = root.kept()
+    [kept] = root.list_retained()
     target = root.move_retained(kept, tmp_path / name)
-    assert root.kept() == (kept,)
+    assert root.list_retained() == (kept,)
     assert (target / "etcd" / "file").read_text() == "content"
 
 
@@ -296,7 +299,7 @@ def test_move_retained_never_fills_target_disk(root, tmp_path, monkeypatch):
     root.create_current(ONE)
     (root.etcd_dir / "db").write_bytes(b"x" * (1 << 20))
     root.move_aside("restore")
-    [kept] = root.kept()
+    [kept] = root.list_retained()
     elsewhere = tmp_path / "elsewhere"
     monkeypatch.setattr(files, "free_bytes", lambda _: 2 << 20)
     monkeypatch.setattr(files, "copy_tree", lambda *_, **__: pytest.fail("it was copied"))
@@ -311,7 +314,7 @@ def test_move_retained_never_fills_target_disk(root, tmp_path, monkeypatch):
     with pytest.raises(errors.DataError, match="No space left on device"):
         root.move_retained(kept, elsewhere)
     assert list(elsewhere.iterdir()) == []
-    assert root.kept() == (kept,)
+    assert root.list_retained() == (kept,)
 
 
 def test_write_reports_only_changes(tmp_path):

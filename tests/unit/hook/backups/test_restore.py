@@ -65,7 +65,7 @@ def unit(
     )
     online = None if live is None else types.SimpleNamespace(revision=lambda: live)
     root = types.SimpleNamespace(
-        disk=lambda *, facts: Disk(facts=DiskFacts(1, 1, disk) if facts else None)
+        inspect_disk=lambda *, facts: Disk(facts=DiskFacts(1, 1, disk) if facts else None)
     )
     return fake_unit.made(folder, peers, online=online, root=root)
 

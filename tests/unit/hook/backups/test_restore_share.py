@@ -112,8 +112,10 @@ def test_rejected_restore_keeps_first_share(served, monkeypatch):
     monkeypatch.setattr(backups_restore, "build_proposal", refuse)
     made = object.__new__(actions.Actions)
     made._charm = types.SimpleNamespace(
-        node=lambda: None,
-        peers=types.SimpleNamespace(leads=lambda: True, leading=contextlib.nullcontext),
+        build_node=lambda: None,
+        peers=types.SimpleNamespace(
+            is_leader=lambda: True, tracking_leadership=contextlib.nullcontext
+        ),
     )
     params = {"path": "/x", "target": "", "skip-backup": False, "allow-missing-hash": False}
     with pytest.raises(errors.DataError, match="under way"):

@@ -279,10 +279,10 @@ def second(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> testing.Context
     for module, names in (
         (install, ("install", "begin_install", "await_packages")),
         (files, ("write", "ensure_dir")),
-        (service, ("stop", "start", "end", "ensure_unit")),
+        (service, ("stop", "start", "force_stop", "ensure_unit")),
         (etcd_config, ("ensure_config",)),
-        (removal, ("leave", "ensure_services")),
-        (fast_path, ("still", "forget")),
+        (removal, ("clean_up_machine", "ensure_services")),
+        (fast_path, ("status_if_unchanged", "invalidate")),
         (lifecycle_install, ("ensure", "remove")),
         (goal_state, ("goal_state",)),
     ):

@@ -49,7 +49,7 @@ class FakeEtcd:
         if self.error is not None:
             raise self.error
 
-    def update(self, _: int, __: list[str], *, vacated: bool) -> None:
+    def update_peer_urls(self, _: int, __: list[str], *, vacated: bool) -> None:
         self.vacated.append(vacated)
 
 

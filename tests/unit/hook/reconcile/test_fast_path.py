@@ -43,7 +43,9 @@ class Unit:
             state=types.SimpleNamespace(storage=None, seen=(ETCD, root.inspect_disk())),
             endpoints=lambda: ("https://127.0.0.1:2379", "https://198.18.0.1:2379"),
             certificate_facts=lambda: [("server", each) for each in self.certificates],
-            tls_now=lambda: pem_files.TLSFiles(*(folder / name for name in ("ca", "cert", "key"))),
+            current_admin_tls=lambda: pem_files.TLSFiles(
+                *(folder / name for name in ("ca", "cert", "key"))
+            ),
         )
 
     def look(self, place: observe.EtcdAccess) -> Etcd:

@@ -74,10 +74,10 @@ def test_late_alarm_marks_member_corrupt(monkeypatch):
 
 def test_quorum_loss_is_published_after_a_minute(unit, monkeypatch):
     answered(monkeypatch, None)
-    unit.notes.remember((queries.no_quorum_timer_key(RECORD),), time.time() - 59)
+    unit.local_state.update_timers((queries.no_quorum_timer_key(RECORD),), time.time() - 59)
     build_view(unit)
     assert not unit.peers.told.unanswered
-    unit.notes.remember((queries.no_quorum_timer_key(RECORD),), time.time() - 61)
+    unit.local_state.update_timers((queries.no_quorum_timer_key(RECORD),), time.time() - 61)
     build_view(unit)
     assert unit.peers.told.unanswered
 
@@ -87,11 +87,11 @@ def test_clock_jump_does_not_advance_timers(unit, monkeypatch, ahead):
     """Otherwise the units would report a starting cluster as dead, and begin a recovery."""
     answered(monkeypatch, None)
     real = time.time
-    unit.notes.remember((queries.no_quorum_timer_key(RECORD),), real() - 30)
+    unit.local_state.update_timers((queries.no_quorum_timer_key(RECORD),), real() - 30)
     monkeypatch.setattr(time, "time", lambda: real() + ahead)
     build_view(unit)
     assert not unit.peers.told.unanswered
-    assert unit.notes.since()[queries.no_quorum_timer_key(RECORD)] == pytest.approx(
+    assert unit.local_state.read_timers()[queries.no_quorum_timer_key(RECORD)] == pytest.approx(
         real() + ahead - 30, abs=5
     )
 
@@ -145,6 +145,6 @@ def test_retained_data_is_ready_for_rollback(unit, monkeypatch, source):
 def test_peer_check_follows_only_real_restart(unit, holder, restarts, looks):
     unit.peers.granted = RestartLock(holder, 7)
     if restarts:
-        unit.notes.note(restarted=restarts)
+        unit.local_state.update_counters(restarted=restarts)
     fake_unit.executor(unit).do(steps.ReleaseLock())
     assert publish._restarted_under_lock(unit) is looks

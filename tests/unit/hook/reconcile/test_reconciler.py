@@ -79,7 +79,7 @@ def test_failed_bootstrap_step_is_published(hook, message):
     plan = Plan((steps.Adopt(TOKEN),), planner.State.HEALTHY, "")
     assert (message or "DataError") in hook.run(plan, fail).message
     assert hook.node.peers.told.failure == Failure(TOKEN, message)
-    assert hook.node.peers.told.last_started == hook.node.notes.numbers()["begun"] == 0
+    assert hook.node.peers.told.last_started == hook.node.local_state.read_counters()["begun"] == 0
 
 
 @pytest.mark.parametrize("kind", [restore.ReplayFailedError, errors.DataError])

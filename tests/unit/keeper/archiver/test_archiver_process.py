@@ -46,7 +46,7 @@ class Etcd:
     def revision(self) -> int:
         return self.newest
 
-    def holds(self, revision: int) -> bool:
+    def has_revision(self, revision: int) -> bool:
         return revision > 0
 
     def auth_revision(self) -> int:
@@ -72,7 +72,7 @@ class Stream:
         self._messages = messages
         self.wanted: set[float] = set()
 
-    def answer_by(self, then: float) -> None:
+    def request_response_at(self, then: float) -> None:
         self.wanted.add(then)
 
     def __iter__(self) -> Iterator[bytes]:
@@ -237,12 +237,12 @@ def test_uploading_segment_is_not_deleted(archiving, store, monkeypatch):
 
     def looked(*given: Any) -> bool:
         found = is_whole(*given)
-        archiving._spool.send()  # the rest of it comes behind the look
+        archiving._spool.upload_waiting()  # the rest of it comes behind the look
         return found
 
     monkeypatch.setattr(archive.Archive, "is_intact", looked)
     archiving._archive_end()
-    archiving._spool.send()
+    archiving._spool.upload_waiting()
     assert [each.last for each in archive.Archive(store, "here").list_segments()] == [9]
 
 
@@ -262,7 +262,7 @@ def test_resuming_from_backup_reports_gap(archiving, store, monkeypatch, last, g
     store.child("here/archive").put_bytes(
         archive.Segment(7, 1, last, 1.0, 2.0, digest).name, b"changes"
     )
-    monkeypatch.setattr(Etcd, "holds", lambda _, revision: revision >= 10)
+    monkeypatch.setattr(Etcd, "has_revision", lambda _, revision: revision >= 10)
     assert archiving._choose_start() == 10 and archiving.status.gap == gap
 
 
@@ -290,7 +290,7 @@ def test_archiver_finishes_full_segments_while_catching_up(archiving, monkeypatc
 def test_archiver_drops_catch_up_segment_after_compaction(archiving, monkeypatch):
     monkeypatch.setattr(archiver_process, "_SEGMENT_SIZE", 1)
     after = archiving._choose_start()
-    monkeypatch.setattr(Etcd, "holds", lambda *_: False)
+    monkeypatch.setattr(Etcd, "has_revision", lambda *_: False)
     with pytest.raises(errors.GapError):
         archiving._watch(after, "here")
     assert archiving._spool.waiting() == ()

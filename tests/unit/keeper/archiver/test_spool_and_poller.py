@@ -81,7 +81,7 @@ class Etcd:
         assert endpoint == "follower"  # writes to that member wait meanwhile
         return responses.HashKV(99, -1, revision)
 
-    def granted(self, lease: int) -> int:
+    def granted_ttl(self, lease: int) -> int:
         return self.leases.get(lease, 0)
 
 

@@ -60,6 +60,6 @@ def test_pruning_reports_restorable_window(
     now = time.time()
     assert round((now - keeper.status.window_since) / DAY) == days
     archived = archiver_status.Status(at=now)
-    assert "back without a gap" in archived.summary(now, keeper.status.window_since)
+    assert "without a gap" in archived.summary(now, keeper.status.window_since)
     told = metrics.render(config, keeper.status, None, now, archived=archived)
     assert "\netcd_archive_window_seconds " in told

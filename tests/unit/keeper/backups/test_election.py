@@ -29,7 +29,7 @@ class Keys:
     def keep_alive(self, _: int) -> bool:
         return True
 
-    def replace(self, _: str, name: str, __: int, lease: int) -> bool:
+    def put_if_unchanged(self, _: str, name: str, __: int, lease: int) -> bool:
         self.revisions += 1
         self.found = types.SimpleNamespace(
             value=name.encode(), lease=lease, mod_revision=self.revisions

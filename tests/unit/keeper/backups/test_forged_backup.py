@@ -92,5 +92,5 @@ def test_manual_verification_does_not_sign(store, tmp_path):
 def test_unreadable_keys_prevent_backup(keeper, store, tmp_path):
     """The backup would be unsigned, so `recover-total-loss` would use an older backup."""
     (tmp_path / "keys").unlink()
-    with pytest.raises(RemoteError, match="keys cannot be read"):
+    with pytest.raises(RemoteError, match="cannot read the backup signing keys"):
         keeper._catalog(keeper._config)

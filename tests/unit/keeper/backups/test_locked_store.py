@@ -60,7 +60,7 @@ def copied(
     listing = memory_store.folder(store).read()
     retention = schedule.Retention.parse(config.retention)
     order = CopyJob(config, listing, retention, 7, elected=True)
-    return Replicator(tmp_path / "copies")._work(order)
+    return Replicator(tmp_path / "copies")._sync(order)
 
 
 def test_locked_pin_does_not_block_copies(store, second, config, tmp_path):

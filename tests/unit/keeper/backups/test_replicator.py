@@ -37,7 +37,7 @@ class Copied:
         given = {"interval": 3600.0, "copy": "far", "archive_retention": 7 * DAY, **changes}
         config = keeper_config.told(folder=self.folder, **given)
         listing = memory_store.folder(self.first).read()
-        listing = dataclasses.replace(listing, needed=needed)
+        listing = dataclasses.replace(listing, archive_bases=needed)
         retention = schedule.Retention.parse(config.retention)
         self.copying._run_round(CopyJob(config, listing, retention, 7, elected=True))
         return self.copying._status_fields

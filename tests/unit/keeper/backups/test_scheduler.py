@@ -36,7 +36,7 @@ HOUR = 3600.0
 class Etcd:
     """A fake cluster and its election."""
 
-    place = 0
+    rank = 0
 
     def __init__(self) -> None:
         self.written = 100
@@ -62,20 +62,20 @@ class Etcd:
     def connect(self, *_: object) -> Etcd:
         return self
 
-    def elected(self, *_: object) -> tuple[bool, bool]:
+    def run_election(self, *_: object) -> tuple[bool, bool]:
         return self.held, False
 
-    def usurper(self) -> str:
+    def take_usurper(self) -> str:
         return ""
 
-    def name(self) -> str:
+    def elected_member(self) -> str:
         return "etcd-1"
 
     def disconnect(self) -> None:
         pass
 
     @contextlib.contextmanager
-    def holding(self) -> Generator[None]:
+    def keep_alive(self) -> Generator[None]:
         self.holds = True
         yield
         self.holds = False
@@ -216,9 +216,9 @@ def test_lost_election_clears_verify_error(
     unit.etcd.written += 1
     unit.take()
     unit.refusal = VerificationError("it is no true copy")
-    assert "is not proven: it is no true copy" in unit.go_on(HOUR).trouble(unit.now)
+    assert "is not proven: it is no true copy" in unit.go_on(HOUR).problem_message(unit.now)
     unit.etcd.held = False
-    assert unit.go_on(60).trouble(unit.now) == ""
+    assert unit.go_on(60).problem_message(unit.now) == ""
 
 
 def test_damaged_newest_backup_is_replaced(unit):
@@ -228,7 +228,7 @@ def test_damaged_newest_backup_is_replaced(unit):
     assert unit.go_on(HOUR).proof_error
     unit.refusal = None
     status = unit.go_on(6 * HOUR)
-    assert status.proven == status.newest != damaged.id and status.trouble(unit.now) == ""
+    assert status.proven == status.newest != damaged.id and status.problem_message(unit.now) == ""
 
 
 def test_hindered_verification_backs_off(unit):

@@ -32,13 +32,13 @@ class Follower:
     def connect(self, *_: object) -> Follower:
         return self
 
-    def elected(self, *_: object) -> tuple[bool, bool]:
+    def run_election(self, *_: object) -> tuple[bool, bool]:
         return False, False
 
-    def usurper(self) -> str:
+    def take_usurper(self) -> str:
         return ""
 
-    def name(self) -> str:
+    def elected_member(self) -> str:
         return "etcd-1"
 
     def status(self, _: str) -> Follower:
@@ -77,10 +77,10 @@ def test_newer_verified_backup_clears_error(keeper, store):
     keeper._use_listing(memory_store.folder(store).read(), time.time())
     keeper._update_status(time.time(), proof_error=FAILED)
     keeper._use_listing(memory_store.folder(store).read(), time.time())
-    assert FAILED in keeper.status.trouble(time.time()), "nobody has proven another one"
+    assert FAILED in keeper.status.problem_message(time.time()), "nobody has proven another one"
     memory_store.add(store, 0.0, 30)
     keeper._use_listing(memory_store.folder(store).read(), time.time())
-    assert keeper.status.trouble(time.time()) == ""
+    assert keeper.status.problem_message(time.time()) == ""
 
 
 def test_pruning_elsewhere_clears_error(keeper, store):
@@ -128,15 +128,15 @@ def test_status_is_readable_after_pruning(keeper, store, tmp_path):
 
 
 def test_shrinking_backlog_is_no_error(keeper, store):
-    now, told = time.time(), "backups stay that backup-retention does not keep"
+    now, told = time.time(), "backups are past backup-retention"
     backups = [memory_store.add(store, days, 99 - days) for days in range(9)]
     for hour in range(5):
         keeper._use_listing(memory_store.folder(store).read(), now + 3600 * hour)
-        assert told not in keeper.status.words(now + 3600 * hour + 3500)
+        assert told not in keeper.status.summary(now + 3600 * hour + 3500)
         memory_store.folder(store).delete(backups.pop())
     for hour in (5, 6, 7):  # one a round is let go, as where a lock ends after days
         keeper._use_listing(memory_store.folder(store).read(), now + 3600 * hour)
         memory_store.add(store, 0, 100 + hour)
         keeper._use_listing(memory_store.folder(store).read(), now + 3600 * hour)
         memory_store.folder(store).delete(backups.pop())
-    assert told in keeper.status.words(now + 3600 * 7)
+    assert told in keeper.status.summary(now + 3600 * 7)

@@ -77,7 +77,7 @@ def test_deleted_backup_leaves_no_manifest(store, tmp_path, monkeypatch):
     listing = folder.read()
     monkeypatch.setattr(worker, "verify_archive", lambda *_: folder.delete(newest))
     config = keeper_config.told(folder=tmp_path, archive_interval=10.0)
-    with pytest.raises(RemoteError, match="was removed while it was proven"):
+    with pytest.raises(RemoteError, match="was deleted during its verification"):
         verifier.verify_archive(config, store, folder, listing, newest)
     assert folder.read().problems == ()
 

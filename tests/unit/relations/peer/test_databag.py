@@ -47,7 +47,6 @@ def test_given_a_record_when_written_then_as_earlier_revisions_of_the_charm_read
         "sha256": "cafe",
         "size": "7",
         "revision": "9",
-        "reason": "no room: wait",
     }
 
 

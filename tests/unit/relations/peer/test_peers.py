@@ -209,7 +209,9 @@ def test_given_a_restore_that_was_confirmed_when_later_records_come_then_it_is_r
     """What was served since goes on from it, and the record of a recovery does not say so."""
     restore = dataclasses.replace(RECORD, source=generation.Source.BACKUP)
     confirmed = dataclasses.replace(restore, confirmed=True)
-    recovery = dataclasses.replace(confirmed, number=2, source=generation.Source.SURVIVOR)
+    recovery = dataclasses.replace(
+        confirmed, number=2, source=generation.Source.SURVIVOR, detail=generation.Survivor()
+    )
     with juju.hook(state(peer(), leader=True)) as charm:
         ours = Peers(charm)
         ours.set_generation(restore)
