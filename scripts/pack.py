@@ -1,8 +1,10 @@
-"""Pack a charm with charmcraft in a copy of the machine image, once for each state of its inputs.
+"""Pack a charm with charmcraft, unless a charm with the same inputs is in the cache.
 
-charmcraft packs a virtual environment that fits the Python it runs with, so it runs where the
-charm will: in a writable copy of the image that minijuju's machines share. The result stands in
-the charm's own directory; what was packed before is found again by the hash of its inputs.
+A packed virtual environment fits only the Python that built it. So charmcraft runs in a writable
+copy of the image that minijuju's machines use. The result is put in the charm's own directory.
+
+Juju 4.0 rejects a refresh to a charm that has new endpoints. `--without-new-endpoints` writes a
+copy of a charm without them. It also accepts a packed file, and then needs no root.
 """
 
 from __future__ import annotations
@@ -16,7 +18,10 @@ import shutil
 import subprocess
 import sys
 import time
+import zipfile
 from collections.abc import Iterator
+
+import yaml
 
 from minijuju.machines import build_root, image, image_recipe, system
 
@@ -37,6 +42,8 @@ INPUTS = (
 )
 KEPT = 8
 """How many packed charms the cache holds."""
+NEW_ENDPOINTS = ("etcd-client", "haproxy-route-tcp")
+"""The endpoints that the first releases lack. The charm runs with or without them."""
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 BUILD = ROOT / "build" / "pack"
@@ -59,7 +66,7 @@ exec /opt/charmcraft/bin/charmcraft --verbose pack --destructive-mode --platform
 
 
 def inputs(charm: pathlib.Path) -> Iterator[pathlib.Path]:
-    """The files that a charm is packed from, sorted."""
+    """Yield the files that a charm is packed from, in a fixed order."""
     for name in INPUTS:
         path = charm / name
         if path.is_file():
@@ -73,13 +80,13 @@ def inputs(charm: pathlib.Path) -> Iterator[pathlib.Path]:
 
 
 def platform(recipe: image_recipe.Recipe) -> str:
-    """What charmcraft packs for in the machine image: it refuses all but the system it runs on."""
+    """Return the platform to pack for. On Ubuntu, charmcraft accepts only the running release."""
     ours = recipe.distribution == "ubuntu"
     return f"ubuntu@{system.os_release()['VERSION_ID'] if ours else '24.04'}"
 
 
 def digest(charm: pathlib.Path, recipe: image_recipe.Recipe) -> str:
-    """Sixteen hexadecimal digits of everything that decides what the packed charm holds."""
+    """Return a hash of everything that affects the packed charm, as 16 hexadecimal digits."""
     total = hashlib.sha256(f"{recipe.digest} {CHARMCRAFT}".encode())
     for path in (pathlib.Path(__file__), *inputs(charm)):
         mode = "x" if os.access(path, os.X_OK) else "-"
@@ -90,7 +97,7 @@ def digest(charm: pathlib.Path, recipe: image_recipe.Recipe) -> str:
 
 
 def pack(charm: pathlib.Path) -> pathlib.Path:
-    """Pack the charm in a directory, or find it packed, and return the file beside its sources.
+    """Pack the charm in a directory, or take it from the cache. Return the file's path.
 
     Raises:
         system.Error: it could not be packed; the message names the log.
@@ -108,6 +115,35 @@ def pack(charm: pathlib.Path) -> pathlib.Path:
         _link(cached, part)
         part.replace(result)
     return result
+
+
+def copy_without_new_endpoints(packed: pathlib.Path) -> pathlib.Path:
+    """Copy `NAME_PLATFORM.charm` to `NAME-juju4_PLATFORM.charm`, without `NEW_ENDPOINTS`.
+
+    Returns:
+        The path of the copy.
+
+    Raises:
+        system.Error: the file is not a packed charm, or the copy cannot be written.
+    """
+    name, separator, rest = packed.stem.partition("_")
+    target = packed.with_name(f"{name}-juju4{separator}{rest}.charm")
+    part = target.with_suffix(".part")
+    try:
+        with zipfile.ZipFile(packed) as source:
+            metadata = yaml.safe_load(source.read("metadata.yaml"))
+            for role in ("provides", "requires"):
+                for endpoint in NEW_ENDPOINTS:
+                    metadata.get(role, {}).pop(endpoint, None)
+            changed = {"metadata.yaml": yaml.safe_dump(metadata, sort_keys=False)}
+            with zipfile.ZipFile(part, "w") as copy:
+                for entry in source.infolist():  # Reusing the entry keeps its permissions.
+                    copy.writestr(entry, changed.get(entry.filename) or source.read(entry))
+        part.replace(target)
+    except (OSError, KeyError, zipfile.BadZipFile, yaml.YAMLError) as error:
+        part.unlink(missing_ok=True)
+        raise system.Error(f"Cannot copy the packed charm {packed}: {error}") from error
+    return target
 
 
 def _build(
@@ -150,7 +186,7 @@ def _build(
 
 
 def _copy(charm: pathlib.Path, project: pathlib.Path) -> None:
-    if project.exists():  # charmcraft keeps what it pulled once, also when it is gone from here
+    if project.exists():  # charmcraft would keep files that have since been deleted.
         shutil.rmtree(project)
     for path in inputs(charm):
         copy = project / path.relative_to(charm)
@@ -180,18 +216,37 @@ def _say(text: str) -> None:
     print(text, file=sys.stderr, flush=True)
 
 
+def _pack_locked(charm: pathlib.Path) -> pathlib.Path:
+    BUILD.mkdir(parents=True, exist_ok=True)
+    with (BUILD / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        return pack(charm)
+
+
 def main() -> int:
     """Pack the charms named on the command line, by default this repository's."""
     parser = argparse.ArgumentParser(description="Pack charms with charmcraft, cached.")
-    parser.add_argument("charm", nargs="*", type=pathlib.Path, default=[ROOT])
+    parser.add_argument(
+        "charm",
+        nargs="*",
+        type=pathlib.Path,
+        default=[ROOT],
+        help="a charm's directory, or a .charm file with --without-new-endpoints",
+    )
+    parser.add_argument(
+        "--without-new-endpoints",
+        action="store_true",
+        help=f"write a copy without {' and '.join(NEW_ENDPOINTS)}, for a refresh on Juju 4.0",
+    )
     options = parser.parse_args()
-    os.umask(0o022)  # not every process of the charm is root, and each reads its sources
-    BUILD.mkdir(parents=True, exist_ok=True)
+    os.umask(0o022)  # Some of the charm's processes are not root, and must read its sources.
     try:
-        with (BUILD / "lock").open("w") as lock:
-            fcntl.flock(lock, fcntl.LOCK_EX)
-            for charm in options.charm:
-                print(pack(charm.resolve()))
+        for charm in options.charm:
+            if options.without_new_endpoints:
+                packed = _pack_locked(charm.resolve()) if charm.is_dir() else charm
+                print(copy_without_new_endpoints(packed))
+            else:
+                print(_pack_locked(charm.resolve()))
     except system.Error as error:
         _say(f"ERROR {error}")
         return 1

@@ -1,0 +1,40 @@
+"""Deploys the repository's bundle, with test charms in the place of those from Charmhub."""
+
+from __future__ import annotations
+
+import pathlib
+import subprocess
+import sys
+from typing import TYPE_CHECKING, Any
+
+import yaml
+
+if TYPE_CHECKING:
+    import jubilant
+
+ROOT = pathlib.Path(__file__).parents[3]
+TEST_CHARMS = ROOT / "tests" / "charms"
+
+
+def pack(name: str, folder: pathlib.Path) -> str:
+    """Pack one of the test charms into a folder, and return the file's path."""
+    command = [sys.executable, TEST_CHARMS / "pack.py", TEST_CHARMS / name, folder]
+    return subprocess.check_output(command, text=True, timeout=60).strip()
+
+
+def deploy(
+    juju: jubilant.Juju, folder: pathlib.Path, overlay: str, applications: dict[str, Any]
+) -> None:
+    """Deploy bundle.yaml with one of its overlays.
+
+    Args:
+        juju: the model.
+        folder: a folder for temporary files.
+        overlay: the name of a file in overlays/.
+        applications: the settings to override, by application. EasyRSA's are added.
+    """
+    local = folder / "local.yaml"
+    easyrsa = {"easyrsa": {"charm": pack("easyrsa", folder)}}
+    local.write_text(yaml.safe_dump({"applications": {**easyrsa, **applications}}))
+    overlays = ("--overlay", str(ROOT / "overlays" / overlay), "--overlay", str(local))
+    juju.cli("deploy", str(ROOT / "bundle.yaml"), *overlays)

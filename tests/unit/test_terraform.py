@@ -1,0 +1,145 @@
+"""The Terraform modules: their interface, and that they match the charm's metadata.
+
+The tests that run OpenTofu are skipped if it is not installed. None of them needs a provider.
+"""
+
+from __future__ import annotations
+
+import json
+import pathlib
+import re
+import shutil
+import subprocess
+from typing import Any
+
+import pytest
+import yaml
+
+ROOT = pathlib.Path(__file__).parents[2]
+CHARM, PRODUCT = ROOT / "terraform", ROOT / "terraform" / "product"
+METADATA = yaml.safe_load((ROOT / "metadata.yaml").read_text())
+STANDARD_INPUTS = {
+    "app_name", "base", "channel", "config", "constraints", "endpoint_bindings", "expose",
+    "machines", "model_uuid", "resources", "revision", "storage_directives", "units",
+}  # fmt: skip
+REQUIRED: dict[pathlib.Path, dict[str, Any]] = {
+    CHARM: {"model_uuid": "uuid", "charm_name": "name"},
+    PRODUCT: {"model_uuid": "uuid", "etcd": {"charm_name": "name"}, "s3": {"enabled": False}},
+}
+
+each_module = pytest.mark.parametrize("module", [CHARM, PRODUCT], ids=["charm", "product"])
+needs_tofu = pytest.mark.skipif(not shutil.which("tofu"), reason="OpenTofu is not installed")
+
+
+def blocks(module: pathlib.Path, kind: str) -> dict[str, str]:
+    """Map the name of each top-level block of a kind to its body, in the order of the file."""
+    text = "".join(path.read_text() for path in sorted(module.glob("*.tf")))
+    return dict(re.findall(rf'^{kind} "(\w+)" {{\n(.*?)^}}', text, re.M | re.S))
+
+
+def allowed_values(variable: str) -> set[str]:
+    """Return the list of strings in the validation of one of the charm module's variables."""
+    match = re.search(r'validation.*?(\["[^]]+\])', blocks(CHARM, "variable")[variable], re.S)
+    assert match
+    return set(json.loads(match[1]))
+
+
+@each_module
+def test_module_has_the_standard_files(module):
+    found = {path.name for path in module.iterdir() if path.suffix in (".tf", ".md")}
+    assert found == {"main.tf", "variables.tf", "outputs.tf", "terraform.tf", "README.md"}
+
+
+@each_module
+@pytest.mark.parametrize(("kind", "heading"), [("variable", "Inputs"), ("output", "Outputs")])
+def test_names_are_sorted_and_documented(module, kind, heading):
+    declared = blocks(module, kind)
+    section = (module / "README.md").read_text().partition(f"## {heading}")[2].partition("\n#")[0]
+    assert list(declared) == sorted(declared) == re.findall(r"^\| `(\w+)`", section, re.M)
+    assert all("description" in body for body in declared.values())
+
+
+@each_module
+def test_main_uses_exactly_the_variables(module):
+    used = re.findall(r"\bvar\.(\w+)", (module / "main.tf").read_text())
+    assert set(used) == set(blocks(module, "variable"))
+
+
+def test_charm_module_follows_the_standard():
+    assert set(blocks(CHARM, "variable")) == {*STANDARD_INPUTS, "charm_name"}
+    assert set(blocks(CHARM, "output")) == {"application", "provides", "requires"}
+    assert not blocks(CHARM, "module")
+
+
+@pytest.mark.parametrize("role", ["provides", "requires"])
+def test_outputs_match_the_endpoints(role):
+    listed = dict(re.findall(r'^    (\w+) += "(.+)"$', blocks(CHARM, "output")[role], re.M))
+    assert listed == {name.replace("-", "_"): name for name in METADATA[role]}
+
+
+def test_validations_match_the_metadata():
+    platforms = yaml.safe_load((ROOT / "charmcraft.yaml").read_text())["platforms"]
+    endpoints = {*METADATA["provides"], *METADATA["requires"], *METADATA["peers"]}
+    assert allowed_values("endpoint_bindings") == endpoints
+    assert allowed_values("resources") == set(METADATA["resources"])
+    assert allowed_values("storage_directives") == set(METADATA["storage"])
+    assert allowed_values("base") == {name.partition(":")[0] for name in platforms}
+
+
+def test_product_passes_on_every_input():
+    passed = re.findall(r"^  (\w+) += var\.", blocks(PRODUCT, "module")["etcd"], re.M)
+    assert passed == list(blocks(CHARM, "variable"))
+
+
+def test_product_integrates_all_requirements():
+    integrated = re.findall(r'"([a-z0-9-]+)" =>', (PRODUCT / "main.tf").read_text())
+    assert set(integrated) == {*METADATA["requires"], "cos-agent"}
+
+
+def tofu(folder: pathlib.Path, *arguments: str) -> subprocess.CompletedProcess[str]:
+    command = ["tofu", *arguments, "-no-color"]
+    return subprocess.run(
+        command, cwd=folder, capture_output=True, text=True, timeout=60, check=False
+    )
+
+
+def plan_variables(
+    module: pathlib.Path, folder: pathlib.Path, values: dict[str, Any]
+) -> subprocess.CompletedProcess[str]:
+    """Evaluate a module's variables by themselves, because its resources need the provider."""
+    shutil.copy(module / "variables.tf", folder)
+    (folder / "terraform.tfvars.json").write_text(json.dumps({**REQUIRED[module], **values}))
+    return tofu(folder, "plan", "-input=false")
+
+
+@needs_tofu
+def test_modules_parse_and_are_formatted():
+    result = tofu(CHARM, "fmt", "-check", "-diff", "-recursive")
+    assert result.returncode == 0, result.stdout + result.stderr
+
+
+@needs_tofu
+@pytest.mark.parametrize(
+    ("module", "values"),
+    [
+        (CHARM, {"endpoint_bindings": [{"space": "a"}, {"space": "b", "endpoint": "cluster"}]}),
+        (PRODUCT, {"s3": {"config": {"bucket": "backups"}}, "offers": ["db"]}),
+    ],
+)
+def test_valid_inputs_are_accepted(module, values, tmp_path):
+    result = plan_variables(module, tmp_path, values)
+    assert result.returncode == 0, result.stderr
+
+
+@needs_tofu
+@pytest.mark.parametrize(
+    ("module", "values"),
+    [
+        (CHARM, {"units": 0}),
+        (CHARM, {"resources": {"core": "1"}}),
+        (CHARM, {"endpoint_bindings": [{"space": "a", "endpoint": "peers"}]}),
+        (PRODUCT, {"s3": {}}),
+    ],
+)
+def test_invalid_inputs_are_rejected(module, values, tmp_path):
+    assert "Invalid value for variable" in plan_variables(module, tmp_path, values).stderr
