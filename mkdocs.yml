@@ -38,9 +38,12 @@ nav:
   - tutorial.md
   - How-to guides:
       - how-to/deploy.md
+      - how-to/bundle.md
+      - how-to/terraform.md
       - how-to/scale.md
       - how-to/storage.md
       - how-to/networks.md
+      - how-to/load-balancer.md
       - how-to/monitor.md
       - Clients and certificates:
           - how-to/client-certificates.md
