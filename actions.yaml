@@ -344,7 +344,7 @@ recover:
     --force, because the recovery waits for them. Without confirm=true, only show what would be
     lost and which other members can be reached. Make sure that unreachable members are off: a
     majority that is still running keeps accepting writes until it reaches the new cluster, and
-    those writes are lost.
+    those writes are lost. If the unit's write-ahead log is damaged, its database file is used.
   params:
     unit:
       type: string

@@ -352,8 +352,7 @@ class Status:
         if self.newest_at > now + schedule.MAX_CLOCK_SKEW:
             return (
                 f"The newest backup is dated {listing.format_duration(self.newest_at - now)} in "
-                "the "
-                f"future. Fix the clock of this unit, or of the unit that took {self.newest}"
+                f"the future. Fix the clock of this unit, or of the unit that took {self.newest}"
             )
         covered = self.covered_at(now)
         late = now - covered > 2 * self.interval + max(2 * self.newest_seconds, 60.0)

@@ -21,7 +21,7 @@ def test_given_new_addresses_for_all_when_recover_is_run_as_told_then_nothing_is
         cluster.juju.cli("chaos", "readdress", *(u.machine for u in cluster.units().values()))
         eventually(lambda: all(cluster.address(unit) != old for unit, old in before.items()))
     for unit in before:
-        words = cluster.says(unit, "by other addresses")
+        words = cluster.says(unit, "all members have new addresses")
         assert "juju run etcd/leader recover" in words
         assert all(f"https://{address}:2380" in words for address in before.values())
     cluster.recover()

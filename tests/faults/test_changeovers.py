@@ -98,7 +98,7 @@ def shows(cluster: Cluster, issuer: str) -> None:
 def test_given_our_own_authority_when_easyrsa_is_related_then_nobody_is_refused(cluster: Cluster):
     with Unrefused(cluster):
         cluster.juju.integrate("etcd:certificates", "easyrsa:client")
-        cluster.says(cluster.leader(), "Etcd shows the new certificate once")
+        cluster.says(cluster.leader(), "New server certificate is waiting for")
         shows(cluster, "easyrsa test CA")
 
 
@@ -145,7 +145,7 @@ def test_given_a_person_with_a_bundle_when_the_root_is_renewed_then_shown_when_s
         before = serials(cluster)
         cluster.juju.run("vault/0", "renew-root")
         cluster.juju.run("vault/0", "sign-again")
-        said = cluster.says(cluster.leader(), "1 handed out client certificate had")
+        said = cluster.says(cluster.leader(), "1 client certificate to be reissued")
         assert "`juju run etcd/leader finish-rotation`" in said
         assert serials(cluster) == before
         load.stop()

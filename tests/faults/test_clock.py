@@ -87,7 +87,7 @@ def test_given_a_clock_that_is_far_off_when_it_is_right_again_then_all_is_as_it_
     with cluster.writing(tmp_path) as load:
         shift(cluster, hurt, days)
         look(cluster, hurt)
-        words = cluster.says(hurt, "the clock of this machine, which says")
+        words = cluster.says(hurt, "not valid at this machine's time")
         print(words)
         written = len(load.writes)
         eventually(lambda: len(load.writes) > written + 100)

@@ -47,7 +47,7 @@ def unchanged(cluster: Cluster, tmp_path: pathlib.Path) -> Iterator[None]:
     yield
     (tmp_path / "none.tar.gz").touch()
     releases.attach(cluster, tmp_path / "none.tar.gz")
-    eventually(lambda: "no unit has another release" in gates(cluster), every=3)
+    eventually(lambda: "no new release is staged" in gates(cluster), every=3)
     assert releases.running(cluster) == before
 
 
@@ -108,7 +108,7 @@ def test_given_a_damaged_or_a_foreign_release_when_attached_then_it_is_not_stage
     foreign = {name: each[:18] + s390x + each[20:] for name, each in native.items()}
     releases.attach(cluster, releases.archive(path, foreign))
     cluster.says(cluster.leader(), "does not run on this machine")
-    assert "no unit has another release" in cluster.refusal("upgrade", confirm=True)
+    assert "no new release is staged" in cluster.refusal("upgrade", confirm=True)
 
 
 @pytest.mark.usefixtures("unchanged")
@@ -119,11 +119,13 @@ def test_given_a_member_down_or_a_rotation_when_an_upgrade_is_asked_for_then_it_
     assert "run the upgrade action" in cluster.refusal("downgrade", confirm=True)
     victim = min(set(cluster.units()) - {cluster.leader(), cluster.raft_leader()})
     cluster.kill(victim)
-    assert f"not well: {victim.replace('/', '-')}" in cluster.refusal("upgrade", confirm=True)
+    assert f"unhealthy or catching up: {victim.replace('/', '-')}" in cluster.refusal(
+        "upgrade", confirm=True
+    )
     cluster.start(victim)
     cluster.wait_healthy(3)
     cluster.run("rotate-ca", domain="peer", confirm=True)
-    assert "authorities is being replaced" in cluster.refusal("upgrade", confirm=True)
+    assert "CA rotation is in progress" in cluster.refusal("upgrade", confirm=True)
     cluster.await_rotation("peer")
 
 

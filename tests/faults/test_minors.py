@@ -46,7 +46,7 @@ def go(cluster: Cluster, verb: str, programs: pathlib.Path, folder: pathlib.Path
 
     def done() -> bool:
         said = cluster.units()[cluster.leader()].workload_status.message
-        assert "was taken back" not in said, said
+        assert "was rolled back" not in said, said
         return releases.versions(cluster) == {wanted}
 
     print(f"{verb} to {wanted}")

@@ -70,7 +70,7 @@ def test_given_a_downgrade_in_the_middle_when_a_unit_comes_then_it_joins_at_the_
 ):
     with cluster.writing(tmp_path) as load:
         pause_in_the_middle(cluster, "downgrade")
-        cluster.says(add(cluster), "waiting for the downgrade to end")
+        cluster.says(add(cluster), "Waiting for the downgrade to finish")
         assert len(cluster.members(cluster.leader())["members"]) == 3
         cluster.run("resume-upgrade")
         cluster.wait_healthy(4)

@@ -46,7 +46,7 @@ def test_given_a_partition_when_the_minority_holds_the_juju_leader_then_it_never
         for unit in minority:
             cluster.juju.cli("chaos", "cut", known[unit].machine, "--from", away)
         try:
-            told = [cluster.says(unit, "no quorum of members answers") for unit in minority]
+            told = [cluster.says(unit, "No quorum") for unit in minority]
             time.sleep(LONG)
             since = time.monotonic()
             assert records(cluster) == stamps
@@ -59,7 +59,7 @@ def test_given_a_partition_when_the_minority_holds_the_juju_leader_then_it_never
     after = cluster.members(cluster.leader())
     assert after["header"]["cluster_id"] == before["header"]["cluster_id"]
     assert {m["ID"] for m in after["members"]} == {m["ID"] for m in before["members"]}
-    assert all("start the machines of" in words for words in told)
+    assert all("Start the machines of" in words for words in told)
 
 
 def test_given_three_of_five_lost_and_a_survivor_cut_off_when_it_heals_then_it_joins_the_other(
@@ -107,7 +107,7 @@ def test_given_a_survivor_without_room_when_it_has_some_again_then_it_recovers_b
         cluster.lose_all_but(survivor)
         load.stop()
     with chaos(cluster.juju, "fill-disk", machine, undo="free-disk"):
-        words = cluster.says(survivor, "could not found the cluster", timeout=400)
-        assert "its data is as it was, and it is tried again each minute" in words
+        words = cluster.says(survivor, "Recovery from the newest data", timeout=400)
+        assert "The data is unchanged. Retrying every minute" in words
         assert cluster.shell(survivor, "ls /var/lib/etcd/prepared") == ""
     cluster.check(1, load, timeout=600)

@@ -71,7 +71,7 @@ def test_given_a_new_application_told_the_name_when_related_then_it_asks_before_
     cluster: Cluster, deploy: Callable[..., Cluster], address: str
 ):
     new = deploy("new", UNITS, cluster_name="first", recover_total_loss=True)
-    says(new, "not founded")
+    says(new, "Not bootstrapped")
     bucket.use(new.juju, address, new.app)
     says(new, "none verified", "blocked")
     answer = new.run("restore", backup_id="proven").results["message"]

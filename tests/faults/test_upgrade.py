@@ -40,7 +40,7 @@ def taken_back(cluster: Cluster, folder: pathlib.Path, mark: bytes) -> None:
     (folder / "client").mkdir()
     with cluster.writing(folder / "client") as load:
         releases.attach(cluster, releases.packed(folder / "faulty.tar.gz", folder))
-        told = cluster.says(cluster.leader(), "was taken back", timeout=600)
+        told = cluster.says(cluster.leader(), "was rolled back", timeout=600)
         assert "cannot read the data" in told
         assert releases.running(cluster) == before
     cluster.check(len(before), load)
@@ -49,7 +49,7 @@ def taken_back(cluster: Cluster, folder: pathlib.Path, mark: bytes) -> None:
     nothing.touch()
     releases.attach(cluster, nothing)
     eventually(
-        lambda: "was taken back" not in cluster.units()[cluster.leader()].workload_status.message,
+        lambda: "was rolled back" not in cluster.units()[cluster.leader()].workload_status.message,
         300,
     )
 
@@ -104,7 +104,7 @@ def test_given_another_build_when_attached_under_load_then_units_switch_in_turns
     assert len(set(releases.running(cluster).values())) == 1
     assert load.longest_gap() < 5
     told = cluster.run("upgrade").results
-    assert "no unit has another release" in told["gates"]
+    assert "no new release is staged" in told["gates"]
 
 
 def linked(cluster: Cluster, unit: str) -> str:

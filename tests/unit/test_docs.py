@@ -13,6 +13,7 @@ from backup.restore import peer_transfer
 
 ROOT = pathlib.Path(__file__).parents[2]
 RUNBOOKS = "docs/troubleshooting/alerts.md"
+PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")])
 RULES = [
     rule
     for group in yaml.safe_load((ROOT / "src/cos/alerts.yaml").read_text())["groups"]
@@ -51,3 +52,10 @@ def test_minijuju_traps_page_lists_every_numbered_test():
     tests = "".join(path.read_text() for path in ROOT.glob("minijuju/tests/conformance/test_*.py"))
     listed = re.findall(r"^(\d+)\. ", (ROOT / "minijuju/docs/traps.md").read_text(), re.MULTILINE)
     assert set(map(int, listed)) == set(map(int, re.findall(r"def test_trap_(\d+)_", tests)))
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
+def test_named_source_files_exist(page: pathlib.Path):
+    pattern = r"`((?:src|tests|scripts|benchmarks|minijuju|docs)/[\w./-]+)`"
+    named = re.findall(pattern, page.read_text())
+    assert [path for path in named if not (ROOT / path).exists()] == []

@@ -197,8 +197,8 @@ REASONS: Mapping[str, Reason] = {
         "etcd cannot use this unit's data.",
         "It keeps the data in place until the other members can spare this one. It then moves "
         "the data aside and rejoins.",
-        "Start the other machines. If they cannot be brought back, run "
-        "`juju run etcd/leader restore backup-id=latest`.",
+        "Start the other machines. If they cannot be brought back, run the action that the "
+        "message names: `recover` if a usable database file is left, otherwise `restore`.",
     ),
     "different": Reason(
         "blocked",
@@ -302,8 +302,8 @@ REASONS: Mapping[str, Reason] = {
         (
             "Backups …",
             "The newest … is …",
-            "The newest backup lies …",
-            "Old backups stay: …",
+            "The newest backup failed verification: …",
+            "Expired backups cannot be deleted: …",
             "The archive of changes is …",
             "Two places for backups: …",
             "The secret rclone-config cannot be read: …",
@@ -322,7 +322,7 @@ REASONS: Mapping[str, Reason] = {
     ),
     "packages": Reason(
         "blocked",
-        ("apt cannot install …", "the etcd resource …", "the installation of etcd …"),
+        ("apt cannot install …", "… etcd resource …", "the installation of etcd …"),
         "etcd, or a package that backups need, could not be installed.",
         "It retries on every `update-status` hook. An installed etcd keeps serving.",
         "Fix the cause that the message names. For details, run "

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import functools
 import os
 import pathlib
 import pwd
@@ -25,6 +24,7 @@ from etcd.server import temporary
 from etcd.server.config import InitialClusterState
 from etcd.server.temporary import Member
 from support import waiting
+from support.ports import closed_port
 
 if TYPE_CHECKING:
     from collections.abc import Generator
@@ -40,16 +40,6 @@ DEBIAN_RCLONE = pathlib.Path(__file__).parents[3] / "build" / "rclone-debian" / 
 
 def port() -> int:
     return temporary.free_ports(1)[0]
-
-
-@functools.cache
-def closed_port() -> int:
-    """Return a loopback port that refuses connections. This process holds it until it exits."""
-    held = socket.socket()
-    held.bind(("127.0.0.1", 0))
-    number = held.getsockname()[1]
-    held.detach()
-    return number
 
 
 def modern_rclone() -> pathlib.Path:

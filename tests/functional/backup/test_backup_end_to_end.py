@@ -36,6 +36,7 @@ from cluster.model.generation import SharedFile, SourceDetail
 from etcd.offline import snapshot
 from machine import processes
 from support import waiting
+from support.ports import closed_port
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -511,7 +512,7 @@ def test_peer_fetch_bypasses_the_model_proxy(authority, tmp_path, monkeypatch):
     bind = socket.getaddrinfo(name, 0, type=socket.SOCK_STREAM)[0][4][0]
     for variable in processes.PROXIES[:2]:
         for each in (variable, variable.lower(), f"JUJU_CHARM_{variable}"):
-            monkeypatch.setenv(each, f"http://127.0.0.1:{parts.closed_port()}")
+            monkeypatch.setenv(each, f"http://127.0.0.1:{closed_port()}")
     (tmp_path / "snap.db").write_bytes(parts.os.urandom(300_000))
     found = compression.digest(tmp_path / "snap.db")
     mine = authority.issue("unit-named", name)

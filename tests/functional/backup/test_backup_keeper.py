@@ -23,6 +23,7 @@ from keeper.backups import election, scheduler
 from keeper.backups.scheduler import BackupScheduler
 from keeper.backups.verifier import Verifier
 from support import keeper_config, waiting
+from support.ports import closed_port
 
 pytestmark = pytest.mark.slow
 
@@ -110,7 +111,7 @@ def test_foreign_election_key_is_taken_over(unit, etcd):
         client.put(election.KEY, "ghost")
     status = unit.until(lambda s: s.newest)
     assert status.role == "holder"
-    assert "a client wrote 'ghost' to the keeper's key" in status.summary(time.time())
+    assert "a client wrote 'ghost' to the backup election key" in status.summary(time.time())
 
 
 def test_unchanged_cluster_skips_backup(unit, etcd):
@@ -227,7 +228,9 @@ def test_full_disk_does_not_blame_backup(unit, monkeypatch):
     unit.write(dataclasses.replace(unit.config, interval=3600.0))
     status = unit.until(lambda s: s.hindered)
     assert status.proof_error == "" and status.problem_message(time.time()) == ""
-    assert "the last proof could not be made: the disk is full" in status.summary(time.time())
+    assert "the last verification could not finish: the disk is full" in status.summary(
+        time.time()
+    )
 
 
 def test_future_backup_is_reported(unit, etcd, remote):
@@ -365,7 +368,9 @@ def test_blocked_clients_pause_backups(unit):
 
 def test_unreachable_etcd_is_reported(unit):
     config = dataclasses.replace(
-        unit.config, local="https://127.0.0.1:9", endpoints=("https://127.0.0.1:9",)
+        unit.config,
+        local=f"https://127.0.0.1:{closed_port()}",
+        endpoints=(f"https://127.0.0.1:{closed_port()}",),
     )
     unit.write(config)
     status = unit.step()

@@ -24,6 +24,7 @@ from backup.remote.error_map import RemoteError
 from backup.restore import peer_transfer
 from functional import signing
 from machine import processes
+from support.ports import closed_port
 
 pytestmark = pytest.mark.usefixtures("also_debian_rclone")
 
@@ -134,7 +135,7 @@ def test_check_creates_a_missing_bucket(s3_server):
 )
 def test_check_classifies_wrong_settings(s3_server, bucket, changes, kind):
     if "endpoint" in changes:
-        changes = {"endpoint": f"https://127.0.0.1:{parts.closed_port()}"}
+        changes = {"endpoint": f"https://127.0.0.1:{closed_port()}"}
     wrong = rclone.Remote(parts.s3_settings(bucket, s3_server.port, s3_server.ca, **changes))
     started = time.monotonic()
     with pytest.raises(RemoteError) as caught:

@@ -18,6 +18,7 @@ from etcd.server import service
 from etcd.storage import bbolt
 from functional import signing
 from support import waiting
+from support.ports import closed_port
 from tls import pem_files
 
 
@@ -122,7 +123,7 @@ def test_member_joins_as_learner_first(cluster):
     with pytest.raises((errors.NotInSyncError, errors.UnhealthyError)):
         online.promote(added.id)
     with pytest.raises(errors.RefusedError, match="already has a learner"):
-        online.add_learner(["https://127.0.0.1:9"], deadline=0)
+        online.add_learner([f"https://127.0.0.1:{closed_port()}"], deadline=0)
     node.start(initial_cluster=etcd_cluster.initial_cluster(online, node))
     until = time.monotonic() + waiting.NEVER
     while not (by_id := online.observe().by_id(added.id)) or not by_id.healthy:
@@ -227,9 +228,9 @@ def test_peer_url_update_is_idempotent(cluster):
     cluster.found(3)
     online = cluster.client()
     member = online.members().members[2]
-    assert online.update(member.id, ["https://127.0.0.1:9"])
-    assert not online.update(member.id, ["https://127.0.0.1:9"])
-    assert online.update(member.id, member.peer_urls)
+    assert online.update_peer_urls(member.id, [f"https://127.0.0.1:{closed_port()}"])
+    assert not online.update_peer_urls(member.id, [f"https://127.0.0.1:{closed_port()}"])
+    assert online.update_peer_urls(member.id, member.peer_urls)
 
 
 def test_two_members_can_swap_addresses(cluster):
@@ -238,9 +239,9 @@ def test_two_members_can_swap_addresses(cluster):
     online = cluster.client()
     _, one, other = online.members().members
     with pytest.raises(errors.RefusedError, match="already registered"):
-        online.update(one.id, other.peer_urls)
-    assert online.update(one.id, other.peer_urls, vacated=True)
-    assert online.update(other.id, one.peer_urls, vacated=True)
+        online.update_peer_urls(one.id, other.peer_urls)
+    assert online.update_peer_urls(one.id, other.peer_urls, vacated=True)
+    assert online.update_peer_urls(other.id, one.peer_urls, vacated=True)
     now = {m.id: m.peer_urls for m in online.members().members}
     assert (now[one.id], now[other.id]) == (other.peer_urls, one.peer_urls)
 

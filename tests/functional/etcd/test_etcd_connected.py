@@ -19,6 +19,7 @@ from etcd.server import service
 from etcd.server.config import InitialClusterState
 from hook.reconcile import publish
 from support import waiting
+from support.ports import closed_port
 
 NAME = socket.gethostname()  # Go sends what goes to loopback by address past any proxy
 
@@ -71,7 +72,9 @@ def test_proxied_member_keeps_the_restart_lock(members, monkeypatch):
     monkeypatch.setattr(publish, "DIAL_WAIT", 5.0)
     node.stop()
     with monkeypatch.context() as poisoned:
-        poisoned.setattr(service, "environment", lambda: {"HTTPS_PROXY": "http://127.0.0.1:9"})
+        poisoned.setattr(
+            service, "environment", lambda: {"HTTPS_PROXY": f"http://127.0.0.1:{closed_port()}"}
+        )
         node.start()
     members.await_healthy(nodes=[node])
     assert look(members, unit)

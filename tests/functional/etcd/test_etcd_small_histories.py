@@ -116,7 +116,7 @@ def test_replay_matches_hash_at_every_revision(member, writes):
             assert kv_hash.matches_hash(played.path, revision, told.compact_revision, told.hash)
 
 
-HASH = "not what the cluster held"
+HASH = "does not match the cluster's hash"
 ALTERED = {
     "a message missing": (lambda a, b, c: [a, c], {}, "is missing"),
     "messages swapped": (lambda a, b, c: [b, a, c], {}, "is missing"),

@@ -124,7 +124,11 @@ def test_given_a_renewed_root_when_a_unit_is_added_then_all_believe_both_and_pub
     assert handed_out.split("-----BEGIN")[1:] == both.split("-----BEGIN")[1:]
     # The new unit shows one of the cluster's own authority until people have learnt the new root.
     said = {name: unit.workload_status.message for name, unit in cluster.units().items()}
-    (added,) = (name for name, message in said.items() if "Etcd shows the new" in message)
+    (added,) = (
+        name
+        for name, message in said.items()
+        if "New server certificate is waiting for" in message
+    )
     shown = issuers(cluster)[added]
     cluster.run("finish-rotation")
     eventually(lambda: issuers(cluster)[added] != shown)
@@ -143,7 +147,7 @@ def test_given_certificates_taken_back_when_no_other_comes_then_they_serve_and_i
         eventually(lambda: len(load.writes) > before + 100)
         cluster.juju.config("authority", reset="answers")
         cluster.wait_healthy(3)
-        cluster.says(cluster.leader(), "clients are told to believe a root until 20")
+        cluster.says(cluster.leader(), "a root stays in the client bundle until 20")
         cluster.run("finish-rotation")
         new = agree(cluster, 2)
     cluster.check(3, load)

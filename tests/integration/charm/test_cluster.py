@@ -217,7 +217,7 @@ def test_given_a_member_with_a_unit_when_its_removal_is_asked_then_it_is_refused
     assert "juju remove-unit etcd/0" in sentence
     typed = "etcd-admin member remove etcd-0 2>&1"
     assert sentence in cluster.shell(cluster.leader(), typed, ok=False)
-    assert "there is no member" in cluster.refusal("member-remove", member="nobody")
+    assert "Cannot find the member" in cluster.refusal("member-remove", member="nobody")
     cluster.agree(UNITS)
 
 

@@ -47,7 +47,7 @@ def test_given_a_machine_dies_when_watched_then_status_follows_and_so_does_its_r
     cluster.kill(dead)
     began = time.monotonic()
     for unit in others:
-        cluster.says(unit, f"{member} does not answer: start the machine of {dead}", timeout=60)
+        cluster.says(unit, f"{member} is not responding. Start the machine of {dead}", timeout=60)
     followed = time.monotonic() - began
     cluster.juju.cli("remove-unit", "--force", "--no-wait", "--no-prompt", dead)
     eventually(lambda: dead not in cluster.units(), timeout=240)

@@ -112,7 +112,7 @@ def test_given_a_machine_of_an_application_when_another_comes_and_goes_then_noth
     assert "juju add-unit second" in said
     assert "juju remove-unit second/0" in said
     refused = second.refusal("generate-client-certificates", "second/0")
-    assert "nothing was done" in refused
+    assert "Nothing was changed" in refused
     juju.config("second", {"port": 12379})
     juju.wait(lambda status: jubilant.all_agents_idle(status, "second"), timeout=60)
     assert traces(juju, machine) == before

@@ -1,90 +1,88 @@
-"""A charm of before is refreshed under load: what runs on the machines goes on, by the new one."""
+"""A refresh of three units from each release, with backups, a `db` consumer and a writer."""
 
 from __future__ import annotations
 
-import io
+import json
 import pathlib
 import subprocess
-import tarfile
-import time
-import zipfile
+import sys
 
+import archives
+import bucket
 import pytest
+import released_charms
 from cluster_under_test import Cluster, eventually
 
-ROOT = pathlib.Path(__file__).parents[3]
-FLAT = "87c04dc7030b8ca879c2d31b301a162fec2d1079"
-"""The last revision whose modules lay flat in src/: other files, other ways to start them."""
-KEEPER = "systemctl show etcd-keeper --property=ExecStart,ActiveState"
-RESTARTS = "systemctl show etcd-keeper --property=NRestarts,MainPID"
-PID = "systemctl show etcd --property=MainPID --value"
+CHARMS = pathlib.Path(__file__).parents[2] / "charms"
+FIRST, SECOND = released_charms.RELEASED[:2]
+OPTIONS = {
+    # Each release accepted these spellings, so they must keep working.
+    FIRST: {"backup-interval": "20 S"},
+    SECOND: {"backup-interval": "30s", "archive-interval": "1s", "archive-retention": "7200"},
+}
 
 
 @pytest.fixture(scope="module")
-def flat_charm(etcd_charm: pathlib.Path, tmp_path_factory: pytest.TempPathFactory) -> pathlib.Path:
-    """The packed charm with the sources of `FLAT`; its packages are the same."""
-    git = ["git", "-C", str(ROOT)]
-    if subprocess.run([*git, "cat-file", "-e", FLAT], check=False, capture_output=True).returncode:
-        pytest.skip(f"the history of this clone does not go back to {FLAT[:7]}")
-    command = [*git, "archive", FLAT, "src", "actions.yaml", "config.yaml"]
-    packed = subprocess.run(command, check=True, capture_output=True)
-    target = tmp_path_factory.mktemp("flat") / "etcd.charm"
-    with (
-        zipfile.ZipFile(etcd_charm) as new,
-        zipfile.ZipFile(target, "w", zipfile.ZIP_DEFLATED) as old,
-        tarfile.open(fileobj=io.BytesIO(packed.stdout)) as sources,
-    ):
-        for entry in new.infolist():
-            if not entry.filename.startswith(("src/", "actions.yaml", "config.yaml")):
-                old.writestr(entry, new.read(entry))
-        for member in filter(tarfile.TarInfo.isfile, sources):
-            entry = zipfile.ZipInfo(member.name, date_time=(2024, 1, 1, 0, 0, 0))
-            entry.external_attr = (0o100000 | member.mode) << 16
-            content = sources.extractfile(member)
-            assert content
-            old.writestr(entry, content.read())
+def consumer_charm(tmp_path_factory: pytest.TempPathFactory) -> pathlib.Path:
+    target = tmp_path_factory.mktemp("consumer") / "consumer.charm"
+    command = [sys.executable, str(CHARMS / "pack.py"), str(CHARMS / "consumer"), str(target)]
+    subprocess.run(command, check=True, timeout=60)
     return target
 
 
-@pytest.fixture(scope="module")
-def cluster(juju, flat_charm) -> Cluster:
-    juju.deploy(flat_charm, "etcd", num_units=3)
-    return Cluster(juju).wait_healthy(3)
+def pids(cluster: Cluster, service: str) -> dict[str, str]:
+    return cluster.everywhere(f"systemctl show {service} --property=MainPID --value")
 
 
-def test_given_a_charm_of_another_layout_when_refreshed_under_load_then_all_goes_on(
-    cluster: Cluster, etcd_charm: pathlib.Path, tmp_path: pathlib.Path
+def consumer_counts(cluster: Cluster) -> dict[str, int]:
+    """Return how many writes the consumer made, and how many of its handshakes failed."""
+    text = cluster.shell("consumer/0", "cat /var/lib/consumer/counts.json || echo {}")
+    return {"written": 0, "refused": 0, **json.loads(text)}
+
+
+def scheduled_backups(cluster: Cluster, machine: str) -> set[str]:
+    """Return the names of the manifests in the bucket."""
+    found = cluster.juju.ssh(machine, f"sudo find {bucket.FOLDER} -name '2*.json' -printf '%f\\n'")
+    return set(found.split())
+
+
+@pytest.mark.parametrize("commit", released_charms.RELEASED)
+def test_refresh_keeps_everything_running(
+    juju_model, commit: str, etcd_charm, consumer_charm, tmp_path
 ):
-    assert all("launch.py keeper " in text for text in cluster.everywhere(KEEPER).values())
-    before = cluster.everywhere(PID)
-    with cluster.writing(tmp_path) as load:
-        cluster.juju.refresh("etcd", path=etcd_charm)
-        eventually(
-            lambda: all(
-                "launch.py keeper.service " in text and "ActiveState=active" in text
-                for text in cluster.everywhere(KEEPER).values()
-            ),
-            timeout=180,
-        )
-        cluster.wait_healthy(3)
-        # One of before may end while its files go, and be started again in vain until the hook.
-        counted = cluster.everywhere(RESTARTS)
-        time.sleep(8)  # a keeper that cannot go on would be started again
-    assert cluster.everywhere(PID) == before, "etcd runs on"
-    log = "journalctl -u etcd-keeper --no-pager -o short-precise | tail -40"
-    for unit, text in cluster.everywhere(RESTARTS).items():
-        assert text == counted[unit], cluster.shell(unit, log)
-    cluster.check(3, load)
-    assert load.longest_gap() < 30, "no hook keeps clients out"
-    for unit in cluster.units():
-        assert "is healthy" in cluster.shell(unit, "etcd-admin health")
-    assert cluster.run("health").results["healthy"] == "true"
+    with juju_model() as juju:
+        machine, address = bucket.serve(juju)
+        old_charm = released_charms.pack(commit, etcd_charm)
+        juju.deploy(old_charm, "etcd", num_units=3, config=OPTIONS[commit])
+        juju.deploy(consumer_charm, "consumer", to=machine)
+        juju.integrate("consumer:db", "etcd:db")
+        bucket.use(juju, address)
+        cluster = Cluster(juju).wait_healthy(3)
+        eventually(lambda: consumer_counts(cluster)["written"] > 20, timeout=180)
+        old_backup = cluster.run("create-backup").results["backup"]["id"]
+        if commit == SECOND:
+            eventually(lambda: archives.writers(cluster), timeout=180)
+        members, keepers = pids(cluster, "etcd"), pids(cluster, "etcd-keeper")
+        old_revision = cluster.status(cluster.leader())["header"]["revision"]
+        before = consumer_counts(cluster)
 
+        with cluster.writing(tmp_path, rate=10) as load:
+            released_charms.refresh(cluster, etcd_charm)
+            eventually(lambda: not pids(cluster, "etcd-keeper").items() & keepers.items())
+            keepers = pids(cluster, "etcd-keeper")
+            backups = scheduled_backups(cluster, machine)
+            eventually(lambda: scheduled_backups(cluster, machine) - backups, every=5)
+            if commit == SECOND:
+                archives.goes_on(cluster)
+        released_charms.check_refreshed(cluster, load)
 
-def test_given_a_refreshed_charm_when_a_unit_joins_and_one_leaves_then_the_others_are_told(
-    cluster: Cluster,
-):
-    cluster.juju.add_unit("etcd")
-    cluster.wait_healthy(4)
-    cluster.juju.remove_unit("etcd/0")
-    cluster.wait_healthy(3)
+        assert pids(cluster, "etcd-keeper") == keepers, "a keeper has crashed"
+        written = consumer_counts(cluster)["written"]
+        eventually(lambda: consumer_counts(cluster)["written"] > written)
+        assert consumer_counts(cluster)["refused"] == before["refused"]
+        assert old_backup in str(cluster.run("verify-backup", backup_id=old_backup).results)
+        if commit == SECOND:
+            assert pids(cluster, "etcd") == members, "the refresh restarted etcd"
+            cluster.says(cluster.leader(), "archive-retention=7200 means 7200 seconds")
+            planned = cluster.run("restore", revision=old_revision, dry_run=True).results
+            assert planned["revision"] == str(old_revision)

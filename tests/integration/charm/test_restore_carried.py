@@ -57,7 +57,7 @@ def test_given_a_snapshot_taken_with_an_alarm_when_restored_then_writes_go_on(cl
     backup = cluster.run("create-backup", wait=180).results["backup"]["id"]
     cluster.juju.config("etcd", {"quota-backend-bytes": 256 * 1024**2})
     for source in ({"backup_id": backup}, {"path": taken["path"]}):
-        assert "alarm armed" in restored(cluster, **source)
+        assert "active alarm" in restored(cluster, **source)
         cluster.put("writes", f"go on {source}")
         assert "go on" in cluster.get("writes")
         assert "remaining(3" in cluster.etcdctl(leader, f"lease timetolive {lease}")
@@ -103,7 +103,7 @@ def test_given_authentication_on_when_a_unit_is_added_during_a_restore_then_all_
     cluster.put("app/key", "lost again")
     cluster.juju.add_unit("etcd")
     cluster.run("restore", backup_id="latest")
-    assert "under way" in cluster.refusal("restore", backup_id="latest")
+    assert "in progress" in cluster.refusal("restore", backup_id="latest")
     cluster.wait_healthy(UNITS + 1, timeout=420)
     assert cluster.get("app/key") == ""
     assert len(cluster.hashes()) == 1

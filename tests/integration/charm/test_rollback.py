@@ -57,7 +57,7 @@ def test_given_prepared_data_that_spoils_when_restored_then_the_old_cluster_is_b
     cluster.wait_healthy(UNITS, timeout=420)
     assert cluster.members(leader)["header"]["cluster_id"] == before
     assert cluster.get("kept") == "after"
-    assert "was undone" in cluster.units()[cluster.leader()].workload_status.message
+    assert "was rolled back" in cluster.units()[cluster.leader()].workload_status.message
     assert len(cluster.hashes()) == 1
 
 

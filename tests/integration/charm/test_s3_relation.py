@@ -150,7 +150,7 @@ def test_given_a_bucket_related_and_a_remote_configured_when_looked_at_then_bloc
 
 FAULTS = {
     "down": "cannot be reached",
-    "read-only": "fails on its own side",
+    "read-only": "returned a server error",
     "wrong-credentials": "refuses the credentials",
     "wrong-ca": "certificate",
 }
@@ -185,7 +185,7 @@ def test_given_a_bucket_without_room_when_used_then_a_sentence_says_so_and_nothi
     machine = cluster.juju.status().apps["s3"].units[STORE].machine
     with chaos(cluster.juju, "fill-disk", machine, undo="free-disk"):
         sentence = one_sentence(cluster.refusal("create-backup"))
-        assert "fails on its own side" in sentence
+        assert "returned a server error" in sentence
         assert listing(cluster) == before
         cluster.agree(UNITS)
     created(cluster)
@@ -236,7 +236,7 @@ def test_given_a_remote_in_disorder_when_listed_and_restored_then_each_is_a_sent
         (headless, "has no manifest"),
         (lonely, "is not"),
         (short, "bytes"),
-        ("notes.txt", "left alone"),
+        ("notes.txt", "ignored"),
         ("20200101T000000Z", "manifest"),
     ):
         assert any(about in line and words in line for line in told), (about, told)
@@ -280,7 +280,7 @@ def test_given_a_second_application_when_told_the_same_folder_then_it_touches_no
     )
     eventually(lambda: first in second_listing(second), timeout=180)
     said = second.says("second/0", "belongs to", timeout=180)
-    assert "nothing is written or deleted there" in said
+    assert "Nothing is written or deleted there" in said
     assert "`juju run second/leader create-backup take-over=true`" in said
     assert "belongs to" in one_sentence(second.refusal("create-backup"))
     kept = cluster.shell(STORE, f"ls -lR {FOLDER}/shared")
