@@ -9,8 +9,6 @@ import os
 import pathlib
 import sys
 
-from hook.context.hook_state import HookState
-
 if __name__ == "__main__":
     # The charm ignores these hooks: `cluster-relation-changed` follows with the same information.
     if os.environ.get("JUJU_DISPATCH_PATH") in (
@@ -32,6 +30,7 @@ from hook import run, unit_status
 from hook.backups.manager import Backups
 from hook.context import config_rollout, deployment
 from hook.context import unit as unit_context
+from hook.context.hook_state import HookState
 from hook.context.local_state import LocalState
 from hook.context.settings import SettingsError
 from hook.context.unit import Node

@@ -234,9 +234,8 @@ def _remove_stale(workdir: pathlib.Path) -> None:
         with contextlib.suppress(OSError), _directory_lock(stale) as acquired:
             if acquired:
                 for place in stale.iterdir():
-                    verify.remove_directory(
-                        place
-                    )  # some files may belong to the unprivileged user
+                    # Some files may belong to the unprivileged user.
+                    verify.remove_directory(place)
                 shutil.rmtree(stale, ignore_errors=True)
 
 

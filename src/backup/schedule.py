@@ -86,7 +86,7 @@ class RateLimits:
 
     Attributes:
         read: for reading the snapshot from etcd.
-        moved: for the upload, and for the download that verifies it.
+        transfer: for the upload, and for the download that verifies it.
     """
 
     read: float
@@ -180,7 +180,7 @@ class Point:
     Attributes:
         id: the backup ID.
         at: when it was taken.
-        proven: whether a test restore verified it.
+        verified: whether a test restore verified it.
     """
 
     id: str

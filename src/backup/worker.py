@@ -1,8 +1,7 @@
 """Run snapshots and verifications in a child process, which frees its memory when it exits.
 
-A snapshot needs gRPC, and a verification also needs `cryptography`. Loading them would double the
-memory of the keeper, which runs all the time on every unit. A child can also be killed at any
-time.
+The keeper runs all the time on every unit, so it must stay small. A child can also be killed
+at any time.
 
 The child reads one JSON request from standard input. It writes JSON lines: first its progress, and
 last its result.

@@ -173,9 +173,8 @@ def _schedule_poll(view: View, state: State) -> Steps:
         return (steps.ScheduleReconcile(SLOW),) if view.leader else ()
     preparing = proposal is not None and proposal.source is generation.Source.BACKUP
     if state is State.UPGRADING and rolling_restart.another_holds_lock(view):
-        return (
-            steps.ScheduleReconcile(SLOW),
-        )  # The lock holder triggers an event when it has restarted.
+        # The lock holder triggers an event when it has restarted.
+        return (steps.ScheduleReconcile(SLOW),)
     seconds = SLOW if preparing or state in _SLOW_POLL_STATES else QUICK
     return (steps.ScheduleReconcile(seconds, rollout.settles_in(view)),)
 

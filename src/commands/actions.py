@@ -103,9 +103,8 @@ class Actions(action_base.ActionGroup):
         else:
             with contextlib.suppress(OSError):  # the next hook writes it, or reports the error
                 node = self._charm.build_node()
-                admin_command.ensure(
-                    node.charm_dir, AdminConfig.from_node(node)
-                )  # for `restore --wait`
+                # For `restore --wait`.
+                admin_command.ensure(node.charm_dir, AdminConfig.from_node(node))
         sys.stdout.write(json.dumps(reply) + "\n")
 
     def _restore(self, params: dict[str, Any]) -> dict[str, Any]:

@@ -50,11 +50,11 @@ class CommandResult:
     """The result of an operation, in each output form.
 
     Attributes:
-        words: a table or a sentence, for people.
+        text: a table or a sentence, for people.
         data: the JSON output.
         results: additional results of the action.
-        shown: the result key that holds the table or the JSON, or "" if the action has none.
-        well: False if the operation found a problem. `etcd-admin` then exits with code 1.
+        output_key: the result key that holds the table or the JSON, or "" if the action has none.
+        ok: False if the operation found a problem. `etcd-admin` then exits with code 1.
     """
 
     text: str

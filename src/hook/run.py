@@ -124,9 +124,8 @@ def run(
 
     # The planner loop.
     state.leads = leader = charm.peers.is_leader()
-    with (
-        charm.peers.tracking_leadership()
-    ):  # Observing members, disks and remotes can take a long time.
+    # Observing members, disks and remotes can take a long time.
+    with charm.peers.tracking_leadership():
         settings, backups = node.settings, charm.build_backups(node)
         executor = Executor(node, EtcdConfigurator(node), backups, keyring)
         reconciler = Reconciler(node, Observer(node, backups), executor, charm.unit)
@@ -206,9 +205,8 @@ def _configure_tools(node: Node, backups: Backups) -> Problem | None:
     try:
         problem = None
         if node.state.ready and node.root.stamp() is not None:
-            with (
-                node.peers.tracking_leadership()
-            ):  # An unreachable remote takes a minute to time out.
+            # An unreachable remote takes a minute to time out.
+            with node.peers.tracking_leadership():
                 problem = backups.configure_keeper()
         admin_command.ensure(node.charm_dir, AdminConfig.from_node(node))
     except OSError as error:

@@ -317,9 +317,8 @@ def _archive(
 
 
 def _age(at: float, now: float) -> float:
-    known = (
-        0 < at <= now + schedule.MAX_CLOCK_SKEW
-    )  # a time in the future means that a clock is wrong
+    # A time in the future means that a clock is wrong.
+    known = 0 < at <= now + schedule.MAX_CLOCK_SKEW
     return max(now - at, 0.0) if known else math.inf
 
 

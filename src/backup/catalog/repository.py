@@ -128,9 +128,8 @@ class Catalog:
         try:
             self._snapshots.put(file, manifest.file, progress=progress)
             took = manifest.duration or time.time() - manifest.taken_at
-            known = (
-                0 <= took <= backup_manifest.MAX_DURATION
-            )  # otherwise the clock was changed meanwhile
+            # Otherwise the clock was changed meanwhile.
+            known = 0 <= took <= backup_manifest.MAX_DURATION
             done = dataclasses.replace(manifest, duration=took if known else 0.0)
             sent.insert(0, f"{manifest.id}.json")
             self.write_manifest(done)

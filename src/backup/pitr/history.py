@@ -29,7 +29,7 @@ class RecoveryPoint:
     Attributes:
         revision: the revision. A time is matched against when each change reached the archiver.
         cluster_id: the cluster whose history it is in, or None for the newest one that has it.
-        error: the uncertainty in seconds. A write this close to the time may be on either side.
+        uncertainty: in seconds. A write this close to the time may be on either side.
     """
 
     revision: int

@@ -19,7 +19,7 @@ class Reason:
 
     Attributes:
         status: the Juju status: active, waiting, maintenance or blocked.
-        says: the messages that it shows. `…` stands for variable text.
+        messages: the messages that it shows. `…` stands for variable text.
         cause: what has happened.
         charm: what the charm does about it.
         operator: what the operator should do, "" for nothing.

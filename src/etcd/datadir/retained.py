@@ -74,9 +74,8 @@ def copy(source: pathlib.Path, directory_fd: int, owner: str | None) -> None:
     try:
         files.copy_tree(source, part, target_fd=directory_fd)
     except (OSError, errors.DataError):
-        files.remove(
-            files.descriptor_path(directory_fd) / part
-        )  # free the space: etcd may use this disk
+        # Free the space: etcd may use this disk.
+        files.remove(files.descriptor_path(directory_fd) / part)
         raise
     with files.open_directory(part, directory_fd) as made:
         files.chown_tree(inspection.ETCD_DIR, owner, made)

@@ -178,12 +178,12 @@ def ensure_config(config: Config) -> bool:
 
 
 def digest(config: Config) -> str:
-    """Return a hash of the configuration, ignoring the options that `lasting` removes."""
+    """Return a hash of the configuration, without its start-up options."""
     return hashlib.sha256(strip_startup_options(render(config)).encode()).hexdigest()
 
 
 def matches_file(config: Config) -> bool:
-    """Return whether the file on disk matches, ignoring the options that `lasting` removes."""
+    """Return whether the file on disk matches, without its start-up options."""
     with contextlib.suppress(OSError):
         return strip_startup_options(CONFIG.read_text()) == strip_startup_options(render(config))
     return False

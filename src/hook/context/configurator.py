@@ -102,7 +102,8 @@ class EtcdConfigurator:
         version: tuple[int, int, int] | None = None,
     ) -> etcd_config.Config:
         node, wanted = self._node, self._node.settings
-        # Before `OWN_GATEWAY`, etcd's HTTP gateway logs in with the server certificate. That works
+        # Before `GATEWAY_CERT_SINCE`, etcd's HTTP gateway logs in with the server certificate.
+        # That works
         # only if the CA of that certificate is trusted for clients.
         server_is_client = wanted.trust_client_authority or not node.external_ca
         version = version or service.version()

@@ -97,8 +97,8 @@ class Settings(EtcdOptions):
         raw: the options that these settings were parsed from, in canonical spelling.
         problem: why the options set in Juju are not in use, or "". It blocks the unit.
         notice: advice on options that are in use, or "". It does not block the unit.
-        wanted: the fingerprint of the options set in Juju.
-        refused: the settings that the operator asked for, if etcd cannot start with them.
+        requested_fingerprint: the fingerprint of the options set in Juju.
+        rejected: the settings that the operator asked for, if etcd cannot start with them.
     """
 
     port: int = 2379

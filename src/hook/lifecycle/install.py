@@ -58,9 +58,8 @@ def ensure(
         if installed or isinstance(event, ops.UpgradeCharmEvent):
             _install_services(charm)  # Update the services even if installing etcd failed.
     elif isinstance(event, ops.StartEvent):
-        _install_watchers(
-            charm
-        )  # Repeat this in case systemd was not responding during `install`.
+        # Repeat this in case systemd was not responding during `install`.
+        _install_watchers(charm)
     with contextlib.suppress(errors.ToolError):  # etcd may be missing. `install_error` says why.
         version = versions.dotted(service.version())
         charm.unit.set_workload_version(version)

@@ -161,9 +161,8 @@ def force_raft_snapshot(node: Node, release: str) -> None:
     running = service.version()
     if not dry_run.needs_raft_snapshot(running, versions.minor_of(release)):
         return
-    files.remove(
-        configurator.FINGERPRINT_FILE
-    )  # If this hook is killed, the next one must rewrite the configuration.
+    # If this hook is killed, the next one must rewrite the configuration.
+    files.remove(configurator.FINGERPRINT_FILE)
     etcd_config.ensure_config(
         dataclasses.replace(EtcdConfigurator(node).config_for(running), snapshot_count=1)
     )

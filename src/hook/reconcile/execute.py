@@ -99,9 +99,8 @@ class Executor:
                 restore.check_retention_dir(self._node, proposal.keep)
             restore.prepare(self._node, proposal, founder, self._backups)
         except (errors.EtcdError, OSError):
-            self._node.root.discard_prepared(
-                proposal.token
-            )  # Free the space, in case the disk is full.
+            # Free the space, in case the disk is full.
+            self._node.root.discard_prepared(proposal.token)
             raise
         self._node.root.finish_prepare(proposal.token)
 

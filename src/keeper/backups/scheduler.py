@@ -263,9 +263,8 @@ class BackupScheduler:
         wait = min(max(config.interval, _LIST[0]), _LIST[1])
         if self._listed and now - self._listed < wait and not force:
             return
-        create.remove_stale_directories(
-            pathlib.Path(config.workdir)
-        )  # files left by killed actions
+        # Files left by killed actions.
+        create.remove_stale_directories(pathlib.Path(config.workdir))
         try:  # listing a slow remote can outlast the election's lease
             with self._election.keep_alive() if held else contextlib.nullcontext():
                 found = self._catalog(config).read()
