@@ -123,10 +123,18 @@ groups:
           runbook_url: docs/troubleshooting/alerts.md#etcddatabasenearquota
           summary: The database on {{ $labels.juju_unit }} uses {{ $value | humanizePercentage }} of its quota
           description: >-
-            When the quota is reached, the whole cluster rejects writes. Run
-            `juju run {{ $labels.juju_application }}/leader compact`, then
-            `juju run {{ $labels.juju_application }}/leader defrag --wait=1h`, or raise
-            quota-backend-bytes.
+            When the quota is reached, the whole cluster rejects writes. The charm then frees old
+            history by itself, but it cannot free live keys. To see what fills the database, run
+            `juju run {{ $labels.juju_application }}/leader usage`.
+      - alert: EtcdDatabaseWasFull
+        expr: etcd_charm_nospace_recoveries{%%juju_topology%%} > 0
+        labels: {severity: warning}
+        annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcddatabasewasfull
+          summary: The database on {{ $labels.juju_unit }} reached its quota within the last hour
+          description: >-
+            The cluster rejected writes until the charm had freed space. It will fill up again
+            unless you set auto-compaction-retention, raise the quota or slow down the writer.
       - alert: EtcdDiskNearlyFull
         expr: etcd_charm_disk_free_bytes{%%juju_topology%%} < 1073741824
         for: 10m
@@ -141,20 +149,28 @@ groups:
         expr: >-
           etcd_mvcc_db_total_size_in_use_in_bytes{%%juju_topology%%}
           / etcd_mvcc_db_total_size_in_bytes{%%juju_topology%%} < 0.5
-          and etcd_mvcc_db_total_size_in_bytes{%%juju_topology%%} > 104857600
+          and etcd_mvcc_db_total_size_in_bytes{%%juju_topology%%}
+          - etcd_mvcc_db_total_size_in_use_in_bytes{%%juju_topology%%} > 104857600
+          unless on (juju_model_uuid, juju_unit)
+          etcd_charm_maintenance{state="outside-window",%%juju_topology%%}
         for: 1h
         labels: {severity: info}
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcddatabasefragmented
           summary: Over half of the database file on {{ $labels.juju_unit }} is unused
-          description: Run `juju run {{ $labels.juju_application }}/leader defrag --wait=1h` to reclaim the space.
+          description: >-
+            The charm defragments it by itself, but has not done so for an hour. The state label of
+            etcd_charm_maintenance says why. To reclaim the space now, run
+            `juju run {{ $labels.juju_application }}/leader defrag --wait=1h`.
       - alert: EtcdAlarmArmed
         expr: etcd_charm_alarms{%%juju_topology%%} > 0
         labels: {severity: critical}
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdalarmarmed
           summary: etcd has raised the {{ $labels.alarm }} alarm
-          description: The cluster rejects writes. Run `juju status` to see what to do.
+          description: >-
+            The cluster rejects writes. For NOSPACE, the charm compacts, defragments and disarms
+            the alarm by itself if it can. Run `juju status` to see whether it needs you.
       - alert: EtcdMemberStalled
         expr: >-
           max without (fault)

@@ -14,6 +14,7 @@ The other parts have their own threads, so that a slow backup cannot delay them:
 
 - `keeper.monitor` notices alarms and unreachable members.
 - `keeper.watchdog` notices that this unit's member is stalled or has different data.
+- `keeper.maintenance` defragments this unit's member, and recovers from NOSPACE.
 - `keeper.auth_watch` notices that authentication was enabled or disabled.
 - `keeper.fencing` stops an etcd whose data has been replaced, or whose unit was removed.
 - `keeper.size_recorder` records the size of the database, for the forecast of `usage`.
@@ -32,9 +33,11 @@ import signal
 import sys
 import threading
 
+from etcd.admin import drain
 from keeper import auth_watch, metrics, size_recorder, systemd_unit, watchdog
 from keeper.backups.scheduler import BackupScheduler
 from keeper.fencing import FenceGuard
+from keeper.maintenance.maintainer import Maintainer, Paths
 from keeper.monitor import ClusterMonitor
 from machine import juju_exec, untrusted
 
@@ -67,6 +70,7 @@ def main() -> int:
     started_with = _code_ctime()
     for run in (
         monitor.run,
+        Maintainer(juju_exec.trigger_hook, drain.drained, Paths()).run,
         size_recorder.run,
         FenceGuard(juju_exec.trigger_hook).run,
         auth_watch.AuthWatch(juju_exec.trigger_hook).run,

@@ -1,4 +1,4 @@
-"""Manual compaction, defragmentation and alarm disarming, with safety checks."""
+"""Compaction, defragmentation and alarm disarming, with safety checks for operator commands."""
 
 from __future__ import annotations
 
@@ -12,27 +12,30 @@ from typing import TYPE_CHECKING
 
 import errors
 from cluster.analysis import queries
+from cluster.maintenance import policy
 from cluster.model.view import Member
 from etcd.admin import membership
 from etcd.client.api import Client
 from etcd.offline import snapshot
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Generator, Mapping, Sequence
 
 
 _DEFRAG_TIMEOUT = 600.0  # seconds, in addition to the time to copy the database
 _RECOVERY_TIMEOUT = 60.0  # seconds for a defragmented member to serve reads again
-_WAL_MARGIN = 64 << 20  # bytes by which the WAL may grow during defragmentation
+_LOCK_LEASE = int.from_bytes(b"defrag", "big")  # the ID of the lease that is the cluster's lock
+_LOCK_TTL = 600  # seconds after which the lock of a process that died is free again
+_LOCK_WAIT = 120.0  # seconds that an operator's command waits for the lock
 _MAX_REQUEST = 1536 << 10  # bytes; etcd's default limit for a request
 _STREAMS = re.compile(
     r'^grpc_server_(started|handled)_total\{[^}\n]{0,500}grpc_method="Snapshot"[^}\n]{0,500}\} '
     r"([0-9]{1,20}(?:\.[0-9]{1,20})?(?:e\+?[0-9]{1,2})?)$",
     re.M,
 )
-_QUOTA = re.compile(
-    r"^etcd_server_quota_backend_bytes ([0-9]{1,20}(?:\.[0-9]{1,20})?(?:e\+?[0-9]{1,2})?)$", re.M
-)
+_NUMBER = r"([0-9]{1,20}(?:\.[0-9]{1,20})?(?:e\+?[0-9]{1,2})?)"
+_QUOTA = re.compile(rf"^etcd_server_quota_backend_bytes {_NUMBER}$", re.M)
+_COMPACTED = re.compile(rf"^etcd_debugging_mvcc_compact_revision {_NUMBER}$", re.M)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -99,9 +102,59 @@ def disarm(client: Client) -> int:
 def _quota(client: Client, member: Member) -> float:
     """Return the quota in bytes that a member is running with, or infinity if it is unknown."""
     with contextlib.suppress(errors.EtcdError):
-        if member.healthy and (match := _QUOTA.search(client.metrics(member.client_urls[0]))):
-            return float(match[1])
+        if member.healthy:
+            return running_quota(client.metrics(member.client_urls[0])) or math.inf
     return math.inf
+
+
+def running_quota(page: str) -> int:
+    """Return the quota in bytes from a member's metrics, or 0 if it is missing."""
+    return int(float(match[1])) if (match := _QUOTA.search(page)) else 0
+
+
+def compacted_revision(page: str) -> int:
+    """Return the revision of the last compaction from a member's metrics, or 0 for none."""
+    return int(float(match[1])) if (match := _COMPACTED.search(page)) else 0
+
+
+@contextlib.contextmanager
+def cluster_lock(client: Client, wait: float = 0.0) -> Generator[bool]:
+    """Keep other defragmentations from starting, and yield whether the lock was acquired.
+
+    The lock is a lease with a fixed ID, so it adds no key and no revision. It is not renewed: it
+    only has to last until the member stops serving, which every other caller checks for. It cannot
+    be acquired while an alarm is active.
+
+    Args:
+        client: a client of the cluster.
+        wait: seconds to wait while another process holds the lock.
+
+    Raises:
+        errors.EtcdError: etcd did not respond.
+    """
+    until = time.monotonic() + wait
+    try:
+        while not (acquired := _try_lock(client)) and time.monotonic() < until:
+            time.sleep(1.0)
+    except (errors.NoSpaceError, errors.CorruptError):
+        acquired = False
+    expires = time.monotonic() + _LOCK_TTL
+    try:
+        yield acquired
+    finally:
+        if acquired and time.monotonic() < expires:  # afterwards it may be another's lock
+            with contextlib.suppress(errors.EtcdError):
+                client.revoke(_LOCK_LEASE)
+
+
+def _try_lock(client: Client) -> bool:
+    try:
+        client.grant(_LOCK_TTL, _LOCK_LEASE)
+    except errors.RefusedError as error:
+        if "lease already exists" not in error.reason:
+            raise
+        return False
+    return True
 
 
 def defragment(
@@ -110,11 +163,13 @@ def defragment(
     alone: Callable[[Member], contextlib.AbstractContextManager[bool]] | None = None,
     say: Callable[[str], None] = lambda _: None,
     free: Mapping[str, int] = types.MappingProxyType({}),
+    drained: Callable[[str], contextlib.AbstractContextManager[object]] = contextlib.nullcontext,
 ) -> tuple[DefragResult, ...]:
     """Defragment the members one at a time, the raft leader last.
 
     A member serves no requests while it is defragmented. The cluster is therefore checked before
-    each member, and the operation stops as soon as any member is unhealthy.
+    each member, and the operation stops as soon as any member is unhealthy. If the keeper is
+    defragmenting a member, this waits for it for up to two minutes.
 
     Args:
         client: a client of the cluster.
@@ -123,37 +178,36 @@ def defragment(
             False if a snapshot is already running.
         say: called with a progress message after each member.
         free: free disk space in bytes by member name, where it is known.
+        drained: returns a context in which the named member is out of the load balancer.
 
     Raises:
         membership.OperatorError: a check failed. The message names the members that are done.
         errors.EtcdError: etcd rejected a request, or did not respond.
     """
-    members = _require_healthy_members(client, ())
-    leader = client.leader()
-    chosen = [membership.find(members, which)] if which else members
-    for member in chosen:
-        if member.name in free:
-            _check_free_space(client, member, free[member.name])
-    done: list[DefragResult] = []
-    for member in sorted(chosen, key=lambda m: (m.id == leader, m.name)):
-        if done:
-            _require_healthy_members(client, done)
-        if alone is None:
-            found = _defragment_member(client, member, done)
-        else:
-            with alone(member) as acquired:
+    with cluster_lock(client, _LOCK_WAIT):  # without the lock, the health checks have to do
+        members = _require_healthy_members(client, ())
+        leader = client.leader()
+        chosen = [membership.find(members, which)] if which else members
+        for member in chosen:
+            if member.name in free:
+                _check_free_space(client, member, free[member.name])
+        done: list[DefragResult] = []
+        for member in sorted(chosen, key=lambda m: (m.id == leader, m.name)):
+            lock = contextlib.nullcontext(True) if alone is None else alone(member)
+            with drained(member.name), lock as acquired:
+                _require_healthy_members(client, done)
                 if not acquired:
                     _abort(f"a snapshot of {member.name} is being taken", done)
                 found = _defragment_member(client, member, done)
-        done.append(found)
-        say(f"Defragmented {member.name} from {found.before} to {found.after} bytes")
+            done.append(found)
+            say(f"Defragmented {member.name} from {found.before} to {found.after} bytes")
     return tuple(done)
 
 
 def _check_free_space(client: Client, member: Member, free: int) -> None:
     """Raise unless the disk has space for the copy that etcd writes before it deletes the file."""
     status = client.status(member.client_urls[0])
-    needed = (status.db_in_use or status.db_size) + _WAL_MARGIN
+    needed = policy.disk_needed(status.db_in_use or status.db_size)
     if free < needed:
         raise membership.OperatorError(
             f"Nothing was defragmented. {member.name} needs {(needed >> 20) + 1} MiB for a "
@@ -165,9 +219,21 @@ def _defragment_member(
     client: Client, member: Member, done: Sequence[DefragResult]
 ) -> DefragResult:
     url = member.client_urls[0]
-    if _is_sending_snapshot(client.metrics(url)):
+    if is_sending_snapshot(client.metrics(url)):
         # Defragmenting during a snapshot would block the member until the snapshot ends.
         _abort(f"a snapshot of {member.name} is being taken", done)
+    return DefragResult(member, *defragment_endpoint(client, url))
+
+
+def defragment_endpoint(client: Client, url: str) -> tuple[int, int, float]:
+    """Defragment one member without any checks, and wait until it serves reads again.
+
+    Returns:
+        The size of its database before and after, in bytes, and the seconds that it took.
+
+    Raises:
+        errors.EtcdError: the defragmentation failed, or the member did not come back.
+    """
     before, began = client.status(url).db_size, time.monotonic()
     client.defragment(url, timeout=_DEFRAG_TIMEOUT + before / snapshot.SLOW_DISK)
     seconds = time.monotonic() - began
@@ -175,7 +241,7 @@ def _defragment_member(
     while True:
         try:
             client.health(url)
-            return DefragResult(member, before, client.status(url).db_size, seconds)
+            return before, client.status(url).db_size, seconds
         except errors.EtcdError:  # noqa: PERF203 - retry until the deadline
             if time.monotonic() > until:
                 raise
@@ -207,7 +273,7 @@ def _abort(reason: str, done: Sequence[DefragResult]) -> None:
     raise membership.OperatorError(f"{outcome}, because {reason}. Try again later")
 
 
-def _is_sending_snapshot(page: str) -> bool:
+def is_sending_snapshot(page: str) -> bool:
     """Return whether a member's metrics show that it is sending a snapshot to any client."""
     started = sum(float(value) for kind, value in _STREAMS.findall(page) if kind == "started")
     handled = sum(float(value) for kind, value in _STREAMS.findall(page) if kind == "handled")

@@ -1,0 +1,38 @@
+"""Tell from the peer relation's records which operation maintenance must wait for."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from cluster.maintenance.model import Hold
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from cluster.model.generation import Generation
+    from cluster.model.rotation_record import Rotation
+    from cluster.model.upgrade_record import Upgrade
+    from cluster.model.view import RestartLock, Unit
+
+
+def current_hold(
+    *,
+    committed: Generation | None,
+    proposal: Generation | None,
+    lock: RestartLock,
+    upgrade: Upgrade | None,
+    rotations: Sequence[Rotation],
+    units: Sequence[Unit],
+) -> Hold:
+    """Return the operation in progress. If there are several, return the most restrictive."""
+    if proposal is not None or committed is None or not committed.confirmed:
+        return Hold.RESTORE
+    if any(u.name == lock.unit and u.alive and u.turn_done < lock.number for u in units):
+        return Hold.RESTART
+    if upgrade is not None and upgrade.phase.in_progress:
+        return Hold.UPGRADE
+    if rotations:
+        return Hold.ROTATION
+    if any(not unit.alive or unit.token != committed.token for unit in units):
+        return Hold.MEMBERSHIP
+    return Hold.NONE

@@ -1,0 +1,75 @@
+"""The status messages for maintenance that needs the operator."""
+
+from __future__ import annotations
+
+from cluster.maintenance import policy
+from cluster.maintenance.model import Report, State
+
+_MAX_QUOTA = 64 << 30  # bytes; the limit of `quota-backend-bytes`
+_PROBLEMS = (State.NO_DISK_SPACE, State.FAILED)
+_STOPPED = (*_PROBLEMS, State.STALLED, State.UNARCHIVED, State.REPEATED, State.FULL)
+
+
+def needs_operator(report: Report) -> bool:
+    """Return whether maintenance has stopped for a reason that the operator should fix."""
+    return report.state in (_STOPPED if report.full else _PROBLEMS)
+
+
+def describe_full(report: Report, unit: str, quota: int) -> str:
+    """Return why the charm cannot clear NOSPACE, and what to do.
+
+    Args:
+        report: the keeper's report, for which `needs_operator` is true.
+        unit: this unit's name.
+        quota: `quota-backend-bytes`.
+    """
+    application, usage = unit.rpartition("/")[0], f"`juju run {unit} usage`"
+    if report.state is State.REPEATED:
+        text = f"Database is full again, too often. Find the writer with {usage}"
+    elif report.state is not State.FULL:
+        text = f"Database is full. {_describe_obstacle(report, application)}"
+    elif report.contents.history:
+        text = (
+            f"Database is full of retained history. See {usage}. Lower auto-compaction-retention"
+        )
+    elif prefixes := report.contents.prefixes:
+        large = (each for each in prefixes if 10 * each.size >= prefixes[0].size)
+        names = ", ".join(f"{each.name} ({_mebibytes(each.size)})" for each in large)
+        text = f"Database is full: {names}. Delete keys"
+    else:
+        text = f"Database is full. Find keys to delete with {usage}"
+    if quota >= _MAX_QUOTA:
+        return text
+    higher = min(2 * quota, _MAX_QUOTA)
+    return f"{text}, or run `juju config {application} quota-backend-bytes={higher}`"
+
+
+def _describe_obstacle(report: Report, application: str) -> str:
+    if report.state is State.NO_DISK_SPACE:
+        return f"To defragment it, free up {_disk_needed(report)} on this unit's disk"
+    if report.state is State.FAILED:
+        return f"Defragmentation failed: {report.error}. Fix the cause"
+    if report.state is State.STALLED:
+        return (
+            f"{report.awaited} is not being defragmented. "
+            f"Run `juju run {application}/leader defrag`"
+        )
+    return (
+        "Its history is not archived yet. Fix the backups, "
+        f"give up that history with `juju run {application}/leader compact`"
+    )
+
+
+def describe_skipped_defrag(report: Report) -> str:
+    """Return a note on why a planned defragmentation cannot be done, for a healthy unit."""
+    if report.state is State.NO_DISK_SPACE:
+        return f"defragmentation needs {_disk_needed(report)} of free disk space"
+    return f"defragmentation failed and will be retried: {report.error}"
+
+
+def _disk_needed(report: Report) -> str:
+    return _mebibytes(policy.disk_needed(report.in_use))
+
+
+def _mebibytes(count: int) -> str:
+    return f"{-(-count >> 20)} MiB"

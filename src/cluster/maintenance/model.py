@@ -1,0 +1,257 @@
+"""The input and output of the maintenance policy. Sizes are in bytes, and times in seconds."""
+
+from __future__ import annotations
+
+import dataclasses
+import enum
+import math
+from typing import TypeAlias
+
+
+@dataclasses.dataclass(frozen=True)
+class Options:
+    """The operator's choices. This record is stored, so its field names are storage keys.
+
+    Attributes:
+        auto_defrag: defragment members that pass both thresholds.
+        single_member: do so even if the cluster has only one member.
+        window: when a planned defragmentation may start; see `values.windows`.
+        free_percent: the threshold for the unused share of the database file.
+        free_bytes: the threshold for its unused bytes.
+        recover_nospace: free space and disarm the alarm under NOSPACE.
+        keep_seconds: how much history a periodic `auto-compaction-retention` keeps, or 0.
+        keep_revisions: how much history it keeps in revision mode, or 0.
+        max_request: the largest request that etcd accepts.
+    """
+
+    auto_defrag: bool = True
+    single_member: bool = False
+    window: str = ""
+    free_percent: int = 50
+    free_bytes: int = 100 << 20
+    recover_nospace: bool = True
+    keep_seconds: float = 0.0
+    keep_revisions: int = 0
+    max_request: int = 1536 << 10
+
+
+class Hold(enum.Enum):
+    """An operation of the charm that maintenance must wait for. The values are stored."""
+
+    NONE = "none"
+    RESTORE = "restore"  # or a recovery, or a rollback
+    RESTART = "restart"
+    UPGRADE = "upgrade"
+    ROTATION = "rotation"
+    MEMBERSHIP = "membership"  # a unit is joining or leaving
+
+
+@dataclasses.dataclass(frozen=True)
+class Database:
+    """One member and its database.
+
+    Attributes:
+        id: the member ID.
+        name: the member name.
+        ready: it is a voter that serves reads, has caught up, and has no sign of wrong data.
+        size: the size of the file. This is what counts towards the quota.
+        in_use: the part of the file that a defragmentation would keep.
+        quota: the quota that the member is running with.
+        snapshotting: it is sending a snapshot to a client.
+    """
+
+    id: int
+    name: str
+    ready: bool = False
+    size: int = 0
+    in_use: int = 0
+    quota: int = 0
+    snapshotting: bool = False
+
+    @property
+    def free(self) -> int:
+        """The bytes that a defragmentation would return to the disk."""
+        return self.size - self.in_use
+
+
+@dataclasses.dataclass(frozen=True)
+class History:
+    """How far the history of the keys may be compacted.
+
+    Attributes:
+        compacted: the revision up to which it is already compacted.
+        expired: the revision up to which the configured retention lets it go.
+        archived: the revision up to which this unit knows the change archive to be complete, or
+            None if there is no archive.
+    """
+
+    compacted: int = 0
+    expired: int = 0
+    archived: int | None = None
+
+
+@dataclasses.dataclass(frozen=True)
+class Past:
+    """What this unit's keeper remembers.
+
+    Attributes:
+        full_for: how long NOSPACE has been active.
+        queued_for: how long it has waited for another member that makes no progress.
+        since_compaction: the time since it last compacted.
+        since_defrag: the time since it last started a defragmentation.
+        failed: that defragmentation did not succeed.
+        recoveries: how often it has defragmented under NOSPACE within `policy.RECOVERY_PERIOD`.
+    """
+
+    full_for: float = 0.0
+    queued_for: float = 0.0
+    since_compaction: float = math.inf
+    since_defrag: float = math.inf
+    failed: bool = False
+    recoveries: int = 0
+
+
+@dataclasses.dataclass(frozen=True)
+class Situation:
+    """Everything that `policy.decide` may use.
+
+    Attributes:
+        own: this unit's member.
+        others: the other members.
+        leader: the raft leader's member ID.
+        units: the number of Juju units.
+        now: the Unix time.
+        free_disk: the free space on this unit's data disk.
+        full: a NOSPACE alarm is active.
+        settled: no compaction is freeing pages of this unit's member at the moment.
+        options: the operator's choices.
+        hold: what the charm is doing.
+        history: the limits of a compaction. Known only if `full`.
+        past: what the keeper remembers.
+    """
+
+    own: Database
+    others: tuple[Database, ...]
+    leader: int
+    units: int
+    now: float
+    free_disk: int
+    full: bool = False
+    settled: bool = True
+    options: Options = Options()
+    hold: Hold = Hold.NONE
+    history: History = History()
+    past: Past = Past()
+
+    @property
+    def members(self) -> tuple[Database, ...]:
+        """All members, in the order in which they are defragmented: the raft leader is last."""
+        return tuple(sorted((self.own, *self.others), key=lambda m: (m.id == self.leader, m.name)))
+
+
+@dataclasses.dataclass(frozen=True)
+class Compact:
+    """Discard the history before a revision."""
+
+    revision: int
+
+
+@dataclasses.dataclass(frozen=True)
+class Defragment:
+    """Defragment this unit's member. If `successor` is not 0, make that member leader first."""
+
+    successor: int = 0
+
+
+@dataclasses.dataclass(frozen=True)
+class Disarm:
+    """Disarm the NOSPACE alarms."""
+
+
+Step: TypeAlias = Compact | Defragment | Disarm
+
+
+class State(enum.Enum):
+    """What maintenance is doing on a unit, or why it is not. The values are a metric label."""
+
+    IDLE = "idle"
+    COMPACTING = "compacting"  # or waiting for a compaction to finish
+    DEFRAGMENTING = "defragmenting"
+    QUEUED = "queued"  # another member goes first
+    SNAPSHOT = "snapshot"  # a snapshot of this member must finish first
+    DISABLED = "disabled"
+    SINGLE_MEMBER = "single-member"
+    OUTSIDE_WINDOW = "outside-window"
+    TOO_SOON = "too-soon"  # this member was defragmented a short time ago
+    HELD = "held"  # see `Hold`
+    DEGRADED = "degraded"
+    NO_DISK_SPACE = "no-disk-space"
+    FAILED = "failed"
+    # The remaining states occur only under NOSPACE.
+    STALLED = "stalled"  # the member that goes first makes no progress
+    UNARCHIVED = "unarchived"  # the archive lacks the history that would be compacted
+    REPEATED = "repeated"  # the database fills up again and again
+    FULL = "full"  # live keys, or history within the retention, fill the database
+
+
+@dataclasses.dataclass(frozen=True)
+class Decision:
+    """The result of the policy.
+
+    Attributes:
+        state: what maintenance is doing, or why it is not.
+        step: what to do now, if anything.
+        awaited: the name of the member that goes first, in the states QUEUED and STALLED.
+    """
+
+    state: State
+    step: Step | None = None
+    awaited: str = ""
+
+
+@dataclasses.dataclass(frozen=True)
+class Prefix:
+    """A key prefix, and the bytes of its current keys and values."""
+
+    name: str
+    size: int
+
+
+@dataclasses.dataclass(frozen=True)
+class Contents:
+    """What fills a database. Both fields are empty until it has been measured.
+
+    Attributes:
+        prefixes: the largest prefixes, largest first.
+        history: most of the database is history within the configured retention.
+    """
+
+    prefixes: tuple[Prefix, ...] = ()
+    history: bool = False
+
+
+@dataclasses.dataclass(frozen=True)
+class Report:
+    """What the keeper reports to hooks and metrics. Its field names are storage keys.
+
+    Attributes:
+        state: the state of the last decision.
+        full: that decision was made under NOSPACE.
+        awaited: see `Decision`.
+        in_use: the bytes in use in this unit's database, roughly.
+        contents: what fills the database, in the state FULL.
+        started_at: when the last defragmentation started, as a Unix time, or 0.
+        finished_at: when a defragmentation last succeeded, or 0.
+        error: why the last defragmentation failed, or "".
+        recoveries: when the latest defragmentations under NOSPACE finished.
+    """
+
+    state: State = State.IDLE
+    full: bool = False
+    awaited: str = ""
+    in_use: int = 0
+    contents: Contents = Contents()
+    started_at: float = 0.0
+    finished_at: float = 0.0
+    error: str = ""
+    recoveries: tuple[float, ...] = ()

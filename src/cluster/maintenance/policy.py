@@ -1,0 +1,199 @@
+"""Decide what one unit's keeper does next to keep the database small and writable.
+
+Each keeper defragments only its own member, because only it knows that member's free disk space
+and running backups. Under NOSPACE etcd grants no lease and stores no key, so the keepers cannot
+elect one of them. Instead, all of them derive the same queue from the members' sizes: the members
+that need a defragmentation, by name, with the raft leader last. A member leaves the queue when its
+file has shrunk, and nothing starts while any member does not serve reads.
+
+Compacting and disarming are idempotent, so any keeper may do them.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from cluster.maintenance.model import (
+    Compact,
+    Database,
+    Decision,
+    Defragment,
+    Disarm,
+    Hold,
+    Options,
+    Situation,
+    State,
+)
+from values import windows
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+RECOVERY_LIMIT = 3
+"""How often a member is defragmented under NOSPACE within `RECOVERY_PERIOD`."""
+RECOVERY_PERIOD = 3600.0  # seconds
+DEFRAG_GAP = 3600.0  # seconds between a defragmentation of a member and its next planned one
+RETRY_GAP = 600.0  # seconds until a failed defragmentation is tried again under NOSPACE
+QUEUE_TIMEOUT = 900.0  # seconds to wait for a member that goes first but does not start
+COMPACTION_GAP = 30.0  # seconds between compactions; expiring leases keep adding revisions
+ARCHIVE_WAIT = 90.0  # seconds that the archive gets to catch up before recovery tries without it
+_WAL_MARGIN = 64 << 20  # bytes by which the WAL may grow during a defragmentation
+
+
+def decide(now: Situation) -> Decision:
+    """Return this unit's next step, or the reason why there is none."""
+    return _recover(now) if now.full else _plan_defrag(now)
+
+
+def is_fragmented(size: int, in_use: int, options: Options) -> bool:
+    """Return whether the unused part of a database file passes both thresholds."""
+    free = size - in_use
+    return in_use > 0 and free >= options.free_bytes and 100 * free >= options.free_percent * size
+
+
+def disk_needed(in_use: int) -> int:
+    """Return the free disk space for a defragmentation, which writes a copy of the database."""
+    return in_use + _WAL_MARGIN
+
+
+def is_freeing_space(now: Situation) -> bool:
+    """Return whether recovery from NOSPACE is under way, and depends on the sizes in use."""
+    return now.full and _decide_without_shrinking(now) is None
+
+
+def count_recoveries(times: Iterable[float], now: float) -> int:
+    """Return how many of these Unix times are within the last `RECOVERY_PERIOD`."""
+    return sum(0 <= now - at < RECOVERY_PERIOD for at in times)
+
+
+# Planned defragmentation
+
+
+def _plan_defrag(now: Situation) -> Decision:
+    queue = [m for m in now.members if is_fragmented(m.size, m.in_use, now.options)]
+    if now.own not in queue:
+        return Decision(State.IDLE)
+    if obstacle := _obstacle_to_planned_defrag(now):
+        return Decision(obstacle)
+    # A member that cannot be defragmented must not hold up the others for ever.
+    if now.past.queued_for < QUEUE_TIMEOUT * queue.index(now.own):
+        return Decision(State.QUEUED, awaited=queue[0].name)
+    return _defragment(now, queue)
+
+
+def _obstacle_to_planned_defrag(now: Situation) -> State | None:
+    options, past = now.options, now.past
+    obstacles = {
+        State.DISABLED: not options.auto_defrag,
+        State.SINGLE_MEMBER: not now.others and not options.single_member,
+        State.HELD: now.hold is not Hold.NONE or now.units != len(now.members),
+        State.DEGRADED: not all(member.ready for member in now.members),
+        State.FAILED: past.failed and past.since_defrag < DEFRAG_GAP,
+        State.TOO_SOON: past.since_defrag < DEFRAG_GAP,
+        State.NO_DISK_SPACE: now.free_disk < disk_needed(now.own.in_use),
+        State.OUTSIDE_WINDOW: not windows.parse(options.window).is_open(now.now),
+        State.COMPACTING: not now.settled,
+    }
+    return next((state for state, applies in obstacles.items() if applies), None)
+
+
+def _defragment(now: Situation, queue: list[Database]) -> Decision:
+    """Defragment this unit's member. A leader first hands over to a member that is done."""
+    if now.own.snapshotting:
+        return Decision(State.SNAPSHOT)  # etcd would freeze until the snapshot ends
+    if now.own.id != now.leader or not now.others:
+        return Decision(State.DEFRAGMENTING, Defragment())
+    successor = min(now.others, key=lambda member: (member in queue, member.name))
+    return Decision(State.DEFRAGMENTING, Defragment(successor.id))
+
+
+# Recovery from NOSPACE
+
+
+def _recover(now: Situation) -> Decision:
+    """Compact, defragment and disarm.
+
+    Upgrades, CA rotations and the time window do not delay this. They can last for days, and an
+    upgrade itself waits for the alarm to clear.
+    """
+    return _decide_without_shrinking(now) or _compact(now) or _shrink_files(now)
+
+
+def _decide_without_shrinking(now: Situation) -> Decision | None:
+    """Return the decision if the databases need not be shrunk, or must not be."""
+    if not now.options.recover_nospace:
+        return Decision(State.DISABLED)
+    if now.hold is Hold.RESTORE:
+        return Decision(State.HELD)
+    if not all(member.ready for member in now.members):
+        return Decision(State.DEGRADED)
+    if all(_is_roomy(member, member.size, now.options) for member in now.members):
+        return Decision(State.IDLE, Disarm())
+    if now.hold is Hold.RESTART:  # it may be applying a higher quota
+        return Decision(State.HELD)
+    if now.past.recoveries >= RECOVERY_LIMIT and not _is_roomy(now.own, now.own.size, now.options):
+        return Decision(State.REPEATED)
+    return None
+
+
+def _compact(now: Situation) -> Decision | None:
+    """Compact, or wait for a compaction. Return None when the sizes are ready to be judged."""
+    history, past = now.history, now.past
+    if _needs_compaction(now):
+        archived = history.expired if history.archived is None else history.archived
+        revision = min(history.expired, archived)
+        if revision > history.compacted and past.since_compaction >= COMPACTION_GAP:
+            return Decision(State.COMPACTING, Compact(revision))
+        if _awaits_archive(now) and past.full_for < ARCHIVE_WAIT:
+            return Decision(State.COMPACTING)
+    return None if now.settled else Decision(State.COMPACTING)
+
+
+def _needs_compaction(now: Situation) -> bool:
+    """Return whether to discard history. It is spared if half of the quota is free without it."""
+    crowded = any(2 * member.in_use > member.quota for member in now.members)
+    return crowded and now.history.expired > now.history.compacted
+
+
+def _awaits_archive(now: Situation) -> bool:
+    archived = now.history.archived
+    return _needs_compaction(now) and archived is not None and archived < now.history.expired
+
+
+def _shrink_files(now: Situation) -> Decision:
+    """Defragment the members in turn and then disarm, unless some member would stay full."""
+    options = now.options
+    queue = [member for member in now.members if _gains_room(member, options)]
+    if any(m not in queue and m.quota - m.size < _least_room(m, options) for m in now.members):
+        if _needs_compaction(now) and now.past.full_for < ARCHIVE_WAIT:
+            return Decision(State.COMPACTING)  # more can go after `COMPACTION_GAP`
+        return Decision(State.UNARCHIVED if _awaits_archive(now) else State.FULL)
+    if not queue:
+        return Decision(State.IDLE, Disarm())
+    if now.own in queue and now.past.failed and now.past.since_defrag < RETRY_GAP:
+        return Decision(State.FAILED)
+    if now.own in queue and now.free_disk < disk_needed(now.own.in_use):
+        return Decision(State.NO_DISK_SPACE)
+    if queue[0] != now.own:
+        stalled = now.past.queued_for >= QUEUE_TIMEOUT
+        return Decision(State.STALLED if stalled else State.QUEUED, awaited=queue[0].name)
+    return _defragment(now, queue)
+
+
+def _least_room(member: Database, options: Options) -> int:
+    """Return the room under the quota without which the next writes would raise the alarm."""
+    return max(member.quota // 100, options.max_request + (1 << 20))
+
+
+def _is_roomy(member: Database, size: int, options: Options) -> bool:
+    """Return whether a file of this size leaves enough room to be worth a defragmentation."""
+    return member.quota - size >= max(member.quota // 20, _least_room(member, options))
+
+
+def _gains_room(member: Database, options: Options) -> bool:
+    """Return whether a member needs a defragmentation. This is never true right after one."""
+    return (
+        not _is_roomy(member, member.size, options)
+        and _is_roomy(member, member.in_use, options)
+        and member.free >= member.quota // 100
+    )

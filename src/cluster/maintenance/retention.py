@@ -1,0 +1,70 @@
+"""Work out which history `auto-compaction-retention` no longer protects.
+
+etcd stores no time with a revision. For a retention that is a duration, the keeper therefore notes
+the revision every few seconds. Every error in these notes is on the side of keeping more history.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from cluster.maintenance.model import Options
+
+_PRECISION = 0.05  # samples may be this share of their age apart
+
+
+@dataclasses.dataclass(frozen=True)
+class Sample:
+    """The cluster had reached `revision` by the time `at` of the timeline's clock."""
+
+    at: float
+    revision: int
+
+
+@dataclasses.dataclass(frozen=True)
+class Timeline:
+    """When one cluster reached its revisions. The field names are storage keys.
+
+    Attributes:
+        cluster_id: the cluster. A restore creates another, whose revisions mean something else.
+        clock: the seconds for which the keeper has watched it. Unlike the wall clock, this cannot
+            jump ahead and make recent history look old.
+        samples: oldest first. Old samples are further apart, so a year takes a few hundred.
+    """
+
+    cluster_id: int = 0
+    clock: float = 0.0
+    samples: tuple[Sample, ...] = ()
+
+    def advance(self, seconds: float, cluster_id: int, revision: int) -> Timeline:
+        """Return the timeline `seconds` later, when the cluster was seen at `revision`."""
+        if cluster_id != self.cluster_id:
+            return Timeline(cluster_id, 0.0, (Sample(0.0, revision),))
+        clock = self.clock + seconds
+        if self.samples and revision <= self.samples[-1].revision:
+            return dataclasses.replace(self, clock=clock)
+        kept: list[Sample] = []
+        for sample in (*self.samples, Sample(clock, revision)):
+            if len(kept) > 1 and sample.at - kept[-2].at <= _PRECISION * (clock - sample.at):
+                kept.pop()
+            kept.append(sample)
+        return Timeline(cluster_id, clock, tuple(kept))
+
+    def revision_before(self, seconds: float) -> int:
+        """Return the newest revision that is known to be at least this old, or 0."""
+        return max((s.revision for s in self.samples if self.clock - s.at >= seconds), default=0)
+
+
+def expired_revision(options: Options, revision: int, timeline: Timeline) -> int:
+    """Return the highest revision to which the history may be compacted, or 0 for none.
+
+    Args:
+        options: the configured retention. Without one, no history is protected.
+        revision: the cluster's current revision.
+        timeline: when the cluster reached its revisions.
+    """
+    if options.keep_seconds:
+        return min(timeline.revision_before(options.keep_seconds), revision)
+    return max(revision - options.keep_revisions, 0)

@@ -1,0 +1,54 @@
+"""Instructs the keeper's automatic maintenance, and shows its problems in the unit's status."""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import TYPE_CHECKING
+
+from backup import keeper_files
+from cluster.maintenance import holds, messages
+from hook.unit_status import UnitStatus
+from keeper.maintenance import store
+
+if TYPE_CHECKING:
+    from hook.context.unit import Node
+
+
+def instruct_keeper(node: Node) -> None:
+    """Give the keeper the options, and the operation that it must wait for.
+
+    Raises:
+        OSError: the file cannot be written.
+    """
+    if not keeper_files.CONFIG.exists():
+        return
+    peers = node.peers
+    hold = holds.current_hold(
+        committed=peers.generation(),
+        proposal=peers.proposal(),
+        lock=peers.restart_lock(),
+        upgrade=peers.upgrade(),
+        rotations=peers.rotations(),
+        units=[node.state.me, *(unit for unit in peers.units() if unit.name != node.unit)],
+    )
+    instructions = store.Instructions(node.settings.maintenance, hold)
+    store.write_instructions(instructions, store.INSTRUCTIONS)
+
+
+def amend_status(node: Node, status: UnitStatus) -> UnitStatus:
+    """Return the unit's status, with the reason if maintenance cannot continue by itself."""
+    report = store.read_report(store.REPORT)
+    if not messages.needs_operator(report):
+        return status
+    if not report.full:
+        if status.status != "active":
+            return status
+        note = messages.describe_skipped_defrag(report)
+        return dataclasses.replace(status, message=f"{status.message}; {note}")
+    alarms = node.state.seen[0].alarms if node.state.seen else ()
+    if status.reason != "degraded" or not any(alarm.kind == "NOSPACE" for alarm in alarms):
+        return status
+    message = messages.describe_full(report, node.unit, node.settings.quota_bytes)
+    # A rejected option may be the higher quota that the message asks for.
+    message = "; ".join(filter(None, [message, node.settings.problem]))
+    return UnitStatus("database-full", "blocked", message)

@@ -1,0 +1,1 @@
+"""Automatic defragmentation and recovery from NOSPACE. The policy is in `cluster.maintenance`."""

@@ -1,0 +1,68 @@
+"""Find out, in the background, what fills a database that the keeper cannot shrink."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from typing import TYPE_CHECKING
+
+import errors
+from cluster.maintenance.model import Contents, Options, Prefix
+from etcd.client.api import Client
+from etcd.usage import largest
+from machine import untrusted
+
+if TYPE_CHECKING:
+    from backup import keeper_files
+
+log = logging.getLogger("etcd-keeper")
+
+_TOP = 3  # prefixes
+_PREFIX_LENGTH = 48  # characters
+_PAGE_TIMEOUT = 60.0  # seconds to read one page of keys
+_FIRST_WAIT = 5.0  # seconds, so that the first status for a small database names its prefixes
+
+
+class ContentsScanner:
+    """Reads all keys of this unit's member in a thread of its own.
+
+    That takes minutes for a large database, and the keeper must notice a higher quota meanwhile.
+    """
+
+    def __init__(self) -> None:
+        self._thread: threading.Thread | None = None
+        self._in_use = 0
+        self._contents = Contents()
+
+    def reset(self) -> None:
+        """Make the next call of `latest` scan again."""
+        self._in_use, self._contents = 0, Contents()
+
+    def latest(self, config: keeper_files.Config, options: Options, in_use: int) -> Contents:
+        """Return the last result. Scan again if the size in use has changed by a tenth since."""
+        running = self._thread is not None and self._thread.is_alive()
+        if not running and 10 * abs(in_use - self._in_use) > in_use:
+            self._in_use = in_use
+            self._thread = threading.Thread(
+                target=self._scan, args=(config, options, in_use), daemon=True
+            )
+            self._thread.start()
+            self._thread.join(_FIRST_WAIT)
+        return self._contents
+
+    def _scan(self, config: keeper_files.Config, options: Options, in_use: int) -> None:
+        try:
+            with Client([config.local], config.tls, _PAGE_TIMEOUT) as client:
+                found, live = largest.find(client, _TOP)
+        except errors.CompactedError:  # a deletion was compacted meanwhile
+            self._in_use = 0
+            return
+        except errors.EtcdError as error:
+            log.warning("cannot determine which prefixes fill the database: %s", error)
+            return
+        prefixes = tuple(
+            Prefix(untrusted.printable(each.label, _PREFIX_LENGTH), each.live_bytes)
+            for each in found
+        )
+        retains = bool(options.keep_seconds or options.keep_revisions)
+        self._contents = Contents(prefixes, history=retains and 2 * live < in_use)

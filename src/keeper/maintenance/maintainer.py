@@ -1,0 +1,326 @@
+"""The keeper's maintenance loop: observe the cluster, ask the policy, and take one step.
+
+While there is nothing to do, it only reads the status of this unit's own member.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import logging
+import math
+import time
+from typing import TYPE_CHECKING, Any
+
+import errors
+from backup import create, keeper_files
+from cluster.maintenance import messages, policy, retention
+from cluster.maintenance.model import (
+    Compact,
+    Contents,
+    Decision,
+    Defragment,
+    Disarm,
+    History,
+    Past,
+    Situation,
+    State,
+)
+from etcd.admin import compact_defrag
+from etcd.client.api import Client
+from etcd.server import service
+from keeper.maintenance import store, survey
+from keeper.maintenance.contents import ContentsScanner
+from machine import untrusted
+
+if TYPE_CHECKING:
+    import pathlib
+    import threading
+    from collections.abc import Callable
+
+    from etcd.client.responses import EndpointStatus
+
+log = logging.getLogger("etcd-keeper")
+
+_INTERVAL = 10.0  # seconds between polls
+_ACTIVE_INTERVAL = 2.0  # the same while work is in progress
+_RECHECK = 60.0  # seconds between surveys while a planned defragmentation is put off
+_REFRESH = 300.0  # seconds after which the sizes are refreshed again under NOSPACE
+_SAVE_INTERVAL = 300.0  # seconds between writes of the timeline
+_JITTER = 1 << 20  # bytes by which the size in use may fall without a compaction
+_WAITING = (State.QUEUED, State.STALLED, State.SNAPSHOT, State.COMPACTING)
+_UNKNOWN = Contents()
+_ACTIVE = (State.COMPACTING, State.DEFRAGMENTING, State.QUEUED)
+
+
+@dataclasses.dataclass(frozen=True)
+class Paths:
+    """The files that maintenance uses. `lock` keeps snapshots and defragmentation apart."""
+
+    config: pathlib.Path = keeper_files.CONFIG
+    status: pathlib.Path = keeper_files.STATUS
+    instructions: pathlib.Path = store.INSTRUCTIONS
+    report: pathlib.Path = store.REPORT
+    timeline: pathlib.Path = store.TIMELINE
+    lock: pathlib.Path = create.LOCK
+
+
+class Maintainer:
+    """Maintains this unit's member.
+
+    Args:
+        wake: triggers a hook.
+        drained: returns a context in which the named member is out of the load balancer.
+        paths: the files to use.
+
+    Attributes:
+        report: what it is doing and has done, as last written for hooks and metrics.
+    """
+
+    def __init__(
+        self,
+        wake: Callable[[], object],
+        drained: Callable[[str], contextlib.AbstractContextManager[object]],
+        paths: Paths,
+    ) -> None:
+        self._wake = wake
+        self._drained = drained
+        self._paths = paths
+        self.report = store.read_report(paths.report)
+        self._timeline = store.read_timeline(paths.timeline)
+        self._last: survey.Survey | None = None
+        self._sizes_stale = True
+        self._scanner = ContentsScanner()
+        # Monotonic times.
+        self._sampled_at = self._saved_at = time.monotonic()
+        self._surveyed_at = self._refreshed_at = self._compacted_at = -math.inf
+        self._full_since = self._queued_since = time.monotonic()
+
+    def run(self, stop: threading.Event) -> None:
+        """Poll until `stop` is set."""
+        pause = _ACTIVE_INTERVAL
+        while not stop.wait(pause):
+            try:
+                pause = self.poll()
+            except Exception:  # noqa: PERF203 - maintenance must outlive any error
+                log.exception("unexpected error in maintenance")
+                pause = _RECHECK
+
+    def poll(self) -> float:
+        """Take at most one step, and return the seconds until the next poll."""
+        instructions = store.read_instructions(self._paths.instructions)
+        if instructions is None or service.blocks_clients():
+            return _INTERVAL
+        try:
+            config = keeper_files.Config.read(self._paths.config)
+        except ValueError:
+            return _INTERVAL
+        try:
+            with Client([config.local, *config.endpoints], config.tls) as client:
+                return self._poll(client, config, instructions)
+        except errors.EtcdError as error:  # the monitor and the watchdog report what is wrong
+            log.log(
+                logging.WARNING if self.report.state in _ACTIVE else logging.DEBUG,
+                "maintenance will try again: %s",
+                error,
+            )
+            return _INTERVAL
+
+    def _poll(
+        self, client: Client, config: keeper_files.Config, instructions: store.Instructions
+    ) -> float:
+        here = client.status(config.local)
+        if instructions.options.keep_seconds:
+            self._sample_revision(here.cluster_id, client.revision())
+        full = any("NOSPACE" in error for error in here.errors)
+        if not full:
+            self._full_since = time.monotonic()
+            self._scanner.reset()
+            if not policy.is_fragmented(here.db_size, here.db_in_use, instructions.options):
+                self._last = None
+                self._publish(Decision(State.IDLE), full=False, in_use=here.db_in_use)
+                return _INTERVAL
+            if not self._survey_due():
+                return _INTERVAL
+        now = self._observe(client, config, instructions, here)
+        decision = policy.decide(now)
+        match decision.step:
+            case Defragment():
+                self._defragment_if_still_due(client, config, now)
+                return _ACTIVE_INTERVAL
+            case Compact(revision=revision):
+                self._publish(decision, full=True, in_use=now.own.in_use)
+                self._compact(client, revision)
+            case Disarm():
+                for alarm in client.alarms():
+                    if alarm.kind == "NOSPACE":
+                        client.disarm(alarm)
+                log.info("disarmed NOSPACE, because every member has room again")
+                self._publish(decision, full=False, in_use=now.own.in_use)
+            case None if decision.state is State.FULL:
+                contents = self._scanner.latest(config, now.options, now.own.in_use)
+                self._publish(decision, full=True, in_use=now.own.in_use, contents=contents)
+            case None:
+                self._publish(decision, full=now.full, in_use=now.own.in_use)
+        soon = decision.state in _ACTIVE or (now.full and decision.state is State.DEGRADED)
+        return _ACTIVE_INTERVAL if soon else _INTERVAL
+
+    def _survey_due(self) -> bool:
+        """Return whether to look at the whole cluster for a planned defragmentation."""
+        state = self.report.state
+        if self.report.full or state in (State.IDLE, State.DEGRADED, State.SNAPSHOT, *_ACTIVE):
+            return True
+        changed = self._paths.instructions.stat().st_mtime > time.time() - 2 * _INTERVAL
+        return changed or time.monotonic() - self._surveyed_at >= _RECHECK
+
+    # Observing
+
+    def _sample_revision(self, cluster_id: int, revision: int) -> None:
+        now = time.monotonic()
+        self._timeline = self._timeline.advance(now - self._sampled_at, cluster_id, revision)
+        self._sampled_at = now
+        if now - self._saved_at >= _SAVE_INTERVAL:
+            store.write_timeline(self._timeline, self._paths.timeline)
+            self._saved_at = now
+
+    def _observe(
+        self,
+        client: Client,
+        config: keeper_files.Config,
+        instructions: store.Instructions,
+        here: EndpointStatus,
+    ) -> Situation:
+        """Return the policy's input."""
+        found, options = survey.take_survey(client, here), instructions.options
+        history = History()
+        if found.full:
+            history = History(
+                found.compacted,
+                retention.expired_revision(options, client.revision(), self._timeline),
+                survey.archived_revision(config, here.cluster_id, self._paths.status),
+            )
+        now = Situation(
+            own=found.own,
+            others=found.others,
+            leader=found.leader,
+            units=config.units,
+            now=time.time(),
+            free_disk=config.free_bytes or 0,
+            full=found.full,
+            options=options,
+            hold=instructions.hold,
+            history=history,
+            past=self._recall(),
+        )
+        return dataclasses.replace(now, settled=self._has_settled(client, found, now))
+
+    def _has_settled(self, client: Client, found: survey.Survey, now: Situation) -> bool:
+        """Return whether the size in use is up to date, and has stopped falling."""
+        last, self._last, self._surveyed_at = self._last, found, time.monotonic()
+        settled = (
+            last is not None
+            and (last.full, last.compacted) == (found.full, found.compacted)
+            and last.own.in_use - found.own.in_use < _JITTER
+            and last.own.snapshotting <= found.own.snapshotting  # a snapshot pins freed pages
+        )
+        self._sizes_stale = stale = self._sizes_stale or not settled
+        if not policy.is_freeing_space(now):
+            return settled
+        if stale or time.monotonic() - self._refreshed_at >= _REFRESH:
+            survey.refresh_sizes(client)
+            self._sizes_stale, self._refreshed_at = False, time.monotonic()
+        return not stale
+
+    def _recall(self) -> Past:
+        report, now, wall = self.report, time.monotonic(), time.time()
+        if report.state not in _WAITING:
+            self._queued_since = now
+        return Past(
+            full_for=now - self._full_since,
+            queued_for=now - self._queued_since,
+            since_compaction=now - self._compacted_at,
+            since_defrag=wall - report.started_at if report.started_at <= wall else math.inf,
+            failed=bool(report.error),
+            recoveries=policy.count_recoveries(report.recoveries, wall),
+        )
+
+    # Acting
+
+    def _compact(self, client: Client, revision: int) -> None:
+        self._compacted_at = time.monotonic()
+        with contextlib.suppress(errors.CompactedError):  # another keeper was faster
+            client.compact(revision, physical=True)
+            log.warning("NOSPACE: discarded the history before revision %d", revision)
+
+    def _defragment_if_still_due(
+        self, client: Client, config: keeper_files.Config, before: Situation
+    ) -> None:
+        """Take the locks and leave the load balancer. That takes time, so then decide again."""
+        planned = bool(before.others) and not before.full
+        with contextlib.ExitStack() as stack:
+            decision, now = Decision(State.SNAPSHOT), before
+            if planned and not stack.enter_context(compact_defrag.cluster_lock(client)):
+                decision = Decision(State.QUEUED)
+            elif stack.enter_context(create.member_lock(self._paths.lock)):
+                if planned:
+                    stack.enter_context(self._drained(before.own.name))
+                if (instructions := store.read_instructions(self._paths.instructions)) is None:
+                    return
+                now = self._observe(client, config, instructions, client.status(config.local))
+                # A busy cluster may have been compacted again meanwhile, which does no harm.
+                decision = policy.decide(dataclasses.replace(now, settled=True))
+            if isinstance(decision.step, Defragment) and now.full == before.full:
+                self._defragment(client, config.local, now, decision.step)
+            elif decision.step is None:
+                self._publish(decision, full=now.full, in_use=now.own.in_use)
+
+    def _defragment(self, client: Client, url: str, now: Situation, step: Defragment) -> None:
+        # Record a failure first, so that a crash does not lead to another attempt at once.
+        self._save(started_at=time.time(), error="the keeper stopped before it had finished")
+        self._publish(Decision(State.DEFRAGMENTING), full=now.full, in_use=now.own.in_use)
+        try:
+            if step.successor:
+                # Under NOSPACE, a leader that pauses is better than a cluster that stays full.
+                with contextlib.suppress(*((errors.EtcdError,) if now.full else ())):
+                    client.move_leader(step.successor)
+                    log.info("moved raft leadership to member %x", step.successor)
+            before, after, seconds = compact_defrag.defragment_endpoint(client, url)
+        except errors.EtcdError as error:
+            log.warning("cannot defragment %s: %s", now.own.name, error)
+            self._save(error=untrusted.printable(str(error), 200))
+            return
+        log.info(
+            "defragmented %s from %d to %d bytes in %.1f s", now.own.name, before, after, seconds
+        )
+        recoveries = self.report.recoveries + ((time.time(),) if now.full else ())
+        self._save(
+            finished_at=time.time(), error="", recoveries=recoveries[-policy.RECOVERY_LIMIT :]
+        )
+
+    # Reporting
+
+    def _publish(
+        self, decision: Decision, *, full: bool, in_use: int, contents: Contents = _UNKNOWN
+    ) -> None:
+        """Report a new state, and trigger a hook if the unit's status depends on it."""
+        before = self.report
+        changes = {
+            "state": decision.state,
+            "full": full,
+            "awaited": decision.awaited,
+            "contents": contents,
+        }
+        if dataclasses.replace(before, **changes) == before:
+            return
+        stopped = messages.needs_operator(before)
+        if stopped and before.full and full and decision.state is State.COMPACTING:
+            return  # each deletion is compacted, which should not make the status flap
+        self._save(in_use=in_use, **changes)
+        log.info("maintenance: %s%s", decision.state.value, " (NOSPACE)" if full else "")
+        if stopped or messages.needs_operator(self.report) or (before.full and not full):
+            with contextlib.suppress(errors.EtcdError):
+                self._wake()
+
+    def _save(self, **changes: Any) -> None:
+        self.report = dataclasses.replace(self.report, **changes)
+        store.write_report(self.report, self._paths.report)

@@ -1,0 +1,73 @@
+"""The files of automatic maintenance: the charm's instructions, and what the keeper has done."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import logging
+import pathlib
+
+from backup import keeper_files
+from cluster.maintenance.model import Hold, Options, Report
+from cluster.maintenance.retention import Timeline
+from machine import codec, files
+
+log = logging.getLogger("etcd-keeper")
+
+INSTRUCTIONS = pathlib.Path("/etc/etcd/maintenance.json")
+"""Separate from the keeper's configuration, because a change to that restarts the archiver."""
+REPORT = keeper_files.STATUS.with_name("maintenance.json")
+TIMELINE = keeper_files.STATUS.with_name("revisions.json")
+
+
+@dataclasses.dataclass(frozen=True)
+class Instructions:
+    """The operator's options, and the operation of the charm that maintenance must wait for."""
+
+    options: Options
+    hold: Hold = Hold.NONE
+
+
+_INSTRUCTIONS = codec.Codec(Instructions)
+_REPORT = codec.Codec(Report, {"error": codec.Form(sanitize=True)})
+_TIMELINE = codec.Codec(Timeline, {"samples": codec.Form(max_items=10_000)})
+
+
+def write_instructions(instructions: Instructions, path: pathlib.Path) -> None:
+    """Write the instructions, if they have changed."""
+    files.write(path, _INSTRUCTIONS.to_json(instructions, indent=1))
+
+
+def read_instructions(path: pathlib.Path) -> Instructions | None:
+    """Return the instructions, or None if there are none. Maintenance then does nothing."""
+    with contextlib.suppress(OSError, ValueError):
+        return _INSTRUCTIONS.read_json(path.read_text())
+    return None
+
+
+def write_report(report: Report, path: pathlib.Path) -> None:
+    """Write the keeper's report. Only root may read it, because it can name key prefixes."""
+    _write(path, _REPORT.to_json(report, indent=1))
+
+
+def read_report(path: pathlib.Path = REPORT) -> Report:
+    """Return the keeper's report, or an empty report if there is none."""
+    return _REPORT.read_file(path)
+
+
+def write_timeline(timeline: Timeline, path: pathlib.Path) -> None:
+    """Write the timeline of revisions."""
+    _write(path, _TIMELINE.to_json(timeline))
+
+
+def read_timeline(path: pathlib.Path) -> Timeline:
+    """Return the timeline of revisions, or an empty timeline if there is none."""
+    return _TIMELINE.read_file(path)
+
+
+def _write(path: pathlib.Path, text: str) -> None:
+    """Write a file if possible. A full root disk must not stop the keeper from freeing space."""
+    try:
+        files.write(path, text, 0o600)
+    except OSError as error:
+        log.warning("cannot write %s: %s", path, error.strerror)

@@ -1,0 +1,124 @@
+"""Measure the members' databases, and how much of their history is archived."""
+
+from __future__ import annotations
+
+import dataclasses
+import time
+from typing import TYPE_CHECKING
+
+import errors
+from backup import archiver_status, keeper_files
+from cluster.analysis import queries
+from cluster.maintenance.model import Database
+from cluster.model.view import Alarm, Member
+from etcd.admin import compact_defrag
+
+if TYPE_CHECKING:
+    import pathlib
+
+    from etcd.client.api import Client
+    from etcd.client.responses import EndpointStatus
+
+_PLACEHOLDER = Alarm(1, "NOSPACE")  # for a member that does not exist
+_COMMIT_WAIT = 0.3  # seconds; etcd commits its database every 0.1 s
+
+
+@dataclasses.dataclass(frozen=True)
+class Survey:
+    """The cluster at one instant.
+
+    Attributes:
+        own: this unit's member.
+        others: the other members.
+        leader: the raft leader's member ID.
+        full: a NOSPACE alarm is active.
+        compacted: the revision up to which this unit's member has been told to compact.
+    """
+
+    own: Database
+    others: tuple[Database, ...]
+    leader: int
+    full: bool
+    compacted: int
+
+
+def take_survey(client: Client, here: EndpointStatus) -> Survey:
+    """Measure all members. `here` is the status of this unit's member.
+
+    Raises:
+        errors.EtcdError: there is no quorum, or this unit's member has been removed.
+    """
+    membership = client.observe(here)
+    if membership.by_id(here.member_id) is None:
+        raise errors.NoSuchMemberError("this unit's member is not in the cluster")
+    alarms = client.alarms() if membership.alarms is None else membership.alarms
+    suspect = membership.disputed or any(alarm.kind == "CORRUPT" for alarm in alarms)
+    newest = max(member.raft_index for member in membership.members)
+    databases: dict[int, Database] = {}
+    compacted = 0
+    for member in membership.members:
+        caught_up = newest - member.raft_index <= queries.CATCH_UP
+        ready = member.healthy and caught_up and not (member.learner or member.diverged or suspect)
+        databases[member.id], page = _measure(client, member, ready=ready)
+        if member.id == here.member_id:
+            compacted = compact_defrag.compacted_revision(page)
+    own = databases.pop(here.member_id)
+    full = any(alarm.kind == "NOSPACE" for alarm in alarms)
+    return Survey(own, tuple(databases.values()), membership.leader, full, compacted)
+
+
+def _measure(client: Client, member: Member, *, ready: bool) -> tuple[Database, str]:
+    """Return a member's database and its metrics page. A member that fails is not ready."""
+    unknown = Database(member.id, member.name), ""
+    if not member.healthy:
+        return unknown
+    try:
+        status = client.status(member.client_urls[0])
+        page = client.metrics(member.client_urls[0])
+    except errors.EtcdError:
+        return unknown
+    quota = compact_defrag.running_quota(page)
+    return Database(
+        member.id,
+        member.name,
+        ready=ready and quota > 0,
+        size=status.db_size,
+        in_use=status.db_in_use or status.db_size,
+        quota=quota,
+        snapshotting=compact_defrag.is_sending_snapshot(page),
+    ), page
+
+
+def refresh_sizes(client: Client) -> None:
+    """Make every member count the pages that a compaction has freed. Call it only under NOSPACE.
+
+    etcd counts a page as free only at a later commit of its database, and under NOSPACE there may
+    be none. An alarm is among the few things that it still stores then. So this arms and disarms
+    one more NOSPACE alarm, which changes nothing for clients.
+    """
+    try:
+        client.arm(_PLACEHOLDER)
+        time.sleep(_COMMIT_WAIT)
+    finally:
+        client.disarm(_PLACEHOLDER)
+    time.sleep(_COMMIT_WAIT)
+
+
+def archived_revision(
+    config: keeper_files.Config, cluster_id: int, status: pathlib.Path
+) -> int | None:
+    """Return the revision up to which the remote has every change, or None without an archive.
+
+    Only the unit that runs the archiver knows this, so that unit compacts. Others get 0.
+
+    Args:
+        config: the keeper's configuration.
+        cluster_id: the running cluster.
+        status: the keeper's status file. The archiver's is next to it.
+    """
+    if config.off or not config.archive_interval:
+        return None
+    archiver = archiver_status.Status.read(status.with_name(archiver_status.FILE.name))
+    # An archiver that has skipped revisions asks for a backup, whose history fills the gap.
+    gap = archiver.wanted > keeper_files.Status.read(status).newest_at
+    return archiver.stored if archiver.cluster_id == cluster_id and not gap else 0

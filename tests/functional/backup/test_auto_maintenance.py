@@ -1,0 +1,293 @@
+"""Automatic defragmentation and recovery from NOSPACE, with real etcd and one keeper a member."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import time
+from typing import TYPE_CHECKING
+
+import archive_site
+import backup_parts as parts
+import pytest
+
+import errors
+from backup import create
+from cluster.maintenance import policy
+from cluster.maintenance.model import Hold, Options, State
+from etcd.admin import compact_defrag
+from etcd.server import temporary
+from keeper.maintenance import store
+from keeper.maintenance.maintainer import Maintainer, Paths
+from support import keeper_config, waiting
+
+if TYPE_CHECKING:
+    import pathlib
+    from collections.abc import Callable, Iterator
+
+    from backup import keeper_files
+    from etcd.client.api import Client
+
+MIB = 1 << 20
+QUOTA = 8 * MIB
+VALUE = b"x" * (MIB // 4)
+EAGER = Options(free_bytes=MIB)
+
+
+class Keeper:
+    """One unit's maintenance, with its files."""
+
+    def __init__(self, config: keeper_files.Config, folder: pathlib.Path, events: list[str]):
+        folder.mkdir(exist_ok=True)
+        names = ("keeper.json", "status.json", "instructions", "report", "timeline", "lock")
+        self.paths = Paths(*(folder / name for name in names))
+        self.paths.config.write_text(config.to_json())
+        self.events = events
+        self.hooks: list[State] = []
+        self.maintainer = Maintainer(self._wake, self._drained, self.paths)
+
+    def _wake(self) -> None:
+        self.hooks.append(store.read_report(self.paths.report).state)
+
+    @contextlib.contextmanager
+    def _drained(self, member: str) -> Iterator[None]:
+        self.events.append(member)
+        yield
+
+
+class Site:
+    """Real members and their keepers.
+
+    Attributes:
+        drained: the members that have left the load balancer, in order.
+    """
+
+    def __init__(self, members: list[temporary.Member], folder: pathlib.Path) -> None:
+        self.members = members
+        self.online = members[0].client(timeout=30.0)
+        self.drained: list[str] = []
+        self.keepers = [
+            Keeper(self._config(number, folder), folder / f"unit-{number}", self.drained)
+            for number in range(len(members))
+        ]
+        self.instruct(Options())
+
+    def _config(self, number: int, folder: pathlib.Path) -> keeper_files.Config:
+        member = self.members[number]
+        return keeper_config.told(
+            f"etcd/{number}",
+            member.endpoint,
+            tls=member.config.server_tls,
+            folder=folder,
+            endpoints=tuple(each.endpoint for each in self.members),
+            units=len(self.members),
+        )
+
+    def instruct(self, options: Options, hold: Hold = Hold.NONE) -> None:
+        for keeper in self.keepers:
+            store.write_instructions(store.Instructions(options, hold), keeper.paths.instructions)
+
+    def until(self, check: Callable[[], object]) -> None:
+        poll_until(self.keepers, check)
+
+    def until_state(self, state: State) -> None:
+        self.until(lambda: all(each.maintainer.report.state is state for each in self.keepers))
+
+    def until_writable(self) -> None:
+        self.until(lambda: not self.online.alarms())
+        self.online.put("after", "1")
+
+    def sizes(self) -> list[int]:
+        return [self.online.status(each.endpoint).db_size for each in self.members]
+
+    def fragment(self) -> None:
+        for _ in range(16):
+            self.online.put("history", VALUE)
+        self.online.compact(self.online.put("history", ""), physical=True)
+        for member in self.members:  # etcd counts freed pages only at a later commit
+            while self.online.status(member.endpoint).db_in_use > MIB:
+                self.online.put("history", "")
+
+
+def poll_until(keepers: list[Keeper], check: Callable[[], object]) -> None:
+    deadline = time.monotonic() + waiting.NEVER
+    while not check():
+        assert time.monotonic() < deadline, [each.maintainer.report for each in keepers]
+        for keeper in keepers:
+            keeper.maintainer.poll()
+        time.sleep(0.05)
+
+
+def fill(online: Client, key: Callable[[int], str] = lambda _: "history") -> int:
+    """Write until etcd raises NOSPACE, and return the last revision."""
+    with contextlib.suppress(errors.NoSpaceError):
+        for number in range(4 * QUOTA // len(VALUE)):
+            online.put(key(number), VALUE)
+            time.sleep(0.02)  # etcd checks the quota against its last commit
+    assert "NOSPACE" in [alarm.kind for alarm in online.alarms()]
+    return online.revision()
+
+
+@pytest.fixture
+def start(tmp_path, authority) -> Iterator[Callable[..., Site]]:
+    sites: list[Site] = []
+
+    def make(members: int = 1) -> Site:
+        (tmp_path / "etcd").mkdir()
+        timing = {"heartbeat_ms": 50, "election_ms": 500} if members == 1 else {}
+        started = parts.cluster(tmp_path / "etcd", authority, members, quota_bytes=QUOTA, **timing)
+        sites.append(Site(started, tmp_path))
+        return sites[0]
+
+    yield make
+    for site in sites:
+        site.online.close()
+        for member in site.members:
+            member.stop()
+
+
+@pytest.mark.parametrize("members", [1, pytest.param(3, marks=pytest.mark.slow)])
+def test_old_history_is_freed(start, members):
+    site = start(members)
+    site.online.put("kept", "1")
+    fill(site.online)
+    site.until_writable()
+    assert site.online.get("kept").value == b"1"
+    assert site.online.get("history").value == VALUE
+    assert max(site.sizes()) < QUOTA // 4
+    assert all(len(each.maintainer.report.recoveries) <= 1 for each in site.keepers)
+    assert not site.drained
+
+
+@pytest.mark.slow
+def test_live_keys_wait_for_a_deletion(start, monkeypatch):
+    monkeypatch.setattr(policy, "COMPACTION_GAP", 0.0)
+    site = start()
+    (keeper,) = site.keepers
+    fill(site.online, lambda number: f"/app/sessions/{number}")
+    site.until_state(State.FULL)
+    for _ in range(3):
+        keeper.maintainer.poll()
+    assert keeper.hooks == [State.FULL]
+    assert [each.name for each in keeper.maintainer.report.contents.prefixes] == ["/app/sessions/"]
+    assert not keeper.maintainer.report.started_at, "a defragmentation would not help"
+    for number in range(16):
+        site.online.delete(f"/app/sessions/{number}")
+    site.until_writable()
+    assert site.online.get("/app/sessions/16")
+
+
+@pytest.mark.slow
+def test_higher_quota_disarms(start):
+    site = start()
+    fill(site.online, lambda number: f"/live/{number}")
+    site.until_state(State.FULL)
+    site.members[0].stop()
+    higher = dataclasses.replace(site.members[0].config, quota_bytes=2 * QUOTA)
+    site.members[0] = temporary.start(higher)
+    archive_site.wait_until(lambda: site.online.statuses()[0].status)
+    site.until_writable()
+    assert not site.keepers[0].maintainer.report.started_at
+
+
+@pytest.mark.slow
+def test_retained_revisions_survive(start):
+    site = start()
+    site.instruct(Options(keep_revisions=5))
+    last = fill(site.online)
+    site.until_writable()
+    assert site.online.has_revision(last - 5)
+    assert not site.online.has_revision(last - 6)
+
+
+@pytest.mark.slow
+def test_recent_history_survives(start):
+    site = start()
+    site.instruct(Options(keep_seconds=3600))
+    fill(site.online)
+    site.until_state(State.FULL)
+    assert site.online.has_revision(1)
+    assert site.keepers[0].maintainer.report.contents.history
+    site.instruct(Options(keep_seconds=1))
+    site.until_writable()
+
+
+@pytest.mark.slow
+def test_repeated_filling_is_not_chased(start, monkeypatch):
+    monkeypatch.setattr(policy, "COMPACTION_GAP", 0.0)
+    site = start()
+    for _ in range(policy.RECOVERY_LIMIT):
+        fill(site.online)
+        site.until_writable()
+    last = fill(site.online)
+    (keeper,) = site.keepers
+    keeper.maintainer = Maintainer(lambda: None, contextlib.nullcontext, keeper.paths)
+    site.until_state(State.REPEATED)
+    assert site.online.has_revision(last - 5)
+
+
+@pytest.mark.slow
+def test_compaction_waits_for_the_archive(tmp_path, authority, local, monkeypatch):
+    monkeypatch.setattr(policy, "ARCHIVE_WAIT", 0.0)
+    monkeypatch.setattr(policy, "COMPACTION_GAP", 0.0)
+    cluster = parts.cluster
+    monkeypatch.setattr(parts, "cluster", lambda *a, **k: cluster(*a, quota_bytes=QUOTA, **k))
+    with contextlib.closing(archive_site.Site(tmp_path, authority, local)) as site:
+        keeper = Keeper(site.config, tmp_path, [])
+        store.write_instructions(store.Instructions(Options()), keeper.paths.instructions)
+        site.online.put("first", "1")
+        base = site.back_up()
+        last = fill(site.online)
+        poll_until([keeper], lambda: keeper.maintainer.report.state is State.UNARCHIVED)
+        assert site.online.has_revision(base.revision)
+        site.start_archiver(base)
+        poll_until([keeper], lambda: not site.online.alarms())
+        assert not site.online.has_revision(base.revision)
+        assert site.wait_for(lambda status: status.stored >= last).gap == ""
+        _, description = site.backups.select_point_in_time(base.revision + 3, "")
+        assert str(base.revision + 3) in description
+
+
+@pytest.mark.slow
+def test_followers_are_defragmented_first(start):
+    site = start(3)
+    site.fragment()
+    leader = site.online.members().by_id(site.online.leader())
+    revision = site.online.revision()
+    site.instruct(EAGER, Hold.UPGRADE)
+    site.until_state(State.HELD)
+    site.instruct(EAGER)
+    with compact_defrag.cluster_lock(site.online) as acquired:
+        assert acquired
+        site.until_state(State.QUEUED)
+    assert not site.drained
+    site.until_state(State.IDLE)
+    assert site.drained == [*sorted({"etcd-0", "etcd-1", "etcd-2"} - {leader.name}), leader.name]
+    assert site.online.leader() != leader.id
+    assert max(site.sizes()) < MIB
+    assert site.online.revision() == revision, "the lock adds no revision"
+
+
+@pytest.mark.slow
+def test_dead_member_postpones_defrag(start):
+    site = start(3)
+    site.fragment()
+    site.online.move_leader(site.online.status(site.members[0].endpoint).member_id)
+    site.members.pop().stop()
+    site.keepers.pop()
+    site.instruct(EAGER)
+    site.until_state(State.DEGRADED)
+    assert min(site.sizes()) > 4 * MIB
+
+
+def test_single_member_defrag_needs_consent(start):
+    site = start()
+    site.fragment()
+    site.instruct(EAGER)
+    site.until_state(State.SINGLE_MEMBER)
+    site.instruct(dataclasses.replace(EAGER, single_member=True))
+    with create.member_lock(site.keepers[0].paths.lock, shared=True):
+        site.until_state(State.SNAPSHOT)
+    assert site.sizes()[0] > 4 * MIB
+    site.until_state(State.IDLE)
+    assert site.sizes()[0] < MIB

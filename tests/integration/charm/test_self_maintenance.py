@@ -1,0 +1,88 @@
+"""A full database: the charm frees old history by itself, and names the keys that it cannot."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import time
+from typing import TYPE_CHECKING
+
+import pytest
+from cluster_under_test import Cluster, eventually
+
+import errors
+from etcd.client.api import Client
+from tls import pem_files
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+UNITS = 3
+MIB = 1 << 20
+QUOTA = 64 * MIB
+VALUE = b"x" * MIB
+
+
+@pytest.fixture(scope="module")
+def cluster(juju, etcd_charm) -> Cluster:
+    """Three units with the smallest quota, and otherwise the default options."""
+    juju.deploy(etcd_charm, "etcd", num_units=UNITS, config={"quota-backend-bytes": QUOTA})
+    return Cluster(juju).wait_healthy(UNITS)
+
+
+@pytest.fixture(scope="module")
+def online(cluster, tmp_path_factory) -> Iterator[Client]:
+    folder = cluster.credentials(tmp_path_factory.mktemp("client"))
+    where = next(folder.rglob("ca.crt")).parent
+    tls = pem_files.TLSFiles(where / "ca.crt", where / "client.crt", where / "client.key")
+    with Client(cluster.endpoints(), tls, timeout=60) as client:
+        yield client
+
+
+@pytest.fixture(autouse=True)
+def keeper_logs(cluster) -> Iterator[None]:
+    """Print what the keepers did, which pytest shows if the test fails."""
+    yield
+    for unit, log in cluster.everywhere("journalctl -u etcd-keeper -n 40 --no-pager").items():
+        print(unit, log, sep="\n")
+
+
+def fill(online: Client, key: Callable[[int], str]) -> None:
+    with pytest.raises(errors.NoSpaceError):
+        for number in range(2 * QUOTA // MIB):
+            online.put(key(number), VALUE)
+
+
+def await_writes(online: Client) -> None:
+    def writes() -> bool:
+        with contextlib.suppress(errors.NoSpaceError, errors.UnfinishedError):
+            return bool(online.put("written", "yes"))
+        return False
+
+    began = time.monotonic()
+    eventually(writes, timeout=300)
+    print(f"writes were accepted again after {time.monotonic() - began:.0f} s")
+
+
+def test_old_history_is_freed(cluster, online):
+    online.put("kept", "yes")
+    fill(online, lambda _: "/history")
+    await_writes(online)
+    assert online.get("kept").value == b"yes"
+    assert online.get("/history").value == VALUE
+    assert all(probe.status.db_size < QUOTA // 4 for probe in online.statuses())
+    cluster.wait_healthy(UNITS)
+
+
+def test_live_keys_are_named_until_quota_rises(cluster, online):
+    fill(online, lambda number: f"/app/uploads/{number}")
+    unit = cluster.leader()
+    message = cluster.says(unit, "/app/uploads/")
+    print(message)
+    assert cluster.units()[unit].workload_status.current == "blocked"
+    assert cluster.shell(unit, "cat /run/etcd-charm/reason").strip() == "database-full"
+    (command,) = re.findall(r"`juju (config [^`]+)`", message)
+    cluster.juju.cli(*command.split())
+    await_writes(online)
+    assert online.get("/app/uploads/0").value == VALUE
+    cluster.wait_healthy(UNITS)

@@ -1,0 +1,217 @@
+"""The policy of automatic defragmentation and of recovery from NOSPACE."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import itertools
+from typing import Any
+
+import pytest
+
+from cluster.maintenance import policy
+from cluster.maintenance.model import (
+    Compact,
+    Database,
+    Decision,
+    Defragment,
+    Disarm,
+    History,
+    Hold,
+    Options,
+    Past,
+    Situation,
+    State,
+)
+
+MIB = 1 << 20
+QUOTA = 1000  # MiB
+MONDAY_NOON = datetime.datetime(2024, 1, 1, 12, tzinfo=datetime.timezone.utc).timestamp()
+FRAGMENTED, TIDY = (800, 100), (100, 100)  # MiB: the file, and the part in use
+FULL, COMPACTED = (1000, 1000), (1000, 100)
+LATE = policy.ARCHIVE_WAIT
+
+
+def database(number: int, sizes: tuple[int, int], **changes: Any) -> Database:
+    size, in_use = (each * MIB for each in sizes)
+    plain = Database(number + 1, f"etcd-{number}", True, size, in_use, QUOTA * MIB)
+    return dataclasses.replace(plain, **changes)
+
+
+def situation(*members: Database | tuple[int, int], me: int = 0, **changes: Any) -> Situation:
+    """Return what the keeper of `etcd-{me}` sees. By default the last member is the leader."""
+    found = [m if isinstance(m, Database) else database(n, m) for n, m in enumerate(members)]
+    others = (*found[:me], *found[me + 1 :])
+    plain = Situation(found[me], others, found[-1].id, len(found), MONDAY_NOON, 1 << 40)
+    return dataclasses.replace(plain, **changes)
+
+
+def decide(*members: Database | tuple[int, int], **changes: Any) -> Decision:
+    return policy.decide(situation(*members, **changes))
+
+
+def recover(*members: Database | tuple[int, int], **changes: Any) -> Decision:
+    return decide(*members, full=True, **changes)
+
+
+@pytest.mark.parametrize(
+    ("sizes", "due"),
+    [((200, 100), True), ((199, 100), False), ((99, 1), False), ((900, 500), False)],
+    ids=["both", "neither", "share only", "bytes only"],
+)
+def test_defrag_needs_both_thresholds(sizes, due):
+    assert decide(sizes, TIDY, TIDY).step == (Defragment() if due else None)
+
+
+@pytest.mark.parametrize(
+    ("changes", "state"),
+    [
+        ({"options": Options(auto_defrag=False)}, State.DISABLED),
+        ({"options": Options(window="01:00-05:00")}, State.OUTSIDE_WINDOW),
+        *(({"hold": hold}, State.HELD) for hold in Hold if hold is not Hold.NONE),
+        ({"units": 4}, State.HELD),
+        ({"units": 2}, State.HELD),
+        ({"free_disk": 150 * MIB}, State.NO_DISK_SPACE),
+        ({"past": Past(since_defrag=60)}, State.TOO_SOON),
+        ({"past": Past(since_defrag=60, failed=True)}, State.FAILED),
+        ({"settled": False}, State.COMPACTING),
+    ],
+)
+def test_planned_defrag_waits(changes, state):
+    assert decide(FRAGMENTED, TIDY, TIDY, **changes) == Decision(state)
+
+
+def test_planned_defrag_runs_inside_the_window():
+    assert decide(FRAGMENTED, TIDY, TIDY, options=Options(window="Mon 11-13")).step
+
+
+@pytest.mark.parametrize("full", [False, True])
+def test_degraded_cluster_is_left_alone(full):
+    down = database(1, (0, 0), ready=False)
+    assert decide(COMPACTED, down, TIDY, full=full) == Decision(State.DEGRADED)
+
+
+@pytest.mark.parametrize("full", [False, True])
+def test_defrag_waits_for_a_snapshot(full):
+    own = database(0, COMPACTED, snapshotting=True)
+    assert decide(own, TIDY, TIDY, full=full) == Decision(State.SNAPSHOT)
+
+
+def test_single_member_needs_consent():
+    assert decide(FRAGMENTED) == Decision(State.SINGLE_MEMBER)
+    assert decide(FRAGMENTED, options=Options(single_member=True)).step == Defragment()
+
+
+@pytest.mark.parametrize("full", [False, True])
+@pytest.mark.parametrize("count", [2, 3, 5])
+def test_keepers_agree_on_one_member(count, full):
+    """For every set of members in need and every leader, exactly one keeper acts."""
+    for sizes in itertools.product((COMPACTED, TIDY), repeat=count):
+        needy = [n for n, each in enumerate(sizes) if each == COMPACTED]
+        for leader in range(count) if needy else ():
+            steps = [decide(*sizes, me=n, leader=leader + 1, full=full).step for n in range(count)]
+            ((actor, step),) = [(n, step) for n, step in enumerate(steps) if step]
+            assert isinstance(step, Defragment)
+            assert (actor == leader) == (needy == [leader]) == bool(step.successor)
+            assert step.successor != actor + 1
+
+
+def test_planned_queue_skips_a_stuck_member():
+    waited = Past(queued_for=policy.QUEUE_TIMEOUT)
+    assert decide(FRAGMENTED, TIDY, FRAGMENTED, me=2) == Decision(State.QUEUED, awaited="etcd-0")
+    assert decide(FRAGMENTED, TIDY, FRAGMENTED, me=2, past=waited).step == Defragment(successor=2)
+
+
+def test_nospace_queue_reports_a_stuck_member():
+    waited = Past(queued_for=policy.QUEUE_TIMEOUT)
+    stalled = Decision(State.STALLED, awaited="etcd-0")
+    assert recover(COMPACTED, COMPACTED, TIDY, me=1, past=waited) == stalled
+
+
+@pytest.mark.parametrize(
+    ("history", "revision"),
+    [(History(0, 80), 80), (History(0, 80, archived=50), 50), (History(0, 80, archived=99), 80)],
+)
+def test_compaction_respects_both_limits(history, revision):
+    assert recover(FULL, history=history).step == Compact(revision)
+
+
+def test_unarchived_history_is_kept():
+    history = History(50, 80, archived=50)
+    assert recover(FULL, history=history) == Decision(State.COMPACTING)
+    assert recover(FULL, history=history, past=Past(full_for=LATE)) == Decision(State.UNARCHIVED)
+
+
+def test_defrag_proceeds_without_the_archive():
+    history = History(0, 80, archived=0)
+    assert recover((1000, 700), history=history).step is None
+    assert recover((1000, 700), history=history, past=Past(full_for=LATE)).step == Defragment()
+
+
+def test_history_is_spared_if_defrag_suffices():
+    assert recover(COMPACTED, history=History(0, 80)).step == Defragment()
+
+
+def test_new_revisions_do_not_starve_defrag():
+    recent = Past(since_compaction=5)
+    assert recover((1000, 700), history=History(79, 80), past=recent).step == Defragment()
+
+
+def test_sizes_are_judged_after_compaction():
+    assert recover(FULL, settled=False) == Decision(State.COMPACTING)
+    assert recover(FULL) == Decision(State.FULL)
+
+
+@pytest.mark.parametrize("hold", [Hold.NONE, Hold.UPGRADE, Hold.ROTATION, Hold.MEMBERSHIP])
+def test_recovery_ignores_planning_limits(hold):
+    options = Options(auto_defrag=False, window="01:00-02:00")
+    recent = Past(since_defrag=60)
+    assert recover(COMPACTED, options=options, hold=hold, past=recent).step == Defragment()
+
+
+@pytest.mark.parametrize(
+    ("changes", "state"),
+    [
+        ({"options": Options(recover_nospace=False)}, State.DISABLED),
+        ({"hold": Hold.RESTORE}, State.HELD),
+        ({"hold": Hold.RESTART}, State.HELD),
+        ({"free_disk": 150 * MIB}, State.NO_DISK_SPACE),
+        ({"past": Past(since_defrag=60, failed=True)}, State.FAILED),
+        ({"past": Past(recoveries=policy.RECOVERY_LIMIT)}, State.REPEATED),
+    ],
+)
+def test_recovery_stops(changes, state):
+    assert recover(COMPACTED, **changes) == Decision(state)
+
+
+def test_failed_recovery_is_retried_later():
+    assert recover(COMPACTED, past=Past(since_defrag=policy.RETRY_GAP, failed=True)).step
+
+
+def test_disarm_needs_room_on_every_member():
+    assert recover(TIDY, TIDY, TIDY).step == Disarm()
+    assert recover(TIDY, TIDY, COMPACTED).step is None
+    assert recover(COMPACTED, TIDY, FULL) == Decision(State.FULL)
+
+
+@pytest.mark.parametrize("quota", [1020, 2000])
+def test_higher_quota_clears_the_alarm(quota):
+    raised = [database(n, FULL, quota=quota * MIB) for n in range(3)]
+    assert recover(*raised).step == Disarm()
+    assert recover(*raised[:2], FULL).step is None, "the last member has not restarted yet"
+
+
+def test_higher_quota_keeps_the_history():
+    raised = database(0, FULL, quota=2000 * MIB)
+    exhausted = Past(recoveries=policy.RECOVERY_LIMIT)
+    assert recover(raised, history=History(0, 80), past=exhausted).step == Disarm()
+
+
+def test_defrag_is_never_repeated():
+    """Whatever size a defragmentation leaves, the next step is not another one."""
+    for size, slack in itertools.product(range(900, 1010), (0, 1, 5)):
+        assert not isinstance(recover((size, size - slack)).step, Defragment)
+
+
+def test_recoveries_expire_after_an_hour():
+    assert policy.count_recoveries([0.0, 5000.0, 7000.0, 9999.0], now=7200.0) == 2

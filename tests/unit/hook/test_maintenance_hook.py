@@ -1,0 +1,122 @@
+"""What the hook tells the keeper's maintenance, and how it shows the keeper's report."""
+
+from __future__ import annotations
+
+import dataclasses
+import fnmatch
+import re
+import types
+
+import pytest
+
+from cluster.maintenance import holds, messages
+from cluster.maintenance.model import Contents, Hold, Options, Prefix, Report, State
+from cluster.model.rotation_record import Rotation
+from cluster.model.upgrade_record import Phase, Upgrade
+from cluster.model.view import Alarm, Disk, Etcd, RestartLock, Unit
+from cluster.status import reasons
+from hook import maintenance
+from hook.context.settings import Settings
+from hook.unit_status import UnitStatus
+from keeper.maintenance import store
+
+DEGRADED = UnitStatus("degraded", "waiting", "NOSPACE")
+HEALTHY = UnitStatus("healthy", "active", "Healthy")
+KEYS = Contents((Prefix("/large/", 900 << 20), Prefix("/small/", 1 << 20)))
+STOPPED = [
+    Report(State.FULL, True, contents=KEYS),
+    Report(State.FULL, True, contents=Contents(KEYS.prefixes, history=True)),
+    *(report for state in State if messages.needs_operator(report := Report(state, True))),
+]
+CONFIRMED = types.SimpleNamespace(confirmed=True, token="t")
+MEMBER = Unit("etcd/0", token="t", turn_done=1)
+
+
+@pytest.fixture
+def amend(tmp_path, monkeypatch):
+    monkeypatch.setattr(store, "REPORT", tmp_path / "report")
+
+    def run(report: Report, status: UnitStatus, alarms=("NOSPACE",), **options) -> UnitStatus:
+        store.write_report(report, store.REPORT)
+        seen = Etcd(alarms=tuple(Alarm(1, kind) for kind in alarms)), Disk()
+        node = types.SimpleNamespace(
+            unit="db/1", settings=Settings(**options), state=types.SimpleNamespace(seen=seen)
+        )
+        return maintenance.amend_status(node, status)
+
+    return run
+
+
+@pytest.mark.parametrize("report", STOPPED, ids=lambda report: report.state.value)
+def test_stopped_recovery_blocks_the_unit(amend, report):
+    status = amend(report, DEGRADED, quota_bytes=1 << 30)
+    assert (status.reason, status.status) == ("database-full", "blocked")
+    assert f"`juju config db quota-backend-bytes={2 << 30}`" in status.message
+    listed = reasons.REASONS[status.reason].messages
+    assert any(fnmatch.fnmatch(status.message, each.replace("…", "*")) for each in listed)
+
+
+def test_status_names_only_large_prefixes(amend):
+    assert re.findall(r"/\w+/", amend(STOPPED[0], DEGRADED).message) == ["/large/"]
+
+
+def test_highest_quota_is_not_exceeded(amend):
+    assert "quota" not in amend(STOPPED[0], DEGRADED, quota_bytes=64 << 30).message
+
+
+def test_stale_report_is_ignored(amend):
+    assert amend(STOPPED[0], DEGRADED, alarms=()) == DEGRADED
+    assert amend(Report(State.COMPACTING, True), DEGRADED) == DEGRADED
+
+
+def test_skipped_defrag_leaves_the_unit_active(amend):
+    status = amend(Report(State.NO_DISK_SPACE, in_use=36 << 20), HEALTHY, alarms=())
+    assert status.status == "active" and "100 MiB" in status.message
+    assert amend(Report(State.OUTSIDE_WINDOW), HEALTHY, alarms=()) == HEALTHY
+
+
+@pytest.mark.parametrize(
+    ("changes", "hold"),
+    [
+        ({}, Hold.NONE),
+        ({"proposal": CONFIRMED}, Hold.RESTORE),
+        ({"committed": types.SimpleNamespace(confirmed=False)}, Hold.RESTORE),
+        ({"lock": RestartLock("etcd/0", 2)}, Hold.RESTART),
+        ({"lock": RestartLock("etcd/9", 2)}, Hold.NONE),
+        ({"upgrade": Upgrade(1, "a", "b", Phase.ROLLING, paused=True)}, Hold.UPGRADE),
+        ({"upgrade": Upgrade(1, "a", "b", Phase.FINISHED)}, Hold.NONE),
+        ({"rotations": [Rotation("peer", "a", "b")]}, Hold.ROTATION),
+        ({"units": [MEMBER, Unit("etcd/1")]}, Hold.MEMBERSHIP),
+        ({"units": [dataclasses.replace(MEMBER, alive=False)]}, Hold.MEMBERSHIP),
+    ],
+)
+def test_operations_hold_maintenance(changes, hold):
+    idle = {
+        "committed": CONFIRMED, "proposal": None, "lock": RestartLock("etcd/0", 1),
+        "upgrade": None, "rotations": [], "units": [MEMBER],
+    }  # fmt: skip
+    assert holds.current_hold(**idle | changes) is hold
+
+
+def test_stored_files_stay_readable(tmp_path):
+    path = tmp_path / "file"
+    path.write_text('{"hold": "upgrade", "options": {"window": "Sat", "keep_seconds": 60.0}}')
+    options = Options(window="Sat", keep_seconds=60.0)
+    assert store.read_instructions(path) == store.Instructions(options, Hold.UPGRADE)
+    path.write_text(
+        '{"state": "full", "full": true, "recoveries": [1.5], '
+        '"contents": {"prefixes": [{"name": "/a/", "size": 2}], "history": false}}'
+    )
+    contents = Contents((Prefix("/a/", 2),))
+    assert store.read_report(path) == Report(
+        State.FULL, True, contents=contents, recoveries=(1.5,)
+    )
+    path.write_text('{"cluster_id": 7, "clock": 9.0, "samples": [{"at": 1.0, "revision": 4}]}')
+    assert store.read_timeline(path).revision_before(8) == 4
+
+
+@pytest.mark.parametrize("text", ["", "{}", '{"options": {"keep_seconds": "x"}}'])
+def test_bad_instructions_stop_maintenance(tmp_path, text):
+    """Defaults would discard the history that the operator has chosen to keep."""
+    (tmp_path / "file").write_text(text)
+    assert store.read_instructions(tmp_path / "file") is None
