@@ -36,6 +36,7 @@ options:
       Database size at which etcd rejects writes, in bytes, 67108864 (64 MiB) to 68719476736 (64
       GiB). The default is 8 GiB, the most that etcd recommends. A quota below the current database
       size is not applied until you shrink the database with the compact and defrag actions.
+      Raising the quota of a full database clears its NOSPACE alarm. See also recover-nospace.
   auto-compaction-mode:
     type: string
     default: periodic
@@ -49,7 +50,41 @@ options:
       How much key history etcd keeps before it compacts old revisions. In periodic mode, give a
       duration such as 30m, 1h30m or 7d; a number without a unit means hours. In revision mode,
       give a number of revisions. 0 or off disables automatic compaction. Leave it off for
-      Kubernetes, whose API server does its own compaction.
+      Kubernetes, whose API server does its own compaction. With 0, recover-nospace may discard all
+      history of a full database; with any other value, it keeps this much.
+  auto-defrag:
+    type: boolean
+    default: true
+    description: |
+      Whether to defragment a member automatically when the unused part of its database file passes
+      both auto-defrag-free-percent and auto-defrag-free-bytes. Members take turns, followers
+      first, and only while the cluster is healthy and no other operation is in progress. A member
+      serves no requests during its turn.
+  auto-defrag-free-percent:
+    type: int
+    default: 50
+    description: |
+      Share of the database file that must be unused before an automatic defragmentation, as a
+      number of percent, 10 to 99.
+  auto-defrag-free-bytes:
+    type: int
+    default: 104857600
+    description: |
+      Space in the database file that must be unused before an automatic defragmentation, in bytes,
+      1048576 (1 MiB) to 68719476736 (64 GiB). The default is 100 MiB.
+  auto-defrag-window:
+    type: string
+    default: ""
+    description: |
+      When an automatic defragmentation may start, in UTC. Give times, days or both, such as
+      01:00-05:00, Sat,Sun or "Mon-Fri 22:00-04:00". If empty, it may start at any time. Recovery
+      from NOSPACE does not wait for the window.
+  auto-defrag-single-member:
+    type: boolean
+    default: false
+    description: |
+      Whether auto-defrag also applies to a cluster of one member. Such a cluster serves no
+      requests at all while it is defragmented.
   max-request-bytes:
     type: int
     default: 1572864
@@ -237,6 +272,15 @@ options:
       offered by the distribution. patch allows releases of the running minor version, minor also
       allows the next minor version, and none allows no release. Any other release waits for the
       upgrade action.
+  recover-nospace:
+    type: boolean
+    default: true
+    description: |
+      Whether to recover automatically when the database reaches its quota. The charm discards the
+      history that auto-compaction-retention does not keep, once the change archive has it. It then
+      defragments the members and disarms the NOSPACE alarm, even on a single member or with
+      auto-defrag off. If false, writes stay blocked until you run the compact, defrag and
+      alarm-disarm actions.
   recover-quorum-loss:
     type: boolean
     default: false

@@ -17,14 +17,16 @@ ROOT = pathlib.Path(__file__).resolve().parents[1]
 LAYERS = {
     "": "charm, launch > commands > hook > keeper > relations > backup > etcd > tls > cluster"
     " > machine > progress > values > errors",
-    "hook": "run > reconcile, unit_status > backups > certificates, lifecycle > context",
+    "hook": "run > maintenance > reconcile, unit_status > backups"
+    " > certificates, lifecycle > context",
     "keeper": "service > metrics > archiver, backups, auth_watch, fencing, hash_check, monitor,"
-    " size_recorder, systemd_unit, watchdog",
+    " maintenance, size_recorder, systemd_unit, watchdog",
     "backup": "admin > create > source > worker > restore, secondary"
     " > pitr, verify, keeper_files, archiver_status > catalog > remote, schedule",
     "etcd": "admin, release, usage > faults, offline > server > changelog, datadir"
     " > client, storage > protowire",
-    "cluster": "loop > plan > status > rules > upgrade > ca > analysis > model, leadership",
+    "cluster": "loop > plan > status > rules > upgrade > ca > analysis, maintenance"
+    " > model, leadership",
 }
 # What each package must never import: policy does no I/O, and the workload does not know Juju.
 FORBIDDEN = {

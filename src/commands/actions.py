@@ -164,7 +164,9 @@ class Actions(action_base.ActionGroup):
     def _on_defrag(self, event: ops.ActionEvent) -> dict[str, Any]:
         node = self._charm.build_node()
         with node.client() as client:
-            done = operations.defrag(client, str(event.params["member"]), node.member, event.log)
+            done = operations.defrag(
+                client, str(event.params["member"]), node.member, event.log, in_action=True
+            )
         return done.as_results(event.params["format"])
 
     @action_base.action_handler

@@ -28,7 +28,7 @@ from cluster.model import upgrade_record
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import Member, Unit, View
 from cluster.upgrade import preflight, rollout
-from etcd.admin import compact_defrag, formatting, membership
+from etcd.admin import compact_defrag, drain, formatting, membership
 from etcd.admin import health as admin_health
 from etcd.client.api import Client
 from etcd.client.responses import KeyValue
@@ -182,7 +182,12 @@ def compact(client: Client, revision: int, physical: bool) -> CommandResult:
 
 
 def defrag(
-    client: Client, wanted: str, local_member: str, say: Callable[[str], None]
+    client: Client,
+    wanted: str,
+    local_member: str,
+    say: Callable[[str], None],
+    *,
+    in_action: bool = False,
 ) -> CommandResult:
     """Defragment the members one at a time, the raft leader last.
 
@@ -191,11 +196,18 @@ def defrag(
         wanted: the only member to defragment, or "" for all.
         local_member: this unit's member, which is not defragmented while a backup reads from it.
         say: receives a message for each member.
+        in_action: no hook can run meanwhile, so the members cannot leave the load balancer.
     """
+    if in_action and drain.is_balanced():
+        say(
+            "Members stay in the load balancer during this action. To take each out first, run "
+            "`sudo etcd-admin defrag` on a unit"
+        )
+    drained = contextlib.nullcontext if in_action else drain.drained
     root = service.configured_data_root()
     free = {local_member: DataRoot(root).free_bytes()} if root else {}
     done = compact_defrag.defragment(
-        client, wanted, create.local_member_lock(local_member), say, free
+        client, wanted, create.local_member_lock(local_member), say, free, drained
     )
     reclaimed = {"reclaimed": str(sum(each.reclaimed for each in done))}
     return CommandResult(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import logging
 import os
@@ -14,7 +15,7 @@ from backup import keeper_files
 from cluster.status import messages
 from etcd.datadir.root import DataRoot
 from etcd.release import install
-from hook import unit_status
+from hook import maintenance, unit_status
 from hook.backups.manager import Backups, Problem
 from hook.certificates import ca_migration, db_clients, operator_clients
 from hook.certificates import manager as certificate_manager
@@ -122,7 +123,9 @@ def run(
         config_rollout.retry_rejected(node)
     _check_storage_size(node)
 
-    # The planner loop.
+    # The planner loop. It can take minutes, so the keeper first learns of any new operation.
+    with contextlib.suppress(OSError):  # `_configure_tools` tries again, and reports the error.
+        maintenance.instruct_keeper(node)
     state.leads = leader = charm.peers.is_leader()
     # Observing members, disks and remotes can take a long time.
     with charm.peers.tracking_leadership():
@@ -162,7 +165,7 @@ def run(
     if status.status == "active" and not busy:
         upgrade.clean_up(node)
         fast_path.record_idle_state(node, status.message)
-    return status
+    return maintenance.amend_status(node, status)
 
 
 def _build_keyring(charm: Charm, node: Node, balancer: LoadBalancer) -> Keyring:
@@ -208,6 +211,7 @@ def _configure_tools(node: Node, backups: Backups) -> Problem | None:
             # An unreachable remote takes a minute to time out.
             with node.peers.tracking_leadership():
                 problem = backups.configure_keeper()
+        maintenance.instruct_keeper(node)
         admin_command.ensure(node.charm_dir, AdminConfig.from_node(node))
     except OSError as error:
         log.warning("Cannot update the configuration of etcd-keeper and etcd-admin: %s", error)

@@ -22,12 +22,15 @@ from typing import TYPE_CHECKING, Any, cast
 
 import errors
 from backup import archiver_status, keeper_files, schedule
+from cluster.maintenance import policy
+from cluster.maintenance.model import Report
 from cluster.model import versions
 from cluster.model.view import Fault
 from etcd.client.api import Client
 from etcd.faults import fault_reports
 from etcd.server import config as etcd_config
 from etcd.server import service
+from keeper.maintenance import store
 from keeper.monitor import Reachability
 from tls import pem_files
 
@@ -94,6 +97,7 @@ def render(
     archived: archiver_status.Status | None = None,
     free: int | None = None,
     faults: Iterable[Fault] = (),
+    maintenance: Report | None = None,
 ) -> str:
     """Return the metrics page: the keeper's metrics, followed by etcd's.
 
@@ -108,6 +112,7 @@ def render(
         archived: the latest status of this unit's archiver.
         free: the free bytes on etcd's data disk, or None if that is unknown.
         faults: the faults that the watchdog reports for this unit's member.
+        maintenance: the latest report of automatic maintenance.
     """
     up = [_gauge("etcd_charm_member_up", "Whether this unit's etcd responds.", seen is not None)]
     help_text = "Whether this unit's etcd blocks clients until a restore is confirmed."
@@ -119,6 +124,7 @@ def render(
         _faults(faults),
         *_cluster(config, seen, now),
         *_reachability(sight),
+        *(_maintenance(maintenance or Report(), now) if config is not None else ()),
         *_backups(config, status, now),
         *_archive(config, status, archived or archiver_status.Status(), now),
     ]
@@ -216,6 +222,16 @@ def _reachability(sight: Reachability | None) -> Iterable[_Gauge]:
         "How many more voters can fail, as seen from this unit. Negative if quorum is lost."
     )
     yield _gauge("etcd_charm_quorum_margin", help_text, sight.quorum_margin)
+
+
+def _maintenance(report: Report, now: float) -> Iterable[_Gauge]:
+    help_text = "What automatic maintenance is doing on this unit, or why it is waiting."
+    yield _Gauge("etcd_charm_maintenance", help_text, (({"state": report.state.value}, 1),))
+    help_text = "Time since this member was last defragmented automatically. +Inf if it never was."
+    yield _gauge("etcd_charm_defrag_age_seconds", help_text, _age(report.finished_at, now))
+    help_text = "How often this member was defragmented to clear NOSPACE within the last hour."
+    count = policy.count_recoveries(report.recoveries, now)
+    yield _gauge("etcd_charm_nospace_recoveries", help_text, count)
 
 
 def _backups(
@@ -409,6 +425,7 @@ class Exporter:
             archived,
             config.free_bytes if config is not None else None,
             (fault_reports.current_stall(), fault_reports.read(fault_reports.DATA).fault),
+            store.read_report(self._status.with_name(store.REPORT.name)),
         )
 
     def tls_context(self) -> ssl.SSLContext:

@@ -69,7 +69,7 @@ def _normalize_retention(text: str, options: Mapping[str, object]) -> str:
     seconds = history_seconds(text)
     if seconds > MAX_HISTORY_SECONDS:
         hours = MAX_HISTORY_SECONDS // durations.HOUR
-        raise InvalidValueError(f"Use at most {hours}h, or 0 to keep all history")
+        raise InvalidValueError(f"Use at most {hours}h, or 0 to turn it off")
     return _etcd_duration(text, seconds)
 
 

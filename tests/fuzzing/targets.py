@@ -462,7 +462,7 @@ def _pages() -> list[bytes]:
 
 
 def _read_page(raw: bytes, _: pathlib.Path) -> None:
-    compact_defrag._is_sending_snapshot(_text(raw))
+    compact_defrag.is_sending_snapshot(_text(raw))
 
 
 def _archives() -> list[bytes]:

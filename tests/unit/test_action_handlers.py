@@ -335,7 +335,7 @@ def test_given_a_defragmentation_when_asked_then_the_own_member_is_locked_and_a_
 ):
     member = Member(10, "etcd-0", (), ())
 
-    def defragment(_, which, alone, say, free):
+    def defragment(_, which, alone, say, free, drained):
         with alone(member) as had:
             assert had
             with create.member_lock(tmp_path / "lock") as again:

@@ -20,7 +20,8 @@ def test_names_and_letters_select_each_benchmark_once(cli):
 
 
 def test_released_letters_select_every_benchmark(cli):
-    assert cli.select("abcdefghijklmnopqr") == cli.select([]) == list(cli.BENCHMARKS)
+    assert cli.select("abcdefghijklmnopqr") == [each for each in cli.BENCHMARKS if each.letters]
+    assert cli.select([]) == list(cli.BENCHMARKS)
 
 
 def test_unknown_name_runs_nothing(cli, capsys):

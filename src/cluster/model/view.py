@@ -354,6 +354,7 @@ class Policy:
         join_limit: how often one unit may be added as a learner within an hour.
         recover_quorum_loss: recover from a surviving disk automatically.
         recover_total_loss: recover from the newest verified backup automatically.
+        recover_nospace: the keeper frees space and disarms NOSPACE automatically.
         upgrades: which upgrades start automatically: `patch`, `minor` (and patch) or `none`.
     """
 
@@ -367,6 +368,7 @@ class Policy:
     join_limit: int = 3
     recover_quorum_loss: bool = False
     recover_total_loss: bool = False
+    recover_nospace: bool = True
     upgrades: str = "patch"
 
 

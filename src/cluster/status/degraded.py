@@ -130,10 +130,18 @@ def _cluster_problems(view: View) -> Iterator[str]:
     if view.etcd.leader is None:
         yield "The cluster has no raft leader"
     names = {m.id: m.name for m in view.etcd.members or ()}
-    if full := [names.get(a.member_id, "") for a in view.etcd.alarms if a.kind == "NOSPACE"]:
+    full = [a.member_id for a in view.etcd.alarms if a.kind == "NOSPACE"]
+    if full:
+        where = ", ".join(sorted(names[each] for each in full if each in names)) or "a member"
+        yield f"NOSPACE on {where} blocks writes. {_nospace_advice(view)}"
+
+
+def _nospace_advice(view: View) -> str:
+    if not view.policy.recover_nospace:
         first, second, last = (
             wording.action_command(view, a) for a in ("compact", "defrag", "alarm-disarm")
         )
-        yield (
-            f"NOSPACE on {', '.join(full)} blocks writes. Run {first}, then {second}, then {last}"
-        )
+        return f"Run {first}, then {second}, then {last}"
+    if all(member.healthy and not member.learner for member in view.etcd.members or ()):
+        return "The charm is freeing space"
+    return "The charm frees space while all members are healthy"

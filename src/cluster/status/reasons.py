@@ -101,11 +101,26 @@ REASONS: Mapping[str, Reason] = {
         ),
         "The cluster is serving, or soon will be, but a member or unit has a problem. Several "
         "problems are separated by semicolons.",
-        "It removes members that have no unit, and repairs the members that it can.",
-        "Start the machines that the message names. For NOSPACE, which means that the database is "
-        "full, run `juju run etcd/leader compact`, then `juju run etcd/leader defrag`, then "
-        "`juju run etcd/leader alarm-disarm`. For a member that belongs to no unit, run "
-        "`juju run etcd/leader member-remove member=ID`.",
+        "It removes members that have no unit, and repairs the members that it can. NOSPACE means "
+        "that the database is full. Unless `recover-nospace` is false, the charm then compacts, "
+        "defragments and disarms the alarm.",
+        "Start the machines that the message names. For a member that belongs to no unit, run "
+        "`juju run etcd/leader member-remove member=ID`. If NOSPACE stays, run "
+        "`juju ssh UNIT sudo journalctl -u etcd-keeper`.",
+    ),
+    "database-full": Reason(
+        "blocked",
+        (
+            "Database is full: …. Delete keys…",
+            "Database is full of retained history. …",
+            "Database is full again, too often. …",
+            "Database is full. …",
+        ),
+        "The database has reached its quota, and the charm cannot make room. etcd serves reads "
+        "and deletions, but rejects other writes.",
+        "It keeps checking. When keys are deleted, history expires or the quota is raised, it "
+        "frees the space and disarms the alarm.",
+        "Follow the message. `juju run etcd/leader usage` shows what fills the database.",
     ),
     "upgrading": Reason(
         "maintenance",

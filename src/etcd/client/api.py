@@ -202,9 +202,10 @@ class Client:
 
     # Leases
 
-    def grant(self, ttl: int) -> int:
-        """Create a lease of `ttl` seconds and return its ID."""
-        return self.transport.call("Lease/LeaseGrant", messages().LeaseGrantRequest(TTL=ttl)).ID
+    def grant(self, ttl: int, lease: int = 0) -> int:
+        """Create a lease of `ttl` seconds and return its ID. etcd chooses it if `lease` is 0."""
+        request = messages().LeaseGrantRequest(TTL=ttl, ID=lease)
+        return self.transport.call("Lease/LeaseGrant", request).ID
 
     def granted_ttl(self, lease: int) -> int:
         """Return the TTL in seconds that a lease was granted with, or 0 if it no longer exists.

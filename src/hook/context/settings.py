@@ -14,8 +14,9 @@ import errors
 from backup import schedule
 from backup.catalog import repository
 from backup.remote import settings as remote_settings
+from cluster.maintenance.model import Options
 from cluster.model.view import Policy
-from values import addresses, choices, durations, etcd_options, sans
+from values import addresses, choices, durations, etcd_options, sans, windows
 from values.etcd_options import OPTIONS, EtcdOptions
 from values.invalid import InvalidValueError, quote
 
@@ -32,6 +33,8 @@ RANGES: Mapping[str, tuple[int, int]] = {
     "peer-port": (1, 65535),
     "metrics-port": (1, 65535),
     "backup-bandwidth": (1, 10_000_000),
+    "auto-defrag-free-percent": (10, 99),
+    "auto-defrag-free-bytes": (1 << 20, 64 << 30),
     **{option.name: option.limits for option in OPTIONS.values() if option.limits},
 }
 """The lowest and highest value of each integer option. `config.yaml` states the same limits."""
@@ -94,6 +97,7 @@ class Settings(EtcdOptions):
         upgrades: see `Policy`.
         recover_quorum_loss: see `Policy`.
         recover_total_loss: see `Policy`.
+        maintenance: the options of automatic defragmentation and of recovery from NOSPACE.
         raw: the options that these settings were parsed from, in canonical spelling.
         problem: why the options set in Juju are not in use, or "". It blocks the unit.
         notice: advice on options that are in use, or "". It does not block the unit.
@@ -125,6 +129,7 @@ class Settings(EtcdOptions):
     upgrades: str = "patch"
     recover_quorum_loss: bool = False
     recover_total_loss: bool = False
+    maintenance: Options = dataclasses.field(default_factory=Options)
     raw: Raw = dataclasses.field(default_factory=dict[str, Value], compare=False, repr=False)
     problem: str = dataclasses.field(default="", compare=False)
     notice: str = dataclasses.field(default="", compare=False)
@@ -168,6 +173,7 @@ class Settings(EtcdOptions):
             upgrades=str(raw["upgrade-policy"]),
             recover_quorum_loss=bool(raw.get("recover-quorum-loss", False)),
             recover_total_loss=bool(raw.get("recover-total-loss", False)),
+            maintenance=_maintenance(raw),
             raw={key: value for key, value in raw.items() if key != "rclone-config"},
             notice=_retention_notice(raw, backups),
             requested_fingerprint=_fingerprint(raw),
@@ -198,6 +204,7 @@ class Settings(EtcdOptions):
             quorum_wait=max(Policy.quorum_wait, 3 * self.election_ms / 1000),
             recover_quorum_loss=self.recover_quorum_loss,
             recover_total_loss=self.recover_total_loss,
+            recover_nospace=self.maintenance.recover_nospace,
             upgrades=self.upgrades,
         )
 
@@ -343,6 +350,24 @@ def _etcd_values(raw: Raw) -> dict[str, Any]:
         )
 
     return {field: value(option) for field, option in OPTIONS.items()}
+
+
+def _maintenance(raw: Raw) -> Options:
+    """Return the options of automatic maintenance, given options in canonical spelling."""
+    _parse(raw, "auto-defrag-window", windows.parse)
+    retention = _text(raw, "auto-compaction-retention")
+    periodic = raw["auto-compaction-mode"] == "periodic"
+    return Options(
+        auto_defrag=bool(raw["auto-defrag"]),
+        single_member=bool(raw["auto-defrag-single-member"]),
+        window=" ".join(_text(raw, "auto-defrag-window").split()),
+        free_percent=_integer(raw, "auto-defrag-free-percent"),
+        free_bytes=_integer(raw, "auto-defrag-free-bytes"),
+        recover_nospace=bool(raw["recover-nospace"]),
+        keep_seconds=etcd_options.history_seconds(retention) if periodic else 0.0,
+        keep_revisions=0 if periodic else int(retention),
+        max_request=_integer(raw, "max-request-bytes"),
+    )
 
 
 def _text(raw: Raw, key: str) -> str:

@@ -25,6 +25,7 @@ from etcd.server import config as etcd_config
 from etcd.server import service
 from hook.lifecycle import admin_command, machine_owner
 from keeper import fencing, systemd_unit
+from keeper.maintenance import store as maintenance_store
 from machine import files, juju_exec, libraries, processes, sandbox, systemd
 from tls import client_archive, store
 
@@ -55,6 +56,7 @@ def paths_to_remove() -> tuple[pathlib.Path, ...]:
         keeper_files.CHOSEN,
         keeper_files.COPY,
         keeper_files.KEYS,
+        maintenance_store.INSTRUCTIONS,
         fencing.FILE,
         libraries.NEEDRESTART_CONFIG,
         admin_command.CONFIG_FILE,

@@ -14,11 +14,13 @@ from typing import TYPE_CHECKING
 
 import errors
 from backup import archiver_status, keeper_files
+from cluster.maintenance import messages as maintenance_messages
 from etcd.admin import drain
 from etcd.client.api import Client
 from etcd.datadir.root import DataRoot
 from etcd.release import staging
 from hook.reconcile import observe
+from keeper.maintenance import store as maintenance_store
 from machine import codec, files
 from tls import pem_files, renewal
 
@@ -98,6 +100,8 @@ def status_if_unchanged() -> str:
     """Return the recorded status message, or "" if anything has changed since."""
     try:
         if keeper_files.AUTH_CHANGED.exists() or drain.has_requests():
+            return ""
+        if maintenance_messages.needs_operator(maintenance_store.read_report()):
             return ""
         idle = _CODEC.read_json(FILE.read_text())
         place = idle.place

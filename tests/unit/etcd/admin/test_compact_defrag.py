@@ -45,6 +45,12 @@ class Online:
         )  # fmt: skip
         return responses.Membership(tuple(found), 7, 2)
 
+    def grant(self, ttl: int, lease: int) -> int:
+        return lease
+
+    def revoke(self, lease: int) -> None:
+        pass
+
     def leader(self) -> int:
         return 2
 
