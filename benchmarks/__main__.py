@@ -1,78 +1,38 @@
-"""Run the benchmarks: `python -m benchmarks [list | NAME...] [--charm FILE]`.
+"""Run the benchmarks: `python -m benchmarks [list | page | NAME...] [OPTION...]`.
 
-Without names, all benchmarks run. Each one deploys what it needs.
+Without names, all benchmarks run. `page` only generates the performance page again.
 """
 
 from __future__ import annotations
 
 import argparse
+import dataclasses
+import importlib
+import os
 import pathlib
+import pkgutil
 import sys
-from typing import TYPE_CHECKING, NamedTuple
+import traceback
+from typing import TYPE_CHECKING
 
-from benchmarks import (
-    archiving,
-    backing_up,
-    bench,
-    defragmenting,
-    dispatching,
-    founding,
-    gaps,
-    hooks,
-    joining,
-    minijuju_speed,
-    moments,
-    restoring,
-    returning,
-    rotating,
-    upgrading,
-)
+import benchmarks
+from benchmarks.report import page, results
+from benchmarks.support import shared_cluster
+from benchmarks.support.figures import Benchmark, Figure, SharedBenchmark, log
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Iterator, Sequence
 
-
-class Benchmark(NamedTuple):
-    """One benchmark.
-
-    Attributes:
-        name: selects it on the command line.
-        letters: each of these selects it too.
-        measure: runs it.
-        summary: what it measures, for `list`.
-    """
-
-    name: str
-    letters: str
-    measure: Callable[[], Iterator[bench.Figure]]
-    summary: str
-
-
-BENCHMARKS = (
-    Benchmark("deploy", "a", founding.measure, "deploying three units"),
-    Benchmark("update-status", "b", dispatching.measure, "one update-status hook"),
-    Benchmark("restore", "cd", restoring.measure, "a restore from a file: time and memory"),
-    Benchmark("add-unit", "e", joining.measure, "adding one member"),
-    Benchmark("write-gaps", "f", gaps.measure, "time without writes in a restart or removal"),
-    Benchmark("defrag", "", defragmenting.measure, "failed requests in a defragmentation"),
-    Benchmark("hook-count", "g", hooks.measure, "hooks that run in growing to nine units"),
-    Benchmark("backup", "h", backing_up.measure, "a backup: time, memory and write latency"),
-    Benchmark("restore-s3", "ij", returning.measure, "a restore from S3, and total loss"),
-    Benchmark("minijuju", "kl", minijuju_speed.measure, "a hook tool call and a machine start"),
-    Benchmark("point-in-time", "m", moments.measure, "building a snapshot for one revision"),
-    Benchmark("rotate-ca", "n", rotating.measure, "certificate renewal and CA rotation"),
-    Benchmark("upgrade", "o", upgrading.measure, "an etcd upgrade and downgrade under load"),
-    Benchmark("archive", "p", archiving.measure, "the archive at 1,000 writes a second"),
-    Benchmark(
-        "archive-light", "q", archiving.measure_unsaturated, "the archive at 100 writes a second"
-    ),
-    Benchmark(
-        "archive-single", "r", archiving.measure_one_member, "the archive of a single member"
-    ),
+DEFAULT_SIZES = (64, 1024)  # MiB
+BENCHMARKS: tuple[Benchmark | SharedBenchmark, ...] = tuple(
+    benchmark
+    for module in pkgutil.iter_modules(benchmarks.__path__)
+    if not module.ispkg and module.name != "__main__"
+    for benchmark in importlib.import_module(f"benchmarks.{module.name}").BENCHMARKS
 )
 
 
-def select(words: Sequence[str]) -> list[Benchmark]:
+def select(words: Sequence[str]) -> list[Benchmark | SharedBenchmark]:
     """Return the benchmarks that `words` name, each once; all of them if there are no words.
 
     Raises:
@@ -84,35 +44,118 @@ def select(words: Sequence[str]) -> list[Benchmark]:
     return list(dict.fromkeys(known[word] for word in words)) or list(BENCHMARKS)
 
 
+@dataclasses.dataclass
+class Run:
+    """One run of the benchmarks. A benchmark that fails does not stop the others.
+
+    Attributes:
+        sizes: the database sizes for the shared cluster, in MiB.
+        store: the file in which to record the figures, or None.
+        figures: the figures so far.
+        failed: the names of the benchmarks that failed.
+    """
+
+    sizes: tuple[int, ...]
+    store: pathlib.Path | None
+    figures: list[Figure] = dataclasses.field(default_factory=list)
+    failed: list[str] = dataclasses.field(default_factory=list)
+
+    def run(self, selected: Sequence[Benchmark | SharedBenchmark]) -> None:
+        """Run the benchmarks that share a cluster, size by size, and then the others."""
+        if sharing := [each for each in selected if isinstance(each, SharedBenchmark)]:
+            with shared_cluster.deploy(self.sizes) as shared:
+                for size in self.sizes:
+                    for each in sharing:
+                        if size == self.sizes[0] or not each.once:
+                            self._collect(each, _measure_at(each, shared, size))
+        for each in selected:
+            if isinstance(each, Benchmark):
+                self._collect(each, each.measure())
+
+    def _collect(self, benchmark: Benchmark | SharedBenchmark, figures: Iterator[Figure]) -> None:
+        log(f"Running {benchmark.name}")
+        measured: list[Figure] = []
+        try:
+            for figure in figures:
+                log(figure.line())
+                measured.append(figure)
+        except Exception:
+            traceback.print_exc()
+            self.failed.append(benchmark.name)
+        self.figures += measured
+        if self.store and measured:
+            sized = isinstance(benchmark, SharedBenchmark) and self.sizes != DEFAULT_SIZES
+            option = f" --sizes={','.join(map(str, self.sizes))}" if sized else ""
+            command = f'make bench BENCH="{benchmark.name}{option}"'
+            results.record(self.store, benchmark.name, command, measured)
+            if self.store == results.FILE:
+                page.write()
+
+
+def _measure_at(
+    benchmark: SharedBenchmark, shared: shared_cluster.SharedCluster, size: int
+) -> Iterator[Figure]:
+    shared.prepare(size)
+    for figure in benchmark.measure(shared):
+        yield dataclasses.replace(figure, size=size)
+
+
+def _parse_sizes(text: str) -> tuple[int, ...]:
+    words = [word.strip() for word in text.split(",")]
+    if not all(word.isdecimal() and int(word) for word in words):
+        raise argparse.ArgumentTypeError("give sizes in MiB, such as 64,1024")
+    return tuple(sorted({int(word) for word in words}))
+
+
+def _parse_arguments(words: list[str]) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="make bench")
+    parser.add_argument("names", nargs="*", metavar="NAME", help="a benchmark, `list` or `page`")
+    parser.add_argument(
+        "--sizes", type=_parse_sizes, default=DEFAULT_SIZES, help="database sizes in MiB: 64,1024"
+    )
+    parser.add_argument("--charm", type=pathlib.Path, help="measure this charm file instead")
+    parser.add_argument("--output", type=pathlib.Path, help="record the figures in this file")
+    options = parser.parse_intermixed_args(words)
+    if options.charm and not options.charm.is_file():
+        parser.error(f"there is no charm {options.charm}")
+    return options
+
+
+def _choose_store(options: argparse.Namespace) -> pathlib.Path | None:
+    """Return the file for the figures. The manual gets only this charm's, on a quiet machine."""
+    if options.output or os.environ.get("ETCD_CHARM"):
+        return options.output
+    if results.is_machine_quiet():
+        return results.FILE
+    log("This machine is busy, so the figures will be printed but not recorded")
+    return None
+
+
 def main(words: list[str]) -> int:
     """Run the benchmarks. Print each figure when it is measured, and all of them at the end."""
-    parser = argparse.ArgumentParser(prog="make bench")
-    parser.add_argument("names", nargs="*", metavar="NAME", help="a benchmark, or `list`")
-    parser.add_argument("--charm", type=pathlib.Path, help="measure this charm file instead")
-    options = parser.parse_args(words)
+    options = _parse_arguments(words)
     if options.names == ["list"]:
         for each in BENCHMARKS:
             print(f"{each.name:<16}{', '.join(each.letters):<6}{each.summary}")
+        return 0
+    if options.names == ["page"]:
+        page.write()
         return 0
     try:
         selected = select(options.names)
     except ValueError as error:
         print(error)
         return 2
-    if options.charm and not options.charm.is_file():
-        parser.error(f"there is no charm {options.charm}")
     if options.charm:
-        bench.use(options.charm)
-    figures: list[bench.Figure] = []
-    for benchmark in selected:
-        for figure in benchmark.measure():
-            bench.say(figure.line())
-            figures.append(figure)
-    print("\n" + "\n".join(figure.line() for figure in figures))
-    promised = [figure for figure in figures if figure.goal is not None]
-    if promised:
-        print(f"\n{sum(figure.met for figure in promised)} of {len(promised)} goals met")
-    return 0
+        os.environ["ETCD_CHARM"] = str(options.charm.resolve())
+    run = Run(options.sizes, _choose_store(options))
+    run.run(selected)
+    print("\n" + "\n".join(figure.line() for figure in run.figures))
+    if with_goal := [figure for figure in run.figures if figure.goal is not None]:
+        print(f"\n{sum(figure.met for figure in with_goal)} of {len(with_goal)} goals met")
+    if run.failed:
+        print(f"Failed: {', '.join(dict.fromkeys(run.failed))}")
+    return 1 if run.failed else 0
 
 
 if __name__ == "__main__":

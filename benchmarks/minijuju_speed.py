@@ -1,16 +1,18 @@
-"""A hook tool call and a machine start, compared with a bare fork and a bare boot."""
+"""A hook tool call and a machine start in minijuju, compared with a bare fork and a bare boot."""
 
 from __future__ import annotations
 
 import pathlib
 import secrets
+import statistics
 import subprocess
 import tempfile
 import time
 from typing import TYPE_CHECKING
 
-from benchmarks import ROOT, bench
-from benchmarks.bench import Figure
+from benchmarks import ROOT
+from benchmarks.support import deployment
+from benchmarks.support.figures import Benchmark, Figure, stopwatch
 from minijuju.machines import image
 from minijuju.testing import packing
 
@@ -19,84 +21,79 @@ if TYPE_CHECKING:
 
     import jubilant
 
-CALLS, BOOTS = 50, 5
-CALL_GOAL, BOOT_GOAL = 10, 4
-"""Ratios: about 15 ms for a call and 2 s for a machine, where a fork takes 1.5 ms and a boot half
-a second."""
-BOOT_SECONDS = 60
+_CALLS, _BOOTS = 50, 5
+_CALL_GOAL, _BOOT_GOAL = 10, 4
+_BOOT_TIMEOUT = 60  # seconds
 
-_CALLS = """python3 -c '
+_TIME_CALLS = f"""python3 -c '
 import statistics, subprocess, time
-for words in (["is-leader", "--format=json"], ["true"]):
-    taken = []
-    for _ in range({calls}):
+for command in (["is-leader", "--format=json"], ["true"]):
+    samples = []
+    for _ in range({_CALLS}):
         began = time.monotonic()
-        subprocess.run(words, stdout=subprocess.DEVNULL, check=True)
-        taken.append(time.monotonic() - began)
-    print(statistics.median(taken) * 1000)
+        subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
+        samples.append(time.monotonic() - began)
+    print(statistics.median(samples) * 1000)
 '"""
 
-_GROUPS = "mount -t cgroup2 cgroup2 /sys/fs/cgroup; group=/sys/fs/cgroup/$1; "
+_MOUNT_CGROUPS = "mount -t cgroup2 cgroup2 /sys/fs/cgroup; group=/sys/fs/cgroup/$1; "
 _BOOT = """\
 mkdir "$group"; echo $$ >"$group/cgroup.procs"
 exec systemd-nspawn --boot --register=no --keep-unit --settings=no --private-network \\
     --volatile=overlay --console=read-only --machine="$1" --directory="$0"
 """
-_TIDY = 'find "$group" -depth -type d -exec rmdir {} +'
+_REMOVE_CGROUP = 'find "$group" -depth -type d -exec rmdir {} +'
 
 
 def measure() -> Iterator[Figure]:
-    """Medians of both, on one otherwise idle machine."""
-    with bench.model() as juju, tempfile.TemporaryDirectory() as folder:
+    """Measure the median of each."""
+    with deployment.temporary_model() as juju, tempfile.TemporaryDirectory() as folder:
         probe = packing.pack(ROOT / "minijuju" / "charms" / "probe", pathlib.Path(folder))
         juju.deploy(probe, "probe")
         juju.wait(
             lambda status: status.apps["probe"].units["probe/0"].juju_status.current == "idle"
         )
-        told = juju.exec(_CALLS.format(calls=CALLS), unit="probe/0").stdout.split()
-        call, fork = (float(each) for each in told)
-        yield Figure("one call of a hook tool", call, fork, CALL_GOAL, "ms")
-        added = bench.median([_added(juju) for _ in range(BOOTS)])
-    bare = bench.median([_booted() for _ in range(BOOTS)])
-    yield Figure("a machine that comes up", added, bare, BOOT_GOAL)
+        call, fork = map(float, juju.exec(_TIME_CALLS, unit="probe/0").stdout.split())
+        yield Figure("A hook tool call in minijuju", call, fork, _CALL_GOAL, "ms", "a fork")
+        added = statistics.median(_add_machine(juju) for _ in range(_BOOTS))
+    bare = statistics.median(_boot_container() for _ in range(_BOOTS))
+    yield Figure("A new machine in minijuju", added, bare, _BOOT_GOAL, against="systemd-nspawn")
 
 
-def _added(juju: jubilant.Juju) -> float:
-    """Seconds from `add-machine` until its agent is there."""
+def _add_machine(juju: jubilant.Juju) -> float:
+    """Return the seconds from `add-machine` until the machine's agent has started."""
     known = set(juju.status().machines)
-    with bench.stopwatch() as seconds:
+    with stopwatch() as seconds:
         juju.cli("add-machine")
-        while True:
-            machines = juju.status().machines
-            if [
-                each
-                for name, each in machines.items()
-                if name not in known and each.juju_status.current == "started"
-            ]:
-                return seconds()
+        while not any(
+            name not in known and machine.juju_status.current == "started"
+            for name, machine in juju.status().machines.items()
+        ):
             time.sleep(0.02)
+        return seconds()
 
 
-def _booted() -> float:
-    """Seconds from systemd-nspawn's start until the system in the same image is up."""
+def _boot_container() -> float:
+    """Return the seconds that systemd-nspawn takes to boot the same image."""
     group = f"bench-{secrets.token_hex(4)}"
-    apart = ["unshare", "--mount", "sh", "-euc"]
-    words = [*apart, _GROUPS + _BOOT, str(image.ensure()), group]
-    with bench.stopwatch() as seconds:
+    shell = ["unshare", "--mount", "sh", "-euc"]
+    command = [*shell, _MOUNT_CGROUPS + _BOOT, str(image.ensure()), group]
+    with stopwatch() as seconds:
         boot = subprocess.Popen(
-            ["timeout", str(BOOT_SECONDS), *words],
+            ["timeout", str(_BOOT_TIMEOUT), *command],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
         )
         assert boot.stdout
-        for line in boot.stdout:
-            if b"Reached" in line and b"multi-user.target" in line:
-                taken = seconds()
-                break
-        else:
-            raise TimeoutError("the bare machine does not come up")
+        if not any(b"Reached" in line and b"multi-user.target" in line for line in boot.stdout):
+            raise TimeoutError("The container did not boot")
+        elapsed = seconds()
     boot.terminate()
-    boot.communicate(timeout=BOOT_SECONDS)
-    subprocess.run([*apart, _GROUPS + _TIDY, "sh", group], check=True, timeout=BOOT_SECONDS)
-    return taken
+    boot.communicate(timeout=_BOOT_TIMEOUT)
+    cleanup = [*shell, _MOUNT_CGROUPS + _REMOVE_CGROUP, "sh", group]
+    subprocess.run(cleanup, check=True, timeout=_BOOT_TIMEOUT)
+    return elapsed
+
+
+BENCHMARKS = (Benchmark("minijuju", "a hook tool call and a machine start", measure, "kl"),)

@@ -145,7 +145,8 @@ def fetch(
 ) -> Fetched:
     """Fetch a snapshot and check that it is the expected one. It is not synced to disk.
 
-    An interrupted download resumes when this is called again with the same directory.
+    When this is called again with the same directory, an interrupted download resumes, and a
+    complete download of the same backup is reused.
 
     Args:
         source: where the snapshot is.
@@ -224,6 +225,9 @@ def _fetch_stored(
             f"backup {source.id} changed on the remote after it was chosen",
         )
     target = directory / _FILE
+    if _is_downloaded(target, manifest):
+        return Fetched(target, manifest.size, manifest.sha256, manifest)
+    target.unlink(missing_ok=True)
     stored = directory / manifest.file if manifest.compression else target
     unpacked = manifest.size if manifest.compression else 0
     _check_free_space(directory, manifest.stored_size + unpacked - _partial_size(stored))
@@ -243,6 +247,13 @@ def _fetch_stored(
         finally:
             stored.unlink(missing_ok=True)
     return Fetched(target, found.size, found.sha256, manifest)
+
+
+def _is_downloaded(target: pathlib.Path, manifest: Manifest) -> bool:
+    """Return whether an earlier call has left exactly this backup's snapshot at `target`."""
+    if not target.exists() or target.stat().st_size != manifest.size:
+        return False
+    return compression.digest(target).sha256 == manifest.sha256
 
 
 def _fetch_point_in_time(

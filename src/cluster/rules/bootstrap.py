@@ -1,8 +1,9 @@
-"""Leader rules that create a cluster: empty, from a surviving disk, or from the newest backup."""
+"""Rules that create a cluster: empty, from a surviving disk, or from the newest backup."""
 
 from __future__ import annotations
 
 import dataclasses
+import math
 from typing import TYPE_CHECKING
 
 from cluster.analysis import queries, quorum_loss, revision_bump
@@ -98,6 +99,28 @@ def recover_from_backup(view: View) -> Steps | None:
     if not quorum_loss.all_data_lost(view) or not queries.ready_founders(view):
         return None
     return _propose_backup(view, view.newest_backup)
+
+
+def prefetch_backup(view: View) -> Steps | None:
+    """Any unit: download the backup while the wait that establishes a total loss is running."""
+    generation = view.generation
+    if generation is None or not generation.confirmed or view.proposal is not None:
+        return None
+    if not view.policy.recover_total_loss or not view.ready or view.prefetched:
+        return None
+    if view.etcd.members is not None or any(queries.may_have_data(view, u) for u in view.units):
+        return None
+    return (steps.Prefetch(),)
+
+
+def loss_wait_left(view: View) -> float:
+    """Return the seconds until an automatic recovery may start, or infinity if none is awaited."""
+    generation, policy = view.generation, view.policy
+    automatic = policy.recover_quorum_loss or policy.recover_total_loss
+    if generation is None or view.etcd.members is not None or not automatic:
+        return math.inf
+    left = policy.quorum_wait - view.elapsed(queries.no_quorum_timer_key(generation))
+    return left if left >= 0 else math.inf
 
 
 def data_without_record(view: View) -> bool:

@@ -24,6 +24,7 @@ def set_aside_old_data(view: View) -> Steps | None:
     if _must_prepare_again(view, generation):
         return (steps.Prepare(generation),)
     return (
+        *((steps.StageStart(),) if view.ready and generation.token in view.disk.prepared else ()),
         steps.Stop(last=True),
         steps.SetAside(f"replaced by generation {generation.number}"),
     )

@@ -14,11 +14,18 @@
 
 No client can reach an unconfirmed generation, so a rollback never loses an acknowledged write. A
 confirmed generation is never rolled back. The units' part of step 3 is in `local_member`.
+
+Clients are blocked in one of two ways. A restored member first starts on hold: it rejects everyone
+on its client port, and can be opened without a restart. The leader confirms as soon as the peer
+ports show that all founders have reached a quorum. If that takes too long, something is wrong and
+the charm needs the full picture. Each unit then restarts its member to trust only the units, and
+restarts it once more to open it.
 """
 
 from __future__ import annotations
 
 import dataclasses
+import math
 from typing import TYPE_CHECKING
 
 from cluster.analysis import queries, quorum_loss, revision_bump, wording
@@ -33,6 +40,8 @@ if TYPE_CHECKING:
 
 _REPLACING = (generation_model.Source.BACKUP, generation_model.Source.SURVIVOR)
 _SLOWEST_DOWNLOAD = 500e3  # bytes per second
+HOLD_TIMEOUT = 30.0
+"""Seconds that a restored member stays on hold. The time to read its database is added."""
 
 
 def proposal_timer_key(proposal: Generation) -> str:
@@ -143,7 +152,8 @@ def roll_back(view: View) -> Steps | None:
     token = rollback_token(view)
     failed = [u for u in view.units if u.failure and u.failure.of == generation.token]
     silent = view.etcd.members is None and not queries.others_saw_quorum(view)
-    late = queries.is_confirm_overdue(view) and silent
+    undecided = view.etcd.held or view.founders_started
+    late = queries.is_confirm_overdue(view) and silent and not undecided
     if not token or not (failed or late):
         return None
     reason = (
@@ -186,10 +196,11 @@ def _timeout_reason(view: View) -> str:
 def confirm(view: View) -> Steps | None:
     """Leader: confirm the generation once it is healthy. After this it cannot be rolled back.
 
-    Normally every live founder must be a healthy voter. After the timeout a quorum is enough, and
-    missing members join or return in the usual way. If the leader itself sees no quorum by then,
-    another unit's report of one is enough, so that the timeout always ends in a confirmation or a
-    rollback. For a recovery, which has a single founder, such a report is enough at once.
+    Normally every founder must have started, or every live founder must be a healthy voter. After
+    the timeout a quorum is enough, and missing members join or return in the usual way. If the
+    leader itself sees no quorum by then, another unit's report of one is enough, so that the
+    timeout always ends in a confirmation or a rollback. For a recovery, which has a single
+    founder, such a report is enough at once.
 
     Confirmation lets clients in, so it waits until reachable members of earlier generations have
     stopped. They fence themselves when they see the new generation.
@@ -207,7 +218,7 @@ def confirm(view: View) -> Steps | None:
     seen = view.etcd.members is not None and healthy
     alone = generation.source is generation_model.Source.SURVIVOR
     reported = queries.others_saw_quorum(view) and (alone or queries.is_confirm_overdue(view))
-    if not (seen or reported):
+    if not (view.founders_started or seen or reported):
         return None
     return (steps.Commit(dataclasses.replace(generation, confirmed=True)),)
 
@@ -267,9 +278,24 @@ def open_to_clients(view: View) -> Steps | None:
     All units do this at once, without the restart lock, because the cluster has no clients yet.
     """
     generation = view.generation
-    if generation is None or generation.closed or not view.disk.closed:
+    if generation is None or generation.closed or not (view.disk.closed or view.etcd.held):
         return None
     return (steps.Open(),) if view.disk.token == generation.token else None
+
+
+def hold_time_left(view: View) -> float:
+    """Return the seconds until this unit ends its member's hold, or infinity if there is none."""
+    generation = view.generation
+    if generation is None or not generation.closed or not view.etcd.held:
+        return math.inf
+    limit = HOLD_TIMEOUT + generation.detail.size / queries.DISK_READ_RATE
+    return limit - view.elapsed(queries.confirm_timer_key(generation))
+
+
+def end_hold(view: View) -> Steps | None:
+    """Make a member on hold reachable for the units, if the confirmation is slow to come."""
+    current = queries.has_committed_data(view, queries.own_unit(view))
+    return (steps.EndHold(),) if current and hold_time_left(view) <= 0 else None
 
 
 def finish(view: View) -> Steps | None:

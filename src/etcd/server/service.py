@@ -17,6 +17,7 @@ from cluster.model.view import Service
 from etcd.datadir import inspection, stamp
 from etcd.datadir.root import DataRoot
 from etcd.server import config as etcd_config
+from etcd.server import hold
 from machine import files, libraries, processes, systemd
 
 if TYPE_CHECKING:
@@ -30,9 +31,8 @@ INSTALLED = pathlib.Path("/usr/local/lib/etcd")  # a link to the active release;
 UNIT_DIR = pathlib.Path(__file__).resolve().parents[4]
 """The Juju unit's directory. It disappears when the unit is removed, even by force."""
 DATA_ROOT = pathlib.Path("/var/lib/etcd")
-KILL_GRACE_SECONDS = (
-    1.0  # seconds that etcd gets to exit before it is killed, when the whole cluster stops
-)
+KILL_GRACE_SECONDS = 0.4
+"""Seconds that etcd gets to exit when all members stop. It saves its database every 0.1 s."""
 STOP_SECONDS = 120  # above etcd's longest request timeout: 5 s plus two elections of 50 s
 _STARTING = ("condition", "start-pre", "start")  # systemd's substates before etcd is ready
 
@@ -46,19 +46,26 @@ def blocks_clients() -> bool:
 
 
 def open_to_clients(root: DataRoot, wait: float = 0.0) -> bool:
-    """Unblock client access and restart etcd if it was running; return whether it was blocked.
+    """Unblock client access, and return whether it was blocked.
 
-    If the charm later rolls the restore back, the writes of those clients are lost.
+    A running etcd is restarted, unless it is on hold. If the charm later rolls the restore back,
+    the writes of those clients are lost.
 
     Args:
         root: this unit's data root.
-        wait: seconds to wait for etcd to become ready.
+        wait: seconds to wait for a restarted etcd to become ready.
     """
+    if hold.is_active():
+        root.unblock_clients()
+        hold.cancel_request()
+        hold.release()
+        return True
     if not root.blocks_clients():
         return False
     # Stop first: if this process dies midway, the charm finds etcd stopped and starts it.
     ran = stop(last=True)
     root.unblock_clients()
+    hold.cancel_request()
     if ran:
         start(wait)
     return True
@@ -77,6 +84,7 @@ def ensure_unit(data_root: pathlib.Path) -> bool:
         closed=data_root / "current" / inspection.CLOSED_MARKER,
         config=etcd_config.CONFIG,
         closed_config=etcd_config.CLOSED_CONFIG,
+        hold=hold,
         user=USER,
         command=" ".join(f'"{word}"' if "$" in word else word for word in _command()),
         fingerprint=_fingerprint_command(),
@@ -142,13 +150,22 @@ def stop(*, last: bool = False) -> bool:
     """
     changed = state() in (Service.RUNNING, Service.FAILED)
     if changed and last:
-        try:
-            _systemctl("stop", UNIT, timeout=KILL_GRACE_SECONDS)
-        except errors.ToolError:  # timed out
+        _systemctl("stop", "--no-block", UNIT, check=False)
+        if not _await_no_process(KILL_GRACE_SECONDS):
             _systemctl("kill", "--signal=KILL", UNIT, check=False)
     _systemctl("stop", UNIT, timeout=STOP_SECONDS + 30, check=changed)
     _systemctl("reset-failed", UNIT, check=False)
     return changed
+
+
+def _await_no_process(wait: float) -> bool:
+    """Wait up to `wait` seconds until the service has no process; return whether it has none."""
+    until = time.monotonic() + wait
+    while systemd.service_pids(UNIT):
+        if time.monotonic() > until:
+            return False
+        time.sleep(0.02)
+    return True
 
 
 def force_stop() -> None:
@@ -284,7 +301,8 @@ def _fingerprint() -> str:
     The `initial-*` options and the start-up hash check are excluded: they affect one start only.
     """
     digest = hashlib.sha256()
-    config = etcd_config.CLOSED_CONFIG if blocks_clients() else etcd_config.CONFIG
+    closed = blocks_clients() and not hold.is_active()
+    config = etcd_config.CLOSED_CONFIG if closed else etcd_config.CONFIG
     with contextlib.suppress(OSError):
         digest.update(etcd_config.strip_startup_options(config.read_text()).encode())
     for path in _trusted_ca_files():

@@ -1,0 +1,86 @@
+"""The data file with the latest figures. A run replaces only the figures that it measured."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import json
+import os
+import pathlib
+import re
+import time
+from typing import TYPE_CHECKING
+
+from benchmarks import ROOT
+from benchmarks.support.figures import Figure
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+FILE = ROOT / "benchmarks" / "results.json"
+_MAX_BUSY_CORES = 0.25
+_QUIET_SAMPLE = 3.0  # seconds
+
+
+@dataclasses.dataclass(frozen=True)
+class Result:
+    """A figure, and how it was measured.
+
+    Attributes:
+        benchmark: the benchmark's name.
+        command: the command that measures it again.
+        hardware: a description of the host.
+        date: the day of the measurement, such as `2026-12-28`.
+        figure: the figure.
+    """
+
+    benchmark: str
+    command: str
+    hardware: str
+    date: str
+    figure: Figure
+
+
+def load(path: pathlib.Path) -> list[Result]:
+    """Return the recorded results, or none if the file does not exist."""
+    stored = json.loads(path.read_text()) if path.exists() else []
+    return [Result(**{**each, "figure": Figure(**each["figure"])}) for each in stored]
+
+
+def record(path: pathlib.Path, benchmark: str, command: str, figures: Sequence[Figure]) -> None:
+    """Replace a benchmark's results at the database sizes of `figures`, and keep all others."""
+    sizes = {figure.size for figure in figures}
+    kept = [r for r in load(path) if r.benchmark != benchmark or r.figure.size not in sizes]
+    today = datetime.datetime.now(datetime.timezone.utc).date().isoformat()
+    new = [Result(benchmark, command, describe_hardware(), today, figure) for figure in figures]
+    ordered = sorted([*kept, *new], key=lambda result: (result.benchmark, result.figure.size))
+    write_file(path, json.dumps(list(map(dataclasses.asdict, ordered)), indent=1) + "\n")
+
+
+def write_file(path: pathlib.Path, text: str) -> None:
+    """Write a file. If root creates it, give it to the owner of its folder."""
+    path.write_text(text)
+    if os.geteuid() == 0:
+        folder = path.parent.stat()
+        os.chown(path, folder.st_uid, folder.st_gid)
+
+
+def describe_hardware() -> str:
+    """Return the host's processor, number of cores and memory."""
+    model = re.search(r"^model name\s*: (.+)$", pathlib.Path("/proc/cpuinfo").read_text(), re.M)
+    memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 1024**3
+    name = " ".join(model[1].split()) if model else os.uname().machine
+    return f"{len(os.sched_getaffinity(0))} cores of {name}, {memory:.0f} GiB of memory"
+
+
+def is_machine_quiet() -> bool:
+    """Return whether other programs use almost no CPU time now."""
+    before = _busy_seconds()
+    time.sleep(_QUIET_SAMPLE)
+    return (_busy_seconds() - before) / _QUIET_SAMPLE <= _MAX_BUSY_CORES
+
+
+def _busy_seconds() -> float:
+    fields = pathlib.Path("/proc/stat").read_text().split()[1:9]
+    user, nice, system, _idle, _iowait, irq, softirq, steal = map(int, fields)
+    return (user + nice + system + irq + softirq + steal) / os.sysconf("SC_CLK_TCK")

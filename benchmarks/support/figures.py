@@ -1,0 +1,145 @@
+"""What a benchmark is, and the figures that it yields."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import time
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from benchmarks.support.shared_cluster import SharedCluster
+
+MIB = 1024**2
+
+# The performance page plots or extrapolates the figures with these names.
+FILE_RESTORE = "Restore of three members from a file"
+S3_RESTORE = "Restore of three members from S3"
+DOWNTIME = "Time without writes during a restore"
+MEMBER_MEMORY = "Memory of one member after a restore"
+
+
+@dataclasses.dataclass(frozen=True)
+class Figure:
+    """One measured value, and what it is compared with.
+
+    Attributes:
+        name: what was measured, as the performance page shows it.
+        value: the charm's result.
+        baseline: the value to compare with, or None.
+        goal: the largest acceptable ratio to the baseline, or None.
+        unit: the unit of `value`, `baseline` and `allowance`.
+        against: what the baseline is.
+        allowance: an amount that the goal permits in addition to the ratio.
+        size: the database size in MiB, or 0 if it does not matter.
+    """
+
+    name: str
+    value: float
+    baseline: float | None = None
+    goal: float | None = None
+    unit: str = "s"
+    against: str = "by hand"
+    allowance: float = 0.0
+    size: int = 0
+
+    @property
+    def ratio(self) -> float | None:
+        """The value divided by the baseline, or None if the baseline is missing or zero."""
+        return self.value / self.baseline if self.baseline else None
+
+    @property
+    def met(self) -> bool:
+        """Whether the goal is met. This is true if there is no goal."""
+        if self.goal is None or self.baseline is None:
+            return True
+        return self.value <= self.goal * self.baseline + self.allowance
+
+    @property
+    def title(self) -> str:
+        """The name, with the database size if there is one."""
+        return f"{self.name}, {format_size(self.size)}" if self.size else self.name
+
+    def describe_baseline(self) -> str:
+        """Return the baseline with its unit and description, or "" if there is none."""
+        if self.baseline is None:
+            return ""
+        return f"{format_amount(self.baseline, self.unit)} ({self.against})"
+
+    def describe_goal(self) -> str:
+        """Return the goal and whether it is met, or "" if there is none."""
+        if self.goal is None:
+            return ""
+        extra = f" plus {format_amount(self.allowance, self.unit)}" if self.allowance else ""
+        return f"at most {self.goal:g}x{extra}: {'met' if self.met else 'not met'}"
+
+    def line(self) -> str:
+        """Return the figure as one line of output."""
+        parts = (
+            f"{self.title}: {format_amount(self.value, self.unit)}",
+            self.describe_baseline() and f"against {self.describe_baseline()}",
+            "" if self.ratio is None else f"ratio {self.ratio:.2f}",
+            self.describe_goal() and f"goal {self.describe_goal()}",
+        )
+        return ", ".join(filter(None, parts))
+
+
+@dataclasses.dataclass(frozen=True)
+class Benchmark:
+    """A benchmark that deploys what it needs.
+
+    Attributes:
+        name: selects it on the command line.
+        summary: what it measures, for `make bench BENCH=list`.
+        measure: runs it.
+        letters: each of these selects it too. New benchmarks need none.
+    """
+
+    name: str
+    summary: str
+    measure: Callable[[], Iterator[Figure]]
+    letters: str = ""
+
+
+@dataclasses.dataclass(frozen=True)
+class SharedBenchmark:
+    """A benchmark that runs on the shared cluster, once for each database size.
+
+    Attributes:
+        name: as for `Benchmark`.
+        summary: as for `Benchmark`.
+        measure: runs it at the cluster's current size.
+        letters: as for `Benchmark`.
+        once: run it only at the smallest size.
+    """
+
+    name: str
+    summary: str
+    measure: Callable[[SharedCluster], Iterator[Figure]]
+    letters: str = ""
+    once: bool = False
+
+
+def format_size(mib: int) -> str:
+    """Return a database size such as `64 MiB` or `1 GiB`."""
+    return f"{mib // 1024} GiB" if mib % 1024 == 0 else f"{mib} MiB"
+
+
+def format_amount(value: float, unit: str) -> str:
+    """Return a value with its unit, rounded to about three digits."""
+    digits = 0 if value >= 100 or value == int(value) else 1 if value >= 10 else 2
+    return f"{value:.{digits}f} {unit}"
+
+
+def log(message: str) -> None:
+    """Print a progress message with the time."""
+    print(f"{time.strftime('%H:%M:%S')} {message}", flush=True)
+
+
+@contextlib.contextmanager
+def stopwatch() -> Iterator[Callable[[], float]]:
+    """Yield a function that returns the seconds since the block was entered."""
+    began = time.monotonic()
+    yield lambda: time.monotonic() - began

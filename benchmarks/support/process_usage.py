@@ -1,0 +1,117 @@
+"""Memory and CPU time of the charm's processes. The host can see those of every machine."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import os
+import pathlib
+import threading
+import time
+
+from benchmarks.support.figures import MIB
+
+HOOKS, KEEPER, ARCHIVER = b"src/charm.py", b"keeper.service", b"keeper.archiver"
+"""Programs, each identified by the end of an argument of its Python process."""
+_ETCD_PROGRAMS = (b"etcd", b"etcdctl", b"etcdutl")
+_SAMPLE_INTERVAL = 0.1  # seconds
+_EXEC_TIME = 2.0  # seconds for which a new process may still change its command line
+
+
+@dataclasses.dataclass(frozen=True)
+class _Process:
+    parent: int
+    argv: list[bytes]
+    first_seen: float
+
+
+class ProcessTable:
+    """Finds the processes of one program. It caches command lines, so that sampling is cheap."""
+
+    def __init__(self, program: bytes) -> None:
+        self._program = program
+        self._known: dict[int, _Process] = {}
+
+    def trees(self) -> list[list[int]]:
+        """Return, for each instance of the program, its process ID and those of its descendants.
+
+        etcd and its tools are left out.
+        """
+        self._refresh()
+        trees: dict[int, list[int]] = {}
+        for pid, process in self._known.items():
+            if os.path.basename(process.argv[0]) not in _ETCD_PROGRAMS and (
+                root := self._root(pid)
+            ):
+                trees.setdefault(root, []).append(pid)
+        return list(trees.values())
+
+    def _refresh(self) -> None:
+        now, previous, self._known = time.monotonic(), self._known, {}
+        for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
+            process = previous.get(pid)
+            if process is not None and now - process.first_seen > _EXEC_TIME:
+                self._known[pid] = process
+                continue
+            with contextlib.suppress(OSError, IndexError):  # it has exited
+                argv = pathlib.Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
+                first_seen = process.first_seen if process else now
+                self._known[pid] = _Process(int(_stat(pid)[1]), argv, first_seen)
+
+    def _root(self, pid: int) -> int:
+        """Return the nearest process at or above `pid` that runs the program, or 0."""
+        while process := self._known.get(pid):
+            if b"python" in process.argv[0] and any(
+                word.endswith(self._program) for word in process.argv
+            ):
+                return pid
+            pid = process.parent
+        return 0
+
+    def memory(self) -> float:
+        """Return the private memory of the program's largest instance, in MiB."""
+        return max((sum(map(_private_bytes, tree)) for tree in self.trees()), default=0) / MIB
+
+    def cpu_seconds(self) -> float:
+        """Return the CPU time of all instances, including children that have exited."""
+        ticks = 0
+        for pid in (pid for tree in self.trees() for pid in tree):
+            with contextlib.suppress(OSError):
+                ticks += sum(map(int, _stat(pid)[11:15]))  # proc(5): utime, stime, cutime, cstime
+        return ticks / os.sysconf("SC_CLK_TCK")
+
+
+class PeakMemory(threading.Thread):
+    """Samples `ProcessTable.memory` during a `with` block. `mib` holds the largest sample."""
+
+    def __init__(self, program: bytes = HOOKS) -> None:
+        super().__init__(daemon=True)
+        self.mib = 0.0
+        self._table = ProcessTable(program)
+        self._done = threading.Event()
+
+    def run(self) -> None:
+        """Sample until the block ends."""
+        while not self._done.wait(_SAMPLE_INTERVAL):
+            self.mib = max(self.mib, self._table.memory())
+
+    def __enter__(self) -> PeakMemory:
+        self.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._done.set()
+        self.join()
+
+
+def _stat(pid: int) -> list[str]:
+    """Return the fields of /proc/PID/stat that follow the program's name."""
+    return pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+
+
+def _private_bytes(pid: int) -> int:
+    """Return a process's resident memory without mapped files, which the kernel can reclaim."""
+    with contextlib.suppress(OSError, ValueError):
+        _, resident, shared, *_ = pathlib.Path(f"/proc/{pid}/statm").read_text().split()
+        return (int(resident) - int(shared)) * os.sysconf("SC_PAGE_SIZE")
+    return 0

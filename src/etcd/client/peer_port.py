@@ -1,0 +1,55 @@
+"""Ask a member on its peer port whether it has started. This works while clients are blocked."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import json
+import urllib.parse
+from typing import TYPE_CHECKING, Any, cast
+
+from etcd.client import https
+from tls.generation_uri import GenerationId
+
+if TYPE_CHECKING:
+    import ssl
+
+    from tls.pem_files import TLSFiles
+
+TIMEOUT = 1.0  # seconds
+_MAX_RESPONSE = 1 << 20  # bytes
+
+
+def has_started(peer_url: str, generation: GenerationId, tls: TLSFiles) -> bool:
+    """Return whether a member of `generation` runs at `peer_url` and has been part of a quorum.
+
+    A restored member lists no client URLs. It registers its own through raft when it starts, so
+    they appear in its member list only after a quorum has committed that entry and the member has
+    applied it.
+
+    Args:
+        peer_url: the member's peer URL.
+        generation: the generation that its peer certificate must name.
+        tls: this unit's peer certificate.
+    """
+    try:
+        served, members = _read_members(peer_url, tls)
+        return served == generation and any(
+            peer_url in member["peerURLs"] and member.get("clientURLs") for member in members
+        )
+    except (OSError, ValueError, KeyError, TypeError, http.client.HTTPException):
+        return False
+
+
+def _read_members(peer_url: str, tls: TLSFiles) -> tuple[GenerationId, list[dict[str, Any]]]:
+    """Return the generation in a member's certificate, and its own copy of the member list."""
+    url = urllib.parse.urlsplit(peer_url)
+    context = https.context(tls.ca, tls.cert, tls.key)
+    with contextlib.closing(
+        http.client.HTTPSConnection(url.hostname or "", url.port, timeout=TIMEOUT, context=context)
+    ) as connection:
+        connection.request("GET", "/members")
+        certificate: Any = cast("ssl.SSLSocket", connection.sock).getpeercert()
+        members = json.loads(connection.getresponse().read(_MAX_RESPONSE))
+    uris = (value for kind, value in certificate.get("subjectAltName", ()) if kind == "URI")
+    return GenerationId.read(uris), members

@@ -1,0 +1,58 @@
+"""Hold back all clients of a restored member, and let them in later without a restart.
+
+A member on hold runs with its normal configuration, except that the CRL of its client port is a
+path that does not exist yet. etcd reads that file for every new connection, and rejects the
+connection if it cannot. Creating the path as a link to the real CRL lets clients in at once. This
+needs no firewall and no privileges in the kernel, so it also works in unprivileged containers.
+
+The hold rejects the charm too, so it is kept short (`cluster.rules.restore.end_hold`).
+
+The systemd unit decides at every start. Data with the `closed` marker starts on hold if `REQUEST`
+exists, and otherwise with the configuration that trusts only the units. `REQUEST` is in memory, so
+a reboot leads to the second case. Clients are blocked in both.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import pathlib
+
+from etcd.server import config as etcd_config
+from machine import files
+
+REQUEST = files.MEMORY / "hold"
+CONFIG = pathlib.Path("/run/etcd/held.conf.yaml")
+"""The configuration of an etcd that started on hold. It disappears when that process exits."""
+CRL_LINK = pathlib.Path("/run/etcd/clients.crl")
+
+
+def request() -> None:
+    """Make the next starts of unconfirmed data use a hold, if there is a CRL to link to."""
+    if etcd_config.CRL.exists():
+        files.ensure_dir(REQUEST.parent)
+        REQUEST.touch()
+
+
+def cancel_request() -> None:
+    """Undo `request`. A running etcd is not affected."""
+    REQUEST.unlink(missing_ok=True)
+
+
+def is_active() -> bool:
+    """Return whether the running etcd is on hold."""
+    return os.path.lexists(CONFIG) and not os.path.lexists(CRL_LINK)
+
+
+def release() -> None:
+    """Let clients reach the running etcd."""
+    with contextlib.suppress(FileNotFoundError, FileExistsError):  # it exited, or is released
+        CRL_LINK.symlink_to(etcd_config.CRL)
+
+
+def write_config_command() -> str:
+    """Return shell code for the unit file that derives `CONFIG` from the configuration `$c`."""
+    return (
+        f'( sed "/^ClientTLSInfo:/d" $$c && echo "ClientTLSInfo: {{CRLFile: {CRL_LINK}}}" ) '
+        f"> {CONFIG}"
+    )

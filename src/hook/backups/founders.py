@@ -1,0 +1,36 @@
+"""Checks whether the founders of an unconfirmed generation have started."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+from etcd.client import peer_port
+from etcd.server import config as etcd_config
+from tls.generation_uri import GenerationId
+
+if TYPE_CHECKING:
+    from hook.context.unit import Node
+
+_POLL = 0.05  # seconds
+
+
+def all_started(node: Node, wait: float = 0.0) -> bool:
+    """Return whether every founder of an unconfirmed restore or recovery has reached a quorum.
+
+    Args:
+        node: this unit.
+        wait: seconds to wait for that.
+    """
+    record = node.peers.generation()
+    if record is None or not record.closed:
+        return False
+    wanted = GenerationId.of(record.number, record.token)
+    tls = etcd_config.tls_files("peer", node.certificates.path("peer").parent)
+    until = time.monotonic() + wait
+    for founder in record.founders:
+        while not peer_port.has_started(founder.peer_url, wanted, tls):
+            if time.monotonic() >= until:
+                return False
+            time.sleep(_POLL)
+    return True

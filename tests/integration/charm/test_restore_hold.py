@@ -1,0 +1,112 @@
+"""Clients stay out of a restored cluster until it is confirmed, and get in without a restart."""
+
+from __future__ import annotations
+
+import pathlib
+import time
+
+import bucket
+import jubilant
+import pytest
+from cluster_under_test import ETCDCTL, Cluster, eventually
+
+UNITS = 3
+CLOSED = "/var/lib/etcd/current/closed"
+PAUSE = "/etc/etcd-paused"
+PAUSE_STARTS = (
+    f"touch {PAUSE} && mkdir -p /etc/systemd/system/etcd.service.d && "
+    f"""printf '[Service]\\nExecStartPre=/bin/sh -c "while [ -e {PAUSE} ]; do sleep 0.2; done"' """
+    "> /etc/systemd/system/etcd.service.d/pause.conf && systemctl daemon-reload"
+)
+
+
+@pytest.fixture(scope="module")
+def cluster(juju: jubilant.Juju, etcd_charm: pathlib.Path) -> Cluster:
+    _, address = bucket.serve(juju)
+    config = {"recover-total-loss": True, "backup-interval": "0"}
+    juju.deploy(etcd_charm, "etcd", num_units=UNITS, config=config)
+    bucket.use(juju, address)
+    return Cluster(juju).wait_healthy(UNITS)
+
+
+def starts_since(cluster: Cluster, since: float) -> set[str]:
+    """Return the distinct numbers of times that the units have started etcd."""
+    journal = f"journalctl --unit=etcd --since=@{since:.0f}"
+    return set(cluster.everywhere(f"{journal} | grep -c 'Starting etcd.service'").values())
+
+
+def is_ready_and_closed(cluster: Cluster, unit: str) -> bool:
+    """Return whether the unit runs unconfirmed data, and its member has reached a quorum."""
+    check = f"test -e {CLOSED} && systemctl is-active --quiet etcd && echo READY"
+    return "READY" in cluster.shell(unit, check, ok=False)
+
+
+def accepts(cluster: Cluster, unit: str, certificate: str) -> bool:
+    """Return whether a client that does not verify the server can read with this certificate."""
+    etcdctl = ETCDCTL.replace("/tls/client/", f"/tls/{certificate}/")
+    options = "--insecure-skip-tls-verify --command-timeout=1s --endpoints=https://127.0.0.1:2379"
+    return "READ" in cluster.shell(unit, f"{etcdctl} {options} get key && echo READ", ok=False)
+
+
+def start_restore(cluster: Cluster) -> None:
+    """Restore a snapshot in which `key` is `before`, over a cluster in which it is `after`."""
+    cluster.put("key", "before")
+    taken = cluster.run("snapshot").results["snapshot"]
+    cluster.put("key", "after")
+    cluster.run("restore", path=taken["path"])
+
+
+def await_restored(cluster: Cluster) -> None:
+    leader, read = cluster.leader(), "get --print-value-only key"
+    eventually(lambda: cluster.etcdctl(leader, read, ok=False).strip() == "before", timeout=240)
+    cluster.wait_healthy(UNITS)
+
+
+def test_restore_starts_each_member_once(cluster: Cluster, tmp_path: pathlib.Path):
+    began = time.time()
+    with cluster.writing(tmp_path) as load:
+        start_restore(cluster)
+        await_restored(cluster)
+    print(f"longest gap between writes: {load.longest_gap():.2f} s")
+    assert starts_since(cluster, began) == {"1"}
+    assert accepts(cluster, cluster.leader(), "client")
+    assert not accepts(cluster, cluster.leader(), "founder")
+
+
+def test_unconfirmed_restore_blocks_clients(cluster: Cluster):
+    leader = cluster.leader()
+    paused, rebooted = (unit for unit in cluster.units() if unit != leader)
+    cluster.shell(paused, PAUSE_STARTS)
+    try:
+        start_restore(cluster)
+        eventually(lambda: is_ready_and_closed(cluster, leader), timeout=240, every=0.5)
+        assert not accepts(cluster, leader, "client")
+        assert not accepts(cluster, rebooted, "client")
+
+        cluster.kill(rebooted)
+        cluster.start(rebooted)
+        for unit in (rebooted, leader):  # the reboot ends one hold, and the timeout the other
+            eventually(lambda unit=unit: accepts(cluster, unit, "founder"))
+            assert not accepts(cluster, unit, "client")
+    finally:
+        cluster.shell(paused, f"rm {PAUSE}")
+    await_restored(cluster)
+    assert all(accepts(cluster, unit, "client") for unit in cluster.units())
+
+
+def test_total_loss_downloads_during_the_wait(cluster: Cluster):
+    cluster.put("key", "before")
+    backup = cluster.run("create-backup").results["backup"]["id"]
+    cluster.run("verify-backup", backup_id=backup)
+    cluster.exec_all("systemctl stop etcd && rm -rf /var/lib/etcd/current")
+    began = time.monotonic()
+    cluster.everywhere("touch /run/etcd-charm/wake")
+
+    downloaded = "test -e /var/lib/etcd/fetched/snapshot.db && ls /var/lib/etcd/prepared | wc -l"
+    for unit in cluster.units():
+        eventually(lambda unit=unit: cluster.shell(unit, downloaded, ok=False).strip() == "0")
+    print(f"downloaded after {time.monotonic() - began:.0f} s")
+    await_restored(cluster)
+    print(f"recovered after {time.monotonic() - began:.0f} s")
+    assert set(cluster.everywhere("ls /var/lib/etcd | grep -c fetched || true").values()) == {"0"}
+    assert not cluster.failed_hooks()

@@ -1,0 +1,99 @@
+"""The planner's rules for a restored member on hold, and for the download before a total loss."""
+
+from __future__ import annotations
+
+import dataclasses
+
+import pytest
+from test_plan import STOPPED, changed, do, emptied, record, silent, unit, view
+
+from cluster import plan as planner
+from cluster.model.generation import Source, SourceDetail
+from cluster.model.view import Disk, Failure, Policy, View
+from cluster.rules import restore
+
+NOW = view().now
+RESTORED = record(
+    *(0, 1, 2),
+    number=2,
+    token="two",
+    source=Source.BACKUP,
+    detail=SourceDetail(previous_token="one", previous_number=1),
+    confirmed=False,
+)
+
+
+def held(me: int = 0, elapsed: float = 1.0, **values) -> View:
+    """Return the view of a unit whose restored member is on hold."""
+    base = view(
+        me,
+        generation=RESTORED,
+        units=tuple(unit(n, token="two", kept="one", started=False) for n in range(3)),
+        disk=Disk(token="two", kept=("one",), closed=True),
+        etcd=silent(held=True),
+        timers=(("confirm:2", NOW - elapsed),),
+    )
+    return dataclasses.replace(base, **values)
+
+
+def lost(me: int = 1, elapsed: float = 5.0, **values) -> View:
+    """Return a view in which all units have reported that they have no data."""
+    base = view(
+        me,
+        units=tuple(emptied(n, unanswered=False) for n in range(3)),
+        disk=Disk(),
+        etcd=silent(STOPPED),
+        policy=Policy(recover_total_loss=True),
+        timers=(("silent:1", NOW - elapsed),),
+    )
+    return dataclasses.replace(base, **values)
+
+
+@pytest.mark.parametrize("elapsed", [1, 1000])
+def test_started_founders_are_confirmed(elapsed):
+    (commit,) = planner.plan(held(elapsed=elapsed, founders_started=True)).steps
+    assert commit.generation == dataclasses.replace(RESTORED, confirmed=True)
+
+
+def test_old_member_delays_confirmation():
+    assert do(held(founders_started=True, old_members_serving=("etcd/7",))) == []
+
+
+def test_failure_rolls_back_despite_start():
+    failed = changed(held(founders_started=True), 2, failure=Failure("two", "bad disk"))
+    (commit,) = planner.plan(failed).steps
+    assert commit.generation.source is Source.PREVIOUS
+
+
+def test_hold_ends_at_its_deadline():
+    (poll,) = planner.plan(held(1, elapsed=restore.HOLD_TIMEOUT - 1)).steps
+    assert poll.within == 1
+    assert do(held(1, elapsed=restore.HOLD_TIMEOUT)) == ["EndHold"]
+    assert do(held(1, elapsed=restore.HOLD_TIMEOUT, dying=True)) == ["EndHold"]
+
+
+def test_leader_on_hold_checks_before_rollback():
+    assert do(held(elapsed=1000)) == ["EndHold"]
+
+
+@pytest.mark.parametrize("marker", [True, False])
+def test_confirmed_hold_is_opened(marker):
+    confirmed = dataclasses.replace(RESTORED, confirmed=True)
+    disk = Disk(token="two", closed=marker)
+    assert do(held(1, elapsed=1000, generation=confirmed, disk=disk)) == ["Open"]
+
+
+def test_total_loss_prefetches_once():
+    assert do(lost()) == ["Prefetch"]
+    assert do(lost(prefetched=True)) == []
+
+
+def test_prefetch_needs_option_and_all_reports():
+    assert do(lost(policy=Policy())) == []
+    assert do(changed(lost(), 2, token="one")) == []
+    assert do(changed(lost(), 2, heard="")) == []
+
+
+def test_total_loss_is_checked_at_deadline():
+    (poll,) = planner.plan(lost(elapsed=59, prefetched=True)).steps
+    assert poll.within == 1

@@ -1,0 +1,74 @@
+"""The data file of `make bench`, and the performance page that is generated from it."""
+
+from __future__ import annotations
+
+import importlib
+import pathlib
+import types
+import xml.etree.ElementTree as ET
+
+import pytest
+
+
+@pytest.fixture
+def bench(monkeypatch):
+    monkeypatch.syspath_prepend(pathlib.Path(__file__).parents[2])
+    importlib.import_module("benchmarks.__main__")  # everything, while the path is extended
+    modules = ("report.page", "report.results", "support.figures")
+    return types.SimpleNamespace(
+        **{m.rpartition(".")[2]: importlib.import_module(f"benchmarks.{m}") for m in modules}
+    )
+
+
+def restores(bench, *points: tuple[int, float]) -> list:
+    figures = bench.figures
+    return [figures.Figure(figures.FILE_RESTORE, s, s / 2, 2, size=size) for size, s in points]
+
+
+def test_partial_run_keeps_other_figures(bench, tmp_path):
+    path = tmp_path / "results.json"
+    bench.results.record(path, "restore", "first", restores(bench, (64, 10), (1024, 40)))
+    bench.results.record(path, "deploy", "second", [bench.figures.Figure("Deployment", 5)])
+    bench.results.record(path, "restore", "third", restores(bench, (64, 8)))
+    stored = [(r.command, r.figure.size, r.figure.value) for r in bench.results.load(path)]
+    assert stored == [("second", 0, 5), ("third", 64, 8), ("first", 1024, 40)]
+
+
+@pytest.mark.parametrize(
+    ("points", "size", "expected"),
+    [
+        ([], 1024, "not measured"),
+        ([(64, 10)], 1024, "not measured"),
+        ([(1024, 40)], 1024, "40 s (measured)"),
+        ([(64, 10), (1024, 40)], 4096, "about 140 s (extrapolated)"),
+        ([(64, 99), (1024, 40), (8192, 110)], 4096, "about 70 s (interpolated)"),
+        ([(64, 5), (1024, 4)], 8192, "about 4 s (extrapolated)"),
+    ],
+)
+def test_estimate_says_how_it_was_obtained(bench, points, size, expected):
+    assert bench.page.estimate(restores(bench, *points), size) == expected
+
+
+@pytest.mark.parametrize(("value", "met"), [(70, True), (70.1, False)])
+def test_goal_includes_allowance(bench, value, met):
+    assert bench.figures.Figure("Recovery", value, 10, 1, allowance=60).met == met
+
+
+def test_page_has_only_plots_with_data(bench, tmp_path):
+    path, plot = tmp_path / "results.json", tmp_path / "images" / "restore-time.svg"
+    for folder in ("images", "reference"):
+        (tmp_path / folder).mkdir()
+    bench.results.record(path, "restore", "the command", restores(bench, (64, 10), (1024, 40)))
+    bench.page.write(bench.results.load(path), tmp_path)
+    text = (tmp_path / bench.page.PAGE).read_text()
+    assert "`the command`" in text and "| 40 s | 20 s (by hand) | 2.00 |" in text
+    assert plot.name in text and "restore-downtime.svg" not in text
+    assert len(ET.parse(plot).findall("{*}circle")) == 4
+
+    bench.page.write([], tmp_path)
+    assert not plot.exists() and ".svg" not in (tmp_path / bench.page.PAGE).read_text()
+
+
+def test_performance_page_is_current(bench):
+    for name, text in bench.page.render(bench.results.load(bench.results.FILE)).items():
+        assert (bench.page.DOCS / name).read_text() == text, "run make bench BENCH=page"
