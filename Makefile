@@ -73,9 +73,9 @@ faults: pack ## Run the long tests that kill hooks, machines and disks
 proof: pack ## Check what clients see while actions run under faults (PROOF=list names the cases)
 	@$(AS_ROOT) env PYTHONPATH=src:tests $(PYTHON) -m proof $(PROOF)
 
-ifeq ($(BENCH),list)
+ifneq ($(filter list page,$(BENCH)),)
 bench: setup
-	@$(PYTHON) -m benchmarks list
+	@$(PYTHON) -m benchmarks $(BENCH)
 else
 bench: pack ## Compare the charm with the same work by hand (BENCH=list, BENCH="restore add-unit")
 	@$(AS_ROOT) $(PYTHON) scripts/releases.py

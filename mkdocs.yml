@@ -84,6 +84,7 @@ nav:
       - reference/metrics.md
       - reference/alerts.md
       - reference/limits.md
+      - reference/performance.md
       - reference/ports.md
       - reference/formats.md
       - reference/compatibility.md

@@ -156,7 +156,9 @@ def run(
             if not leaves:
                 break
         if any(step.ends_hook for step in done):
-            if _needs_follow_up(plan):
+            if commits_restore(plan):  # Clients wait for the next hook.
+                yield ScheduleHook(0.0, exactly=True)
+            elif _needs_follow_up(plan):
                 yield ScheduleHook(RETRY_DELAY, exactly=True)
             break
         if any(isinstance(step, steps.ScheduleReconcile) for step in done) and not leaves:
@@ -214,16 +216,23 @@ def _starts_data(plan: Plan) -> bool:
     return any(step.starts_data for step in plan.steps)
 
 
+def commits_restore(plan: Plan) -> bool:
+    """Return whether the plan commits, confirms or rolls back a restore or a recovery."""
+    return any(
+        isinstance(step, steps.Commit) and step.generation.source is not generation.Source.NEW
+        for step in plan.steps
+    )
+
+
 def _needs_follow_up(plan: Plan) -> bool:
     """Return whether the unit must schedule a hook to act on a record that it wrote itself.
 
-    Juju sends a unit no event for its own write. Confirming a new, empty cluster needs no
-    follow-up.
+    Confirming a new, empty cluster needs no follow-up.
     """
     if any(isinstance(step, _FOLLOW_UP_STEPS) for step in plan.steps):
         return True
     committed = [step.generation for step in plan.steps if isinstance(step, steps.Commit)]
-    return any(not g.confirmed or g.source is not generation.Source.NEW for g in committed)
+    return any(not g.confirmed for g in committed)
 
 
 def bootstrap_token(step: steps.Step) -> str:

@@ -102,6 +102,7 @@ LOCAL_RULES: tuple[Rule, ...] = (
     local_member.stop_without_data,
     local_member.set_aside_old_data,
     restore.open_to_clients,
+    restore.end_hold,
     direct_switch.switch_empty_unit,
     restore.prepare,
     restore.report_unusable_data,
@@ -112,6 +113,7 @@ LOCAL_RULES: tuple[Rule, ...] = (
     local_member.start_generation,
     local_member.start,
     restore.discard_prepared,
+    bootstrap.prefetch_backup,
 )
 # The Juju leader's changes to etcd's membership.
 MEMBERSHIP_RULES: tuple[Rule, ...] = (
@@ -176,7 +178,8 @@ def _schedule_poll(view: View, state: State) -> Steps:
         # The lock holder triggers an event when it has restarted.
         return (steps.ScheduleReconcile(SLOW),)
     seconds = SLOW if preparing or state in _SLOW_POLL_STATES else QUICK
-    return (steps.ScheduleReconcile(seconds, rollout.settles_in(view)),)
+    deadlines = (rollout.settles_in, restore.hold_time_left, bootstrap.loss_wait_left)
+    return (steps.ScheduleReconcile(seconds, min(left(view) for left in deadlines)),)
 
 
 def only_awaits_new_units(view: View) -> bool:

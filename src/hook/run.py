@@ -12,6 +12,7 @@ import ops
 
 import errors
 from backup import keeper_files
+from cluster import loop
 from cluster.status import messages
 from etcd.datadir.root import DataRoot
 from etcd.release import install
@@ -133,6 +134,9 @@ def run(
         executor = Executor(node, EtcdConfigurator(node), backups, keyring)
         reconciler = Reconciler(node, Observer(node, backups), executor, charm.unit)
         plan = reconciler.reconcile(leader=leader, recover=recover)
+    if loop.commits_restore(plan) and state.seen is not None and state.seen[0].held:
+        # Clients get in only after this hook has ended. The next one follows and does the rest.
+        return unit_status.choose_status(plan, certs, None, node.settings.notice)
     if node.settings is not settings:  # A failed restart has reverted the options.
         backups = charm.build_backups(node)
 

@@ -436,6 +436,7 @@ BUGS: dict[str, tuple[Callable[[], Any], Any]] = {
         lambda: _without(restore.open_to_clients, _open_early),
         planner.plan,
     ),
+    "never ends a hold": (lambda: _without(restore.end_hold), planner.plan),
     "never lets clients in": (lambda: _without(restore.open_to_clients), planner.plan),
     "restarts without the lock": (
         lambda: _without_recheck(_patch(queries.holds_lock, _always)),

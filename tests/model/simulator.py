@@ -253,6 +253,9 @@ class Machine:
     believes: frozenset[str] = frozenset()  # the CAs that its etcd loaded at start-up
     shows: frozenset[str] = frozenset()  # the CAs that signed its certificates
     authorities: dict[str, Authority] = _new(dict)  # the CA records that those come from
+    hold: bool = False  # closed data starts on hold
+    held: bool = False  # its etcd last started on hold, and was not released
+    prefetched: str = ""  # the lost generation for which it has downloaded a backup
 
     def may_begin(self, record: Generation) -> bool:
         """Return whether the record still lets this machine start its prepared data."""
@@ -504,6 +507,7 @@ class World:
         machine.believes = machine.trusts
         self.check_trust()
         data = machine.current
+        machine.held = machine.hold and data is not None and data.closed
         if data is None or machine.broken == "corrupt":
             machine.running, machine.failed = False, True
             return
@@ -701,7 +705,18 @@ class World:
             rotations(hook.authorities) if self.rotated else (),
             (),
             OVERLAP,
+            leads and self.founders_started(machine, generation),
+            generation is not None and machine.prefetched == generation.token,
         )
+
+    def founders_started(self, machine: Machine, generation: Generation | None) -> bool:
+        """Return whether the peer ports show that all founders run and have had a quorum."""
+        if generation is None or not generation.closed:
+            return False
+        near = self.peers(machine, generation.token)
+        urls = {m.url for m in near if m.serves == generation.number}
+        complete = all(founder.peer_url in urls for founder in generation.founders)
+        return complete and self.quorum_of(near, generation.token) is not None
 
     def tell(
         self,
@@ -792,11 +807,13 @@ class World:
         if generation is None:
             return [], None
         near, closed = self.peers(machine, generation.token), generation.closed
-        told = [m for m in near if m.current and m.current.closed == closed]
+        told = [m for m in near if m.current and m.current.closed == closed and not m.held]
         return told, self.quorum_of(near, generation.token) if told else None
 
     def client(self, machine: Machine, generation: Generation | None) -> Etcd:
         """Return what a hook sees of etcd, including hung members and its keeper's report."""
+        if machine.running and machine.held:
+            return Etcd(RUNNING, stale=machine.stale, held=True)
         etcd = self.status(machine, generation)
         if not self.member_faults:
             return etcd
@@ -1203,6 +1220,12 @@ class World:
         if old in self.lowered and g.token not in self.recorded:  # a snapshot carries it
             self.lowered[g.token] = self.lowered[old]
 
+    def do_Prefetch(self, machine: Machine, hook: Hook, step: steps.Prefetch) -> None:
+        machine.prefetched = hook.generation.token
+
+    def do_StageStart(self, machine: Machine, hook: Hook, step: steps.StageStart) -> None:
+        """Change nothing that the cluster can notice."""
+
     def do_Discard(self, machine: Machine, hook: Hook, step: steps.Discard) -> None:
         g = self.generation
         wanted = g and g.token == step.token and g.founder(machine.name) and not g.confirmed
@@ -1227,7 +1250,7 @@ class World:
             raise Refused("adoption over data")
         if step.token not in machine.prepared:
             raise Refused("not prepared")
-        machine.current = machine.prepared.pop(step.token)
+        machine.current, machine.hold = machine.prepared.pop(step.token), True
 
     def do_PutBack(self, machine: Machine, hook: Hook, step: steps.PutBack) -> None:
         if machine.current is not None:
@@ -1376,6 +1399,7 @@ class World:
         self.check_joiner(machine, hook)
         machine.current = Data(token, record.id, 0, best.members, 0)
         machine.current.closed, machine.current.base = step.generation.closed, best.base
+        machine.hold = False
         machine.current.name = generation.member_name(machine.name)
         machine.last_started = max(machine.last_started, step.generation.number)
         machine.serves = step.generation.number
@@ -1517,8 +1541,12 @@ class World:
             raise Refused("no data to open")
         if machine.current.token != g.token:
             raise Violation("opened data of another generation")
-        machine.current.closed = False
+        machine.current.closed = machine.hold = machine.held = False
         self.opened.add(g.token)
+
+    def do_EndHold(self, machine: Machine, hook: Hook, step: steps.EndHold) -> None:
+        machine.hold = False
+        self.run(machine)
 
     def do_Compare(self, machine: Machine, hook: Hook, step: steps.Compare) -> None:
         token, best, present = self.change(machine)

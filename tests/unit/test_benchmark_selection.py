@@ -19,9 +19,17 @@ def test_names_and_letters_select_each_benchmark_once(cli):
     assert [each.name for each in selected] == ["restore", "add-unit"]
 
 
-def test_released_letters_select_every_benchmark(cli):
-    assert cli.select("abcdefghijklmnopqr") == [each for each in cli.BENCHMARKS if each.letters]
+def test_released_letters_and_names_still_select(cli):
+    names = (
+        "deploy update-status restore add-unit write-gaps hook-count backup restore-s3 total-loss "
+        "minijuju point-in-time rotate-ca upgrade archive archive-light archive-single"
+    )
+    assert cli.select("abcdefghijklmnopqr") == cli.select(names.split())
+
+
+def test_no_name_selects_every_benchmark(cli):
     assert cli.select([]) == list(cli.BENCHMARKS)
+    assert len({each.name for each in cli.BENCHMARKS}) == len(cli.BENCHMARKS)
 
 
 def test_unknown_name_runs_nothing(cli, capsys):

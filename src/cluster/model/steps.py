@@ -66,6 +66,19 @@ class Prepare(Step):
 
 
 @dataclasses.dataclass(frozen=True)
+class Prefetch(Step):
+    """Download the backup that a recovery from total loss would use. A failure is ignored."""
+
+
+@dataclasses.dataclass(frozen=True)
+class StageStart(Step):
+    """Prepare configuration and certificate for the next start, while the old etcd still serves.
+
+    A failure is ignored, because it must not keep the old etcd running.
+    """
+
+
+@dataclasses.dataclass(frozen=True)
 class Discard(Step):
     """Delete `prepared/<token>/` of a withdrawn proposal."""
 
@@ -78,7 +91,7 @@ class Stop(Step):
 
     Attributes:
         last: no other member can take over, because the cluster is shutting down or has lost
-            quorum. etcd is then killed after a second, as it may never finish a graceful stop.
+            quorum. etcd is then killed after a moment, as it may never finish a graceful stop.
     """
 
     last: bool = False
@@ -93,7 +106,7 @@ class SetAside(Step):
 
 @dataclasses.dataclass(frozen=True)
 class Adopt(Step):
-    """Rename `prepared/<token>/` to `current/`, which must not exist."""
+    """Rename `prepared/<token>/` to `current/`, which must not exist. It will start on hold."""
 
     starts_data: ClassVar[bool] = True
     token: str
@@ -211,7 +224,12 @@ class YieldLeadership(Step):
 
 @dataclasses.dataclass(frozen=True)
 class Open(Step):
-    """Let clients reach this unit's restored data: restart etcd to trust the client CAs."""
+    """Let clients reach this unit's restored data. This restarts etcd unless it is on hold."""
+
+
+@dataclasses.dataclass(frozen=True)
+class EndHold(Step):
+    """Restart an etcd that is on hold so that the units can reach it, but still no client can."""
 
 
 @dataclasses.dataclass(frozen=True)

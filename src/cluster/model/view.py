@@ -284,7 +284,7 @@ class Disk:
         member: the member name in the stamp. It is another unit's name if that unit's storage was
             attached here.
         fenced: the newer generation that stopped etcd on `current/`.
-        closed: client access to `current/` is blocked until `Open`. Only the units can connect.
+        closed: client access to `current/` is blocked until `Open`.
         wal_damaged: `broken` is due to the write-ahead log, so the database file may be intact.
     """
 
@@ -319,6 +319,8 @@ class Etcd:
         installed: the etcd version installed on this unit, "" if unknown.
         fault: what the keeper reports about the local member.
         disputed: the members' revisions differ, and no majority agrees.
+        held: the local etcd is on hold: it rejects every client, including the charm. Only
+            `service` and `stale` are observed then.
     """
 
     service: Service = Service.ABSENT
@@ -333,6 +335,7 @@ class Etcd:
     installed: str = ""
     fault: Fault = Fault.NONE
     disputed: bool = False
+    held: bool = False
 
 
 @dataclasses.dataclass(frozen=True)
@@ -429,6 +432,9 @@ class View:
         rotations: the CA rotations in progress.
         expiring_cas: domains whose CA is due for rotation. Only the Juju leader checks this.
         overlap: how long clients have to start trusting a new CA.
+        founders_started: every founder of the unconfirmed generation runs and has been part of a
+            quorum, according to its peer port. Only the Juju leader checks this.
+        prefetched: this unit has executed `Prefetch` for the committed generation.
         balanced: a load balancer is related.
     """
 
@@ -457,6 +463,8 @@ class View:
     rotations: tuple[Rotation, ...] = ()
     expiring_cas: tuple[str, ...] = ()
     overlap: Overlap = dataclasses.field(default_factory=Overlap)
+    founders_started: bool = False
+    prefetched: bool = False
     balanced: bool = False
 
     def unit(self, name: str) -> Unit | None:

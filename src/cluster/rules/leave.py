@@ -26,7 +26,7 @@ def leave(view: View) -> Steps | None:
     stop: Steps = (steps.Stop(last=True),) if view.etcd.service is Service.RUNNING else ()
     if not queries.alive_units(view):
         return stop
-    if opened := restore.open_to_clients(view):
+    if opened := restore.open_to_clients(view) or restore.end_hold(view):
         return opened
     if view.etcd.members is None:
         if not queries.is_data_needed(view) or _recovery_can_spare(view):

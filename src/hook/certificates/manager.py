@@ -135,6 +135,7 @@ class Keyring:
         self._peers = cluster
         self._relation = relation
         self._token = token
+        self._staged: dict[tuple[str, ...], tuple[bytes, bytes, bytes]] = {}
         self._trust_clients = trust_clients
         self._extra_sans = tuple(extra_sans)
         self._migration = CaMigration(cluster, overlap, applications=applications)
@@ -181,6 +182,14 @@ class Keyring:
             files.write(self._checked, json.dumps(recorded))
         return trust
 
+    def stage_generation(self) -> None:
+        """Sign the certificate for `announce_generation` in advance, without installing it.
+
+        It must not be installed yet, because the old etcd would present it.
+        """
+        if record := self._peers.generation():
+            self._sign_generation((GenerationId.of(record.number, record.token).uri,))
+
     def announce_generation(self) -> None:
         """Put the committed generation into the peer certificate. Call this before starting etcd.
 
@@ -189,11 +198,20 @@ class Keyring:
         facts, uris = self._disk.load("peer"), self._generation_uris()
         if facts is None or uris is None or facts.uris == uris:
             return
-        authorities = self._peers.authorities()
-        if authorities is not None:
-            signer = authorities.peer
-            self._sign("peer", signer, self._member, facts.sans, signer.ca, uris)
+        if signed := self._sign_generation(uris):
+            self._disk.publish("peer", *signed)
             self._publish_serials()
+
+    def _sign_generation(self, uris: tuple[str, ...]) -> tuple[bytes, bytes, bytes] | None:
+        """Return a peer certificate with these URIs, its key and its CA. Sign it once per hook."""
+        if uris not in self._staged:
+            facts, authorities = self._disk.load("peer"), self._peers.authorities()
+            if facts is None or authorities is None:
+                return None
+            signer = authorities.peer
+            pair = signer.sign(self._member, facts.sans, Usage.BOTH, uris=uris)
+            self._staged[uris] = (signer.with_links(pair.cert), pair.key, signer.ca)
+        return self._staged[uris]
 
     def update_crl(self) -> CertificateStatus:
         """Write the CRL from the leader's list of revoked serial numbers.

@@ -18,9 +18,9 @@ from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.release import downgrade
 from etcd.server import config as etcd_config
-from etcd.server import service
+from etcd.server import hold, service
 from etcd.server.config import InitialClusterState
-from hook.backups import archive_tail, restore
+from hook.backups import archive_tail, founders, prefetch, restore
 from hook.context import config_rollout
 from hook.lifecycle import release_transfer, upgrade
 from hook.reconcile import hung_restarts, join_progress, observe
@@ -38,6 +38,7 @@ log = logging.getLogger(__name__)
 PROMOTE_INTERVAL = 0.05  # seconds between attempts to promote a learner
 DOWNGRADE_WAIT = 60.0  # seconds that a hook waits for etcd to downgrade its storage version
 YIELD_WAIT = 2.0  # seconds that a stalled raft leader gets to transfer leadership
+FOUNDERS_WAIT = 5.0  # seconds that the Juju leader waits for the other restored members
 START_WAIT = 20  # seconds that a hook waits for a started etcd to become a member
 
 
@@ -105,6 +106,19 @@ class Executor:
         self._node.root.finish_prepare(proposal.token)
 
     @do.register
+    def _(self, step: steps.Prefetch) -> None:
+        prefetch.download(self._node, self._backups)
+
+    @do.register
+    def _(self, step: steps.StageStart) -> None:
+        try:
+            service.ensure_unit(self._node.root.path)
+            self._configurator.configure(compare=False)
+            self._keyring.stage_generation()
+        except (errors.Error, OSError) as error:
+            log.warning("Cannot prepare the next start in advance: %s", error)
+
+    @do.register
     def _(self, step: steps.Discard) -> None:
         self._node.root.discard_prepared(step.token)
 
@@ -123,6 +137,7 @@ class Executor:
         # Write the unit first, so that clients stay blocked even after a reboot here.
         service.ensure_unit(self._node.root.path)
         self._configurator.configure(compare=False)
+        hold.request()
         self._node.root.adopt_prepared(step.token)
 
     @do.register
@@ -163,6 +178,8 @@ class Executor:
         self._record_generation()
         if files.is_folder(self._node.root.current):
             service.stop()  # systemd keeps restarting an etcd that the cluster rejected.
+        hold.cancel_request()
+        prefetch.discard(self._node)
         stamp = Stamp(record.token, record.number, None, self._node.member)
         self._node.root.create_current(stamp, closed=record.closed)
         service.ensure_unit(self._node.root.path)
@@ -179,6 +196,8 @@ class Executor:
         service.ensure_unit(self._node.root.path)
         self._configure(compare=step.compare)
         service.start(wait=START_WAIT)
+        if self._node.state.leads and hold.is_active():  # Confirm in this hook if possible.
+            founders.all_started(self._node, FOUNDERS_WAIT)
 
     def _configure(self, *, compare: bool = True) -> None:
         """Write the configuration. If that fails, let etcd start with the existing file."""
@@ -352,8 +371,16 @@ class Executor:
 
     @do.register
     def _(self, step: steps.Open) -> None:
-        self._configurator.configure(compare=False)
+        if not hold.is_active():
+            self._configurator.configure(compare=False)
         service.open_to_clients(self._node.root, START_WAIT)
+
+    @do.register
+    def _(self, step: steps.EndHold) -> None:
+        self._configure(compare=False)
+        service.stop(last=True)
+        hold.cancel_request()
+        service.start(wait=START_WAIT)
 
     @do.register
     def _(self, step: steps.Compare) -> None:

@@ -14,8 +14,8 @@ from cluster.model.view import Disk, Etcd, Fault, Service, View
 from cluster.rules import alarms
 from etcd.faults import fault_reports
 from etcd.offline import integrity
-from etcd.server import exit_reason, service
-from hook.backups import fencing
+from etcd.server import exit_reason, hold, service
+from hook.backups import fencing, founders, prefetch
 from hook.certificates import clock_skew, trust_state
 from hook.lifecycle import upgrade
 from hook.reconcile import load_balancer, publish
@@ -68,7 +68,8 @@ class Observer:
 
         units = node.peers.units()
         lost = disk.token is None and not any(unit.token for unit in units)
-        beside = _old_members_still_serving(node, etcd) if leader else ()
+        started = leader and _founders_started(node, disk)
+        beside = _old_members_still_serving(node, etcd, started) if leader else ()
         newest, held = (
             self._backups.find_recovery_source()
             if leader and lost and node.state.ready
@@ -100,11 +101,19 @@ class Observer:
             rotations=node.peers.rotations(),
             expiring_cas=trust_state.expiring_domains(node.certificates) if leader else (),
             overlap=node.peers.overlap(node.settings.authority_overlap),
+            founders_started=started,
+            prefetched=prefetch.was_attempted(node),
             balanced=load_balancer.is_balanced(node),
         )
 
 
-def _old_members_still_serving(node: Node, etcd: Etcd) -> tuple[str, ...]:
+def _founders_started(node: Node, disk: Disk) -> bool:
+    """Return `View.founders_started`. Ask no one while this unit has yet to start its own data."""
+    record = node.peers.generation()
+    return record is not None and record.token not in disk.prepared and founders.all_started(node)
+
+
+def _old_members_still_serving(node: Node, etcd: Etcd, started: bool) -> tuple[str, ...]:
     """Return the members of an earlier generation that are still serving.
 
     This is checked only while a restore or a recovery is unconfirmed.
@@ -113,7 +122,7 @@ def _old_members_still_serving(node: Node, etcd: Etcd) -> tuple[str, ...]:
     replacing = (generation.Source.BACKUP, generation.Source.SURVIVOR)
     if record is None or record.confirmed or record.source not in replacing:
         return ()
-    if etcd.members is None and record.source is not generation.Source.SURVIVOR:
+    if etcd.members is None and not started and record.source is not generation.Source.SURVIVOR:
         return ()  # Without quorum, the restore cannot be confirmed anyway.
 
     return fencing.old_members_still_serving(node)
@@ -146,6 +155,8 @@ def observe_etcd(node: EtcdAccess, *, ready: bool = True, moving: bool = False) 
     """
     if not ready or not node.endpoints():
         return _service_view(moving, service.state())
+    if hold.is_active():
+        return dataclasses.replace(_service_view(moving, service.state()), held=True)
     stall = fault_reports.current_stall()
     with node.client() as client:
         local = _local_status(client, node.local_url)

@@ -171,20 +171,21 @@ def test_failed_step_is_reported_and_retried(leaves: bool):
 
 
 @pytest.mark.parametrize(
-    ("source", "confirmed", "again"),
+    ("source", "confirmed", "delay"),
     [
-        (generation.Source.NEW, False, True),
-        (generation.Source.NEW, True, False),
-        (generation.Source.BACKUP, True, True),
+        (generation.Source.NEW, False, loop.RETRY_DELAY),
+        (generation.Source.NEW, True, None),
+        (generation.Source.BACKUP, False, 0.0),
+        (generation.Source.BACKUP, True, 0.0),
     ],
 )
-def test_leader_follows_up_on_own_record(source: generation.Source, confirmed: bool, again: bool):
+def test_leader_follows_up_on_own_record(source, confirmed, delay):
     record = Generation(1, "t", source, (), confirmed=confirmed)
     planned = Plan((steps.Commit(record), steps.Start()), plan.State.HEALTHY, "")
     machine = Machine([planned])
     machine.run(leader=True)
     assert machine.looks == 1, "nobody acts on a record that Juju has not stored"
-    assert machine.again == ([(loop.RETRY_DELAY, True)] if again else [])
+    assert machine.again == ([] if delay is None else [(delay, True)])
 
 
 def test_round_limit_schedules_another_hook():

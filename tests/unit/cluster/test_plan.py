@@ -609,7 +609,7 @@ class TestRestore:
 
     def test_commit_swaps_data_and_starts(self) -> None:
         v = self.committed(1, disk=Disk(token="one", prepared=("two",)))
-        assert do(v) == ["Stop", "SetAside"]
+        assert do(v) == ["StageStart", "Stop", "SetAside"]
         disk = Disk(prepared=("two",), kept=("one",))
         v = dataclasses.replace(v, disk=disk, etcd=silent(STOPPED))
         assert do(v) == ["Adopt", "Start"]
@@ -1148,7 +1148,7 @@ class TestQuorumLost:
         disk = dataclasses.replace(disk, prepared=("two",))
         assert do(dataclasses.replace(v, proposal=proposal, disk=disk)) == ["Commit"]
         v = dataclasses.replace(v, generation=proposal, disk=disk)
-        assert do(v) == ["Stop", "SetAside"]
+        assert do(v) == ["StageStart", "Stop", "SetAside"]
         v = dataclasses.replace(v, disk=Disk(prepared=("two",), kept=("old",)))
         assert do(v) == ["Adopt", "Start"]
 

@@ -19,7 +19,7 @@ from cluster.model.view import Service
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.server import config as etcd_config
-from etcd.server import config_check, exit_reason, service
+from etcd.server import config_check, exit_reason, hold, service
 from etcd.server.config import InitialClusterState
 from etcd.server.exit_reason import Failure, FailureKind
 from keeper import systemd_unit
@@ -97,6 +97,9 @@ def machine(tmp_path, monkeypatch):
     monkeypatch.setattr(service, "UNIT_FILE", tmp_path / "etcd.service")
     monkeypatch.setattr(service, "STARTED", tmp_path / "started")
     monkeypatch.setattr(service, "INSTALLED", tmp_path / "lib")
+    monkeypatch.setattr(etcd_config, "CRL", tmp_path / "revoked.crl")
+    for name in ("REQUEST", "CONFIG", "CRL_LINK"):
+        monkeypatch.setattr(hold, name, tmp_path / getattr(hold, name).name)
     return tmp_path
 
 
@@ -263,17 +266,14 @@ def test_start_resets_failure_count(machine):
 def test_last_stop_kills_slow_etcd(machine, monkeypatch, late):
     service.ensure_unit(machine)
     (machine / "systemctl.says").write_text("ActiveState=active\n")
-    if late:  # the stop finishes only after the kill
-        script = machine / "bin" / "systemctl"
-        wait = f"[ $1 != stop ] || grep -q ^kill {machine}/systemctl.calls || exec sleep 5"
-        script.write_text(script.read_text().replace("exit 0", f"{wait}\nexit 0"))
+    monkeypatch.setattr(systemd, "service_pids", lambda _: [4242] if late else [])
     (machine / "systemctl.calls").unlink()
-    monkeypatch.setattr(service, "KILL_GRACE_SECONDS", 0.3)
+    monkeypatch.setattr(service, "KILL_GRACE_SECONDS", 0.05)
     assert service.stop(last=True)
     calls = (machine / "systemctl.calls").read_text().splitlines()
     killed = ["kill --signal=KILL etcd.service"] if late else []
-    stop = "stop etcd.service"
-    assert calls[1:] == [stop, *killed, stop, "reset-failed etcd.service"]
+    begin, finish = "stop --no-block etcd.service", "stop etcd.service"
+    assert calls[1:] == [begin, *killed, finish, "reset-failed etcd.service"]
 
 
 def exec_start() -> str:
@@ -351,6 +351,56 @@ def test_blocked_member_trusts_only_peers(
     assert service.needs_restart(), "it still runs closed"
     assert started(machine) == str(etcd_config.CONFIG)
     assert not service.needs_restart()
+
+
+def held_root(machine) -> DataRoot:
+    """Return a data root whose unconfirmed data has started on hold."""
+    root = closed_root(machine)
+    etcd_config.CRL.touch()
+    etcd_config.ensure_config(dataclasses.replace(CONFIG, revoked=etcd_config.CRL))
+    hold.request()
+    assert started(machine) == str(hold.CONFIG)
+    return root
+
+
+def test_hold_is_released_without_restart(machine):
+    root = held_root(machine)
+    usual = yaml.safe_load(etcd_config.CONFIG.read_text())
+    held = {**usual, "ClientTLSInfo": {"CRLFile": str(hold.CRL_LINK)}}
+    assert yaml.safe_load(hold.CONFIG.read_text()) == held
+    assert hold.is_active() and not hold.CRL_LINK.exists() and not service.needs_restart()
+    (machine / "systemctl.calls").unlink()
+    assert service.open_to_clients(root)
+    assert not (machine / "systemctl.calls").exists()
+    assert hold.CRL_LINK.resolve() == etcd_config.CRL
+    assert not hold.is_active() and not service.blocks_clients() and not service.needs_restart()
+    assert started(machine) == str(etcd_config.CONFIG) and not hold.is_active()
+
+
+def test_hold_ignores_link_of_earlier_start(machine):
+    held_root(machine)
+    hold.release()
+    assert started(machine) == str(hold.CONFIG) and hold.is_active()
+
+
+def test_reboot_during_hold_stays_blocked(machine):
+    held_root(machine)
+    hold.REQUEST.unlink()
+    assert started(machine) == str(etcd_config.CLOSED_CONFIG) and not hold.is_active()
+
+
+def test_hold_needs_a_crl(machine):
+    closed_root(machine)
+    hold.request()
+    assert started(machine) == str(etcd_config.CLOSED_CONFIG)
+
+
+def test_unwritable_hold_prevents_start(machine, monkeypatch):
+    root = held_root(machine)
+    monkeypatch.setattr(hold, "CONFIG", machine / "missing" / "held.conf.yaml")
+    service.ensure_unit(root.path)
+    with pytest.raises(subprocess.CalledProcessError):
+        started(machine)
 
 
 @pytest.mark.parametrize("ran", [True, False])

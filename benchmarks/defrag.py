@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 from cluster_under_test import eventually
 
 import errors
-from benchmarks import bench
-from benchmarks.bench import MIB, Figure, say
+from benchmarks.support import deployment, writers
+from benchmarks.support.figures import MIB, Benchmark, Figure, log, stopwatch
 from etcd.client.api import Client
 
 if TYPE_CHECKING:
@@ -46,7 +46,7 @@ class RetryingClient(threading.Thread):
     def run(self) -> None:
         """Send requests until `stop` is called. They start at each endpoint in turn."""
         for number, endpoint in enumerate(itertools.cycle(self._online.endpoints)):
-            if self._ended.wait(1 / bench.RATE):
+            if self._ended.wait(1 / writers.GAP_RATE):
                 return
             self._online.transport.preferred = endpoint
             began = time.monotonic()
@@ -67,34 +67,36 @@ class RetryingClient(threading.Thread):
 
 def measure() -> Iterator[Figure]:
     """Count the failed requests while the charm defragments every member."""
-    with bench.deployed(UNITS) as cluster, tempfile.TemporaryDirectory() as folder:
-        tls = bench.tls(next(cluster.credentials(pathlib.Path(folder)).rglob("ca.crt")).parent)
+    with deployment.deploy(UNITS) as cluster, tempfile.TemporaryDirectory() as folder:
+        tls = deployment.client_certificate(cluster, pathlib.Path(folder))
         urls = cluster.endpoints()
         with Client(urls, tls, timeout=120) as online, Client(urls, tls, DEADLINE) as retrying:
             _fragment(online)
             leader, client = online.leader(), RetryingClient(retrying)
             client.start()
-            say("lowering the threshold, which starts the defragmentation")
-            with bench.stopwatch() as seconds:
+            log("lowering the threshold, which starts the defragmentation")
+            with stopwatch() as seconds:
                 cluster.juju.config(cluster.app, {"auto-defrag-free-percent": 10})
                 try:
                     eventually(lambda: _is_defragmented(online), timeout=_TIMEOUT)
                 finally:
                     client.stop()
                     logs = cluster.everywhere("journalctl -u etcd-keeper -n 20 -o cat")
-                    say("\n".join(f"{unit}:\n{log}" for unit, log in logs.items()))
+                    log("\n".join(f"{unit}:\n{text}" for unit, text in logs.items()))
                 took = seconds()
-            say(f"raft leadership {'stayed' if online.leader() == leader else 'moved'}")
+            log(f"raft leadership {'stayed' if online.leader() == leader else 'moved'}")
     for failure in client.failures:
-        say(failure)
-    name = "automatic defragmentation at 1 GiB"
-    yield Figure(f"{name}, failed", len(client.failures), len(client.seconds), 0, "requests")
+        log(failure)
+    name = "Automatic defragmentation at 1 GiB"
+    yield Figure(
+        f"{name}, failed", len(client.failures), len(client.seconds), 0, "requests", "all requests"
+    )
     yield Figure(f"{name}, slowest request", max(client.seconds))
     yield Figure(f"{name}, all members", took)
 
 
 def _fragment(online: Client) -> None:
-    say("filling the database")
+    log("filling the database")
     value = b"v" * MIB
     for number in range(LIVE // MIB):
         online.put(f"fill/{number}", value)
@@ -107,3 +109,6 @@ def _is_defragmented(online: Client) -> bool:
     time.sleep(2)
     probes = online.statuses(timeout=2)
     return all(probe.status and probe.status.db_size < LIVE + UNUSED // 2 for probe in probes)
+
+
+BENCHMARKS = (Benchmark("defrag", "failed requests in a defragmentation", measure),)
