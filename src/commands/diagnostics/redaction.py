@@ -37,7 +37,7 @@ _PRIVATE_KEY = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(-----END [A-Z 
 _URL_PASSWORD = re.compile(r"(?<=://)[^\s/@]+(?=@)")
 _URL_QUERY = re.compile(r"(https?://[^\s?\"']{1,2000}\?)[^\s\"']+")
 _INLINE_OPTIONS = re.compile(r",[a-z0-9_]+=.*")  # of an rclone path, as in `:s3,key=...:bucket`
-_FULL_DATABASE = re.compile(r"(Database is full).*")  # that status names prefixes
+_FULL_DATABASE = re.compile(r"(Database is full): .*")  # that status names prefixes
 _QUOTED = re.compile(r""""(?:[^"\\\n]|\\.)*"?|(?<!\w)b?'(?:[^'\\\n]|\\.)*'?""")
 _SOURCE_LINE = re.compile(r'File "/[\w./-]+\.py", line \d+, in [\w<>]+$')
 _HARMLESS = re.compile(r"|https://[\w.:\[\]-]+|[a-z-]*etcd[a-z-]*[-/]\d+|[a-z-]+-relation-[a-z]+")

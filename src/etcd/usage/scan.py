@@ -16,13 +16,11 @@ import errors
 import progress
 from etcd.storage import bbolt, bbolt_live
 from etcd.usage import tally
-from etcd.usage.tally import PrefixUsage, Tally
+from etcd.usage.tally import Tally
 
 if TYPE_CHECKING:
     import pathlib
     from collections.abc import Generator, Iterable, Iterator
-
-_MAX_PARTS = 3  # slash-separated parts in a prefix that `largest_prefixes` names
 
 
 @dataclasses.dataclass(frozen=True)
@@ -115,31 +113,3 @@ def _with_progress(
         done += len(row.value)
         phase.update(done)
         yield row
-
-
-def largest_prefixes(data_dir: pathlib.Path, top: int = 3) -> list[PrefixUsage]:
-    """Return the prefixes that take the most space, largest first, for a short message.
-
-    The depth is chosen for each prefix. `/registry/` is replaced by its largest parts if they make
-    up most of it, but `/sessions/` stays as it is if it consists of many small parts.
-
-    This reads the whole database. Errors are as for `scan`.
-    """
-    with scan(data_dir) as found:
-        largest = found.tally.by_prefix(b"", 1, top)
-        for _ in range(_MAX_PARTS - 1):
-            parts = [part for each in largest for part in _split(found.tally, each, top)]
-            largest = sorted(parts, key=lambda each: -each.stored_bytes)[:top]
-        return largest
-
-
-def _split(sizes: Tally, group: PrefixUsage, top: int) -> list[PrefixUsage]:
-    """Return the largest parts of a group if they make up most of it, and otherwise the group."""
-    if not group.prefix.lstrip(b"/").endswith(b"/"):
-        return [group]
-    parts = [
-        each
-        for each in sizes.by_prefix(group.prefix, 1, top)
-        if each.prefix.endswith(b"/") and each.prefix != group.prefix
-    ]
-    return parts if 2 * sum(each.stored_bytes for each in parts) > group.stored_bytes else [group]

@@ -18,7 +18,7 @@ from etcd import protowire
 from etcd.changelog import events
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Iterable, Iterator
+    from collections.abc import Callable, Generator, Iterable, Iterator
 
     from etcd.client.responses import KeyValue
     from etcd.storage.bbolt_live import Row
@@ -142,21 +142,18 @@ class Tally:
 
     def total(self, prefix: bytes = b"") -> PrefixUsage:
         """Return the sums over all keys with a prefix."""
-        self._database.create_function("group_of", 1, lambda _: prefix)
-        return next(iter(self._query(prefix, "size", 1)), PrefixUsage(prefix))
+        return next(iter(self._query(prefix, lambda _: prefix, "size", 1)), PrefixUsage(prefix))
 
     def by_prefix(
         self, prefix: bytes, depth: int, top: int, order: str = "size"
     ) -> list[PrefixUsage]:
         """Return the `top` groups below a prefix. See `group_of` and `ORDERS`."""
+        return self._query(prefix, lambda key: group_of(key, prefix, depth), order, top)
 
-        def group(key: bytes) -> bytes:
-            return group_of(key, prefix, depth)
-
+    def _query(
+        self, prefix: bytes, group: Callable[[bytes], bytes], order: str, top: int
+    ) -> list[PrefixUsage]:
         self._database.create_function("group_of", 1, group)
-        return self._query(prefix, order, top)
-
-    def _query(self, prefix: bytes, order: str, top: int) -> list[PrefixUsage]:
         query = _SUM_BY_PREFIX.format(order=ORDERS[order])
         found = self._database.execute(query, {"prefix": prefix, "top": top})
         return [PrefixUsage(*columns) for columns in found]

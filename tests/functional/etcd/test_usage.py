@@ -14,7 +14,7 @@ from cluster.model.view import Alarm
 from commands.diagnostics import usage
 from etcd.server import config as etcd_config
 from etcd.storage import bbolt, bbolt_live
-from etcd.usage import scan, trend
+from etcd.usage import largest, scan, trend
 from keeper import size_recorder
 from support import keeper_config
 
@@ -164,10 +164,10 @@ def test_largest_prefixes_choose_their_depth(cluster, member):
         client.put(f"/sessions/{number}/data", b"s" * 3000)
         client.put(f"blob-{number}", b"b" * 1000)
     client.put("/registry/pods/default/web", "p")
-    await_commit(cluster)
-    prefixes = scan.largest_prefixes(member.data_dir)
+    client.arm(Alarm(client.status().member_id, "NOSPACE"))
+    prefixes, total = largest.find(client)
     assert [each.label for each in prefixes] == ["/registry/events/", "/sessions/", "blob-"]
-    assert prefixes[0].live_bytes == pytest.approx(100_000, rel=0.02)
+    assert total == pytest.approx(180_000, rel=0.01)
 
 
 def test_recorded_sizes_give_a_trend(cluster, member, tmp_path):
