@@ -167,8 +167,8 @@ def _reserve_name(name: str, parent_fd: int) -> str:
 def _take_verified(client: Client, path: pathlib.Path, shown: pathlib.Path) -> SnapshotInfo:
     """Take and verify a snapshot at `path`. Errors and the result refer to it as `shown`."""
     with _display_name(shown, path), create.snapshot_lock(wait=600.0):
-        with progress.phase("Saving the snapshot", client.status().db_size) as phase:
-            taken = client.snapshot(path, progress=phase.update)
+        with progress.file_phase("Saving the snapshot", f"{path}.part", client.status().db_size):
+            taken = client.snapshot(path)
         info = snapshot.verify(path, sha256=taken.sha256)
     return dataclasses.replace(info, path=shown)
 
