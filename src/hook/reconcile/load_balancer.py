@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 import ops
 
-from cluster.analysis import routing
+from cluster.analysis import queries, routing
 from cluster.analysis.routing import Backend
 from etcd.admin import drain
 from hook.context import client_endpoints
@@ -94,8 +94,8 @@ class LoadBalancer:
         certificate = node.certificates.load("server") if hosts else None
         covered = hosts.intersection(certificate.sans if certificate else ())
         node.peers.set_extra(_COVERS, " ".join(sorted(covered)))
-        leaving = [node.member] if node.peers.dying and _leaving_since() is not None else []
-        node.peers.set_extra(_DRAINS, " ".join((*drain.collect_requests(), *leaving)))
+        own = [node.member] if self._wants_own_drain() else []
+        node.peers.set_extra(_DRAINS, " ".join(sorted({*drain.collect_requests(), *own})))
         if node.state.leads and node.peers.is_leader():
             # A departing unit loses relations that the application keeps.
             if not node.peers.dying:
@@ -138,6 +138,20 @@ class LoadBalancer:
         node.state.leads = node.peers.is_leader()
         self.update()
         return True
+
+    def _wants_own_drain(self) -> bool:
+        """Return whether this unit's member is about to leave, or runs but serves no reads.
+
+        The leader would see the second case for itself, but nothing else may trigger its hook: a
+        member that has lost its peers still responds to the other keepers.
+        """
+        node = self._node
+        if node.peers.dying and _leaving_since() is not None:
+            return True
+        if not (node.state.me.started and is_balanced(node)):
+            return False
+        members = node.state.members or ()
+        return not any(m.healthy and queries.is_member_of(m, node.state.me) for m in members)
 
     def _relation_urls(self) -> tuple[str, ...]:
         return self._relation.urls(self._node.settings.port)

@@ -171,6 +171,16 @@ def test_leader_answers_a_drain_request(start, tmp_path):
     assert (tmp_path / "load-balancer").read_text() == "etcd-2"
 
 
+def test_isolated_member_alerts_the_leader(start):
+    hook = start(state={"load-balancer": "true"})
+    hook.node.state.leads = False
+    isolated = (dataclasses.replace(MEMBERS[0], healthy=False), *MEMBERS[1:])
+    for members, drains in ((isolated, "etcd-0"), (MEMBERS, None), (None, "etcd-0")):
+        hook.node.state.seen = (Etcd(members=members), Disk())
+        hook.balancer.update()
+        assert hook.charm.peers.extras("etcd/0").get("drains") == drains
+
+
 @pytest.mark.parametrize(
     ("text", "urls"),
     [
