@@ -1,7 +1,7 @@
-"""Compare the cluster with an earlier point in time, and bring back deleted keys.
+"""Compare the cluster with an earlier point in time, for `diff-backup` and `undelete`.
 
-This implements `diff-backup` and `undelete`. A temporary etcd on loopback serves the earlier data.
-Both sides are read in key order, so memory use does not depend on the number of keys.
+A temporary etcd on loopback serves the earlier data. Both sides are read in key order, so memory
+use does not depend on the number of keys.
 """
 
 from __future__ import annotations
@@ -33,9 +33,6 @@ if TYPE_CHECKING:
     from typing import TextIO
 
 
-_MAX_NAMED = 20  # deleted keys to name in the result
-
-
 class Difference(NamedTuple):
     """A key that was added, changed or deleted.
 
@@ -55,24 +52,6 @@ class Difference(NamedTuple):
         if self.then is None:
             return "added"
         return "deleted" if self.now is None else "changed"
-
-
-@dataclasses.dataclass
-class Undeleted:
-    """The outcome of `undelete` for the keys that existed at the earlier time.
-
-    Attributes:
-        deleted: the number of deleted keys that are brought back.
-        newer: the number of keys that were written since, and are left unchanged.
-        leased: the number of deleted keys that had a lease. They are not brought back, because no
-            client would keep the lease alive.
-        first_keys: the first few keys that are brought back.
-    """
-
-    deleted: int = 0
-    newer: int = 0
-    leased: int = 0
-    first_keys: list[bytes] = dataclasses.field(default_factory=list[bytes])
 
 
 @dataclasses.dataclass
@@ -98,6 +77,14 @@ def read_target(
         errors.EtcdError: the temporary etcd did not start.
         RemoteError: the backup or a segment cannot be downloaded, or is damaged.
     """
+    with serve_target(backups, target) as client:
+        # Read at that revision, because leases expire in the temporary etcd too.
+        yield client.iter_prefix(prefix, target.way.revision)
+
+
+@contextlib.contextmanager
+def serve_target(backups: operations.Operations, target: RestoreTarget) -> Generator[Client]:
+    """Yield a client of a temporary etcd with a target's data. It raises as `read_target` does."""
     base, segments = target.way.base, archive.chain_digest(target.way.segments)
     place = (backups.folder, base.id, base.sha256, base.size)
     with create.work_directory(backups.workdir) as folder:
@@ -105,8 +92,7 @@ def read_target(
         remote, other = backups.remotes_for(target.found.listing, base.id)
         fetched = fetch.fetch(source, folder / "fetched", remote, other=other, keys=backups.keys)
         with verify.serve_snapshot(fetched.path, folder / "past") as client:
-            # Read at that revision, because leases expire in the temporary etcd too.
-            yield client.iter_prefix(prefix, target.way.revision)
+            yield client
 
 
 @contextlib.contextmanager
@@ -175,7 +161,7 @@ def summarise(found: Iterable[Difference], count: int, path: str = "") -> DiffSu
         BackupError: the file already exists or cannot be written.
     """
     result = DiffSummary(collections.Counter(), [])
-    with _create_private(path) as file:
+    with create_private(path) if path else contextlib.nullcontext() as file:
         for each in found:
             result.counts[each.change] += 1
             if len(result.first) < count:
@@ -192,11 +178,12 @@ def summarise(found: Iterable[Difference], count: int, path: str = "") -> DiffSu
 
 
 @contextlib.contextmanager
-def _create_private(path: str) -> Generator[TextIO | None]:
-    """Create a file that only root can read, because it will hold etcd's values."""
-    if not path:
-        yield None
-        return
+def create_private(path: str) -> Generator[TextIO]:
+    """Create a file that only root can read, because it will hold etcd's data.
+
+    Raises:
+        BackupError: the file already exists or cannot be written.
+    """
     target = pathlib.Path(path)
     try:
         if not target.is_absolute():
@@ -211,30 +198,3 @@ def _create_private(path: str) -> Generator[TextIO | None]:
 
 def _encode_value(found: responses.KeyValue | None) -> str | None:
     return base64.b64encode(found.value).decode() if found else None
-
-
-def undelete(found: Iterable[Difference], client: Client | None) -> Undeleted:
-    """Write back deleted keys. A key that exists again is never overwritten.
-
-    Args:
-        found: the differences.
-        client: a client of the cluster, or None to count without writing.
-
-    Raises:
-        errors.EtcdError: the cluster did not respond. Keys that were already written stay, and
-            running this again writes the rest.
-    """
-    result = Undeleted()
-    for each in found:
-        if each.then is None:
-            continue
-        if each.now is not None:
-            result.newer += 1
-        elif each.then.lease:
-            result.leased += 1
-        elif client and not client.create(each.key, each.then.value):
-            result.newer += 1  # a client created it meanwhile
-        else:
-            result.deleted += 1
-            result.first_keys += [each.key] if len(result.first_keys) < _MAX_NAMED else []
-    return result

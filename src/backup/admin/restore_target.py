@@ -77,9 +77,18 @@ def choose(
         errors.ArchiveError: a segment cannot be parsed.
         RemoteError: the remote cannot be read.
     """
+    return choose_at(backups, revision, parse_point(revision, time_text), cluster_name)
+
+
+def choose_at(
+    backups: operations.Operations, revision: int, at: float | None, cluster_name: str = ""
+) -> RestoreTarget:
+    """Return the restore target for the Unix time `at`, or for `revision` if `at` is None.
+
+    The other arguments and the exceptions are as for `choose`.
+    """
     with _as_backup_error():
-        at = _parse_time(revision, time_text)
-        with _open_records(backups, cluster_name) as records:
+        with open_history(backups, cluster_name) as records:
             point = RecoveryPoint(revision) if at is None else records.point_at(at)
             records.drop_if_damaged(point)
         found = records.points
@@ -99,6 +108,20 @@ def choose(
     )
 
 
+def point_at(backups: operations.Operations, at: float) -> RecoveryPoint:
+    """Return the newest revision at a Unix time, even if the archive cannot rebuild it.
+
+    The exceptions are as for `choose`.
+    """
+    with _as_backup_error(), open_history(backups) as records:
+        try:
+            return records.point_at(at)
+        except RecoveryPointError:
+            if found := records.point_in_gap(at):
+                return found
+            raise
+
+
 def preview(
     backups: operations.Operations,
     revision: int,
@@ -110,11 +133,10 @@ def preview(
 
     The other arguments and the exceptions are as for `choose`.
     """
-    with _as_backup_error():
-        at = _parse_time(revision, time_text)
-        with _open_records(backups, cluster_name) as records:
-            point = RecoveryPoint(revision) if at is None else records.point_at(at)
-            return point.revision, records.changes_around(point, count)
+    at = parse_point(revision, time_text)
+    with _as_backup_error(), open_history(backups, cluster_name) as records:
+        point = RecoveryPoint(revision) if at is None else records.point_at(at)
+        return point.revision, records.changes_around(point, count)
 
 
 def history(
@@ -127,7 +149,7 @@ def history(
     """
     with _as_backup_error():
         at = pitr_history.parse_time(since, time.time())
-        with _open_records(backups, cluster_name) as records:
+        with open_history(backups, cluster_name) as records:
             return records.recent_changes(prefix.encode(), at, count)
 
 
@@ -139,15 +161,23 @@ def _as_backup_error() -> Generator[None]:
         raise operations.BackupError(f"{problem}. Nothing was changed") from problem
 
 
-def _parse_time(revision: int, time_text: str) -> float | None:
-    """Return the requested time in seconds since the epoch, or None if a revision is requested."""
-    if bool(revision) == bool(time_text):
-        raise RecoveryPointError("give either a time or a revision")
-    return pitr_history.parse_time(time_text, time.time()) if time_text else None
+def parse_point(revision: int, time_text: str) -> float | None:
+    """Return the requested time in seconds since the epoch, or None if a revision is requested.
+
+    Raises:
+        BackupError: the time is invalid, or not exactly one of the two is given.
+    """
+    with _as_backup_error():
+        if bool(revision) == bool(time_text):
+            raise RecoveryPointError("give either a time or a revision")
+        return pitr_history.parse_time(time_text, time.time()) if time_text else None
 
 
 @contextlib.contextmanager
-def _open_records(backups: operations.Operations, cluster_name: str) -> Generator[HistoryReader]:
+def open_history(
+    backups: operations.Operations, cluster_name: str = ""
+) -> Generator[HistoryReader]:
+    """Yield a reader of the archive of this cluster, or of `cluster_name`."""
     found, place = backups.recovery_points(cluster_name), backups.archive(cluster_name)
     with create.work_directory(backups.workdir) as folder:
         yield HistoryReader(found, place, folder)

@@ -5,11 +5,13 @@ from __future__ import annotations
 import collections
 import dataclasses
 import itertools
+import math
 from typing import TYPE_CHECKING
 
 from backup.catalog import manifest
 from backup.pitr import archive
 from backup.pitr.recovery_points import RecoveryPointError, RecoveryPoints
+from etcd import protowire
 from etcd.changelog import segment
 from values import times
 from values.invalid import InvalidValueError, quote
@@ -20,6 +22,8 @@ if TYPE_CHECKING:
 
 
 _AT_ONCE = 50  # segments downloaded at a time
+_MAX_UNCERTAINTY = 120.0  # seconds between the two readings around a time in a gap
+_VALUE = 5  # field of mvccpb.KeyValue
 
 
 @dataclasses.dataclass(frozen=True)
@@ -52,6 +56,19 @@ class Change:
     at: float
     deleted: bool
     key: bytes
+
+
+@dataclasses.dataclass(frozen=True)
+class KeyHistory:
+    """The changes to one key in one segment.
+
+    Attributes:
+        ended: the Unix time at which the segment ended.
+        versions: each change's revision and value, newest first. A delete has the value None.
+    """
+
+    ended: float
+    versions: list[tuple[int, bytes | None]]
 
 
 def parse_time(text: str, now: float) -> float:
@@ -112,6 +129,29 @@ class HistoryReader:
         until = min((look.asked / 1e9 for look in looks if look.asked >= then), default=held.ended)
         return RecoveryPoint(revision, held.cluster_id, max(until - since, 0.0))
 
+    def point_in_gap(self, time: float) -> RecoveryPoint | None:
+        """Return the last revision that the archiver polled before a Unix time in a gap, if any.
+
+        An archiver that skips revisions puts its polls into the first segment after the gap. The
+        archive cannot rebuild such a revision, but the cluster may still have it.
+        """
+        following = min(
+            (s for s in self.points.segments if s.began > time),
+            key=lambda s: s.began,
+            default=None,
+        )
+        if following is None:
+            return None
+        (path,) = self._place.download([following], self._folder)
+        with path.open("rb") as file:
+            readings = segment.read_header(file).moments
+        for before, after in itertools.pairwise(readings):
+            if before.answered <= time * 1e9 < after.answered:
+                uncertainty = (after.answered - before.asked) / 1e9
+                if uncertainty <= _MAX_UNCERTAINTY:
+                    return RecoveryPoint(before.revision, following.cluster_id, uncertainty)
+        return None
+
     def drop_if_damaged(self, moment: RecoveryPoint) -> None:
         """Drop the segment that holds a recovery point from `found` if it is damaged.
 
@@ -162,6 +202,23 @@ class HistoryReader:
             if change.key.startswith(prefix) and change.at >= since
         )
         return tuple(collections.deque(changes, maxlen=count))
+
+    def iter_key_history(self, key: bytes, since: float) -> Iterator[KeyHistory]:
+        """Yield a key's history in the newest timeline, backwards to the Unix time `since`."""
+        own = next(reversed(self.points.timelines.values()), list[archive.Segment]())
+        left = (s for s in reversed(own) if s.ended >= since and s.first <= s.last)
+        oldest = math.inf  # the first revision read so far; segments may overlap
+        while some := list(itertools.islice(left, _AT_ONCE)):
+            for each, path in zip(some, self._place.download(some, self._folder), strict=True):
+                versions = [
+                    (c.revision, None if c.deleted else protowire.get_bytes(c.row, _VALUE))
+                    for record in segment.read(path)
+                    for c in record.changes
+                    if c.key == key and c.revision < oldest
+                ]
+                path.unlink()
+                oldest = each.first
+                yield KeyHistory(each.ended, versions[::-1])
 
     def _holding(self, moment: RecoveryPoint) -> tuple[archive.Segment, ...]:
         """Return the segment that holds a recovery point, or () if the archive lacks it."""

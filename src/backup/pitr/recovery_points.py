@@ -370,7 +370,7 @@ class RecoveryPoints:
         if not self.windows:
             return "there are no recovery points"
         first, last = self.windows[0], self.windows[-1]
-        count = len(self.windows) - 1
+        count = len(self.gaps)
         gaps = {0: "no gap", 1: "1 gap"}.get(count, f"{count} gaps")
         began = manifest.format_time(
             math.ceil(first.began)
@@ -382,8 +382,20 @@ class RecoveryPoints:
 
     @property
     def gaps(self) -> tuple[str, ...]:
-        """A description of each gap between two windows."""
-        return tuple(map(_describe_gap, self.windows, self.windows[1:]))
+        """A description of each gap between two windows, and of a gap after the last window."""
+        gaps = tuple(map(_describe_gap, self.windows, self.windows[1:]))
+        if not self.windows:
+            return gaps
+        last = self.windows[-1]
+        later = (s for s in self.timelines.get(last.cluster_id, ()) if s.first > last.last + 1)
+        if (resumed := next(later, None)) is None:
+            return gaps
+        return (
+            *gaps,
+            f"gap: revisions {last.last + 1} to {resumed.first - 1}, "
+            f"{manifest.format_time(last.ended)} to {manifest.format_time(resumed.began)}: later "
+            "revisions can be restored after the next backup",
+        )
 
     def trusted_backups(self, cluster_id: int) -> list[Manifest]:
         """Return a cluster's backups that this application signed, or all if it signed none."""

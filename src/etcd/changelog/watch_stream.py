@@ -36,6 +36,7 @@ if TYPE_CHECKING:
 
 _PROBE_INTERVAL = 1.0  # seconds between two progress requests
 _TIMEOUT = 10.0  # seconds without a response after which the watch fails
+_CATCH_UP_TIMEOUT = 60.0  # the same while the member collects earlier revisions, perhaps huge ones
 _WINDOW = 16 << 20  # bytes that the member may send ahead; the kernel buffers what it can
 _BATCH_SIZE = 256 << 10  # bytes read from the socket in one batch
 _MAX_RECORD = 16 << 10  # maximum bytes of a TLS record, and so of one read
@@ -68,6 +69,8 @@ class WatchStream:
 
     Attributes:
         waited: seconds spent waiting for the last response, 0 if it had already arrived.
+        catching_up: set by the caller while the member owes it earlier revisions. The member may
+            be silent until it has read them all, and a new watch would only start that again.
     """
 
     def __init__(self, source: str, tls: pem_files.TLSFiles, start: int) -> None:
@@ -79,6 +82,7 @@ class WatchStream:
             start: the first revision to receive.
         """
         self.waited = 0.0
+        self.catching_up = False
         self._source, self._tls, self._start = normalize_url(source), tls, start
         self._http = h2.connection.H2Connection(h2.config.H2Configuration())
         self._open = contextlib.ExitStack()
@@ -190,7 +194,7 @@ class WatchStream:
             OSError: the connection failed.
         """
         silent, frames = 0.0, bytearray()
-        while silent < _TIMEOUT:
+        while silent < (_CATCH_UP_TIMEOUT if self.catching_up else _TIMEOUT):
             if time.monotonic() >= self._next_probe_at:
                 self._send(_WATCH_EMPTY_RANGE if self._before_start else _PROGRESS)
             if due := self._http.data_to_send():

@@ -10,7 +10,8 @@ memory of gRPC, and changes never wait for a backup to finish.
 The watch cannot continue if etcd has compacted the next revision. It should not continue if it is
 far behind, because catching up costs etcd more than a snapshot. In both cases the archiver skips
 to the newest revision and asks for a backup. The history in that backup fills the gap, unless it
-was compacted.
+was compacted. The segment after a gap still has the revisions that were polled during the gap, so
+`undelete` can translate a time in the gap and read that revision from the cluster.
 """
 
 from __future__ import annotations
@@ -47,8 +48,9 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("etcd-archiver")
 
-MAX_LAG_REVISIONS = (
-    20_000  # revisions of lag above which catching up costs etcd more than a snapshot
+MAX_LAG_REVISIONS = 20_000  # above this lag, catching up costs etcd more than a snapshot
+_HUGE_REVISION = (
+    10_000  # changes from which the time to receive one revision does not count as lag
 )
 _SEGMENT_SIZE = 16 << 20  # uncompressed bytes at which a segment is finished
 _IDLE_INTERVAL = 60.0  # seconds after which an empty segment records that nothing was written
@@ -101,12 +103,13 @@ class Archiver:
         self._head = 0  # the cluster's revision when the watch started
         self._behind = False  # the watch was abandoned, so skip to the newest revision
         self._catch_up = (0, 0)  # the revision to catch up from, and the first attempt in Unix ns
+        self._huge_at = 0  # when the last huge revision was received, in Unix ns
         self._began = self._checked_at = 0.0  # monotonic times: segment opened, progress checked
         # When the first change of each pending segment arrived, by the segment's last revision.
         # Key 0 is the open segment.
         self._arrivals: dict[int, float] = {}
         self._auth = auth.AuthState(base[2], base[4])
-        self._auth_changed = False  # since the last segment
+        self._header_due = False  # the next header has news, so write it even without changes
         self._error = ""
         self._stopping = threading.Event()
         self._final = 0  # the cluster's revision when the stop was noticed
@@ -179,6 +182,7 @@ class Archiver:
         gap = f"revisions {max(known[0], self._base[0]) + 1} to {self._head} were not archived"
         log.warning("%s", gap)
         self._last, self._until, self._previous, self._behind = self._head, now, "", False
+        self._header_due = True
         self._update_status(gap=gap, gap_at=now, wanted=now)
         return self._last
 
@@ -233,6 +237,7 @@ class Archiver:
                     self._check_not_compacted()
                     whole, self._catch_up = True, (0, 0)
                     self._update_status(error="")
+                stream.catching_up = not whole
                 self._check_progress(writer.last)
                 if whole and self._drained(writer):
                     return
@@ -290,6 +295,8 @@ class Archiver:
         found = writer.add(time.time_ns(), message)
         if found:
             self._arrivals.setdefault(0, time.time())
+        if len(found) >= _HUGE_REVISION and found[-_HUGE_REVISION].revision == writer.last:
+            self._huge_at = time.time_ns()
         for change in found:
             self._poller.track_lease(change.lease)
         return bool(found)
@@ -299,7 +306,7 @@ class Archiver:
         age, interval = time.monotonic() - self._began, self._config.archive_interval
         if writer.size >= _SEGMENT_SIZE:
             return True
-        if writer.last == self._last and not self._auth_changed:
+        if writer.last == self._last and not self._header_due:
             return age >= max(_IDLE_INTERVAL, interval)
         return age >= (interval if self._spool.idle else max(_BACKLOG_INTERVAL, interval))
 
@@ -311,7 +318,7 @@ class Archiver:
             # A write must not reach the remote without the auth state that protected it.
             self._poller.read_auth(self._client, writer.last)
         self._check_auth()
-        self._auth_changed = False
+        self._header_due = False
         polled = self._poller.take_header_data(writer.last)
         header, sha256 = writer.finish(
             segment.Header(
@@ -350,7 +357,8 @@ class Archiver:
             return
         self._checked_at = time.monotonic()
         behind = self._poller.head - received
-        if behind > MAX_LAG_REVISIONS or self._poller.is_lagging(received, self._catch_up[1]):
+        since = max(self._catch_up[1], self._huge_at)
+        if behind > MAX_LAG_REVISIONS or self._poller.is_lagging(received, since):
             self._behind = True
             raise errors.GapError(f"the archiver's watch is {behind} revisions behind")
         self._check_auth()
@@ -361,7 +369,7 @@ class Archiver:
         before, self._auth = self._auth, self._poller.auth or self._auth
         users_changed = before.revision not in (0, self._auth.revision) and self._auth.revision
         if users_changed or before.enabled != self._auth.enabled:
-            self._auth_changed = True
+            self._header_due = True
             self._update_status(wanted=time.time())
 
     def _update_status(self, **fields: Any) -> None:

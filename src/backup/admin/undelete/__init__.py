@@ -1,0 +1,15 @@
+"""Copies deleted keys from an earlier revision into the running cluster.
+
+`procedure` runs these steps:
+
+1. `selection` checks which keys the operator asked for.
+2. `past` finds the revision, and a server that can read it: the cluster itself if it has not
+   compacted that revision, or else a temporary etcd built from a backup and the archive. If only a
+   Kubernetes namespace is given, `deletion` finds the revision at which its deletion began.
+3. `planner` compares that revision with the present, and records in a `plan` which keys to restore
+   and which to skip. `ordering` decides in which order they are written.
+4. `writer` creates the keys in batches. It never overwrites a key, so an interrupted run can be
+   repeated.
+
+`kubernetes` knows how the API server names its keys and encodes its objects.
+"""

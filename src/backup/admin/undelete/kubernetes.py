@@ -1,0 +1,110 @@
+"""How the Kubernetes API server stores objects in etcd.
+
+Below the server's `--etcd-prefix`, an object in a namespace has one of these keys:
+
+    RESOURCE/NAMESPACE/NAME             most built-in resources
+    services/specs/NAMESPACE/NAME       Services; `services/endpoints` holds Endpoints
+    GROUP/RESOURCE/NAMESPACE/NAME       custom resources; a group's name always has a dot
+
+Built-in resources are stored as protobuf, and custom resources as JSON. With encryption at rest,
+the whole value is encrypted, including its metadata.
+"""
+
+from __future__ import annotations
+
+import datetime
+import json
+from typing import Any, NamedTuple
+
+from etcd import protowire
+
+DEFAULT_ROOT = b"/registry/"
+_PROTOBUF = b"k8s\0"
+_ENCRYPTED = b"k8s:enc:"
+_RAW, _METADATA = 2, 1  # fields of runtime.Unknown, and of every object
+_UID, _DELETION_TIMESTAMP, _GRACE_PERIOD, _OWNER_REFERENCES = 5, 9, 10, 13  # fields of ObjectMeta
+_SECONDS = 1  # field of Time
+_OWNER_UID = 4  # field of OwnerReference
+
+
+class Metadata(NamedTuple):
+    """The parts of an object's metadata that matter for undeleting it.
+
+    Attributes:
+        uid: the object's UID.
+        owners: the UIDs of its owners.
+        deleted_at: the Unix time at which its deletion was requested, or 0 if it was not.
+    """
+
+    uid: str
+    owners: tuple[str, ...] = ()
+    deleted_at: int = 0
+
+
+def namespace_key(root: bytes, namespace: bytes) -> bytes:
+    """Return the key of a namespace object."""
+    return root + b"namespaces/" + namespace
+
+
+def has_subdirectories(name: bytes) -> bool:
+    """Return whether a directory below the root holds resources rather than namespaces."""
+    return b"." in name or name == b"services"
+
+
+def namespace_of(root: bytes, key: bytes) -> bytes:
+    """Return the namespace that a key is in, or b"" if it is in none."""
+    if not key.startswith(root):
+        return b""
+    parts = key[len(root) :].split(b"/")
+    return parts[-2] if len(parts) == 3 + has_subdirectories(parts[0]) else b""
+
+
+def is_encrypted(value: bytes) -> bool:
+    """Return whether the API server encrypted a value."""
+    return value.startswith(_ENCRYPTED)
+
+
+def read_metadata(value: bytes) -> Metadata | None:
+    """Return an object's metadata, or None if the value is not a readable Kubernetes object."""
+    try:
+        if value.startswith(_PROTOBUF):
+            return _from_protobuf(memoryview(value)[len(_PROTOBUF) :])
+        if value.startswith(b"{") and b'"apiVersion"' in value:
+            return _from_json(json.loads(value)["metadata"])
+    except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
+        pass  # any client can write any bytes
+    return None
+
+
+def deleted_at(value: bytes) -> int:
+    """Return when the deletion of an object was requested, or 0 if the value shows no deletion."""
+    metadata = read_metadata(value)
+    return metadata.deleted_at if metadata else 0
+
+
+def _from_protobuf(envelope: memoryview) -> Metadata:
+    fields = protowire.get_bytes(protowire.get_bytes(envelope, _RAW), _METADATA)
+    owners = protowire.get_repeated_bytes(fields, _OWNER_REFERENCES)
+    deadline = protowire.get_int(protowire.get_bytes(fields, _DELETION_TIMESTAMP), _SECONDS)
+    return Metadata(
+        protowire.get_bytes(fields, _UID).decode(),
+        tuple(protowire.get_bytes(owner, _OWNER_UID).decode() for owner in owners),
+        _requested_at(deadline, protowire.get_int(fields, _GRACE_PERIOD)),
+    )
+
+
+def _from_json(fields: Any) -> Metadata:
+    deadline = 0
+    if stamp := fields.get("deletionTimestamp"):
+        deadline = int(datetime.datetime.strptime(stamp, "%Y-%m-%dT%H:%M:%S%z").timestamp())
+    owners: Any = fields.get("ownerReferences") or ()
+    return Metadata(
+        str(fields["uid"]),
+        tuple(str(owner["uid"]) for owner in owners),
+        _requested_at(deadline, fields.get("deletionGracePeriodSeconds") or 0),
+    )
+
+
+def _requested_at(deadline: int, grace_period: int) -> int:
+    """Return when a deletion was requested. A deletion timestamp includes the grace period."""
+    return max(deadline - grace_period, 1) if deadline else 0

@@ -1,0 +1,87 @@
+"""The order in which keys are written, so that Kubernetes neither deletes nor replaces them.
+
+The garbage collector deletes an object whose owner does not exist, so owners come first. An owner
+is normally older than its dependents. The order of creation therefore works for all keys, even if
+their values are encrypted. Readable owner references correct it for adopted objects.
+
+Two more rules apply to the contents of a namespace that is itself being restored:
+
+- The namespace object comes last. Until it exists, the API server lets no controller create
+  anything in it. A Deployment's controller would otherwise create a new ReplicaSet under the name
+  of the ReplicaSet that is about to be restored.
+- The contents come in waves with a pause in between: objects without owners, then their
+  dependents, and so on. The garbage collector remembers the UIDs of deleted owners, and watches
+  each resource separately. If it saw a Pod before the Pod's ReplicaSet, it would check that
+  ReplicaSet, remember that its Deployment was deleted, and delete the ReplicaSet again.
+
+If the namespace exists, a pause would only give the controllers time to replace the dependents.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+_MAX_DEPTH = 6  # levels of ownership that are followed; this also ends a cycle of owners
+_OPAQUE_WAVE = _MAX_DEPTH + 1  # for objects whose chain of owners cannot be read
+_NAMESPACE_WAVE = _OPAQUE_WAVE + 1
+
+
+class Position(NamedTuple):
+    """The place of a key in the order of writing.
+
+    Attributes:
+        wave: keys of different waves are written with a pause in between.
+        revision: the creation revision of the key, or of its newest owner if that is later.
+        depth: the length of its chain of restored owners.
+    """
+
+    wave: int
+    revision: int
+    depth: int = 0
+
+
+class StoredObject(NamedTuple):
+    """A Kubernetes object that is to be restored.
+
+    Attributes:
+        created: its creation revision.
+        uid: its UID, or "" if the value is encrypted.
+        owners: the UIDs of its owners.
+        namespace: the namespace that it is in, or b"".
+        defines: the name of the namespace if this is a namespace object, otherwise b"".
+    """
+
+    created: int
+    uid: str = ""
+    owners: tuple[str, ...] = ()
+    namespace: bytes = b""
+    defines: bytes = b""
+
+
+def assign_positions(objects: Sequence[StoredObject]) -> list[Position]:
+    """Return the position of each object."""
+    by_uid = {each.uid: each for each in objects if each.uid}
+    owner_uids = {uid for each in objects for uid in each.owners}
+    # A namespace that owns something cannot wait until the end.
+    held_back = {each.defines for each in objects if each.defines and each.uid not in owner_uids}
+    any_encrypted = any(not each.uid for each in objects)
+    known: dict[tuple[StoredObject, int], Position] = {}
+
+    def locate(item: StoredObject, levels: int) -> Position:
+        if (item, levels) not in known:
+            owners = [locate(by_uid[u], levels - 1) for u in item.owners if levels and u in by_uid]
+            depth = max((owner.depth + 1 for owner in owners), default=0)
+            wave = max((owner.wave for owner in owners), default=0)
+            if item.defines in held_back:
+                wave = _NAMESPACE_WAVE
+            elif item.namespace in held_back:
+                opaque = not item.uid or (any_encrypted and len(owners) < len(item.owners))
+                wave = _OPAQUE_WAVE if opaque else max(wave, depth)
+            revision = max([item.created, *(owner.revision for owner in owners)])
+            known[item, levels] = Position(wave, revision, depth)
+        return known[item, levels]
+
+    return [locate(each, _MAX_DEPTH) for each in objects]

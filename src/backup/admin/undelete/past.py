@@ -1,0 +1,135 @@
+"""Resolves the point in time of an undelete, and provides a server that can read it."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import time
+from typing import TYPE_CHECKING, NamedTuple
+
+import errors
+import progress
+from backup.admin import diff, restore_target
+from backup.admin.operations import BackupError, Operations
+from backup.admin.undelete import deletion
+from backup.admin.undelete.selection import Selection
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Generator
+
+    from backup.pitr.archive import Segment
+    from etcd.client.api import Client
+
+_SEARCH_PERIOD = 24 * 3600.0  # seconds of the archive that are searched for a deletion
+_ARCHIVE_DELAY = 120.0  # seconds by which a working archive may be behind, even on an idle cluster
+_POLL_INTERVAL = 2.0  # seconds
+
+
+class Point(NamedTuple):
+    """The point in time to undelete from.
+
+    Attributes:
+        revision: its revision.
+        replaced_at: its Unix time if it belongs to a cluster that has since been replaced. The
+            running cluster may have used the same revision number for other data.
+    """
+
+    revision: int
+    replaced_at: float | None = None
+
+
+class Past:
+    """The history of a cluster: in the cluster itself, and in its backups and archive.
+
+    Every method can raise `BackupError` if the point in time cannot be reached, `RemoteError`, and
+    `errors.EtcdError`.
+    """
+
+    def __init__(self, client: Client, open_backups: Callable[[], Operations]) -> None:
+        """Prepare to read the history.
+
+        Args:
+            client: a client of the cluster.
+            open_backups: returns the backups. It is called only if the cluster's own history is
+                not enough, so a recent deletion can be undone without a remote.
+        """
+        self._client = client
+        self._open_backups = open_backups
+
+    def resolve(self, revision: int, time_text: str, selection: Selection) -> Point:
+        """Return the point that the operator gave, or else the last before the deletion began."""
+        if selection.namespace and not revision and not time_text:
+            return Point(self._find_deletion(selection) - 1)
+        at = restore_target.parse_point(revision, time_text)
+        if at is None:
+            return Point(revision)
+        backups = self._open_backups()
+        self._await_archive(backups, lambda segment: segment.ended >= at)
+        found = restore_target.point_at(backups, at)
+        return Point(found.revision, None if found.cluster_id == self._cluster_id else at)
+
+    def is_in_cluster(self, point: Point) -> bool:
+        """Return whether the cluster itself can still be read at a point."""
+        return self._is_own(point) and self._client.has_revision(point.revision)
+
+    @contextlib.contextmanager
+    def rebuild(self, point: Point) -> Generator[Client]:
+        """Yield a client of a temporary etcd that has the data of a point."""
+        try:
+            backups = self._open_backups()
+        except BackupError as error:
+            raise BackupError(
+                f"Revision {point.revision} is not in the cluster's history, and no backup can be "
+                f"used: {error}"
+            ) from error
+        if self._is_own(point):
+            self._await_archive(backups, lambda segment: segment.last >= point.revision)
+        target = restore_target.choose_at(backups, point.revision, point.replaced_at)
+        with diff.serve_target(backups, target) as client:
+            yield client
+
+    def _is_own(self, point: Point) -> bool:
+        return point.replaced_at is None and point.revision <= self._client.revision()
+
+    def _find_deletion(self, selection: Selection) -> int:
+        """Return the revision at which the latest deletion of the namespace began."""
+        key = selection.namespace_key
+        with progress.phase("Searching for the deletion of the namespace"):
+            began = deletion.find_in_cluster(self._client, key) or self._find_in_archive(key)
+        if not began:
+            raise BackupError(
+                f"Found no deletion of the namespace {selection.namespace.decode()} in the "
+                "cluster's history, or in the last 24 hours of the archive. Check the name, or "
+                "give a time or a revision at which the objects existed. Nothing was changed"
+            )
+        return began
+
+    def _find_in_archive(self, key: bytes) -> int:
+        try:
+            backups = self._open_backups()
+        except BackupError:
+            return 0  # there is no remote
+        newest = self._client.revision()
+        self._await_archive(backups, lambda segment: segment.last >= newest)
+        with restore_target.open_history(backups) as history:
+            return deletion.find_in_archive(
+                history.iter_key_history(key, time.time() - _SEARCH_PERIOD)
+            )
+
+    def _await_archive(self, backups: Operations, is_enough: Callable[[Segment], bool]) -> None:
+        """Wait for a segment that `is_enough` accepts, as long as the archive seems to be working.
+
+        An operator may react to an accident before its changes have been uploaded.
+        """
+        deadline = time.monotonic() + _ARCHIVE_DELAY
+        with progress.phase("Waiting for the archive"), contextlib.suppress(errors.Error):
+            while time.monotonic() < deadline:  # the caller's next read reports any error
+                segments = backups.archive().list_segments(self._cluster_id)
+                ended = max((segment.ended for segment in segments), default=0.0)
+                if any(map(is_enough, segments)) or time.time() - ended > _ARCHIVE_DELAY:
+                    return
+                time.sleep(_POLL_INTERVAL)
+
+    @functools.cached_property
+    def _cluster_id(self) -> int:
+        return self._client.status().cluster_id

@@ -1,0 +1,111 @@
+"""The keys that an undelete restores or skips. They are kept on disk, as they may be many."""
+
+from __future__ import annotations
+
+import contextlib
+import enum
+import sqlite3
+from typing import TYPE_CHECKING
+
+from backup.admin.operations import BackupError
+from backup.admin.undelete.ordering import Position
+from etcd.client.bulk import NewKey
+
+if TYPE_CHECKING:
+    import pathlib
+    from collections.abc import Generator, Iterator
+
+_SCHEMA = """
+PRAGMA journal_mode = OFF;
+PRAGMA synchronous = OFF;
+CREATE TABLE keys (
+    id INTEGER PRIMARY KEY, key BLOB, skipped TEXT, wave INTEGER, revision INTEGER, depth INTEGER
+);
+CREATE INDEX write_order ON keys (wave, revision, depth, id);
+CREATE TABLE contents (id INTEGER PRIMARY KEY, lease INTEGER, value BLOB);
+"""
+
+
+class Reason(enum.Enum):
+    """Why a key is skipped. The values are part of the output."""
+
+    EXISTS = "exists"
+    LEASE_EXPIRED = "lease-expired"
+    EXCLUDED = "excluded"
+    TRANSIENT = "transient"
+    TERMINATING = "terminating"
+    TOO_LARGE = "too-large"
+
+
+class Plan:
+    """A list of keys, each either to be restored or skipped for a reason."""
+
+    def __init__(self, database: sqlite3.Connection) -> None:
+        self._database = database
+
+    def add(self, entry: NewKey, position: Position) -> int:
+        """Add a key to restore, and return its number."""
+        number = self._database.execute(
+            "INSERT INTO keys VALUES (NULL, ?, NULL, ?, ?, ?)", (entry.key, *position)
+        ).lastrowid
+        self._database.execute(
+            "INSERT INTO contents VALUES (?, ?, ?)", (number, entry.lease, entry.value)
+        )
+        return number or 0
+
+    def add_skipped(self, key: bytes, reason: Reason) -> None:
+        """Add a key that is not restored."""
+        self._database.execute(
+            "INSERT INTO keys (key, skipped) VALUES (?, ?)", (key, reason.value)
+        )
+
+    def move(self, number: int, position: Position) -> None:
+        """Change a key's place in the order of writing."""
+        self._database.execute(
+            "UPDATE keys SET wave = ?, revision = ?, depth = ? WHERE id = ?", (*position, number)
+        )
+
+    def skip(self, number: int, reason: Reason) -> None:
+        """Record that a key could not be restored after all."""
+        self._database.execute("UPDATE keys SET skipped = ? WHERE id = ?", (reason.value, number))
+
+    def clear(self) -> None:
+        """Remove all keys."""
+        self._database.executescript("DELETE FROM keys; DELETE FROM contents")
+
+    def count(self, reason: Reason | None = None) -> int:
+        """Return the number of keys that are skipped for a reason, or by default restored."""
+        query = "SELECT count(*) FROM keys WHERE skipped IS ?"
+        return self._database.execute(query, (reason and reason.value,)).fetchone()[0]
+
+    def iter_keys(self, reason: Reason | None = None) -> Iterator[bytes]:
+        """Yield the keys that are skipped for a reason, or by default restored, in key order."""
+        query = "SELECT key FROM keys WHERE skipped IS ? ORDER BY id"
+        return (key for (key,) in self._database.execute(query, (reason and reason.value,)))
+
+    def iter_writes(self) -> Iterator[tuple[int, int, NewKey]]:
+        """Yield the number, the wave and the entry of each key to restore, in writing order."""
+        rows = self._database.execute(
+            "SELECT id, wave, key, value, lease FROM keys INDEXED BY write_order "
+            "CROSS JOIN contents USING (id) WHERE skipped IS NULL "
+            "ORDER BY wave, revision, depth, id"
+        )
+        return ((number, wave, NewKey(*entry)) for number, wave, *entry in rows)
+
+
+@contextlib.contextmanager
+def create_plan(folder: pathlib.Path) -> Generator[Plan]:
+    """Yield an empty plan in a private directory, which the caller removes afterwards.
+
+    Raises:
+        BackupError: the plan cannot be stored, for example because the disk is full.
+    """
+    try:
+        with contextlib.closing(sqlite3.connect(folder / "plan")) as database:
+            database.executescript(_SCHEMA)
+            yield Plan(database)
+    except sqlite3.OperationalError as error:
+        raise BackupError(
+            f"Cannot store the list of keys in {folder.parent}: {error}. Free some space, and run "
+            "the command again"
+        ) from error

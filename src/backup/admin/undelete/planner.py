@@ -1,0 +1,153 @@
+"""Compares an earlier revision with the present, and decides which keys to restore."""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import TYPE_CHECKING, NamedTuple
+
+import progress
+from backup.admin import diff
+from backup.admin.undelete import deletion, kubernetes, ordering
+from backup.admin.undelete.ordering import Position, StoredObject
+from backup.admin.undelete.plan import Plan, Reason
+from backup.admin.undelete.selection import Selection
+from etcd.client import bulk
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from etcd.client.api import Client
+    from etcd.client.responses import KeyValue
+
+
+class Terminating(NamedTuple):
+    """An object that already had a deletion timestamp at the chosen revision.
+
+    Attributes:
+        key: its key.
+        requested_at: the Unix time at which its deletion was requested.
+        began: the revision at which its deletion began, or 0 if that history is gone.
+    """
+
+    key: bytes
+    requested_at: int
+    began: int
+
+
+@dataclasses.dataclass
+class Findings:
+    """Facts about a plan that may need the operator's attention.
+
+    Attributes:
+        existed: the number of selected keys at the chosen revision.
+        size: bytes of the keys and values to restore.
+        terminating: the deleted objects whose deletion had already begun.
+        unusable_namespaces: namespaces that get objects back, but are absent or terminating.
+        encrypted_namespace: a namespace object to restore is encrypted, so it may have a deletion
+            timestamp that cannot be seen.
+    """
+
+    existed: int = 0
+    size: int = 0
+    terminating: list[Terminating] = dataclasses.field(default_factory=list[Terminating])
+    unusable_namespaces: list[bytes] = dataclasses.field(default_factory=list[bytes])
+    encrypted_namespace: bool = False
+
+
+class Planner:
+    """Fills one plan."""
+
+    def __init__(self, plan: Plan, selection: Selection, source: Client, cluster: Client) -> None:
+        """Prepare to fill an empty plan.
+
+        Args:
+            plan: receives the keys.
+            selection: the keys to consider.
+            source: a server that has the earlier revision. It may be the cluster.
+            cluster: the running cluster.
+        """
+        self._plan = plan
+        self._selection = selection
+        self._source = source
+        self._cluster = cluster
+        self._leases = bulk.lease_ids(cluster.transport)
+        self._objects: dict[int, StoredObject] = {}  # by number in the plan
+        self._findings = Findings()
+
+    def run(self, revision: int) -> Findings:
+        """Add every selected key that has been deleted or changed since a revision.
+
+        Raises:
+            errors.CompactedError: the source compacted the revision meanwhile.
+            errors.EtcdError: a server did not respond.
+        """
+        with progress.phase("Comparing keys", unit="keys") as phase:
+            for prefix in self._selection.prefixes(self._source, revision):
+                now = bulk.iter_prefix(self._cluster.transport, prefix, consistent=False)
+                for each in diff.differences(self._read_earlier(prefix, revision, phase), now):
+                    if each.then and each.now:
+                        self._plan.add_skipped(each.key, Reason.EXISTS)
+                    elif each.then:
+                        self._add_deleted(each.then)
+        objects = list(self._objects.values())
+        for number, position in zip(
+            self._objects, ordering.assign_positions(objects), strict=True
+        ):
+            self._plan.move(number, position)
+        needed = {each.namespace for each in objects} - {each.defines for each in objects} - {b""}
+        self._findings.unusable_namespaces = sorted(filter(self._is_unusable, needed))
+        return self._findings
+
+    def _read_earlier(
+        self, prefix: bytes, revision: int, phase: progress.Phase
+    ) -> Iterator[KeyValue]:
+        for entry in bulk.iter_prefix(self._source.transport, prefix, revision):
+            if self._selection.selects(entry.key):
+                self._findings.existed += 1
+                phase.update(self._findings.existed)
+                yield entry
+
+    def _add_deleted(self, entry: KeyValue) -> None:
+        if reason := self._reason_to_skip(entry):
+            self._plan.add_skipped(entry.key, reason)
+            return
+        metadata = kubernetes.read_metadata(entry.value)
+        if metadata and metadata.deleted_at:
+            rewound = deletion.rewind(self._source, entry)
+            began = rewound.began if rewound else 0
+            self._findings.terminating.append(Terminating(entry.key, metadata.deleted_at, began))
+            if rewound is None:
+                self._plan.add_skipped(entry.key, Reason.TERMINATING)
+                return
+            entry, metadata = rewound.entry, kubernetes.read_metadata(rewound.entry.value)
+        number = self._plan.add(
+            bulk.NewKey(entry.key, entry.value, entry.lease), Position(0, entry.create_revision)
+        )
+        self._findings.size += len(entry.key) + len(entry.value)
+        if metadata or kubernetes.is_encrypted(entry.value):
+            self._objects[number] = found = self._describe(entry, metadata)
+            self._findings.encrypted_namespace |= bool(found.defines) and not metadata
+
+    def _reason_to_skip(self, entry: KeyValue) -> Reason | None:
+        if self._selection.excludes(entry.key):
+            return Reason.EXCLUDED
+        if self._selection.is_transient(entry.key):
+            return Reason.TRANSIENT
+        if entry.lease and entry.lease not in self._leases:
+            return Reason.LEASE_EXPIRED
+        return None
+
+    def _describe(self, entry: KeyValue, metadata: kubernetes.Metadata | None) -> StoredObject:
+        root, name = self._selection.root, entry.key.rpartition(b"/")[2]
+        return StoredObject(
+            entry.create_revision,
+            metadata.uid if metadata else "",
+            metadata.owners if metadata else (),
+            kubernetes.namespace_of(root, entry.key),
+            name if entry.key == kubernetes.namespace_key(root, name) else b"",
+        )
+
+    def _is_unusable(self, namespace: bytes) -> bool:
+        key = kubernetes.namespace_key(self._selection.root, namespace)
+        entry = bulk.get(self._cluster.transport, key)
+        return entry is None or bool(kubernetes.deleted_at(entry.value))

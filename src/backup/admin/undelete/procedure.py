@@ -1,0 +1,184 @@
+"""Runs an undelete: checks the request, makes a plan, and writes it if that is confirmed."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import itertools
+import json
+import pathlib
+from typing import TYPE_CHECKING
+
+import errors
+from backup import create
+from backup.admin import diff
+from backup.admin.operations import BackupError, Operations
+from backup.admin.undelete import kubernetes
+from backup.admin.undelete.past import Past, Point
+from backup.admin.undelete.plan import Plan, Reason, create_plan
+from backup.admin.undelete.planner import Findings, Planner
+from backup.admin.undelete.selection import Selection
+from backup.admin.undelete.writer import Writer
+from etcd.admin import formatting
+from etcd.client import bulk
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcd.client.api import Client
+
+_MAX_NAMED = 20  # restored keys in the outcome
+_MAX_NAMED_SKIPPED = 1000  # skipped keys in the outcome, for each reason
+_ROW_OVERHEAD = 50  # bytes that a key needs in etcd's database, at least, besides name and value
+
+
+@dataclasses.dataclass(frozen=True)
+class Site:
+    """The cluster to undelete in, as this unit reaches it.
+
+    Attributes:
+        connect: returns a client of the cluster.
+        open_backups: returns the cluster's backups, or raises `BackupError` if it has no remote.
+        workdir: on a disk with room for the keys to restore.
+        quota: the database quota in bytes, or 0 if it is unknown.
+    """
+
+    connect: Callable[[], contextlib.AbstractContextManager[Client]]
+    open_backups: Callable[[], Operations]
+    workdir: pathlib.Path
+    quota: int = 0
+
+
+@dataclasses.dataclass(frozen=True)
+class Outcome:
+    """What an undelete did, or would do.
+
+    Attributes:
+        revision: the revision that the keys come from.
+        restored: the number of keys that are restored.
+        first_keys: the first few of them.
+        skipped: the number of skipped keys, for each reason that occurred.
+        first_skipped: the first of those keys, for each reason.
+        findings: facts that may need the operator's attention.
+        space_problem: why the keys do not fit in the database, or "".
+    """
+
+    revision: int
+    restored: int
+    first_keys: list[bytes]
+    skipped: dict[Reason, int]
+    first_skipped: dict[Reason, list[bytes]]
+    findings: Findings
+    space_problem: str = ""
+
+
+def undelete(
+    site: Site,
+    selection: Selection,
+    revision: int = 0,
+    time_text: str = "",
+    *,
+    confirm: bool = False,
+    save_to: str = "",
+) -> Outcome:
+    """Restore the selected keys that were deleted since a point in time.
+
+    Args:
+        site: the cluster.
+        selection: the keys to restore.
+        revision: the point in time as a revision, or 0.
+        time_text: the point in time as the operator typed it, or "". For a namespace, the default
+            is the last revision before its deletion began.
+        confirm: write the keys. Otherwise only report what would be written.
+        save_to: a new file that lists every restored and skipped key, or "".
+
+    Raises:
+        BackupError: the request cannot be carried out, or the cluster failed part-way through.
+        RemoteError: a backup or the archive cannot be read.
+        errors.EtcdError: the cluster or the temporary etcd cannot be read.
+    """
+    if save_to:  # Check the path now. An interrupted run must leave no file that blocks a repeat.
+        with diff.create_private(save_to):
+            pathlib.Path(save_to).unlink()
+    with (
+        site.connect() as client,
+        create.work_directory(site.workdir) as folder,
+        create_plan(folder) as plan,
+    ):
+        _check_not_terminating(client, selection)
+        past = Past(client, site.open_backups)
+        point = past.resolve(revision, time_text, selection)
+        findings = _fill_plan(plan, client, past, point, selection)
+        problem = _space_problem(client, site.quota, findings.size + plan.count() * _ROW_OVERHEAD)
+        if confirm and problem:
+            raise BackupError(f"{problem}. Nothing was changed")
+        if confirm:
+            _write(client, plan)
+        if save_to:
+            _save(plan, save_to)
+        skipped = {reason: count for reason in Reason if (count := plan.count(reason))}
+        return Outcome(
+            point.revision,
+            plan.count(),
+            list(itertools.islice(plan.iter_keys(), _MAX_NAMED)),
+            skipped,
+            {r: list(itertools.islice(plan.iter_keys(r), _MAX_NAMED_SKIPPED)) for r in skipped},
+            findings,
+            problem,
+        )
+
+
+def _check_not_terminating(client: Client, selection: Selection) -> None:
+    entry = bulk.get(client.transport, selection.namespace_key) if selection.namespace else None
+    if entry and kubernetes.deleted_at(entry.value):
+        name = selection.namespace.decode()
+        raise BackupError(
+            f"The namespace {name} is still terminating, so Kubernetes would delete its objects "
+            "again. Nothing was changed. Wait until it is gone, then run this command again. "
+            f"`kubectl describe namespace {name}` shows what its deletion is waiting for"
+        )
+
+
+def _fill_plan(
+    plan: Plan, client: Client, past: Past, point: Point, selection: Selection
+) -> Findings:
+    """Read the earlier keys from the cluster if possible, and otherwise from the backups."""
+    if past.is_in_cluster(point):
+        with contextlib.suppress(errors.CompactedError):  # Kubernetes compacts every five minutes
+            return Planner(plan, selection, client, client).run(point.revision)
+        plan.clear()
+    with past.rebuild(point) as source:
+        return Planner(plan, selection, source, client).run(point.revision)
+
+
+def _space_problem(client: Client, quota: int, needed: int) -> str:
+    """Return a message if writing `needed` bytes would raise the NOSPACE alarm, or ""."""
+    status = client.status()
+    free = max(quota - (status.db_in_use or status.db_size), 0)
+    if not quota or needed <= free:
+        return ""
+    return (
+        f"The keys need {formatting.format_size(needed)}, but only "
+        f"{formatting.format_size(free)} of the database quota is free. Raise the option "
+        "quota-backend-bytes first. Do not compact, unless a backup or the archive has the keys"
+    )
+
+
+def _write(client: Client, plan: Plan) -> None:
+    writer, total = Writer(client, plan), plan.count()
+    try:
+        writer.run()
+    except errors.EtcdError as error:
+        raise BackupError(
+            f"Stopped after {writer.written} of {total} keys: {error}. The restored keys stay. "
+            "Run the same command again to restore the rest"
+        ) from error
+
+
+def _save(plan: Plan, path: str) -> None:
+    """Write a line of JSON for each key."""
+    with diff.create_private(path) as file:
+        for reason in (None, *Reason):
+            for key in plan.iter_keys(reason):
+                name = key.decode(errors="backslashreplace")
+                file.write(json.dumps({"key": name, "skipped": reason and reason.value}) + "\n")

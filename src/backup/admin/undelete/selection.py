@@ -1,0 +1,140 @@
+"""Which keys to undelete: a prefix, a Kubernetes namespace, and patterns."""
+
+from __future__ import annotations
+
+import dataclasses
+import fnmatch
+import functools
+import os
+import re
+from typing import TYPE_CHECKING
+
+from backup.admin.operations import BackupError
+from backup.admin.undelete import kubernetes
+from etcd.client import bulk
+from values.invalid import quote
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from etcd.client.api import Client
+
+_NAMESPACE = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
+_KIND = re.compile(r"(namespaces?|ns)/")  # as in the output of `kubectl get -o name`
+_WILDCARD = re.compile(rb"[*?[]")
+_TRANSIENT_RESOURCES = (b"events", b"leases", b"masterleases")
+_CHARM_PREFIX = b"/etcd-charm/"  # the keepers' election
+
+
+@dataclasses.dataclass(frozen=True)
+class Selection:
+    """The keys that the operator asked for. A key must meet all conditions that are given.
+
+    Attributes:
+        prefix: the start of every selected key.
+        namespace: a Kubernetes namespace, or b"". The namespace object is selected regardless of
+            `prefix` and `include`, because its contents are unusable without it.
+        root: the API server's `--etcd-prefix`, with a trailing slash.
+        include: shell-style patterns. If there are any, a key must match one of them.
+        exclude: shell-style patterns of keys to skip.
+    """
+
+    prefix: bytes = b""
+    namespace: bytes = b""
+    root: bytes = kubernetes.DEFAULT_ROOT
+    include: tuple[bytes, ...] = ()
+    exclude: tuple[bytes, ...] = ()
+
+    @classmethod
+    def parse(
+        cls,
+        prefix: str = "",
+        namespace: str = "",
+        include: Iterable[str] = (),
+        exclude: Iterable[str] = (),
+    ) -> Selection:
+        """Parse the operator's parameters. Each pattern may be a list that commas separate.
+
+        With a namespace, a prefix outside `/registry/` is the API server's `--etcd-prefix`.
+
+        Raises:
+            BackupError: the namespace is invalid, or nothing is selected.
+        """
+        name = _KIND.sub("", namespace.strip().lower(), count=1)
+        if namespace and not _NAMESPACE.fullmatch(name):
+            raise BackupError(
+                f"{quote(namespace)} is not the name of a Kubernetes namespace. Give one name of "
+                "letters, digits and hyphens. Nothing was changed"
+            )
+        start, root, included = prefix.encode(), kubernetes.DEFAULT_ROOT, _parse_patterns(include)
+        if not (start or name or included):
+            raise BackupError(
+                "No keys are selected. Give a prefix that is not empty, a namespace, or an "
+                "include "
+                "pattern. Nothing was changed"
+            )
+        if name and not start.startswith(root) and not root.startswith(start):
+            root = start.rstrip(b"/") + b"/"
+        return cls(start, name.encode(), root, included, _parse_patterns(exclude))
+
+    @property
+    def namespace_key(self) -> bytes:
+        """The key of the namespace object, or b"" if no namespace is selected."""
+        return kubernetes.namespace_key(self.root, self.namespace) if self.namespace else b""
+
+    def prefixes(self, client: Client, revision: int) -> Iterator[bytes]:
+        """Yield disjoint prefixes that cover the selected keys at a revision, in order.
+
+        This avoids reading the objects of other namespaces.
+        """
+        if not self.namespace:
+            starts = [_WILDCARD.split(pattern)[0] for pattern in self.include]
+            shared = os.path.commonprefix(starts)  # noqa: RUF071 - keys are not paths
+            yield shared if shared and shared.startswith(self.prefix) else self.prefix
+            return
+        for directory in bulk.iter_directories(client.transport, self.root, revision):
+            if self.namespace_key == directory + self.namespace:
+                yield self.namespace_key
+            elif kubernetes.has_subdirectories(directory[len(self.root) : -1]):
+                for resource in bulk.iter_directories(client.transport, directory, revision):
+                    yield resource + self.namespace + b"/"
+            else:
+                yield directory + self.namespace + b"/"
+
+    def selects(self, key: bytes) -> bool:
+        """Return whether the operator asked for a key. It may still be excluded."""
+        if self.namespace:
+            if key == self.namespace_key:
+                return True
+            if kubernetes.namespace_of(self.root, key) != self.namespace:
+                return False
+        return key.startswith(self.prefix) and (not self.include or _matches(self.include, key))
+
+    def excludes(self, key: bytes) -> bool:
+        """Return whether a key matches an `exclude` pattern."""
+        return bool(self.exclude) and _matches(self.exclude, key)
+
+    def is_transient(self, key: bytes) -> bool:
+        """Return whether a key is an event or a leader-election lease that was not asked for."""
+        return key.startswith(self._transient_prefixes)
+
+    @functools.cached_property
+    def _transient_prefixes(self) -> tuple[bytes, ...]:
+        """The prefixes to leave out, except resources that `prefix` or `include` name."""
+        named = {
+            part for text in (self.prefix, *self.include) for part in re.split(rb"[/*]", text)
+        }
+        resources = (name for name in _TRANSIENT_RESOURCES if name not in named)
+        return (_CHARM_PREFIX, *(self.root + name + b"/" for name in resources))
+
+
+def _parse_patterns(texts: Iterable[str]) -> tuple[bytes, ...]:
+    """Split at commas. A pattern that ends in a slash stands for everything below it."""
+    patterns = (part.strip() for text in texts for part in text.split(","))
+    return tuple(
+        (f"{each}*" if each.endswith("/") else each).encode() for each in patterns if each
+    )
+
+
+def _matches(patterns: tuple[bytes, ...], key: bytes) -> bool:
+    return any(fnmatch.fnmatchcase(key, pattern) for pattern in patterns)

@@ -1,0 +1,115 @@
+"""Writes the keys of a plan to the cluster, in transactions that never overwrite a key."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+import errors
+import progress
+from backup.admin.undelete.plan import Plan, Reason
+from etcd.client import bulk
+from etcd.client.bulk import NewKey
+
+if TYPE_CHECKING:
+    from etcd.client.api import Client
+
+_MAX_KEYS = 128  # in a transaction: the default of max-txn-ops
+_MAX_BYTES = 1 << 20  # in a transaction: below the default of max-request-bytes
+_OVERHEAD = 40  # bytes that a key needs in a request, apart from its name and value
+_WAVE_PAUSE = 2.0  # seconds for Kubernetes' controllers to see a wave; see `ordering`
+_TOO_LARGE = ("request is too large", "larger than max")  # etcd's text, and gRPC's
+
+_Batch = dict[int, NewKey]  # by number in the plan
+
+
+class Writer:
+    """Writes one plan. If etcd rejects a batch as too large, later batches are smaller.
+
+    Attributes:
+        written: the number of keys that have been written.
+    """
+
+    def __init__(self, client: Client, plan: Plan) -> None:
+        self.written = 0
+        self._transport = client.transport
+        self._plan = plan
+        self._max_keys, self._max_bytes = _MAX_KEYS, _MAX_BYTES
+
+    def run(self) -> None:
+        """Write all keys in order. Mark those that cannot be written as skipped in the plan.
+
+        Raises:
+            errors.EtcdError: the cluster failed. The keys that were written stay.
+        """
+        batch: _Batch = {}
+        size, current_wave = 0, None
+        with progress.phase("Restoring keys", self._plan.count(), "keys") as phase:
+            for done, (number, wave, entry) in enumerate(self._plan.iter_writes()):
+                full = len(batch) >= self._max_keys or size + _size(entry) > self._max_bytes
+                if batch and (full or wave != current_wave):
+                    self._write(batch)
+                    batch, size = {}, 0
+                    phase.update(done)
+                    if wave != current_wave:
+                        time.sleep(_WAVE_PAUSE)
+                batch[number] = entry
+                size, current_wave = size + _size(entry), wave
+            self._write(batch)
+
+    def _write(self, batch: _Batch) -> None:
+        while batch:
+            try:
+                created = bulk.create_all(self._transport, list(batch.values()))
+            except errors.RefusedError as error:
+                batch = self._handle_rejection(batch, error)
+                continue
+            if created:
+                self.written += len(batch)
+                return
+            batch = self._without_existing(batch)
+
+    def _without_existing(self, batch: _Batch) -> _Batch:
+        """Return the keys that still do not exist."""
+        left: _Batch = {}
+        for number, entry in batch.items():
+            current = bulk.get(self._transport, entry.key)
+            if current is None:
+                left[number] = entry
+            elif current.value == entry.value:
+                self.written += 1  # by an attempt whose response was lost
+            else:
+                self._plan.skip(number, Reason.EXISTS)
+        return left
+
+    def _handle_rejection(self, batch: _Batch, error: errors.RefusedError) -> _Batch:
+        """Deal with a rejected batch, and return the keys to try again.
+
+        Raises:
+            errors.RefusedError: another batch would not help.
+        """
+        if "lease not found" in error.reason:
+            alive = bulk.lease_ids(self._transport) | {0}
+            left = {number: entry for number, entry in batch.items() if entry.lease in alive}
+            if left == batch:
+                raise error
+            for number in batch.keys() - left.keys():
+                self._plan.skip(number, Reason.LEASE_EXPIRED)
+            return left
+        if "too many operations" in error.reason and len(batch) > 1:
+            self._max_keys = min(self._max_keys, len(batch) // 2)
+        elif not any(text in error.reason for text in _TOO_LARGE):
+            raise error
+        elif len(batch) > 1:
+            self._max_bytes = min(self._max_bytes, sum(map(_size, batch.values())) // 2)
+        else:
+            self._plan.skip(next(iter(batch)), Reason.TOO_LARGE)
+            return {}
+        items = list(batch.items())
+        self._write(dict(items[: len(items) // 2]))
+        return dict(items[len(items) // 2 :])
+
+
+def _size(entry: NewKey) -> int:
+    """Return the bytes of a key in a request. Its name is in the condition and in the put."""
+    return 2 * len(entry.key) + len(entry.value) + _OVERHEAD

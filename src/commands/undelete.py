@@ -1,0 +1,185 @@
+"""The `undelete` command of the action and of `etcd-admin`: its parameters and its output."""
+
+from __future__ import annotations
+
+import dataclasses
+import itertools
+from typing import TYPE_CHECKING, Any
+
+from backup.admin.undelete import procedure
+from backup.admin.undelete.plan import Reason
+from backup.admin.undelete.planner import Findings, Terminating
+from backup.admin.undelete.procedure import Outcome, Site
+from backup.admin.undelete.selection import Selection
+from backup.catalog import manifest
+from commands.operations import CommandResult
+from etcd.admin import formatting
+from machine import untrusted
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+_LIST_BYTES = 12_000  # of skipped keys for each reason; Juju accepts about 128 KiB in one result
+_MAX_KEY_LENGTH = 500  # characters of a key in a table
+_MAX_NAMESPACES = 5  # named in a warning
+_EXPLANATIONS = {
+    Reason.EXISTS: "exist now and are left unchanged",
+    Reason.LEASE_EXPIRED: "expired with a lease and are not restored",
+    Reason.EXCLUDED: "match an exclude pattern",
+    Reason.TRANSIENT: "are events or leader-election leases, which are left out by default",
+    Reason.TERMINATING: "are skipped because Kubernetes would delete them again",
+    Reason.TOO_LARGE: "are too large to write. Raise the option max-request-bytes, and try again",
+}
+
+
+@dataclasses.dataclass(frozen=True)
+class Request:
+    """The parameters of the command. `actions.yaml` describes them."""
+
+    prefix: str = ""
+    namespace: str = ""
+    include: Sequence[str] = ()
+    exclude: Sequence[str] = ()
+    revision: int = 0
+    time_text: str = ""
+    save_to: str = ""
+    confirm: bool = False
+
+    def selection(self) -> Selection:
+        """Return the selected keys.
+
+        Raises:
+            BackupError: the selection is invalid or empty.
+        """
+        return Selection.parse(self.prefix, self.namespace, self.include, self.exclude)
+
+    def selection_params(self) -> dict[str, str]:
+        """Return the given parameters that select keys, to repeat them in the next command."""
+        params = {
+            "prefix": self.prefix,
+            "namespace": self.namespace,
+            "include": ",".join(self.include),
+            "exclude": ",".join(self.exclude),
+        }
+        return {name: value for name, value in params.items() if value}
+
+
+def run(site: Site, request: Request) -> CommandResult:
+    """Restore deleted keys. Without `confirm`, list them. See `procedure.undelete` for errors."""
+    selection = request.selection()
+    outcome = procedure.undelete(
+        site,
+        selection,
+        request.revision,
+        request.time_text,
+        confirm=request.confirm,
+        save_to=request.save_to,
+    )
+    keys = [_decode(key) for key in outcome.first_keys]
+    skipped = [
+        (key, reason.value)
+        for reason, found in outcome.first_skipped.items()
+        for key in _first_that_fit(found)
+    ]
+    message = _summary(outcome, request, truncated=len(skipped) < sum(outcome.skipped.values()))
+    results = {"message": message, "revision": str(outcome.revision)}
+    if warning := ". ".join(_warnings(outcome, selection)):
+        results["warning"] = warning
+    if better := _better_revision(_first_deletion(outcome.findings, selection)):
+        results["better-revision"] = str(better)
+    data: dict[str, Any] = {
+        **results,
+        "keys": keys,
+        "restored": outcome.restored,
+        "skipped": [{"key": key, "reason": reason} for key, reason in skipped],
+        "skipped-counts": {reason.value: count for reason, count in outcome.skipped.items()},
+    }
+    results["keys"] = formatting.format_table(("KEY",), [(_shorten(key),) for key in keys])
+    results["restored"] = str(outcome.restored)
+    if skipped:
+        results["skipped"] = "\n".join(f"{reason}: {_shorten(key)}" for key, reason in skipped)
+    parts = (
+        results["keys"],
+        f"Skipped:\n{results['skipped']}" if skipped else "",
+        warning and f"Warning: {warning}",
+        message,
+    )
+    return CommandResult("\n".join(part for part in parts if part), data, results)
+
+
+def _summary(outcome: Outcome, request: Request, *, truncated: bool) -> str:
+    verb = "were" if request.confirm else "would be"
+    sentences = [
+        f"{outcome.restored} deleted keys {verb} restored from revision {outcome.revision}"
+    ]
+    if not request.revision and not request.time_text:
+        sentences[0] += ", the last before the deletion of the namespace began"
+    sentences += [f"{n} keys {_EXPLANATIONS[reason]}" for reason, n in outcome.skipped.items()]
+    if request.save_to:
+        sentences.append(f"The full list is in {request.save_to}")
+    elif truncated:
+        sentences.append("Not all skipped keys are shown. Use save-to for the full list")
+    if not request.confirm:
+        sentences.append("Nothing was changed yet")
+    return ". ".join(sentences)
+
+
+def _warnings(outcome: Outcome, selection: Selection) -> Iterator[str]:
+    findings = outcome.findings
+    if not findings.existed:
+        yield (
+            f"No selected key existed at revision {outcome.revision}. Check the selection, or "
+            "choose an earlier point in time"
+        )
+    if first := _first_deletion(findings, selection):
+        if first.began:
+            better = f"revision {_better_revision(first)}"
+        else:
+            better = f"the time {manifest.format_time(first.requested_at - 1)}"
+        yield (
+            f"{len(findings.terminating)} objects already had a deletion timestamp at revision "
+            f"{outcome.revision}, such as {_shorten(_decode(first.key))}. Where possible, their "
+            "last version without it is used. Objects that were already gone do not come back. To "
+            f"get those too, use {better}, before the deletion began"
+        )
+    if findings.encrypted_namespace:
+        yield (
+            "The namespace object is encrypted, so its deletion timestamp cannot be checked. Make "
+            "sure that the point in time is before the deletion began"
+        )
+    if names := [_decode(name) for name in findings.unusable_namespaces[:_MAX_NAMESPACES]]:
+        yield (
+            f"Some objects belong to a namespace that is absent or terminating: {', '.join(names)}"
+            ". Undelete the whole namespace once it is gone"
+        )
+    if outcome.space_problem:
+        yield outcome.space_problem
+
+
+def _first_deletion(findings: Findings, selection: Selection) -> Terminating | None:
+    """Return the terminating object whose deletion matters most: a namespace, or the earliest."""
+
+    def rank(each: Terminating) -> tuple[bool, int, int]:
+        is_namespace = each.key.startswith(selection.root + b"namespaces/")
+        return not is_namespace, each.began, each.requested_at
+
+    return min(findings.terminating, key=rank, default=None)
+
+
+def _better_revision(first: Terminating | None) -> int:
+    """Return the last revision before a deletion began, or 0 if it is unknown."""
+    return first.began - 1 if first and first.began else 0
+
+
+def _first_that_fit(keys: Sequence[bytes]) -> list[str]:
+    names = [_decode(key) for key in keys]
+    sizes = itertools.accumulate(len(_shorten(name).encode()) for name in names)
+    return [name for name, size in zip(names, sizes, strict=True) if size <= _LIST_BYTES]
+
+
+def _decode(key: bytes) -> str:
+    return key.decode(errors="backslashreplace")
+
+
+def _shorten(key: str) -> str:
+    return untrusted.printable(key, _MAX_KEY_LENGTH)

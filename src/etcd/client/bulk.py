@@ -1,0 +1,190 @@
+"""Read and create many keys, with requests and timeouts that are sized by bytes.
+
+The messages are encoded with `protowire`, which is several times faster than the pure-Python
+protobuf that `etcd3` needs.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from etcd import protowire
+from etcd.client.responses import KeyValue
+from etcd.protowire import bytes_field, int_field
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from etcd.client.transport import Transport
+
+_PAGE_BYTES = 4 << 20  # the intended size of a page; etcd can limit only the number of keys
+_PAGE_KEYS = 400  # keys in a page, at most
+_GROWTH = 4  # a page has at most this many times the keys of the previous page
+_WIDE_RANGE = 5000  # keys in a range above which `iter_prefix` narrows it
+_LARGEST_VALUE = 10 << 20  # bytes: the upper limit of the option max-request-bytes
+_BASE_TIMEOUT = 20.0  # seconds; etcd serves nothing while it applies a large delete
+_SLOW_RATE = 2 << 20  # bytes per second that a busy member is expected to manage
+_ID_RANGE = 1 << 64  # lease IDs are signed 64-bit integers
+
+_KEY, _RANGE_END, _LIMIT, _REVISION, _KEYS_ONLY = 1, 2, 3, 4, 8  # fields of RangeRequest
+_HEADER, _KVS, _MORE, _COUNT = 1, 2, 3, 4  # fields of RangeResponse
+_HEADER_REVISION = 3  # field of ResponseHeader
+_COMPARE, _SUCCESS = 1, 2  # fields of TxnRequest
+_SUCCEEDED = 2  # field of TxnResponse
+_COMPARE_KEY = 3  # field of Compare
+_NOT_CREATED = int_field(2, 1) + int_field(5, 0)  # Compare: the creation revision is 0
+_REQUEST_PUT = 2  # field of RequestOp
+_PUT_VALUE, _PUT_LEASE = 2, 3  # fields of PutRequest
+_LEASES, _LEASE_ID = 2, 1  # fields of LeaseLeasesResponse and LeaseStatus
+
+
+class NewKey(NamedTuple):
+    """A key to create. A `lease` of 0 means none."""
+
+    key: bytes
+    value: bytes
+    lease: int
+
+
+class _Page(NamedTuple):
+    """A range response. `total` counts the keys of the whole range, and `size` is in bytes."""
+
+    entries: list[KeyValue]
+    more: bool
+    total: int
+    revision: int
+    size: int
+
+
+def iter_prefix(
+    transport: Transport, prefix: bytes, revision: int = 0, *, consistent: bool = True
+) -> Iterator[KeyValue]:
+    """Yield all keys with a prefix, in order, reading one page at a time.
+
+    The size of each page follows from the bytes per key of the previous page.
+
+    For every page, etcd counts all keys up to the end of the range. A range with many keys is
+    therefore narrowed to a longer prefix of the last key read, and is widened again when that
+    prefix is exhausted.
+
+    Args:
+        transport: the connections to the cluster.
+        prefix: the prefix, which may be empty.
+        revision: the revision to read at, or 0 for the latest.
+        consistent: read all pages at the revision of the first. Otherwise, with a revision of 0,
+            each page has the latest data, and a compaction cannot interrupt the read.
+    """
+    narrowed, start, limit = prefix, prefix or b"\0", _GROWTH
+    while True:
+        end = prefix_end(narrowed)
+        page = _read_page(transport, start, end, limit, revision)
+        if consistent:
+            revision = revision or page.revision
+        yield from page.entries
+        if page.entries:
+            fitting = _PAGE_BYTES * len(page.entries) // page.size
+            limit = max(min(fitting, _GROWTH * limit, _PAGE_KEYS), 1)
+        if page.more:
+            last = page.entries[-1].key
+            start = last + b"\0"
+            narrowed = last[: len(narrowed) + (page.total > _WIDE_RANGE)]
+        elif end == prefix_end(prefix):
+            return
+        else:
+            start, narrowed = end, narrowed.rstrip(b"\xff")[:-1]
+
+
+def iter_directories(transport: Transport, prefix: bytes, revision: int) -> Iterator[bytes]:
+    """Yield each `PREFIX + NAME + "/"` that some key starts with, at one request for each."""
+    start, end = prefix, prefix_end(prefix)
+    while found := _read_page(transport, start, end, 1, revision, keys_only=True).entries:
+        name, slash, _ = found[0].key[len(prefix) :].partition(b"/")
+        if slash:
+            yield prefix + name + slash
+        start = prefix_end(prefix + name + slash) if slash else found[0].key + b"\0"
+
+
+def get(transport: Transport, key: bytes, revision: int = 0) -> KeyValue | None:
+    """Return a key at a revision (0 for the latest), or None if it did not exist."""
+    return next(iter(_read_page(transport, key, b"", 1, revision).entries), None)
+
+
+def create_all(transport: Transport, entries: Sequence[NewKey]) -> bool:
+    """Create keys in one transaction. If any of them exists, write none and return False.
+
+    The request is repeated after a failure, so False can also mean that an earlier attempt
+    created the keys.
+    """
+    fields: list[bytes] = []
+    for key, value, lease in entries:
+        put = bytes_field(_KEY, key) + bytes_field(_PUT_VALUE, value)
+        put += int_field(_PUT_LEASE, lease % _ID_RANGE)
+        fields.append(bytes_field(_COMPARE, _NOT_CREATED + bytes_field(_COMPARE_KEY, key)))
+        fields.append(bytes_field(_SUCCESS, bytes_field(_REQUEST_PUT, put)))
+    request = b"".join(fields)
+    return bool(protowire.get_int(_call(transport, "KV/Txn", request, len(request)), _SUCCEEDED))
+
+
+def lease_ids(transport: Transport) -> set[int]:
+    """Return the IDs of all leases that are alive."""
+    leases = protowire.get_repeated_bytes(_call(transport, "Lease/LeaseLeases", b"", 0), _LEASES)
+    return {_signed(protowire.get_int(lease, _LEASE_ID)) for lease in leases}
+
+
+def prefix_end(prefix: bytes) -> bytes:
+    """Return the `range_end` that selects all keys with a prefix."""
+    trimmed = prefix.rstrip(b"\xff")
+    return trimmed[:-1] + bytes([trimmed[-1] + 1]) if trimmed else b"\0"
+
+
+def _call(transport: Transport, method: str, request: bytes, size: int) -> bytes:
+    """Send a request that transfers up to `size` bytes. Each endpoint gets enough time for it."""
+
+    def attempt(endpoint: str, timeout: float) -> bytes:
+        return transport.send(endpoint, method, request, timeout, require_leader=True)
+
+    seconds = _BASE_TIMEOUT + size / _SLOW_RATE
+    return transport.failover(attempt, seconds * len(transport.endpoints))
+
+
+def _read_page(
+    transport: Transport,
+    start: bytes,
+    end: bytes,
+    limit: int,
+    revision: int,
+    *,
+    keys_only: bool = False,
+) -> _Page:
+    request = bytes_field(_KEY, start)
+    if end:  # etcd reads an empty field as "all keys from `start` on"
+        request += bytes_field(_RANGE_END, end)
+    request += int_field(_LIMIT, limit)
+    request += int_field(_REVISION, revision) + int_field(_KEYS_ONLY, keys_only)
+    # The values may be far larger than those of the previous page.
+    response = _call(transport, "KV/Range", request, min(limit, 8) * _LARGEST_VALUE)
+    entries: list[KeyValue] = []
+    numbers: dict[int, int] = {}
+    for field, value in protowire.iter_fields(response):
+        if isinstance(value, int):
+            numbers[field] = value
+        elif field == _KVS:
+            entries.append(_decode(value))
+        elif field == _HEADER:
+            revision = protowire.get_int(value, _HEADER_REVISION)
+    return _Page(entries, _MORE in numbers, numbers.get(_COUNT, 0), revision, len(response))
+
+
+def _decode(message: protowire.Buffer) -> KeyValue:
+    """Decode a `mvccpb.KeyValue`."""
+    texts, numbers = {1: b"", 5: b""}, {2: 0, 3: 0, 4: 0, 6: 0}
+    for field, value in protowire.iter_fields(message):
+        if isinstance(value, int):
+            numbers[field] = value
+        else:
+            texts[field] = bytes(value)
+    return KeyValue(texts[1], texts[5], numbers[2], numbers[3], numbers[4], _signed(numbers[6]))
+
+
+def _signed(number: int) -> int:
+    return number - _ID_RANGE if number >> 63 else number
