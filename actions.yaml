@@ -594,9 +594,9 @@ diff-backup:
 
 undelete:
   description: |
-    Restore the keys that existed at a point in time and have been deleted since. Keys that exist
-    now are not changed, and keys that expired with a lease are not restored. Without confirm=true,
-    only show which keys would be restored.
+    Restore the keys that existed at a point in time and have been deleted since. Select them with
+    prefix, namespace or include. Keys that exist now are never overwritten, and a key whose lease
+    has expired is not restored. Without confirm=true, only show what would be restored and skipped.
   params:
     time:
       type: [string, number]
@@ -610,12 +610,31 @@ undelete:
       description: The point in time as an etcd revision. Give either time or revision.
     prefix:
       type: string
-      description: Restore only keys with this prefix. It must not be empty.
+      description: Restore only keys with this prefix.
+    namespace:
+      type: [string, integer]
+      description: |
+        Restore a Kubernetes namespace and everything in it. Without time or revision, it is
+        restored as it was just before its deletion began. If the API server's --etcd-prefix is not
+        /registry, give that as the prefix.
+    include:
+      type: [string, array]
+      items: {type: string}
+      description: |
+        Restore only keys that match one of these shell-style patterns, separated by commas, such
+        as /registry/secrets/*. A * also matches slashes. Kubernetes events and leader-election
+        leases are restored only if the prefix or a pattern names them.
+    exclude:
+      type: [string, array]
+      items: {type: string}
+      description: Skip keys that match one of these patterns. They are written as for include.
+    save-to:
+      type: string
+      description: The absolute path of a new file on the unit, to list all restored and skipped keys.
     confirm:
       type: boolean
       default: false
       description: Restore the keys.
-  required: [prefix]
   additionalProperties: false
 
 verify-backup:

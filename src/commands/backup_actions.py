@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from backup.admin.operations import Operations
-from commands import action_base, operations
+from backup.admin.undelete.procedure import Site
+from commands import action_base, operations, undelete
 from commands.action_base import ActionGroup, CharmInterface
 
 if TYPE_CHECKING:
@@ -80,14 +81,22 @@ class BackupActions(ActionGroup):
 
     @action_base.action_handler
     def _on_undelete(self, event: ops.ActionEvent) -> dict[str, Any]:
-        prefix, confirm = str(event.params["prefix"]), event.params["confirm"]
-        moment = action_base.recovery_point_params(event.params)
-        results = operations.undelete(
-            self._operations(), *moment, prefix, confirm=confirm
-        ).as_results()
-        if not confirm:
+        params, node = event.params, self._charm.build_node()
+        request = undelete.Request(
+            params.get("prefix", ""),
+            str(params.get("namespace", "")),
+            _as_list(params.get("include", [])),
+            _as_list(params.get("exclude", [])),
+            *action_base.recovery_point_params(params),
+            save_to=params.get("save-to", ""),
+            confirm=params["confirm"],
+        )
+        workdir, quota = node.root.path / "backup", node.settings.quota_bytes
+        site = Site(node.client, self._operations, workdir, quota)
+        results = undelete.run(site, request).as_results()
+        if not request.confirm:
             command = f"juju run {self._charm.unit.name} undelete revision={results['revision']}"
-            arguments = action_base.format_params({"prefix": prefix, "confirm": True})
+            arguments = action_base.format_params({**request.selection_params(), "confirm": True})
             results["run"] = " ".join((command, *arguments))
         return results
 
@@ -111,3 +120,7 @@ class BackupActions(ActionGroup):
 
     def _operations(self) -> Operations:
         return self._charm.build_backups(self._charm.build_node()).build_operations()
+
+
+def _as_list(value: str | list[str]) -> list[str]:
+    return [value] if isinstance(value, str) else value

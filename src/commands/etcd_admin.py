@@ -16,10 +16,11 @@ import errors
 import progress
 from backup import create, keeper_files, worker
 from backup.admin.operations import BackupError, Operations
+from backup.admin.undelete.procedure import Site
 from backup.restore import snapshot_file
 from cluster.analysis import queries
 from cluster.model import generation
-from commands import endpoints, operations, progress_bar, restore_wait
+from commands import endpoints, operations, progress_bar, restore_wait, undelete
 from commands.diagnostics import report, usage
 from commands.operations import CommandResult
 from etcd.admin import formatting
@@ -176,12 +177,17 @@ def _backup_pin(backups: Operations, wanted: str, label: str) -> CommandResult:
     return operations.backup_pin(backups, wanted, label, by)
 
 
-def _undelete(backups: Operations, prefix: str, confirm: bool, **moment: Any) -> CommandResult:
+def _undelete(place: AdminConfig, **parameters: Any) -> CommandResult:
     """Run undelete. Without `--confirm`, suggest a command for exactly the same revision."""
-    result = operations.undelete(backups, prefix=prefix, confirm=confirm, **moment)
-    if confirm:
+    request = undelete.Request(**parameters)
+    site = Site(place.client, _backups, _data_root().path / "backup", place.quota)
+    result = undelete.run(site, request)
+    if request.confirm:
         return result
-    output = ("undelete", prefix, "--revision", result.results["revision"], "--confirm")
+    selected = request.selection_params()
+    output = ["undelete", *filter(None, [selected.pop("prefix", "")])]
+    output += [f"--{name}={value}" for name, value in selected.items()]
+    output += ["--revision", result.results["revision"], "--confirm"]
     command = shlex.join(("sudo", "etcd-admin", *output))
     return CommandResult(
         f"{result.text}. To restore them, run `{command}`", {**result.data, "run": command}
@@ -594,9 +600,22 @@ def _add_archive_commands(add: Callable[..., argparse.ArgumentParser]) -> None:
     cmd.add_argument(
         "--save-to", type=_absolute, default="", help="write all keys and values to this new file"
     )
-    cmd = add("undelete", "restore keys deleted since a point in time", _with_backups(_undelete))
-    cmd.add_argument("prefix", type=text, help=prefix)
+    cmd = add("undelete", "restore keys deleted since a point in time", _undelete)
+    cmd.add_argument("prefix", nargs="?", type=text, default="", help=prefix)
+    cmd.add_argument(
+        "-n", "--namespace", type=text, default="",
+        help="restore a Kubernetes namespace, by default as it was before its deletion began",
+    )  # fmt: skip
+    for name, summary in (("--include", "restore only"), ("--exclude", "skip")):
+        cmd.add_argument(
+            name, type=text, action="append", default=[], metavar="PATTERN",
+            help=f"{summary} keys that match this shell-style pattern; may be repeated",
+        )  # fmt: skip
     _add_point_in_time(cmd)
+    cmd.add_argument(
+        "--save-to", type=_absolute, default="",
+        help="list all restored and skipped keys in this new file",
+    )  # fmt: skip
     _add_flag(cmd, "--confirm", "restore the keys; without it, only list them")
 
 

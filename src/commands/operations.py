@@ -451,28 +451,6 @@ def _diff_result(outcome: DiffSummary, source: str, revision: int, saved_to: str
     return CommandResult(f"{table}\n{text}", records, results, "differences")
 
 
-def undelete(
-    backups: Operations, revision: int, time_text: str, prefix: str, *, confirm: bool
-) -> CommandResult:
-    """Restore the keys that were deleted since a point in time. Without `confirm`, list them."""
-    if not prefix:
-        raise BackupError("The prefix must not be empty. Nothing was changed")
-    moment = restore_target.choose(backups, revision, time_text)
-    with diff.read_target(backups, moment, prefix) as then, backups.cluster.client() as now:
-        found = diff.differences(then, now.iter_prefix(prefix))
-        outcome = diff.undelete(found, now if confirm else None)
-    keys = [_decode_key(key) for key in outcome.first_keys]
-    text = (
-        f"{outcome.deleted} deleted keys {'were' if confirm else 'would be'} restored. "
-        f"{outcome.newer} keys exist now and are left unchanged. "
-        f"{outcome.leased} keys expired with a lease and are not restored"
-    )
-    text += "" if confirm else ". Nothing was changed yet"
-    results = {"message": text, "revision": str(moment.way.revision)}
-    table = formatting.format_table(("KEY",), [(key,) for key in keys])
-    return CommandResult(f"{table}\n{text}", {**results, "keys": keys}, results, "keys")
-
-
 def _decode_key(key: bytes) -> str:
     return key.decode(errors="backslashreplace")
 

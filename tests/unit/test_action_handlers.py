@@ -139,7 +139,7 @@ def test_given_deleted_keys_when_shown_then_the_command_that_follows_brings_back
 ):
     """`juju run` reads values as YAML: a shorter prefix would bring back more."""
     answer = operations.CommandResult("", {}, {"revision": "5"})
-    monkeypatch.setattr(operations, "undelete", lambda *_, **__: answer)
+    monkeypatch.setattr(backup_actions.undelete, "run", lambda *_, **__: answer)
     monkeypatch.setattr(backup_actions.BackupActions, "_operations", lambda _: None)
     given = {"prefix": prefix, "revision": 5, "confirm": False}
     context.run(context.on.action("undelete", params=given), state())

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 import errors
 from cluster.model.view import Alarm, Member
 from etcd import protowire
-from etcd.client import responses, snapshot_stream
+from etcd.client import bulk, responses, snapshot_stream
 from etcd.client.comparison import compare_revisions
 from etcd.client.grpc_channel import messages
 from etcd.client.transport import Transport, normalize_url, time_left
@@ -30,8 +30,6 @@ if TYPE_CHECKING:
 
 _T = TypeVar("_T")
 
-_PAGE_SIZE = 100  # keys in one response; each value may have 1.5 MiB
-_WIDE_RANGE = 50 * _PAGE_SIZE  # keys in a range above which `Client.iter_prefix` narrows it
 _MAX_THREADS = 16  # for requests to several members at once
 _AUTH_REVISION_METRIC = re.compile(
     r"^etcd_debugging_auth_revision (\d+(?:\.\d+e\+\d\d)?)$", re.MULTILINE
@@ -98,39 +96,16 @@ class Client:
     def get_prefix(self, prefix: str | bytes, limit: int = 0) -> tuple[responses.KeyValue, ...]:
         """Return the first `limit` keys with a prefix, in order. A limit of 0 returns all."""
         start = _bytes(prefix)
-        response = self._range(key=start or b"\0", range_end=_prefix_end(start), limit=limit)
+        response = self._range(key=start or b"\0", range_end=bulk.prefix_end(start), limit=limit)
         return tuple(map(responses.parse_key_value, response.kvs))
 
     def iter_prefix(self, prefix: str | bytes, revision: int = 0) -> Iterator[responses.KeyValue]:
-        """Yield all keys with a prefix, in order, reading one page at a time.
-
-        For every page, etcd counts all keys up to the end of the range. A range with many keys is
-        therefore narrowed to a longer prefix of the last key read, and is widened again when that
-        prefix is exhausted.
-
-        Args:
-            prefix: the prefix, which may be empty.
-            revision: the revision to read at, or 0 for the latest when the first page is read.
-        """
-        whole = narrowed = _bytes(prefix)
-        start = whole or b"\0"
-        while True:
-            end = _prefix_end(narrowed)
-            response = self._range(key=start, range_end=end, limit=_PAGE_SIZE, revision=revision)
-            revision = revision or response.header.revision
-            yield from map(responses.parse_key_value, response.kvs)
-            if response.more:
-                last = response.kvs[-1].key
-                start = last + b"\0"
-                narrowed = last[: len(narrowed) + (response.count > _WIDE_RANGE)]
-            elif end == _prefix_end(whole):
-                return
-            else:
-                start, narrowed = end, narrowed.rstrip(b"\xff")[:-1]
+        """Yield all keys with a prefix, in order, at one revision (0 for the latest)."""
+        return bulk.iter_prefix(self.transport, _bytes(prefix), revision)
 
     def count(self, revision: int = 0, prefix: str = "") -> int:
         """Return the number of keys with a prefix at a revision (0 for now). etcd visits each."""
-        start, end = _bytes(prefix) or b"\0", _prefix_end(_bytes(prefix))
+        start, end = _bytes(prefix) or b"\0", bulk.prefix_end(_bytes(prefix))
         return self._range(key=start, range_end=end, count_only=True, revision=revision).count
 
     def has_revision(self, revision: int) -> bool:
@@ -794,9 +769,3 @@ def _placeholder_url(member_id: int) -> str:
 
 def _bytes(text: str | bytes) -> bytes:
     return text.encode() if isinstance(text, str) else text
-
-
-def _prefix_end(prefix: bytes) -> bytes:
-    """Return the `range_end` that selects all keys with a prefix."""
-    trimmed = prefix.rstrip(b"\xff")
-    return trimmed[:-1] + bytes([trimmed[-1] + 1]) if trimmed else b"\0"

@@ -18,6 +18,7 @@ import pytest
 
 from backup import archiver_status, create, worker
 from backup.admin import operations, restore_target
+from backup.admin.undelete.procedure import Site
 from backup.catalog.repository import Catalog
 from backup.pitr import archive
 from backup.pitr.recovery_points import RebuildPlan, RecoveryPointError
@@ -26,6 +27,7 @@ from backup.remote.rclone import Remote
 from backup.restore import fetch
 from backup.verify import VerificationError
 from commands import operations as commands_operations
+from commands import undelete
 from etcd.client import grpc_channel
 from etcd.offline import snapshot
 from etcd.server import temporary
@@ -124,6 +126,10 @@ class Scene:
             create.Origin("etcd/0", 1, "token"),
             lock=self._folder / "lock",
         )
+
+    def undelete(self, **parameters: Any) -> commands_operations.CommandResult:
+        site = Site(self.own.cluster.client, lambda: self.own, self.own.workdir)
+        return undelete.run(site, undelete.Request("/app/", **parameters))
 
     def write(self, count: int) -> int:
         """Make this many writes, and return the newest revision."""
@@ -314,11 +320,11 @@ def test_undelete_restores_only_deleted_keys(scene, tmp_path):
     unit, online = scene.units[0], scene.online
     unit.begin(scene.back_up())
     last = [online.put(f"/app/{number:03}", f"then {number}") for number in range(250)][-1]
-    online.put("/app/leased", "x", online.grant(600))
+    online.put("/app/leased", "x", lease := online.grant(600))
     before = online.put("/other", "x")
     for number in range(0, 250, 2):
         online.delete(f"/app/{number:03}")
-    online.delete("/app/leased")
+    online.revoke(lease)
     online.put("/app/001", "now")
     newest = online.put("/app/new", "now")
     unit.until(lambda s: s.stored >= newest)
@@ -332,9 +338,9 @@ def test_undelete_restores_only_deleted_keys(scene, tmp_path):
     lines = [json.loads(line) for line in file.read_text().splitlines()]
     assert len(lines) == 128 and len(differs.data) == 3 and file.stat().st_mode & 0o077 == 0
     held = state(online)
-    asked = commands_operations.undelete(scene.own, before, "", "/app/", confirm=False)
+    asked = scene.undelete(revision=before)
     assert "125 deleted keys would be restored" in asked.text and state(online) == held
-    done = commands_operations.undelete(scene.own, before, "", "/app/", confirm=True)
+    done = scene.undelete(revision=before, confirm=True)
     assert "125 deleted keys were restored" in done.text and "1 keys expired" in done.text
     now = {key: found[0] for key, found in state(online).items() if key.startswith(b"/app/")}
     then = {f"/app/{number:03}".encode(): f"then {number}".encode() for number in range(250)}
@@ -360,9 +366,9 @@ def test_time_without_archive_uses_backup(
     scene.back_up()
     online.delete("/app/key")
     with pytest.raises(operations.BackupError) as refused:
-        commands_operations.undelete(scene.own, 0, "0s", "/app/", confirm=True)
+        scene.undelete(time_text="0s", confirm=True)
     (named,) = re.findall(r"pass revision ([0-9]+)", str(refused.value))
-    commands_operations.undelete(scene.own, int(named), "", "/app/", confirm=True)
+    scene.undelete(revision=int(named), confirm=True)
     assert state(online)[b"/app/key"][0] == b"then"
 
 

@@ -256,7 +256,7 @@ def params(action: str, folder: pathlib.Path) -> list[dict[str, Any]]:
         "restore": [{"path": "/missing"}, {"backup-id": "latest"}, {"time": "10m"}],
         "preview": [{"time": "10m"}, {"time": 1798372800}],
         "diff-backup": [{"revision": 5}],
-        "undelete": [{"prefix": "/app/", "time": "10m"}],
+        "undelete": [{}, {"prefix": "/app/", "time": "10m"}, {"namespace": "shop"}],
         "recover": [{}, {"unit": "etcd/0"}, {"unit": "etcd-0"}, {"unit": "etcd/9"}],
         "certificates": [{}, {"format": "json"}],
         "list-client-certificates": [{}, {"format": "json"}],

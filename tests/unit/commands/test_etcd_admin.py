@@ -190,7 +190,7 @@ def test_place_reads_old_and_rejects_broken(tmp_path, text, told):
 def test_undelete_suggests_exact_revision(monkeypatch: pytest.MonkeyPatch, prefix: str):
     """Ten minutes ago is another moment by then."""
     shown = CommandResult("1 would come back", {"revision": "5"}, {"revision": "5"})
-    monkeypatch.setattr(commands_operations, "undelete", lambda *_, **__: shown)
+    monkeypatch.setattr(etcd_admin.undelete, "run", lambda *_, **__: shown)
     monkeypatch.setattr(etcd_admin, "_backups", Nobody)
     monkeypatch.setattr(AdminConfig, "read", lambda: AdminConfig(()))
     parser = etcd_admin.build_parser()

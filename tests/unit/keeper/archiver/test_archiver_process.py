@@ -309,3 +309,18 @@ def test_archiver_records_enabled_flag_without_any_write(archiving, monkeypatch)
     with (archiving._spool.folder / written.name).open("rb") as file:
         assert segment.read_header(file).auth[-1].enabled
     assert archiving.status.wanted
+
+
+def test_time_spent_on_huge_revision_is_no_lag(archiving, monkeypatch):
+    """Revision 11 takes 40 s to arrive, and revision 12 has been waiting behind it."""
+    monkeypatch.setattr(archiver_process, "_HUGE_REVISION", 3)
+    later = time.time_ns() + 40 * 10**9
+
+    def slowly(_: Stream) -> Iterator[bytes]:
+        monkeypatch.setattr(time, "time_ns", lambda: later)
+        yield response(*(put(11, key) for key in (b"a", b"b", b"c")))
+        yield from (response(put(revision, b"k")) for revision in range(12, 16))
+
+    monkeypatch.setattr(Stream, "__iter__", slowly)
+    archiving._watch(archiving._choose_start(), "here")
+    assert archiving.status.gap == "" and not archiving._behind
