@@ -147,10 +147,12 @@ def test_empty_relay_shows_the_outer_phase():
 def test_learner_progress_is_read_from_disk(tmp_path):
     assert join_progress.measure(tmp_path, 100 * MIB) is None
     (tmp_path / "member/snap").mkdir(parents=True)
-    (tmp_path / "member/snap/db").write_bytes(bytes(20_480))
+    with (tmp_path / "member/snap/db").open("wb") as file:
+        file.truncate(64 * MIB)
     assert join_progress.measure(tmp_path, 100 * MIB).left is None
     with (tmp_path / "member/snap/tmp123").open("wb") as file:
-        file.truncate(25 * MIB)
+        file.write(os.urandom(MIB))
+        os.fsync(file)
     os.utime(tmp_path / "member", (0, time.time() - 1000))
-    report = join_progress.measure(tmp_path, 100 * MIB)
+    report = join_progress.measure(tmp_path, 4 * MIB)
     assert (report.fraction, report.left) == (0.25, pytest.approx(3000, rel=0.1))

@@ -26,6 +26,7 @@ _MIN_SECRET = 4  # characters; replacing a shorter text everywhere would reveal 
 _SAFE_FIELD = re.compile(
     r"level|ts|caller|logger|msg|error|reason|took|duration|timeout|stacktrace|path|address"
     r"|from|to|leader|name|signal|remote-addr|server-name|stream-(reader|writer)-type"
+    r"|start time|time spent|remote|response type"
     r"|[a-z-]+-(ids?|urls?|version|size|size-in-use|duration|interval|timeout|dir|path)"
 )
 """Fields of etcd's log that hold no text from clients. Numbers and booleans are always kept."""
@@ -40,7 +41,8 @@ _INLINE_OPTIONS = re.compile(r",[a-z0-9_]+=.*")  # of an rclone path, as in `:s3
 _FULL_DATABASE = re.compile(r"(Database is full): .*")  # that status names prefixes
 _QUOTED = re.compile(r""""(?:[^"\\\n]|\\.)*"?|(?<!\w)b?'(?:[^'\\\n]|\\.)*'?""")
 _SOURCE_LINE = re.compile(r'File "/[\w./-]+\.py", line \d+, in [\w<>]+$')
-_HARMLESS = re.compile(r"|https://[\w.:\[\]-]+|[a-z-]*etcd[a-z-]*[-/]\d+|[a-z-]+-relation-[a-z]+")
+_HARMLESS = re.compile(r"|https://[\w.:\[\]-]+|[a-z-]*etcd[a-z-]*[-/]\d+")
+_HOOK_NAME = re.compile(r'(?<= )"([a-z-]+)"(?= hook\b)')  # in the messages of the Juju agent
 _HEX_DUMP = re.compile(r"(?<=\(hex\))[0-9a-f]+")  # bbolt prints keys so when it finds damage
 
 
@@ -74,6 +76,7 @@ def _clean_line(line: str) -> str:
 
     source = _SOURCE_LINE.search(line)  # a traceback's file names are worth keeping
     line, kept = (line[: source.start()], source[0]) if source else (line, "")
+    line = _HOOK_NAME.sub(r"\1", line) if " juju.worker." in line else line
     line = _HEX_DUMP.sub(REDACTED, _FULL_DATABASE.sub(rf"\1: {REDACTED}", line))
     return untrusted.printable(_QUOTED.sub(replace, line), len(line) + 2000) + kept
 

@@ -26,6 +26,7 @@ from etcd.server import service
 from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import AdminConfig
 from keeper import systemd_unit
+from keeper.maintenance import store as maintenance_store
 from machine import juju_exec, processes
 from tls import store
 
@@ -58,11 +59,12 @@ def for_unit(unit: str, since: float) -> Sections:
     return {
         "cluster/health.txt": _health,
         "cluster/members.txt": _members,
-        "cluster/endpoints.txt": lambda: _ask(operations.endpoint_status),
+        "cluster/endpoints.txt": _endpoints,
         "cluster/alarms.txt": lambda: _ask(operations.alarm_list),
         "status/reason.txt": keeper_files.read_reason,
         "status/keeper.json": functools.partial(_record, keeper_files.STATUS),
         "status/archive.json": functools.partial(_record, archiver_status.FILE),
+        "status/maintenance.json": _maintenance,
         "status/certificates.txt": lambda: operations.certificates(store.Store()).text,
         "status/services.txt": functools.partial(
             _output, "systemctl", "show", f"--property={_UNIT_PROPERTIES}", *_UNITS
@@ -71,6 +73,7 @@ def for_unit(unit: str, since: float) -> Sections:
         "config/etcd.service": service.UNIT_FILE.read_text,
         "config/keeper.json": functools.partial(_record, keeper_files.CONFIG),
         "config/admin.json": functools.partial(_record, admin_command.CONFIG_FILE),
+        "config/maintenance.json": functools.partial(_record, maintenance_store.INSTRUCTIONS),
         "logs/etcd.log": lambda: redaction.clean_etcd_log(_journal(service.UNIT, start)),
         "logs/keeper.log": lambda: redaction.clean_message(_journal(systemd_unit.UNIT, start)),
         "logs/charm.log": lambda: redaction.clean_message(_juju_log(unit, start)),
@@ -98,6 +101,21 @@ def _members() -> str:
         with contextlib.suppress(errors.EtcdError):
             return operations.member_list(client, place.units).text
         return formatting.member_table(client.members(linearizable=False).members)
+
+
+def _endpoints() -> str:
+    """Return the status of each endpoint, which needs no quorum."""
+    with AdminConfig.read().client() as client:
+        return formatting.Endpoints(client.statuses()).table()
+
+
+def _maintenance() -> str:
+    """Return the state of automatic maintenance, without the prefixes that fill the database."""
+    if not maintenance_store.REPORT.exists():
+        return f"{maintenance_store.REPORT} does not exist"
+    found = json.loads(maintenance_store.REPORT.read_text())
+    found.pop("contents", None)
+    return formatting.to_json(redaction.clean_record(found))
 
 
 def _metrics() -> str:

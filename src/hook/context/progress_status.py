@@ -17,31 +17,20 @@ _POLL_INTERVAL = 2.0  # seconds; a shorter operation leaves the status alone
 _JUJU_INTERVAL = 5.0  # seconds between reports of one phase; each is a call to the controller
 
 
-class _StatusLine:
-    """Puts progress into the unit's status, and afterwards puts the earlier status back.
+class _StatusPrefix:
+    """Puts an action's progress in front of the unit's status message, and removes it again."""
 
-    Args:
-        unit: this unit.
-        maintenance: report `maintenance` meanwhile. Otherwise only the message changes.
-    """
-
-    def __init__(self, unit: ops.Unit, *, maintenance: bool) -> None:
+    def __init__(self, unit: ops.Unit) -> None:
         self._unit = unit
-        self._maintenance = maintenance
         self._earlier: ops.StatusBase | None = None
         self._shown: ops.StatusBase | None = None
 
     def show(self, report: progress.Report) -> None:
         if self._earlier is None or self._unit.status != self._shown:
             self._earlier = self._unit.status
-        if self._earlier.name in ("error", "unknown"):  # a charm cannot set these again
-            return
-        if self._maintenance:
-            self._shown = ops.MaintenanceStatus(str(report))
-        else:
+        if self._earlier.name not in ("error", "unknown"):  # a charm cannot set these
             message = "; ".join(filter(None, (str(report), self._earlier.message)))
-            self._shown = ops.StatusBase.from_name(self._earlier.name, message)
-        self._unit.status = self._shown
+            self._unit.status = self._shown = ops.StatusBase.from_name(self._earlier.name, message)
 
     def put_back(self) -> None:
         """Restore the earlier status, unless the operation has set a status of its own."""
@@ -58,12 +47,14 @@ def reporting(unit: ops.Unit, action_log: Callable[[str], None] | None = None) -
         action_log: the log of the running action, or None in a hook. An action does not turn
             `active` into `maintenance`, because etcd keeps serving and scripts watch for that.
     """
-    line = _StatusLine(unit, maintenance=action_log is None)
+    prefix = _StatusPrefix(unit)
 
     def send_to_juju(report: progress.Report) -> None:
         if action_log:
             action_log(str(report))
-        line.show(report)
+            prefix.show(report)
+        else:  # every hook sets the status again when it ends
+            unit.status = ops.MaintenanceStatus(str(report))
 
     throttled = progress.throttle(send_to_juju, _JUJU_INTERVAL)
 
@@ -76,4 +67,4 @@ def reporting(unit: ops.Unit, action_log: Callable[[str], None] | None = None) -
             yield
     finally:
         progress_file.remove()
-        line.put_back()
+        prefix.put_back()

@@ -38,13 +38,17 @@ def measure(data_dir: pathlib.Path, total: int) -> progress.Report | None:
     with contextlib.suppress(OSError):
         # etcd changes this directory only at its first start.
         elapsed = max(time.time() - (data_dir / "member").stat().st_mtime, 0.0)
-        done = max(
-            (each.lstat().st_size for each in (data_dir / "member/snap").iterdir()), default=0
-        )
+        done = max((_written(each) for each in (data_dir / "member/snap").iterdir()), default=0)
         has_rate = total // 100 < done < total
         left = (total - done) * elapsed / done if has_rate else None
         return progress.Report(CATCHING_UP, done, total, elapsed=elapsed, left=left)
     return None
+
+
+def _written(path: pathlib.Path) -> int:
+    """Return the bytes that were written to a file. bbolt extends its file far ahead of them."""
+    details = path.lstat()
+    return min(details.st_size, details.st_blocks * 512)
 
 
 def add_to_message(node: Node, message: str) -> str:

@@ -54,7 +54,6 @@ def fetch_report(cluster: Cluster, action: str, folder) -> tuple[dict, dict[str,
 
 def test_usage_names_the_largest_prefix(cluster: Cluster):
     results = cluster.run("usage", sample=1).results
-    print(results["usage"])
     assert "/planted/large/" in results["usage"].splitlines()[3]
     admin = json.loads(cluster.shell(UNIT, "etcd-admin usage /planted/ --sample 0 -o json"))
     assert [each["keys"] for each in admin["prefixes"]] == [24, 1]
@@ -69,7 +68,6 @@ def test_lease_checkpoints_reach_etcd(cluster: Cluster):
 def test_action_reports_progress(cluster: Cluster):
     cluster.run("create-backup", wait=300)
     log = "\n".join(cluster.run("verify-backup", wait=300).log)
-    print(log)
     assert re.search(f"Downloading the backup: {FIGURES}", log)
     assert "Downloading the backup" in status_log(cluster, UNIT)
     assert cluster.units()[UNIT].workload_status.message.startswith("Healthy")
@@ -83,9 +81,7 @@ def test_report_holds_no_key_or_secret(cluster: Cluster, tmp_path):
     signing = re.findall("[0-9a-f]{64}", cluster.shell(UNIT, "cat /etc/etcd/backup-keys.json"))
     assert private and signing
     results, files = fetch_report(cluster, "report", tmp_path)
-    print(results, {name: len(text) for name, text in files.items()})
     for name, text in files.items():
-        print(f"--- {name}\n{text[-900:]}")
         assert not [each for each in ("planted", *private, *signing) if each in text], name
     assert "missing" not in results, files["README.txt"]
     assert "Healthy" in files["juju/status.json"]
@@ -98,7 +94,6 @@ def test_restore_draws_a_bar_on_a_terminal(cluster: Cluster):
     command = ["etcd-admin", "restore", "latest", "--yes", "--wait"]
     spawn = f"import pty, sys; sys.exit(bool(pty.spawn({command})))"
     screen = cluster.shell(UNIT, f"python3 -c {shlex.quote(spawn)}")
-    print(repr(screen[-3000:]))
     assert re.search(rf"\[#*\.*\] Downloading the backup: {FIGURES}", screen)
     assert "Restored generation 2" in screen
     assert re.search("maintenance +Downloading the backup", status_log(cluster, UNIT))
@@ -114,7 +109,6 @@ def test_joining_unit_reports_progress(cluster: Cluster):
     finally:
         cluster.shell(UNIT, f"tc qdisc del dev {device} root")
     log = status_log(cluster, "etcd/1")
-    print(log)
     assert re.search(f"Catching up as a learner: {FIGURES}", log)
 
 
@@ -123,7 +117,6 @@ def test_zones_are_listed_with_a_warning(cluster: Cluster):
     results = cluster.run("member-list", format="json").results
     assert [each["zone"] for each in json.loads(results["members"])] == ["a", "b"]
     table = cluster.shell(UNIT, "etcd-admin member list")
-    print(table)
     assert "ZONE" in table and " ".join(results["warning"].split()) in table
 
 
@@ -134,5 +127,4 @@ def test_debug_and_usage_work_without_etcd(cluster: Cluster, tmp_path):
         _, files = fetch_report(cluster, "debug", tmp_path)
     finally:
         cluster.shell(UNIT, "systemctl kill --signal=CONT etcd")
-    print(files["README.txt"])
     assert "unhealthy" in files["cluster/health.txt"] and "became leader" in files["logs/etcd.log"]

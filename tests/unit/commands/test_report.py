@@ -11,7 +11,9 @@ import pytest
 from backup import keeper_files
 from backup.catalog.signing import Keys
 from backup.remote.settings import Settings
+from cluster.maintenance.model import Contents, Prefix, Report
 from commands.diagnostics import redaction, report, report_sections
+from keeper.maintenance import store
 
 PREFIX = "2026-01-02T03:04:05+00:00 etcd[9]: "
 
@@ -75,6 +77,19 @@ def test_message_loses_client_text(line):
 def test_message_keeps_tracebacks_and_names():
     text = "  File \"/charm/src/charm.py\", line 3, in <module>\netcd's step Grant(unit='etcd/1')"
     assert redaction.clean_message(text) == text
+
+
+def test_message_keeps_hook_names():
+    assert "install" in redaction.clean_message('INFO juju.worker.uniter ran "install" hook')
+
+
+def test_report_omits_the_largest_prefixes(monkeypatch, tmp_path):
+    monkeypatch.setattr(store, "REPORT", tmp_path / "maintenance.json")
+    full = Report(full=True, contents=Contents(prefixes=(Prefix("/PLANTED/", 9),)))
+    store.write_report(full, store.REPORT)
+    assert "PLANTED" in store.REPORT.read_text()
+    text = report_sections.for_unit("etcd/0", 1)["status/maintenance.json"]()
+    assert json.loads(text)["full"] and "PLANTED" not in text
 
 
 def test_option_loses_inline_credentials():
