@@ -41,10 +41,15 @@ nav:
       - how-to/bundle.md
       - how-to/terraform.md
       - how-to/scale.md
+      - how-to/zones.md
       - how-to/storage.md
       - how-to/networks.md
       - how-to/load-balancer.md
       - how-to/monitor.md
+      - how-to/usage.md
+      - how-to/lease-checkpoints.md
+      - how-to/progress.md
+      - how-to/report.md
       - Clients and certificates:
           - how-to/client-certificates.md
           - how-to/kubernetes.md

@@ -65,6 +65,7 @@ REASONS: Mapping[str, Reason] = {
         (
             "Joining the cluster",
             "Catching up as a learner",
+            "Catching up as a learner: …",
             "Waiting for … to join first",
             "Waiting for the downgrade to finish before joining",
             "Fetching etcd … from the members",
