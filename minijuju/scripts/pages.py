@@ -34,10 +34,10 @@ def differences() -> str:
     from minijuju.model import behaviour
 
     differing = [
-        (row.what, *row.shown, row.source, _test(row.test))
+        (row.summary, *row.labels, row.source, _test(row.test))
         for row in behaviour.differences().values()
     ]
-    lacking = [(lack.what, lack.here, _test(lack.check)) for lack in behaviour.LACKS]
+    lacking = [(lack.juju, lack.minijuju, _test(lack.test)) for lack in behaviour.LIMITATIONS]
     first = _table(("Behaviour", "3.6", "4.0", "Source", "Test"), differing)
     second = _table(("Juju", "minijuju", "Test"), lacking)
     return f"{DIFFERENCES}\n{first}\n{LACKS}\n{second}"

@@ -1,8 +1,8 @@
 name: data
-summary: Both sides of data_interfaces
+summary: A provider and a requirer that use data_interfaces
 description: |
-  A server makes a user for each request, and changes its password when told; a client shows what
-  it may log in with.
+  The server creates a user for each request, and has an action that changes the password. The
+  client shows its credentials in its status.
 provides:
   server:
     interface: words_client

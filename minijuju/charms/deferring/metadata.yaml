@@ -1,3 +1,3 @@
 name: deferring
-summary: An ops charm that defers
-description: Defers its start event until somebody makes a file, then says which event it was handled in.
+summary: An ops charm that defers an event
+description: Defers its start event until /run/go exists, then shows which hook delivered it.

@@ -1,5 +1,5 @@
 do:
-  description: Run steps in the context of this action, and return what the hook tools answered
+  description: Run steps in this action's context, and return their output
   params:
     steps:
       type: string
@@ -7,22 +7,22 @@ do:
     fallback:
       type: string
       default: from-the-schema
-      description: Shows that defaults are filled in
+      description: Checks that defaults are filled in
     nested:
       type: object
-      description: Shows that types are kept
+      description: Checks that types are preserved
   required: [steps]
   additionalProperties: false
 free:
-  description: Takes anything
+  description: Accepts any parameters
   additionalProperties: true
 loose:
-  description: Does not say whether it takes more
+  description: Leaves additionalProperties unset
   params:
     known:
       type: string
 apart:
-  description: May run beside hooks of other units on the machine
+  description: Like `do`, but can run in parallel with other units' hooks on the machine
   params:
     steps:
       type: string

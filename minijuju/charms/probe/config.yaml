@@ -2,26 +2,26 @@ options:
   plan:
     type: string
     default: "{}"
-    description: JSON object from a hook's name (or `*`) to a list of steps; see src/probe.py
+    description: A JSON object that maps a hook name, or `*`, to a list of steps; see src/probe.py
   text:
     type: string
     default: ""
-    description: Any text
+    description: A string option
   unset:
     type: string
     description: An option without a default
   number:
     type: int
     default: 7
-    description: Any whole number
+    description: An integer option
   ratio:
     type: float
     default: 0.5
-    description: Any number
+    description: A float option
   switch:
     type: boolean
     default: false
-    description: Any truth
+    description: A boolean option
   credential:
     type: secret
     description: A user secret

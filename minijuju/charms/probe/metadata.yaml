@@ -1,8 +1,8 @@
 name: probe
-summary: Records every event, and does what a test tells it to
+summary: Records every event, and runs the steps that a test gives it
 description: |
-  A charm without a workload. Each dispatch is written down with its whole environment and with what
-  every hook tool answered; the option `plan` says what to do at which event.
+  A charm without a workload. It logs each dispatch with its environment and the output of the hook
+  tools. The option `plan` lists the steps to run for each event.
 provides:
   source:
     interface: probe
@@ -22,12 +22,12 @@ peers:
 storage:
   data:
     type: filesystem
-    description: Kept apart from the unit
+    description: Storage without a location
     multiple:
       range: 0-2
   fixed:
     type: filesystem
-    description: At a place of its own
+    description: Storage with a fixed location
     location: /srv/probe-fixed
     multiple:
       range: 0-1
@@ -35,6 +35,6 @@ resources:
   blob:
     type: file
     filename: blob.bin
-    description: Anything
+    description: Any file
 extra-bindings:
   extra:

@@ -2,4 +2,4 @@ options:
   word:
     type: string
     default: ""
-    description: What to tell the other side
+    description: The word to send to the related application

@@ -1,7 +1,7 @@
 name: reactive
-summary: A charm as the reactive ones are, on charmhelpers
+summary: A charm that uses charmhelpers, as reactive charms do
 description: |
-  Two of them tell one another a word, their address and the version of Juju.
+  Two related applications send each other a word, their address and the Juju version.
 provides:
   source:
     interface: words

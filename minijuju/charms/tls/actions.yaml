@@ -1,15 +1,15 @@
 rotate:
-  description: Make a new key, and ask for a certificate of it
+  description: Create a new key, and request a certificate for it
   additionalProperties: false
 renew-root:
-  description: Sign with a new key and root from now on; what was signed stays as it is
+  description: Sign with a new root CA from now on. Existing certificates are not changed.
   additionalProperties: false
 renew-issuer:
-  description: Sign with a new certificate below the same root from now on (option issuer)
+  description: Sign with a new intermediate CA under the same root. Needs the option `issuer`.
   additionalProperties: false
 sign-again:
-  description: Answer every request anew, also those that were answered
+  description: Issue new certificates for all requests, including those that already have one
   additionalProperties: false
 revoke:
-  description: Take back every certificate that was given out
+  description: Revoke all issued certificates
   additionalProperties: false

@@ -2,9 +2,9 @@ options:
   issuer:
     type: boolean
     default: false
-    description: A certificate stands between the root and those that are given out.
+    description: Sign with an intermediate CA instead of the root CA.
   answers:
     type: string
     default: certificates
     description: |
-      What requests get: certificates, nothing, or an error by its name, like DOMAIN_NOT_ALLOWED.
+      The response to requests: certificates, nothing, or an error name such as DOMAIN_NOT_ALLOWED.

@@ -1,8 +1,8 @@
 name: tls
-summary: Both sides of tls-certificates
+summary: A provider and a requirer of tls-certificates
 description: |
-  An authority signs what it is asked for; a server asks for a certificate, and for another with a
-  new key when told.
+  As a CA, it signs every request. As a server, it requests a certificate, and has an action that
+  requests another one for a new key.
 provides:
   authority:
     interface: tls-certificates

@@ -1,4 +1,4 @@
-"""Fixtures of the conformance suite: probes, packed, and a model full of them."""
+"""Fixtures for the conformance tests: packed probe charms, and a `Prober` for each model."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def charms() -> pathlib.Path:
 
 @pytest.fixture(scope="session")
 def probe(pack_charm: Callable[..., pathlib.Path], charms: pathlib.Path) -> pathlib.Path:
-    """The probe charm."""
+    """The packed probe charm."""
     return pack_charm(
         charms / "probe", files={"version-of-probe": "1\n", "only-in-the-first": "x\n"}
     )
@@ -36,13 +36,13 @@ def probe(pack_charm: Callable[..., pathlib.Path], charms: pathlib.Path) -> path
 
 @pytest.fixture(scope="session")
 def next_probe(pack_charm: Callable[..., pathlib.Path], charms: pathlib.Path) -> pathlib.Path:
-    """A later version of the probe: a file less, and no endpoint more."""
+    """A later version of the probe, with one file removed and the same endpoints."""
     return pack_charm(charms / "probe", files={"version-of-probe": "2\n"})
 
 
 @pytest.fixture(scope="session")
 def second_probe(pack_charm: Callable[..., pathlib.Path], charms: pathlib.Path) -> pathlib.Path:
-    """A later version of the probe: a file less, an endpoint more."""
+    """A later version of the probe, with one file removed and one endpoint added."""
     return pack_charm(
         charms / "probe",
         files={"version-of-probe": "2\n"},
@@ -60,7 +60,7 @@ def second_probe(pack_charm: Callable[..., pathlib.Path], charms: pathlib.Path) 
 def subordinate_probe(
     pack_charm: Callable[..., pathlib.Path], charms: pathlib.Path
 ) -> pathlib.Path:
-    """A probe that lives beside another charm's units."""
+    """The probe as a subordinate charm."""
     return pack_charm(
         charms / "probe",
         name="probe-aside",
@@ -76,5 +76,5 @@ def subordinate_probe(
 
 @pytest.fixture(scope="module")
 def prober(juju: jubilant.Juju, on_minijuju: bool) -> probers.Prober:
-    """The module's model, with eyes in it."""
+    """A `Prober` for the module's model."""
     return probers.Prober(juju, on_minijuju)

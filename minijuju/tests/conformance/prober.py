@@ -1,4 +1,4 @@
-"""Reads what probe charms wrote down, and waits for them."""
+"""Read the events that probe charms log, wait for events, and make probes run steps."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ from minijuju.testing import hurting
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
 
-PATIENCE = 240.0
-"""Seconds until an expected event counts as missing."""
-BOOT_PATIENCE = 240.0
-"""Seconds until new units must be there; a real cloud needs minutes."""
+EVENT_TIMEOUT = 240.0
+"""How long to wait for an expected event, in seconds."""
+BOOT_TIMEOUT = 240.0
+"""How long to wait for new units, in seconds. A real cloud needs minutes."""
 RECENT_LINES = 200
-"""Lines of the debug-log that are read at first; all of them where these hold nothing known."""
-QUIET = (0.8, 4.0)
-"""Seconds without any event after which nothing more is expected: from minijuju, from others."""
+"""How many debug-log lines to read first. If they hold no known event, the whole log is read."""
+QUIET_SECONDS = (0.8, 4.0)
+"""Seconds without events after which a model counts as settled, on minijuju and on Juju."""
 
 
 @dataclasses.dataclass
@@ -34,18 +34,18 @@ class Event:
     """One dispatch of a probe.
 
     Attributes:
-        id: unique.
-        unit: which unit.
-        name: the hook's or action's name.
-        begin: Unix time at which it began.
-        env: its whole environment.
+        id: a unique ID.
+        unit: the unit's name.
+        name: the name of the hook or action.
+        begin: the Unix time at which it started.
+        env: its complete environment.
         cwd: its working directory.
-        uid: its user.
-        charm: content of the file ``version-of-probe`` in the charm.
-        seen: what the probe asked at first: hook tool and arguments, with the answer.
-        end: Unix time at which it ended, or None.
-        calls: the plan's steps with their answers.
-        code: exit code, or None if it did not end.
+        uid: its user ID.
+        charm: the content of the file `version-of-probe` in the charm.
+        seen: the hook tools that the probe called at the start, with their output.
+        end: the Unix time at which it ended, or None.
+        calls: the planned steps that it ran, with their output.
+        code: its exit code, or None if it did not end.
     """
 
     id: str
@@ -61,11 +61,8 @@ class Event:
     calls: list[dict[str, Any]] = dataclasses.field(default_factory=list)
     code: int | None = None
 
-    def told(self, *start: str) -> Any:
-        """The JSON answer to the first question whose words begin with *start*.
-
-        *start* may also be a single word that occurs anywhere in the question.
-        """
+    def output_of(self, *start: str) -> Any:
+        """Return the parsed output of the first command in `seen` that begins with `start`."""
         for call in self.seen:
             if call["run"][: len(start)] == list(start):
                 return json.loads(call["out"])
@@ -74,37 +71,37 @@ class Event:
     @property
     def leader(self) -> bool:
         """Whether the unit was the leader when the event began."""
-        return bool(self.told("is-leader"))
+        return bool(self.output_of("is-leader"))
 
     @property
     def remote(self) -> dict[str, str]:
-        """The remote unit's databag as the event saw it; empty where there is none."""
-        return self._bag(app=False)
+        """The remote unit's databag as the event saw it, or {} if there is no remote unit."""
+        return self._databag(app=False)
 
     @property
     def remote_app(self) -> dict[str, str]:
-        """The remote application's databag as the event saw it; empty where there is none."""
-        return self._bag(app=True)
+        """The remote application's databag as the event saw it, or {} if there is none."""
+        return self._databag(app=True)
 
-    def _bag(self, *, app: bool) -> dict[str, str]:
+    def _databag(self, *, app: bool) -> dict[str, str]:
         for call in self.seen:
             if call["run"][0] == "relation-get" and ("--app" in call["run"]) is app:
                 return json.loads(call["out"]) if call["code"] == 0 else {}
         return {}
 
     def __str__(self) -> str:
-        """Short, for failed assertions."""
+        """Return a short form for assertion messages."""
         about = self.env.get("JUJU_REMOTE_UNIT") or self.env.get("JUJU_REMOTE_APP") or ""
         return f"{self.unit}:{self.name}({about})={self.code}"
 
     __repr__ = __str__
 
 
-def absorb(log: str, known: dict[str, Event]) -> bool:
-    """Add to the known events what a debug-log tells of probes.
+def parse_events(log: str, known: dict[str, Event]) -> bool:
+    """Add the probe events in a debug-log to `known`.
 
     Returns:
-        Whether the log reaches back to something that was known before.
+        Whether the log contains an event that was already known.
     """
     overlaps = False
     ends: list[dict[str, Any]] = []
@@ -134,28 +131,28 @@ def absorb(log: str, known: dict[str, Event]) -> bool:
 
 
 class Prober:
-    """One model with probes in it."""
+    """Observes and controls the probes in one model."""
 
     def __init__(self, juju: jubilant.Juju, on_minijuju: bool) -> None:
         self.juju = juju
         self.on_minijuju = on_minijuju
-        self.behaviour = behaviour.of(juju.status().model.version)
+        self.behaviour = behaviour.for_version(juju.status().model.version)
         self._known: dict[str, Event] = {}
 
-    # -- reading
+    # -- Reading events
 
     def events(
         self, *units: str, after: Collection[str] = (), updates: bool = False
     ) -> list[Event]:
-        """Events of all or of some units (or applications).
+        """Return events in the order in which they started.
 
         Args:
-            units: names of units or applications; none means all.
-            after: a `mark`; events known then are left out.
-            updates: whether ``update-status`` counts too.
+            units: the units or applications to include. The default is all.
+            after: a result of `mark`. The events in it are left out.
+            updates: whether to include `update-status`.
         """
-        if not absorb(self.juju.debug_log(limit=RECENT_LINES), self._known):
-            absorb(self.juju.debug_log(limit=0), self._known)
+        if not parse_events(self.juju.debug_log(limit=RECENT_LINES), self._known):
+            parse_events(self.juju.debug_log(limit=0), self._known)
         return [
             event
             for event in sorted(self._known.values(), key=lambda event: event.begin)
@@ -164,23 +161,23 @@ class Prober:
             and (updates or event.name != "update-status")
         ]
 
-    def names(self, unit: str, after: Collection[str] = ()) -> list[str]:
-        """Names of a unit's events, in order."""
+    def event_names(self, unit: str, after: Collection[str] = ()) -> list[str]:
+        """Return the names of a unit's events, in order."""
         return [event.name for event in self.events(unit, after=after)]
 
     def mark(self) -> set[str]:
-        """What has happened until now, to be left out later."""
+        """Return the IDs of all events so far, to pass as `after` later."""
         return {event.id for event in self.events(updates=True)}
 
-    # -- waiting
+    # -- Waiting
 
     def until(
         self,
         check: Callable[[], Any],
         what: str,
-        timeout: float = PATIENCE,
+        timeout: float = EVENT_TIMEOUT,
     ) -> Any:
-        """Wait until *check* gives something true, and return that."""
+        """Wait until `check` returns a true value, and return that value."""
         deadline = time.monotonic() + timeout
         while True:
             found = check()
@@ -197,9 +194,9 @@ class Prober:
         after: Collection[str] = (),
         *,
         where: Callable[[Event], bool] = lambda _: True,
-        timeout: float = PATIENCE,
+        timeout: float = EVENT_TIMEOUT,
     ) -> Event:
-        """Wait until a unit (or any of an application) has ended an event, and return that."""
+        """Wait until a unit, or any unit of an application, has finished an event. Return it."""
 
         def check() -> Event | None:
             for event in self.events(unit, after=after, updates=name == "update-status"):
@@ -209,8 +206,8 @@ class Prober:
 
         return self.until(check, f"{name} in {unit}", timeout)
 
-    def settle(self, timeout: float = BOOT_PATIENCE) -> jubilant.Status:
-        """Wait until every agent is idle and no event came for a while."""
+    def settle(self, timeout: float = BOOT_TIMEOUT) -> jubilant.Status:
+        """Wait until all agents are idle and no new event has occurred for a while."""
         deadline = time.monotonic() + timeout
         before: set[str] | None = None
         while time.monotonic() < deadline:
@@ -219,17 +216,17 @@ class Prober:
             if now is not None and now == before:
                 return status
             before = now
-            time.sleep(QUIET[0] if self.on_minijuju else QUIET[1])
+            time.sleep(QUIET_SECONDS[0] if self.on_minijuju else QUIET_SECONDS[1])
         pytest.fail(f"the model does not come to rest within {timeout:g} s")
 
-    def gone(self, unit: str, timeout: float = PATIENCE) -> None:
+    def wait_until_removed(self, unit: str, timeout: float = EVENT_TIMEOUT) -> None:
         """Wait until a unit is removed."""
         self.until(lambda: unit not in self.units(), f"removal of {unit}", timeout)
 
-    # -- acting
+    # -- Acting
 
     def units(self, *applications: str) -> dict[str, jubilant.statustypes.UnitStatus]:
-        """All units of the applications (by default of all), by name."""
+        """Return the units of these applications, or of all applications, by name."""
         status = self.juju.status()
         return {
             name: unit
@@ -238,32 +235,32 @@ class Prober:
         }
 
     def leader(self, application: str) -> str:
-        """The unit that the status calls leader."""
+        """Return the leader according to the status, or ""."""
         found = [name for name, unit in self.units(application).items() if unit.leader]
         return found[0] if found else ""
 
-    def others(self, application: str, unit: str) -> list[str]:
-        """An application's units without one."""
+    def other_units(self, application: str, unit: str) -> list[str]:
+        """Return the units of an application except `unit`."""
         return [name for name in self.units(application) if name != unit]
 
-    def do(self, unit: str, *steps: Any, wait: float = 60) -> list[dict[str, Any]]:
-        """Run steps in an action and return their answers."""
+    def run_steps(self, unit: str, *steps: Any, wait: float = 60) -> list[dict[str, Any]]:
+        """Run steps in an action, and return their exit codes and output."""
         task = self.juju.run(unit, "do", {"steps": json.dumps(steps)}, wait=wait)
         return json.loads(task.results["calls"])
 
-    def tool(self, unit: str, *words: str, stdin: str | None = None) -> tuple[int, str, str]:
-        """Run one hook tool in an action; gives exit code, stdout, stderr."""
-        (call,) = self.do(unit, {"run": list(words), "stdin": stdin})
+    def run_tool(self, unit: str, *words: str, stdin: str | None = None) -> tuple[int, str, str]:
+        """Run a hook tool in an action, and return its exit code, stdout and stderr."""
+        (call,) = self.run_steps(unit, {"run": list(words), "stdin": stdin})
         return call["code"], call["out"], call["err"]
 
-    def ask(self, unit: str, *words: str) -> Any:
-        """The JSON answer of one hook tool, which must succeed."""
-        code, out, err = self.tool(unit, *words)
+    def tool_json(self, unit: str, *words: str) -> Any:
+        """Run a hook tool that must succeed, and return its parsed JSON output."""
+        code, out, err = self.run_tool(unit, *words)
         assert code == 0, err
         return json.loads(out)
 
     def start_action(self, unit: str, *steps: Any) -> str:
-        """Enqueue steps in an action and return the task's id."""
+        """Queue an action that runs these steps, and return the task's ID."""
         words = ["run", "--model", str(self.juju.model), "--background", "--string-args"]
         answer = subprocess.run(
             ["juju", *words, unit, "do", f"steps={json.dumps(steps)}"],
@@ -277,16 +274,16 @@ class Prober:
         assert answer.stdout == ""
         return found[1]
 
-    def plan(self, application: str, **steps: list[Any]) -> None:
-        """Set the plan: event names with underscores, or ``every`` for all events."""
+    def set_plan(self, application: str, **steps: list[Any]) -> None:
+        """Set an application's plan. Each keyword is an event name, or `every` for all events."""
         names = {
             ("*" if name == "every" else name.replace("_", "-")): todo
             for name, todo in steps.items()
         }
         self.juju.config(application, {"plan": json.dumps(names)})
 
-    def plan_in(self, unit: str, **steps: list[Any]) -> None:
-        """The same for one unit, by a file in it and without any event."""
+    def set_unit_plan(self, unit: str, **steps: list[Any]) -> None:
+        """Set the plan of one unit. This writes a file, so it triggers no hook."""
         names = {name.replace("_", "-"): todo for name, todo in steps.items()}
         folder = f"/var/lib/probe/{unit.replace('/', '-')}"
         self.juju.cli(
@@ -294,16 +291,16 @@ class Prober:
         )
 
     def shell(self, target: str, command: str) -> str:
-        """Run a shell command as root in a unit's or machine's machine, outside any hook."""
+        """Run a shell command as root on a unit's machine or a machine, outside any hook."""
         return self.juju.cli("ssh", target, "sudo", "bash", "-c", f"'{command}'")
 
     @staticmethod
     def gate(name: str) -> str:
-        """A step that waits until `open` is called."""
+        """Return a step that blocks until `open_gate` is called with the same name."""
         return f"until [ -e /run/probe-{name} ]; do sleep 0.1; done"
 
-    def open(self, unit: str, name: str) -> None:
-        """Let a unit pass a gate, as soon as its machine can be entered."""
+    def open_gate(self, unit: str, name: str) -> None:
+        """Unblock a unit's `gate` step, as soon as its machine accepts SSH."""
 
         def passed() -> bool:
             with contextlib.suppress(jubilant.CLIError):
@@ -311,13 +308,13 @@ class Prober:
                 return True
             return False
 
-        self.until(passed, f"{unit} can be entered", BOOT_PATIENCE)
+        self.until(passed, f"{unit} can be entered", BOOT_TIMEOUT)
 
     def machine(self, unit: str) -> str:
-        """The machine of a unit."""
+        """Return the ID of a unit's machine."""
         return self.units()[unit].machine
 
-    # -- hurting
+    # -- Injecting faults
 
     def chaos(self, action: str, machine: str) -> None:
         """Kill, start, pause, resume or reboot a machine."""
@@ -334,8 +331,8 @@ def _idle(status: jubilant.Status) -> bool:
 
 
 @contextlib.contextmanager
-def refused() -> Any:
-    """Expect the command line to refuse; gives a list that holds its stderr afterwards."""
+def expect_error() -> Any:
+    """Expect a command to fail. Yield a list that holds the command's stderr afterwards."""
     text: list[str] = []
     with pytest.raises(jubilant.CLIError) as error:
         yield text

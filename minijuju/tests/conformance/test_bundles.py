@@ -65,10 +65,10 @@ def test_bundle_with_overlay_deploys_once(
     prober.expect("front/0", "sink-relation-joined")
     assert set(prober.settle().apps) == {"front", "back"}
     assert prober.machine("back/0") == prober.machine("front/0")
-    config = prober.ask("front/0", "config-get", "--format=json")
+    config = prober.tool_json("front/0", "config-get", "--format=json")
     assert (config["text"], config["number"]) == ("overlay", 3)
-    assert prober.tool("front/0", "resource-get", "blob")[0] == 0
-    assert "upgrade-charm" not in prober.names("front/0")
+    assert prober.run_tool("front/0", "resource-get", "blob")[0] == 0
+    assert "upgrade-charm" not in prober.event_names("front/0")
 
     mark = prober.mark()
     prober.juju.cli(*command)

@@ -1,4 +1,4 @@
-"""Charms on public libraries as they come from the package index: what they ask of Juju."""
+"""Charms that use published libraries from the package index work on this controller."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ if TYPE_CHECKING:
 
 REQUIREMENTS = pathlib.Path(__file__).parents[3] / "requirements"
 PYTHON = "3.12"
-"""Python of the base that these charms ask for first; minijuju's machines have their own."""
-PATIENCE = 120.0
-"""Seconds until a charm has said what it should; each of its events takes a second or two."""
+"""The Python version of these charms' first base. minijuju's image has its own version."""
+STATUS_TIMEOUT = 120.0
+"""How long to wait for a status, in seconds. Each event of these charms takes a second or two."""
 LIBRARIES = {"reactive": "charm-reactive", "data": "charm-data", "tls": "charm-tls"}
-"""Charm to the group of packages that it carries."""
+"""The requirements file of each charm."""
 PAIRS = {
     "reactive": ("speaker:source", "hearer:sink"),
     "data": ("server:server", "client:client"),
     "tls": ("authority:authority", "web:certificates"),
 }
-"""Charm to its two applications, on the endpoints that relate them."""
+"""The two applications of each charm, with the endpoints that relate them."""
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -36,7 +36,7 @@ def related(
     charms: pathlib.Path,
     tmp_path_factory: pytest.TempPathFactory,
 ) -> None:
-    """All pairs, on two machines: their first sides on one, their second sides on the other."""
+    """Deploy and relate all pairs, with each pair split across the same two machines."""
     python = PYTHON
     if prober.on_minijuju:
         python = (image.ensure() / "usr/bin/python3").readlink().name.removeprefix("python")
@@ -52,22 +52,24 @@ def related(
         prober.juju.integrate(first, second)
 
 
-def _says(prober: probers.Prober, application: str, *words: str, other_than: str = "") -> str:
-    """Wait until an application's unit is active with words in its status; gives that."""
+def _wait_for_status(
+    prober: probers.Prober, application: str, *words: str, other_than: str = ""
+) -> str:
+    """Wait until a unit is active with all `words` in its status message. Return the message."""
 
     def check() -> str:
         for unit in prober.units(application).values():
-            said = unit.workload_status
-            assert said.current != "error", said
-            told = said.current == "active" and all(word in said.message for word in words)
-            if told and said.message != other_than:
-                return said.message
+            status = unit.workload_status
+            assert status.current != "error", status
+            matches = status.current == "active" and all(word in status.message for word in words)
+            if matches and status.message != other_than:
+                return status.message
         return ""
 
-    return prober.until(check, f"{application} says {words}", PATIENCE)
+    return prober.until(check, f"{application} says {words}", STATUS_TIMEOUT)
 
 
-def test_given_reactive_charms_when_related_then_they_tell_words_address_and_juju(
+def test_charmhelpers_charms_exchange_data(
     prober: probers.Prober,
 ) -> None:
     version = prober.juju.status().model.version
@@ -75,9 +77,9 @@ def test_given_reactive_charms_when_related_then_they_tell_words_address_and_juj
     prober.juju.config("hearer", {"word": "you too"})
     for unit, other, word in (("speaker", "hearer", "you too"), ("hearer", "speaker", "hello")):
         address = prober.units(other)[f"{other}/0"].public_address
-        _says(prober, unit, f"{word} from {address}, Juju {version}-")
+        _wait_for_status(prober, unit, f"{word} from {address}, Juju {version}-")
     prober.juju.config("speaker", {"word": "good bye"})
-    _says(prober, "hearer", "good bye from")
+    _wait_for_status(prober, "hearer", "good bye from")
     prober.juju.remove_relation(*PAIRS["reactive"])
     for unit in ("speaker", "hearer"):
         prober.until(
@@ -88,29 +90,29 @@ def test_given_reactive_charms_when_related_then_they_tell_words_address_and_juj
         )
 
 
-def test_given_data_interfaces_when_a_password_is_rotated_then_the_client_has_it(
+def test_data_interfaces_rotates_password(
     prober: probers.Prober,
 ) -> None:
-    _says(prober, "client", "words: reader, first")
+    _wait_for_status(prober, "client", "words: reader, first")
     prober.juju.run("server/0", "rotate")
-    _says(prober, "client", "words: reader, second")
+    _wait_for_status(prober, "client", "words: reader, second")
     prober.settle()
     prober.juju.remove_relation(*PAIRS["data"])
-    _says(prober, "client", "no server")
+    _wait_for_status(prober, "client", "no server")
 
 
-def test_given_tls_certificates_when_the_key_is_rotated_then_another_is_signed(
+def test_tls_certificates_rotates_key(
     prober: probers.Prober,
 ) -> None:
-    first = _says(prober, "web", "web-0: ")
+    first = _wait_for_status(prober, "web", "web-0: ")
     prober.juju.run("web/0", "rotate")
-    _says(prober, "web", "web-0: ", other_than=first)
+    _wait_for_status(prober, "web", "web-0: ", other_than=first)
     prober.settle()
     prober.juju.remove_relation(*PAIRS["tls"])
-    _says(prober, "web", "no authority")
+    _wait_for_status(prober, "web", "no authority")
 
 
-def test_given_them_all_when_removed_then_no_hook_fails(prober: probers.Prober) -> None:
+def test_removal_fails_no_hook(prober: probers.Prober) -> None:
     applications = [endpoint.partition(":")[0] for pair in PAIRS.values() for endpoint in pair]
     prober.juju.remove_application(*applications)
 
@@ -121,4 +123,4 @@ def test_given_them_all_when_removed_then_no_hook_fails(prober: probers.Prober) 
         ]
         return not units
 
-    prober.until(gone, "all are gone", PATIENCE)
+    prober.until(gone, "all are gone", STATUS_TIMEOUT)

@@ -1,4 +1,4 @@
-"""How one unit comes to be, lives, fails, is upgraded and restarted."""
+"""The life of one unit: installation, hook errors, refreshes and restarts."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ APP = "life"
 UNIT = "life/0"
 CHARM_DIR = "/var/lib/juju/agents/unit-life-0/charm"
 UPDATE_SECONDS = 10
-"""Interval of update-status in this model."""
+"""The `update-status` interval of this model."""
 
-ALWAYS = {
+REQUIRED_VARIABLES = {
     *("CHARM_DIR", "JUJU_CHARM_DIR", "JUJU_CONTEXT_ID", "JUJU_HOOK_NAME", "JUJU_DISPATCH_PATH"),
     *("JUJU_AGENT_SOCKET_ADDRESS", "JUJU_AGENT_SOCKET_NETWORK", "JUJU_UNIT_NAME"),
     *("JUJU_MODEL_UUID", "JUJU_MODEL_NAME", "JUJU_API_ADDRESSES", "JUJU_MACHINE_ID"),
@@ -37,16 +37,16 @@ ALWAYS = {
     *("JUJU_CHARM_NO_PROXY", "PATH", "DEBIAN_FRONTEND", "APT_LISTCHANGES_FRONTEND"),
     *("LANG", "TERM"),
 }
-"""Variables of every dispatch."""
-SOMETIMES = {"no_proxy", "NO_PROXY"}.union(
-    *(dict(juju.variables) for juju in behaviour.BEHAVIOURS.values())
+"""The environment variables of every dispatch."""
+OPTIONAL_VARIABLES = {"no_proxy", "NO_PROXY"}.union(
+    *(dict(juju.hook_variables) for juju in behaviour.BEHAVIOURS.values())
 )
-"""What some versions or configurations add."""
+"""The variables that only some Juju versions or configurations add."""
 
 
 @pytest.fixture(scope="module", autouse=True)
 def deployed(prober: probers.Prober, probe: pathlib.Path) -> list[probers.Event]:
-    """One unit with storage; an action waits for it during its install hook."""
+    """Deploy one unit with storage, and queue an action before its `install` hook finishes."""
     prober.juju.model_config({"update-status-hook-interval": f"{UPDATE_SECONDS}s"})
     prober.juju.deploy(
         probe,
@@ -55,8 +55,8 @@ def deployed(prober: probers.Prober, probe: pathlib.Path) -> list[probers.Event]
         storage={"data": "rootfs,1,64M"},
     )
     prober.start_action(UNIT, ["is-leader"])
-    prober.open(UNIT, "install")
-    prober.expect(UNIT, "start", timeout=probers.BOOT_PATIENCE)
+    prober.open_gate(UNIT, "install")
+    prober.expect(UNIT, "start", timeout=probers.BOOT_TIMEOUT)
     prober.settle()
     return prober.events(UNIT)
 
@@ -65,8 +65,8 @@ def _hooks(events: list[probers.Event]) -> list[str]:
     return [event.name for event in events if event.name != "do"]
 
 
-def _fail(prober: probers.Prober) -> UnitStatus:
-    """Wait until the unit is in error; gives its status then, between two of Juju's tries."""
+def _wait_for_error(prober: probers.Prober) -> UnitStatus:
+    """Wait until the unit is in error, and return its status from between two retries."""
 
     def failed() -> UnitStatus | None:
         unit = prober.units()[UNIT]
@@ -75,18 +75,18 @@ def _fail(prober: probers.Prober) -> UnitStatus:
     return prober.until(failed, f"{UNIT} in error")
 
 
-def _end_error(prober: probers.Prober) -> None:
-    """Take a hook error as done, or let the retry end it that Juju may be at already."""
-    prober.plan_in(UNIT)
+def _clear_error(prober: probers.Prober) -> None:
+    """Clear a hook error: skip the hook, unless an automatic retry is already fixing it."""
+    prober.set_unit_plan(UNIT)
     with contextlib.suppress(jubilant.CLIError):
         prober.juju.cli("resolved", "--no-retry", UNIT)
     prober.until(
-        lambda: prober.units()[UNIT].workload_status.current != "error", f"{UNIT} in no error"
+        lambda: prober.units()[UNIT].workload_status.current != "error", f"{UNIT} out of error"
     )
     prober.settle()
 
 
-def test_trap_01_given_storage_when_deployed_then_attached_runs_before_install(
+def test_trap_01_storage_attached_precedes_install(
     deployed: list[probers.Event],
 ) -> None:
     hooks = _hooks(deployed)
@@ -94,10 +94,10 @@ def test_trap_01_given_storage_when_deployed_then_attached_runs_before_install(
     attached = deployed[0]
     location = attached.env["JUJU_STORAGE_LOCATION"]
     assert attached.env["JUJU_STORAGE_ID"].startswith("data/")
-    assert attached.told("storage-get") == {"kind": "filesystem", "location": location}
+    assert attached.output_of("storage-get") == {"kind": "filesystem", "location": location}
 
 
-def test_trap_02_given_a_unit_when_deployed_then_relations_and_leadership_precede_config(
+def test_trap_02_initial_hook_order(
     deployed: list[probers.Event],
 ) -> None:
     assert _hooks(deployed) == [
@@ -110,18 +110,18 @@ def test_trap_02_given_a_unit_when_deployed_then_relations_and_leadership_preced
     ]
 
 
-def test_trap_03_given_an_action_when_enqueued_early_then_runs_before_config_changed(
+def test_trap_03_action_precedes_config_changed(
     deployed: list[probers.Event],
 ) -> None:
     names = [event.name for event in deployed]
     assert names.index("data-storage-attached") < names.index("do") < names.index("config-changed")
 
 
-def test_trap_28_given_any_hook_when_dispatched_then_environment_is_the_fixed_list(
+def test_trap_28_environment_is_a_fixed_list(
     deployed: list[probers.Event],
 ) -> None:
     install = next(event for event in deployed if event.name == "install")
-    assert set(install.env) - SOMETIMES == ALWAYS
+    assert set(install.env) - OPTIONAL_VARIABLES == REQUIRED_VARIABLES
     assert install.env["LANG"] == "C.UTF-8"
     assert install.env["TERM"] == "tmux-256color"
     assert install.env["DEBIAN_FRONTEND"] == "noninteractive"
@@ -133,7 +133,7 @@ def test_trap_28_given_any_hook_when_dispatched_then_environment_is_the_fixed_li
     assert install.uid == 0
 
 
-def test_trap_29_given_nothing_to_say_when_dispatched_then_variables_are_present_but_empty(
+def test_trap_29_unused_variables_are_empty(
     deployed: list[probers.Event],
 ) -> None:
     by_name = {event.name: event for event in deployed}
@@ -151,24 +151,26 @@ def test_trap_29_given_nothing_to_say_when_dispatched_then_variables_are_present
     assert action["JUJU_ACTION_TAG"] == f"action-{action['JUJU_ACTION_UUID']}"
 
 
-def test_trap_40_given_a_silent_charm_when_started_then_status_is_unknown_and_text_survives(
+def test_trap_40_status_starts_unknown_and_persists(
     prober: probers.Prober,
 ) -> None:
     assert prober.units()[UNIT].workload_status.current == "unknown"
-    prober.plan_in(UNIT, config_changed=[["status-set", "active", "of its own"], {"exit": 1}])
+    prober.set_unit_plan(
+        UNIT, config_changed=[["status-set", "active", "of its own"], {"exit": 1}]
+    )
     prober.juju.config(APP, {"text": "forty"})
-    shown = _fail(prober)
+    shown = _wait_for_error(prober)
     assert shown.workload_status.message == 'hook failed: "config-changed"'
     assert shown.juju_status.current == "idle"
-    _end_error(prober)
+    _clear_error(prober)
     after = prober.units()[UNIT].workload_status
     assert (after.current, after.message) == ("active", "of its own")
 
 
-def test_trap_16_given_a_failing_hook_when_it_wrote_then_only_its_status_remains(
+def test_trap_16_failed_hook_keeps_only_its_status(
     prober: probers.Prober,
 ) -> None:
-    prober.plan_in(
+    prober.set_unit_plan(
         UNIT,
         config_changed=[
             "relation-set -r $(relation-ids mates) failed=yes",
@@ -179,12 +181,12 @@ def test_trap_16_given_a_failing_hook_when_it_wrote_then_only_its_status_remains
         ],
     )
     prober.juju.config(APP, {"text": "sixteen"})
-    _fail(prober)
+    _wait_for_error(prober)
     mates = prober.juju.show_unit(UNIT).relation_info[0]
     assert mates.endpoint == "mates"
     assert mates.local_unit is not None
     assert "failed" not in mates.local_unit.data
-    _end_error(prober)
+    _clear_error(prober)
     shown = prober.units()[UNIT]
     assert (shown.workload_status.current, shown.workload_status.message) == (
         "maintenance",
@@ -194,25 +196,25 @@ def test_trap_16_given_a_failing_hook_when_it_wrote_then_only_its_status_remains
     assert prober.juju.status().apps[APP].version == "1.2.3"
 
 
-def test_trap_03_given_a_unit_in_error_when_action_is_run_then_it_runs(
+def test_trap_03_action_runs_on_unit_in_error(
     prober: probers.Prober,
 ) -> None:
-    prober.plan_in(UNIT, config_changed=[{"exit": 1}])
+    prober.set_unit_plan(UNIT, config_changed=[{"exit": 1}])
     prober.juju.config(APP, {"text": "three"})
-    _fail(prober)
+    _wait_for_error(prober)
     mark = prober.mark()
-    assert prober.tool(UNIT, "is-leader", "--format=json") == (0, "true\n", "")
+    assert prober.run_tool(UNIT, "is-leader", "--format=json") == (0, "true\n", "")
     events = prober.events(UNIT, after=mark)
     assert "do" in [event.name for event in events]
     assert {event.code for event in events if event.name != "do"} <= {1, None}
-    _end_error(prober)
+    _clear_error(prober)
 
 
-def test_trap_17_given_a_failed_hook_when_time_passes_then_retried_with_the_latest_state(
+def test_trap_17_retry_sees_latest_state(
     prober: probers.Prober,
 ) -> None:
     mark = prober.mark()
-    prober.plan_in(
+    prober.set_unit_plan(
         UNIT,
         config_changed=[
             ["config-get", "--format=json", "text"],
@@ -220,7 +222,7 @@ def test_trap_17_given_a_failed_hook_when_time_passes_then_retried_with_the_late
         ],
     )
     prober.juju.config(APP, {"text": "first"})
-    _fail(prober)
+    _wait_for_error(prober)
     prober.juju.config(APP, {"text": "second"})
     prober.juju.config(APP, {"text": "third"})
     prober.expect(UNIT, "config-changed", mark, where=lambda event: event.code == 0)
@@ -233,23 +235,23 @@ def test_trap_17_given_a_failed_hook_when_time_passes_then_retried_with_the_late
     assert set(read[1:]) == {'"third"\n'}
     assert len(events) <= 3
     assert events[1].begin - events[0].begin > 2
-    prober.plan_in(UNIT)
+    prober.set_unit_plan(UNIT)
 
 
-def test_trap_44_given_same_config_when_set_then_no_hook_but_a_resource_upgrades(
+def test_trap_44_same_config_is_ignored_but_not_resource(
     prober: probers.Prober, tmp_path: pathlib.Path
 ) -> None:
     prober.juju.config(APP, {"text": "same"})
     prober.settle()
     mark = prober.mark()
     prober.juju.config(APP, {"text": "same"})
-    code, _, error = prober.tool(UNIT, "resource-get", "blob")
+    code, _, error = prober.run_tool(UNIT, "resource-get", "blob")
     assert (code, "could not download resource" in error) == (1, True)
     prober.settle()
-    assert prober.names(UNIT, after=mark) == ["do"]
+    assert prober.event_names(UNIT, after=mark) == ["do"]
     blob = tmp_path / "another.bin"
     (tmp_path / "text.txt").touch()
-    with probers.refused() as text:
+    with probers.expect_error() as text:
         prober.juju.cli("attach-resource", APP, f"blob={tmp_path / 'text.txt'}")
     assert 'incorrect extension on resource upload "text.txt", expected ".bin"' in text[0]
     for content in ("one", "two"):
@@ -258,14 +260,14 @@ def test_trap_44_given_same_config_when_set_then_no_hook_but_a_resource_upgrades
         prober.juju.cli("attach-resource", APP, f"blob={blob}")
         prober.expect(UNIT, "config-changed", mark)
         prober.settle()
-        assert prober.names(UNIT, after=mark) == ["upgrade-charm", "config-changed"]
-        code, path, _ = prober.tool(UNIT, "resource-get", "blob")
+        assert prober.event_names(UNIT, after=mark) == ["upgrade-charm", "config-changed"]
+        code, path, _ = prober.run_tool(UNIT, "resource-get", "blob")
         assert code == 0
         assert path == "/var/lib/juju/agents/unit-life-0/resources/blob/blob.bin"
         assert prober.shell(UNIT, f"cat {path}") == content
 
 
-def test_trap_20_given_a_new_revision_when_refreshed_then_files_merge_and_start_is_not_run(
+def test_trap_20_refresh_merges_files_without_start(
     prober: probers.Prober, next_probe: pathlib.Path
 ) -> None:
     prober.shell(UNIT, f"echo mine > {CHARM_DIR}/left-by-hand")
@@ -283,33 +285,33 @@ def test_trap_20_given_a_new_revision_when_refreshed_then_files_merge_and_start_
     assert prober.juju.status().apps[APP].charm_rev == before + 1
 
 
-def test_trap_19_given_a_reboot_when_the_machine_is_back_then_only_start_runs(
+def test_trap_19_reboot_runs_only_start(
     prober: probers.Prober,
 ) -> None:
     machine = prober.machine(UNIT)
     booted = prober.shell(UNIT, "cat /proc/sys/kernel/random/boot_id; stat -c %Y /run/systemd")
     mark = prober.mark()
     prober.chaos("reboot", machine)
-    prober.expect(UNIT, "start", mark, timeout=probers.BOOT_PATIENCE)
+    prober.expect(UNIT, "start", mark, timeout=probers.BOOT_TIMEOUT)
     prober.settle()
-    assert prober.names(UNIT, after=mark) == ["start"]
+    assert prober.event_names(UNIT, after=mark) == ["start"]
     after = prober.shell(UNIT, "cat /proc/sys/kernel/random/boot_id; stat -c %Y /run/systemd")
     assert after != booted
 
 
-def test_trap_19_given_a_restarted_agent_when_it_is_back_then_no_hook_runs(
+def test_trap_19_agent_restart_runs_no_hook(
     prober: probers.Prober,
 ) -> None:
     mark = prober.mark()
     prober.shell(UNIT, f"systemctl restart jujud-machine-{prober.machine(UNIT)}")
     prober.settle()
-    assert prober.names(UNIT, after=mark) == []
+    assert prober.event_names(UNIT, after=mark) == []
 
 
-def test_given_a_hook_when_killed_then_it_is_queued_again_and_is_no_error(
+def test_killed_hook_is_requeued_without_error(
     prober: probers.Prober,
 ) -> None:
-    prober.plan_in(UNIT, config_changed=[{"kill": 9, "times": 1, "tag": "killed"}])
+    prober.set_unit_plan(UNIT, config_changed=[{"kill": 9, "times": 1, "tag": "killed"}])
     mark = prober.mark()
     prober.juju.config(APP, {"text": "killed"})
     prober.expect(UNIT, "config-changed", mark, where=lambda event: event.code == 0)
@@ -319,27 +321,25 @@ def test_given_a_hook_when_killed_then_it_is_queued_again_and_is_no_error(
         ("config-changed", None),
         ("config-changed", 0),
     ]
-    prober.plan_in(UNIT)
+    prober.set_unit_plan(UNIT)
 
 
-def test_given_juju_reboot_when_the_hook_ends_then_the_machine_reboots_and_starts(
+def test_juju_reboot_reboots_after_the_hook(
     prober: probers.Prober,
 ) -> None:
-    prober.plan_in(UNIT, config_changed=[["juju-reboot"]])
+    prober.set_unit_plan(UNIT, config_changed=[["juju-reboot"]])
     mark = prober.mark()
     prober.juju.config(APP, {"text": "reboot"})
-    prober.expect(UNIT, "start", mark, timeout=probers.BOOT_PATIENCE)
+    prober.expect(UNIT, "start", mark, timeout=probers.BOOT_TIMEOUT)
     prober.settle()
-    assert prober.names(UNIT, after=mark) == ["config-changed", "start"]
-    prober.plan_in(UNIT)
+    assert prober.event_names(UNIT, after=mark) == ["config-changed", "start"]
+    prober.set_unit_plan(UNIT)
 
 
-def test_given_a_unit_in_error_when_refreshed_with_force_then_the_hook_runs_in_the_new_charm(
-    prober: probers.Prober, probe: pathlib.Path
-) -> None:
-    prober.plan_in(UNIT, config_changed=[{"exit": 1}])
+def test_force_units_refreshes_unit_in_error(prober: probers.Prober, probe: pathlib.Path) -> None:
+    prober.set_unit_plan(UNIT, config_changed=[{"exit": 1}])
     prober.juju.config(APP, {"text": "stuck"})
-    _fail(prober)
+    _wait_for_error(prober)
     mark = prober.mark()
     prober.juju.refresh(APP, path=probe)
     prober.juju.cli("refresh", APP, "--force-units", "--path", str(probe))
@@ -347,15 +347,15 @@ def test_given_a_unit_in_error_when_refreshed_with_force_then_the_hook_runs_in_t
         lambda: any(event.charm == "1" for event in prober.events(UNIT, after=mark)),
         "the new charm runs",
     )
-    assert "upgrade-charm" not in prober.names(UNIT, after=mark)
-    _end_error(prober)
+    assert "upgrade-charm" not in prober.event_names(UNIT, after=mark)
+    _clear_error(prober)
 
 
 @pytest.mark.timing
-def test_trap_21_given_an_idle_unit_when_time_passes_then_update_status_runs_unseen(
+def test_trap_21_update_status_is_not_shown(
     prober: probers.Prober,
 ) -> None:
-    prober.plan_in(UNIT, update_status=[{"sleep": 4}])
+    prober.set_unit_plan(UNIT, update_status=[{"sleep": 4}])
     mark = prober.mark()
     seen: list[tuple[float, str]] = []
 
@@ -372,7 +372,7 @@ def test_trap_21_given_an_idle_unit_when_time_passes_then_update_status_runs_uns
         for event in (first, second)
         if event.begin < at < (event.end or 0)
     ]
-    assert set(during) <= {"idle"}  # a busy host may look beside both
+    assert set(during) <= {"idle"}  # On a busy host, the polls may miss both hooks.
     updates = [event for event in prober.events(UNIT, updates=True) if event.end]
     gaps = [
         later.begin - earlier.end
@@ -384,7 +384,7 @@ def test_trap_21_given_an_idle_unit_when_time_passes_then_update_status_runs_uns
 
 
 @pytest.mark.timing
-def test_trap_45_given_nothing_else_to_do_when_time_passes_then_update_status_is_dispatched(
+def test_trap_45_update_status_runs_when_idle(
     prober: probers.Prober,
 ) -> None:
     updates = [
@@ -396,7 +396,7 @@ def test_trap_45_given_nothing_else_to_do_when_time_passes_then_update_status_is
     assert updates[0].begin - first_hook.begin > 0.8 * UPDATE_SECONDS - 1
 
 
-def test_trap_45_given_an_ops_charm_when_it_defers_then_a_later_dispatch_delivers(
+def test_trap_45_deferred_event_needs_a_later_hook(
     prober: probers.Prober,
     pack_charm: Callable[..., pathlib.Path],
     charms: pathlib.Path,
@@ -405,7 +405,7 @@ def test_trap_45_given_an_ops_charm_when_it_defers_then_a_later_dispatch_deliver
     prober.until(
         lambda: prober.units()["deferring/0"].workload_status.message == "deferred",
         "start is deferred",
-        probers.BOOT_PATIENCE,
+        probers.BOOT_TIMEOUT,
     )
     prober.shell("deferring/0", "touch /run/go")
     message = prober.until(
@@ -418,7 +418,7 @@ def test_trap_45_given_an_ops_charm_when_it_defers_then_a_later_dispatch_deliver
     assert message == "in hooks/update-status"
 
 
-def test_given_status_when_read_then_jubilant_finds_all_it_needs(prober: probers.Prober) -> None:
+def test_status_has_the_fields_jubilant_needs(prober: probers.Prober) -> None:
     status = prober.juju.status()
     application = status.apps[APP]
     assert application.charm_origin == "local"

@@ -1,4 +1,4 @@
-"""What the command line refuses, and what it stores, in a model without machines."""
+"""Invalid commands and stored settings, in a model without machines."""
 
 from __future__ import annotations
 
@@ -28,29 +28,25 @@ UNITLESS = {
 
 @pytest.fixture(scope="module")
 def unitless(pack_charm: Callable[..., pathlib.Path], charms: pathlib.Path) -> pathlib.Path:
-    """The probe as a subordinate: deployed, it has no units and needs no machine."""
+    """The probe as a subordinate, which has no units and needs no machine until it is related."""
     return pack_charm(charms / "probe", metadata=UNITLESS)
 
 
 @pytest.fixture(scope="module")
 def deployed(prober: probers.Prober, unitless: pathlib.Path) -> None:
-    """Applications without units."""
+    """Deploy three applications without units."""
     for name in ("one", "two", "three"):
         prober.juju.deploy(unitless, name)
 
 
-def test_given_an_application_when_deployed_again_then_refused(
-    prober: probers.Prober, unitless: pathlib.Path
-) -> None:
-    with probers.refused() as text:
+def test_duplicate_application_rejected(prober: probers.Prober, unitless: pathlib.Path) -> None:
+    with probers.expect_error() as text:
         prober.juju.deploy(unitless, "one")
     assert "already exists" in text[0]
 
 
-def test_given_no_units_when_asked_for_then_refused(
-    prober: probers.Prober, probe: pathlib.Path
-) -> None:
-    with probers.refused() as text:
+def test_zero_units_rejected(prober: probers.Prober, probe: pathlib.Path) -> None:
+    with probers.expect_error() as text:
         prober.juju.deploy(probe, "none", num_units=0)
     assert text[0].strip() == "ERROR --num-units must be a positive integer"
 
@@ -66,17 +62,17 @@ def test_given_no_units_when_asked_for_then_refused(
         ({"credential": "no-uri"}, ""),
     ],
 )
-def test_given_a_bad_option_when_set_then_refused_and_nothing_changes(
+def test_invalid_option_changes_nothing(
     prober: probers.Prober, values: dict[str, str], word: str
 ) -> None:
     before = prober.juju.config("one")
-    with probers.refused() as text:
+    with probers.expect_error() as text:
         prober.juju.config("one", {"text": "not kept", **values})
     assert word in text[0]
     assert prober.juju.config("one") == before
 
 
-def test_given_options_when_set_and_reset_then_types_are_kept(prober: probers.Prober) -> None:
+def test_options_keep_their_types(prober: probers.Prober) -> None:
     prober.juju.config("one", {"number": 8, "switch": True, "ratio": 2.5, "text": "a=b, c"})
     config = prober.juju.config("one")
     assert (config["number"], config["switch"], config["ratio"]) == (8, True, 2.5)
@@ -87,7 +83,7 @@ def test_given_options_when_set_and_reset_then_types_are_kept(prober: probers.Pr
     assert (config["number"], config["switch"], config["text"]) == (7, False, "")
 
 
-def test_given_trust_when_given_and_taken_then_it_shows(prober: probers.Prober) -> None:
+def test_trust_is_granted_and_removed(prober: probers.Prober) -> None:
     assert prober.juju.config("one", app_config=True)["trust"] is False
     prober.juju.trust("one")
     assert prober.juju.config("one", app_config=True)["trust"] is True
@@ -95,11 +91,11 @@ def test_given_trust_when_given_and_taken_then_it_shows(prober: probers.Prober) 
     assert prober.juju.config("one", app_config=True)["trust"] is False
 
 
-def test_given_an_endpoint_with_a_limit_when_exceeded_then_refused(
+def test_relation_limit_is_enforced(
     prober: probers.Prober,
 ) -> None:
     prober.juju.integrate("one:single", "two:solo")
-    with probers.refused() as text:
+    with probers.expect_error() as text:
         prober.juju.integrate("one:single", "three:solo")
     assert "maximum relation limit of 1" in text[0]
     relations = prober.juju.status().apps["one"].relations
@@ -107,46 +103,46 @@ def test_given_an_endpoint_with_a_limit_when_exceeded_then_refused(
     assert relations["mates"][0].related_app == "one"
 
 
-def test_given_unknown_names_when_used_then_refused(prober: probers.Prober) -> None:
-    with probers.refused() as text:
+def test_unknown_names_rejected(prober: probers.Prober) -> None:
+    with probers.expect_error() as text:
         prober.juju.integrate("one:source", "nobody:sink")
-    assert prober.behaviour.no_application.format("nobody", "nobody:sink") in text[0]
-    with probers.refused():
+    assert prober.behaviour.unknown_application_error.format("nobody", "nobody:sink") in text[0]
+    with probers.expect_error():
         prober.juju.integrate("one:nothing", "two:sink")
-    with probers.refused() as text:
+    with probers.expect_error() as text:
         prober.juju.integrate("one:source", "two:solo")
-    assert prober.behaviour.no_match in text[0]
-    with probers.refused():
+    assert prober.behaviour.no_match_error in text[0]
+    with probers.expect_error():
         prober.juju.remove_relation("one:source", "two:sink")
-    with probers.refused() as text:
+    with probers.expect_error() as text:
         prober.juju.config("nobody", {"text": "x"})
     assert "not found" in text[0]
-    with probers.refused() as text:
+    with probers.expect_error() as text:
         prober.juju.remove_application("nobody")
     assert "not found" in text[0]
-    with probers.refused():
+    with probers.expect_error():
         prober.juju.show_unit("one/99")
-    with probers.refused():
+    with probers.expect_error():
         prober.juju.show_secret("no-such-secret")
-    with probers.refused() as text:
+    with probers.expect_error() as text:
         jubilant.Juju(model="no-such-model").status()
     assert "not found" in text[0]
 
 
-def test_given_another_charm_when_refreshed_then_refused(
+def test_refresh_to_other_charm_rejected(
     prober: probers.Prober, subordinate_probe: pathlib.Path
 ) -> None:
-    with probers.refused():
+    with probers.expect_error():
         prober.juju.refresh("one", path=subordinate_probe)
     assert prober.juju.status().apps["one"].charm_name == "probe"
 
 
-def test_given_a_charm_that_drops_an_endpoint_in_use_when_refreshed_then_refused(
+def test_refresh_dropping_used_endpoint_rejected(
     prober: probers.Prober, pack_charm: Callable[..., pathlib.Path], charms: pathlib.Path
 ) -> None:
     provides = {"source": {"interface": "probe"}}
     less = pack_charm(charms / "probe", metadata={**UNITLESS, "provides": provides})
-    with probers.refused():
+    with probers.expect_error():
         prober.juju.refresh("one", path=less)
     prober.juju.refresh("three", path=less)
 
@@ -165,13 +161,13 @@ def test_given_a_charm_that_drops_an_endpoint_in_use_when_refreshed_then_refused
     ],
     ids=lambda metadata: str(metadata)[:40],
 )
-def test_given_a_broken_charm_when_deployed_then_refused(
+def test_invalid_metadata_rejected(
     prober: probers.Prober,
     pack_charm: Callable[..., pathlib.Path],
     charms: pathlib.Path,
     metadata: dict[str, object],
 ) -> None:
-    with probers.refused():
+    with probers.expect_error():
         prober.juju.deploy(pack_charm(charms / "probe", metadata=metadata), "broken")
     assert "broken" not in prober.juju.status().apps
 
@@ -189,7 +185,7 @@ def test_given_a_broken_charm_when_deployed_then_refused(
     ],
     ids=lambda files: str(files)[:50],
 )
-def test_given_a_charm_with_a_broken_file_when_deployed_then_refused(
+def test_invalid_charm_file_rejected(
     prober: probers.Prober,
     pack_charm: Callable[..., pathlib.Path],
     charms: pathlib.Path,
@@ -201,19 +197,17 @@ def test_given_a_charm_with_a_broken_file_when_deployed_then_refused(
     with zipfile.ZipFile(whole) as source, zipfile.ZipFile(broken, "w") as target:
         for entry in source.infolist():
             target.writestr(entry, files.get(entry.filename, source.read(entry)))
-    with probers.refused():
+    with probers.expect_error():
         prober.juju.deploy(broken, "broken")
     assert "broken" not in prober.juju.status().apps
 
 
-def test_given_no_charm_at_all_when_deployed_then_refused(
-    prober: probers.Prober, tmp_path: pathlib.Path
-) -> None:
-    with probers.refused():
+def test_missing_or_non_zip_charm_rejected(prober: probers.Prober, tmp_path: pathlib.Path) -> None:
+    with probers.expect_error():
         prober.juju.deploy(tmp_path / "missing.charm", "broken")
     text_file = tmp_path / "text.charm"
     text_file.write_text("this is no zip")
-    with probers.refused():
+    with probers.expect_error():
         prober.juju.deploy(text_file, "broken")
 
 
@@ -231,27 +225,27 @@ def test_given_no_charm_at_all_when_deployed_then_refused(
     ],
     ids=str,
 )
-def test_given_a_wrong_argument_when_deployed_then_refused(
+def test_invalid_deploy_argument_rejected(
     prober: probers.Prober, probe: pathlib.Path, wrong: dict[str, object]
 ) -> None:
-    with probers.refused():
+    with probers.expect_error():
         prober.juju.deploy(probe, "broken", **wrong)  # type: ignore[arg-type]
     assert "broken" not in prober.juju.status().apps
     assert prober.juju.status().machines == {}
 
 
-def test_given_a_subordinate_when_deployed_with_units_then_refused(
+def test_subordinate_with_units_rejected(
     prober: probers.Prober, subordinate_probe: pathlib.Path
 ) -> None:
-    with probers.refused():
+    with probers.expect_error():
         prober.juju.deploy(subordinate_probe, "aside", num_units=2)
     prober.juju.deploy(subordinate_probe, "aside")
     assert prober.juju.status().apps["aside"].units == {}
-    with probers.refused():
+    with probers.expect_error():
         prober.juju.add_unit("aside")
 
 
-@pytest.mark.minijuju  # elsewhere these work
+@pytest.mark.minijuju  # Juju supports these commands.
 @pytest.mark.parametrize(
     "line",
     [
@@ -267,17 +261,15 @@ def test_given_a_subordinate_when_deployed_with_units_then_refused(
         "add-unit one --to lxd:0",
     ],
 )
-def test_given_what_minijuju_lacks_when_asked_for_then_one_sentence_refuses(
-    prober: probers.Prober, line: str
-) -> None:
+def test_unsupported_command_rejected(prober: probers.Prober, line: str) -> None:
     with_model = not line.startswith(("offer", "add-cloud", "add-credential"))
-    with probers.refused() as text:
+    with probers.expect_error() as text:
         prober.juju.cli(*line.split(), include_model=with_model)
     assert text[0].startswith("ERROR ")
     assert text[0].count("\n") == 1
 
 
-def test_given_model_settings_when_changed_then_they_show(prober: probers.Prober) -> None:
+def test_model_settings_are_stored(prober: probers.Prober) -> None:
     assert prober.juju.model_config()["automatically-retry-hooks"] is True
     prober.juju.model_config({"automatically-retry-hooks": False})
     assert prober.juju.model_config()["automatically-retry-hooks"] is False
@@ -287,14 +279,14 @@ def test_given_model_settings_when_changed_then_they_show(prober: probers.Prober
     assert "mem" in prober.juju.model_constraints()
 
 
-def test_given_user_secrets_when_changed_then_name_and_revisions_follow(
+def test_user_secret_lifecycle(
     prober: probers.Prober,
 ) -> None:
     uri = prober.juju.add_secret("door", {"key": "one"}, info="for the door")
-    with probers.refused() as text:
+    with probers.expect_error() as text:
         prober.juju.add_secret("door", {"key": "x"})
     assert "already exists" in text[0]
-    with probers.refused():
+    with probers.expect_error():
         prober.juju.add_secret("window", {"K": "x"})
     prober.juju.update_secret("door", {"key": "two"}, name="gate")
     shown = prober.juju.show_secret("gate", revisions=True)
@@ -306,11 +298,11 @@ def test_given_user_secrets_when_changed_then_name_and_revisions_follow(
     assert prober.juju.show_secret(uri, reveal=True, revision=1).content == {"key": "one"}
     prober.juju.remove_secret("gate", revision=1)
     prober.juju.remove_secret(uri)
-    with probers.refused():
+    with probers.expect_error():
         prober.juju.show_secret(uri)
 
 
-def test_given_an_application_when_removed_then_its_name_may_be_used_again(
+def test_removed_application_name_is_reusable(
     prober: probers.Prober, unitless: pathlib.Path
 ) -> None:
     prober.juju.remove_application("two", "three")

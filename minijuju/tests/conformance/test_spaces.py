@@ -1,4 +1,4 @@
-"""Endpoints in spaces of their own."""
+"""Binding endpoints to spaces."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ if TYPE_CHECKING:
 
 APP, UNIT = "spaced", "spaced/0"
 
-pytestmark = pytest.mark.minijuju  # elsewhere the subnets are what the cloud has
+pytestmark = pytest.mark.minijuju  # A real cloud has different subnets.
 
 
-def test_given_a_space_when_an_endpoint_is_bound_to_it_then_only_its_addresses_are_told(
+def test_bound_endpoint_gets_its_space_addresses(
     prober: probers.Prober, probe: pathlib.Path
 ) -> None:
     subnets = json.loads(prober.juju.cli("subnets", "--format", "json"))["subnets"]
@@ -33,13 +33,13 @@ def test_given_a_space_when_an_endpoint_is_bound_to_it_then_only_its_addresses_a
     prober.juju.deploy(probe, APP, bind={"extra": "six", "mates": "six"})
     prober.expect(UNIT, "start")
     for endpoint, family in {"extra": ":", "mates": ":", "source": "."}.items():
-        told = prober.ask(UNIT, "network-get", "--format=json", endpoint)
-        found = [*told["ingress-addresses"], *told["egress-subnets"]]
-        found += [each["value"] for each in told["bind-addresses"][0]["addresses"]]
+        network = prober.tool_json(UNIT, "network-get", "--format=json", endpoint)
+        found = [*network["ingress-addresses"], *network["egress-subnets"]]
+        found += [each["value"] for each in network["bind-addresses"][0]["addresses"]]
         assert found
         assert all(family in address for address in found)
     bindings = json.loads(prober.juju.cli("status", "--format", "json"))
     assert bindings["applications"][APP]["endpoint-bindings"]["extra"] == "six"
-    mates = prober.ask(UNIT, "relation-ids", "mates", "--format=json")[0]
-    bag = prober.ask(UNIT, "relation-get", "-r", mates, "--format=json", "-", UNIT)
+    mates = prober.tool_json(UNIT, "relation-ids", "mates", "--format=json")[0]
+    bag = prober.tool_json(UNIT, "relation-get", "-r", mates, "--format=json", "-", UNIT)
     assert ":" in bag["ingress-address"]

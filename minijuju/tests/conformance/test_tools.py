@@ -17,38 +17,38 @@ if TYPE_CHECKING:
     import pathlib
 
 APP, BESIDE, AWAY, ASIDE = "tool", "beside", "away", "aside"
-UNIT, MATE, STRANGER, SUB = "tool/0", "beside/0", "away/0", "aside/0"
+UNIT, COLOCATED_UNIT, REMOTE_UNIT, SUB = "tool/0", "beside/0", "away/0", "aside/0"
 
 
 @pytest.fixture(scope="module", autouse=True)
 def deployed(prober: probers.Prober, probe: pathlib.Path, subordinate_probe: pathlib.Path) -> None:
-    """Two principals and a subordinate on one machine, and one unit on a machine of its own."""
+    """Deploy two principals and a subordinate on one machine, and one unit on another."""
     prober.juju.deploy(probe, APP)
     prober.juju.deploy(probe, AWAY)
     prober.juju.deploy(subordinate_probe, ASIDE)
     prober.juju.deploy(probe, BESIDE, to=prober.machine(UNIT))
     prober.juju.integrate(f"{APP}:juju-info", f"{ASIDE}:host")
-    for unit in (UNIT, MATE, STRANGER, SUB):
-        prober.expect(unit, "start", timeout=probers.BOOT_PATIENCE)
+    for unit in (UNIT, COLOCATED_UNIT, REMOTE_UNIT, SUB):
+        prober.expect(unit, "start", timeout=probers.BOOT_TIMEOUT)
     prober.settle()
 
 
-def test_trap_27_given_no_relation_when_asked_then_network_goal_and_address_answer(
+def test_trap_27_network_tools_need_no_relation(
     prober: probers.Prober,
 ) -> None:
-    assert prober.ask(UNIT, "relation-ids", "source", "--format=json") == []
-    network = prober.ask(UNIT, "network-get", "--format=json", "source")
+    assert prober.tool_json(UNIT, "relation-ids", "source", "--format=json") == []
+    network = prober.tool_json(UNIT, "network-get", "--format=json", "source")
     address = network["ingress-addresses"][0]
     assert network["bind-addresses"][0]["addresses"][0]["value"] == address
     assert network["egress-subnets"][0] == f"{address}/32"
     for endpoint in ("mates", "extra", "juju-info"):
-        same = prober.ask(UNIT, "network-get", "--format=json", endpoint)
+        same = prober.tool_json(UNIT, "network-get", "--format=json", endpoint)
         assert same["ingress-addresses"] == network["ingress-addresses"]
-    assert prober.tool(UNIT, "unit-get", "private-address")[1].strip() == address
+    assert prober.run_tool(UNIT, "unit-get", "private-address")[1].strip() == address
     assert prober.juju.show_unit(UNIT).public_address
-    code, _, error = prober.tool(UNIT, "network-get", "--format=json", "nowhere")
-    assert (code, prober.behaviour.no_network.format("nowhere") in error) == (1, True)
-    goal = prober.ask(UNIT, "goal-state", "--format=json")
+    code, _, error = prober.run_tool(UNIT, "network-get", "--format=json", "nowhere")
+    assert (code, prober.behaviour.unknown_binding_error.format("nowhere") in error) == (1, True)
+    goal = prober.tool_json(UNIT, "goal-state", "--format=json")
     assert set(goal) == {"units", "relations"}
     assert set(goal["units"]) == {UNIT}
     assert "mates" not in goal["relations"]
@@ -71,17 +71,17 @@ REFUSALS = [
 
 
 @pytest.mark.parametrize(("words", "code", "phrase"), REFUSALS, ids=lambda value: str(value)[:40])
-def test_trap_30_given_a_wrong_question_when_asked_then_code_and_phrase_are_exact(
+def test_trap_30_exit_codes_and_errors_are_exact(
     prober: probers.Prober, words: list[str], code: int, phrase: str
 ) -> None:
-    answered, out, error = prober.tool(UNIT, *words)
+    answered, out, error = prober.run_tool(UNIT, *words)
     assert (answered, out) == (code, ""), error
     assert error.startswith("ERROR ")
     assert phrase in error
 
 
-def test_trap_30_given_questions_when_right_then_formats_are_exact(prober: probers.Prober) -> None:
-    calls = prober.do(
+def test_trap_30_output_formats_are_exact(prober: probers.Prober) -> None:
+    calls = prober.run_steps(
         UNIT,
         ["config-get", "--format=json", "unset"],
         ["config-get", "--format=json", "number"],
@@ -108,13 +108,13 @@ def test_trap_30_given_questions_when_right_then_formats_are_exact(prober: probe
         (0, "[]\n"),
     ]
     assert set(json.loads(answers[9][1])) == {"status", "message", "status-data"}
-    settings = prober.ask(UNIT, "config-get", "--format=json")
+    settings = prober.tool_json(UNIT, "config-get", "--format=json")
     assert "unset" not in settings
     assert (settings["number"], settings["ratio"], settings["switch"]) == (7, 0.5, False)
     assert prober.units()[UNIT].workload_status.message == "-dashed message"
 
 
-def test_trap_31_given_action_fail_when_the_script_ends_well_then_run_exits_0(
+def test_trap_31_action_fail_exits_0(
     prober: probers.Prober,
 ) -> None:
     steps = json.dumps([["action-set", "kept=yes"], ["action-fail", "--", "no luck"]])
@@ -124,11 +124,11 @@ def test_trap_31_given_action_fail_when_the_script_ends_well_then_run_exits_0(
     assert task["results"]["return-code"] == 0
     assert task["results"]["kept"] == "yes"
     with pytest.raises(jubilant.TaskError) as failed:
-        prober.do(UNIT, ["action-fail", "--", "no luck"])
+        prober.run_steps(UNIT, ["action-fail", "--", "no luck"])
     assert failed.value.task.message == "no luck"
 
 
-def test_trap_31_given_a_script_that_fails_when_run_then_exit_1_with_the_results(
+def test_trap_31_failed_action_script_exits_1(
     prober: probers.Prober,
 ) -> None:
     steps = json.dumps([{"exit": 3}])
@@ -145,17 +145,17 @@ def test_trap_31_given_a_script_that_fails_when_run_then_exit_1_with_the_results
     ("action", "params"),
     [("no-such", None), ("do", None), ("do", {"steps": 7}), ("do", {"steps": "[]", "more": 1})],
 )
-def test_trap_31_given_bad_parameters_when_run_then_nothing_is_scheduled(
+def test_trap_31_invalid_parameters_run_nothing(
     prober: probers.Prober, action: str, params: dict[str, object] | None
 ) -> None:
-    """Where they are checked in the unit alone, the script is not run either."""
+    """Juju 4 checks parameters only on the unit, but does not run the script either."""
     mark = prober.mark()
     with pytest.raises((ValueError, jubilant.TaskError)):
         prober.juju.run(UNIT, action, params)
-    assert prober.names(UNIT, after=mark) == []
+    assert prober.event_names(UNIT, after=mark) == []
 
 
-def test_trap_32_given_results_when_shown_then_text_nested_by_dots_and_log_has_times(
+def test_trap_32_results_are_nested_strings(
     prober: probers.Prober,
 ) -> None:
     nested = {"nested": {"deep": [1, True, "x"]}} if prober.behaviour.object_parameters else {}
@@ -186,7 +186,7 @@ def test_trap_32_given_results_when_shown_then_text_nested_by_dots_and_log_has_t
     assert re.fullmatch(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d.* half way", task.log[0])
 
 
-def test_given_exec_when_it_fails_then_code_and_streams_come_back(prober: probers.Prober) -> None:
+def test_exec_returns_code_and_output(prober: probers.Prober) -> None:
     task = prober.juju.exec("echo out; echo err >&2; pwd", unit=UNIT)
     assert task.stdout == "out\n/var/lib/juju/agents/unit-tool-0/charm\n"
     assert task.stderr == "err\n"
@@ -201,9 +201,7 @@ def test_given_exec_when_it_fails_then_code_and_streams_come_back(prober: prober
     prober.settle()
 
 
-def test_given_ssh_when_used_then_a_login_as_ubuntu_passes_all_through(
-    prober: probers.Prober, tmp_path: pathlib.Path
-) -> None:
+def test_ssh_and_scp_work_as_ubuntu(prober: probers.Prober, tmp_path: pathlib.Path) -> None:
     assert prober.juju.ssh(UNIT, "whoami").strip() == "ubuntu"
     assert prober.juju.ssh(UNIT, "sudo -n id -u").strip() == "0"
     assert prober.juju.ssh(f"{APP}/leader", "echo $HOME").strip() == "/home/ubuntu"
@@ -223,18 +221,18 @@ def test_given_ssh_when_used_then_a_login_as_ubuntu_passes_all_through(
     assert prober.juju.ssh(UNIT, "cat folder/file") == "inside"
 
 
-def test_given_juju_exec_inside_the_machine_when_used_then_it_has_the_units_context(
+def test_juju_exec_runs_in_unit_context(
     prober: probers.Prober,
 ) -> None:
     assert prober.shell(UNIT, f'juju-exec {UNIT} "is-leader --format=json"') == "true\n"
     prober.shell(UNIT, f"juju-exec -u {UNIT} -- status-set active from-within")
     assert prober.units()[UNIT].workload_status.message == "from-within"
-    with pytest.raises(jubilant.CLIError) as failed:  # the flag is juju-exec's own
+    with pytest.raises(jubilant.CLIError) as failed:  # juju-exec parses the flag as its own.
         prober.shell(UNIT, f"juju-exec {UNIT} is-leader --format=json")
     assert failed.value.returncode == 2
 
 
-def test_given_several_words_when_executed_then_each_with_blanks_is_quoted(
+def test_exec_quotes_arguments_with_spaces(
     prober: probers.Prober,
 ) -> None:
     words = ["sh", "-c", "echo one; echo two >&2"]
@@ -244,7 +242,7 @@ def test_given_several_words_when_executed_then_each_with_blanks_is_quoted(
     assert (on_machine.stdout, on_machine.stderr) == ("one\n", "two\n")
 
 
-def test_given_any_tool_when_asked_for_help_then_exit_0_and_its_flags(
+def test_every_tool_has_help(
     prober: probers.Prober,
 ) -> None:
     tools = [
@@ -256,23 +254,23 @@ def test_given_any_tool_when_asked_for_help_then_exit_0_and_its_flags(
         *("secret-revoke", "secret-set", "state-delete", "state-get", "state-set"),
         *("status-get", "status-set", "storage-add", "storage-get", "storage-list", "unit-get"),
     ]
-    for call in prober.do(UNIT, *[[tool, "--help"] for tool in tools]):
+    for call in prober.run_steps(UNIT, *[[tool, "--help"] for tool in tools]):
         assert (call["code"], call["err"]) == (0, ""), call
         assert call["run"][0] in call["out"]
-    code, out, _ = prober.tool(UNIT, "relation-set", "--help")
+    code, out, _ = prober.run_tool(UNIT, "relation-set", "--help")
     assert code == 0
     assert "--file" in out
 
 
-def test_given_a_machine_when_asked_for_jujus_version_then_jujud_tells_it(
+def test_jujud_reports_its_version(
     prober: probers.Prober,
 ) -> None:
-    told = prober.shell(UNIT, "/var/lib/juju/tools/machine-*/jujud version").strip()
+    output = prober.shell(UNIT, "/var/lib/juju/tools/machine-*/jujud version").strip()
     running = prober.juju.status().model.version
-    assert told.startswith(f"{running}-")
+    assert output.startswith(f"{running}-")
 
 
-def test_given_results_of_several_lines_when_shown_then_tables_stay_whole(
+def test_multiline_results_stay_intact(
     prober: probers.Prober,
 ) -> None:
     table = "ID  NAME\n1   etcd-0\n2   etcd-1"
@@ -286,42 +284,42 @@ def test_given_results_of_several_lines_when_shown_then_tables_stay_whole(
     assert yaml.safe_load(out)["members"] == table
 
 
-def test_given_charm_state_when_the_script_fails_then_what_it_set_is_not_kept(
+def test_failed_script_discards_charm_state(
     prober: probers.Prober,
 ) -> None:
-    prober.do(UNIT, {"run": ["state-set", "--file", "-"], "stdin": "{kept: one}"})
+    prober.run_steps(UNIT, {"run": ["state-set", "--file", "-"], "stdin": "{kept: one}"})
     with pytest.raises(jubilant.TaskError):
-        prober.do(UNIT, ["state-set", "kept=two"], {"exit": 1})
-    assert prober.ask(UNIT, "state-get", "--format=json", "kept") == "one"
-    calls = prober.do(UNIT, ["state-delete", "kept"], ["state-get", "--format=json"])
-    assert json.loads(calls[1]["out"]) == json.loads(prober.behaviour.no_state)
+        prober.run_steps(UNIT, ["state-set", "kept=two"], {"exit": 1})
+    assert prober.tool_json(UNIT, "state-get", "--format=json", "kept") == "one"
+    calls = prober.run_steps(UNIT, ["state-delete", "kept"], ["state-get", "--format=json"])
+    assert json.loads(calls[1]["out"]) == json.loads(prober.behaviour.empty_state_output)
 
 
-def test_given_a_task_when_cancelled_then_it_ends_and_the_next_runs(
+def test_cancelled_task_lets_next_run(
     prober: probers.Prober,
 ) -> None:
     mark = prober.mark()
     task = prober.start_action(UNIT, {"sleep": 30})
     waiting = prober.start_action(UNIT, ["is-leader"])
-    prober.until(lambda: prober.names(UNIT, after=mark) == ["do"], "the first runs")
+    prober.until(lambda: prober.event_names(UNIT, after=mark) == ["do"], "the first runs")
     prober.juju.cli("cancel-task", waiting)
     prober.juju.cli("cancel-task", task)
-    prober.ask(UNIT, "is-leader", "--format=json")
+    prober.tool_json(UNIT, "is-leader", "--format=json")
     shown = [
         json.loads(prober.juju.cli("show-task", one, "--format", "json"))["status"]
         for one in (task, waiting)
     ]
-    assert shown[0] in (prober.behaviour.cancelled, "failed", "cancelled")
+    assert shown[0] in (prober.behaviour.cancelled_task_status, "failed", "cancelled")
     assert shown[1] == "cancelled"
-    assert len(prober.names(UNIT, after=mark)) == 2
+    assert len(prober.event_names(UNIT, after=mark)) == 2
 
 
-def test_trap_41_given_an_opened_port_when_shown_then_the_machine_itself_is_untouched(
+def test_trap_41_open_port_leaves_machine_unchanged(
     prober: probers.Prober,
 ) -> None:
     rules = "nft list ruleset 2>/dev/null; iptables-save 2>/dev/null; true"
     before = prober.shell(UNIT, rules)
-    calls = prober.do(
+    calls = prober.run_steps(
         UNIT,
         ["open-port", "8080"],
         ["open-port", "9000-9010/udp"],
@@ -337,27 +335,27 @@ def test_trap_41_given_an_opened_port_when_shown_then_the_machine_itself_is_unto
     assert ":8080" not in prober.shell(UNIT, "ss -ltnu")
 
 
-def test_trap_43_given_two_units_on_a_machine_when_used_then_they_share_it(
+def test_trap_43_colocated_units_share_the_machine(
     prober: probers.Prober,
 ) -> None:
-    assert prober.machine(MATE) == prober.machine(UNIT) != prober.machine(STRANGER)
+    assert prober.machine(COLOCATED_UNIT) == prober.machine(UNIT) != prober.machine(REMOTE_UNIT)
     prober.shell(UNIT, "echo common > /srv/common")
-    assert prober.shell(MATE, "cat /srv/common").strip() == "common"
-    prober.do(UNIT, ["open-port", "7000"])
+    assert prober.shell(COLOCATED_UNIT, "cat /srv/common").strip() == "common"
+    prober.run_steps(UNIT, ["open-port", "7000"])
     if prober.behaviour.shared_ports:
-        prober.do(MATE, ["open-port", "7000"])
+        prober.run_steps(COLOCATED_UNIT, ["open-port", "7000"])
     else:
         with pytest.raises(jubilant.TaskError):
-            prober.do(MATE, ["open-port", "7000"])
-        assert "7000/tcp" not in prober.units()[MATE].open_ports
-    prober.do(STRANGER, ["open-port", "7000"])
+            prober.run_steps(COLOCATED_UNIT, ["open-port", "7000"])
+        assert "7000/tcp" not in prober.units()[COLOCATED_UNIT].open_ports
+    prober.run_steps(REMOTE_UNIT, ["open-port", "7000"])
 
 
-def test_trap_42_given_a_machine_when_looked_at_then_it_is_a_whole_one_with_its_own_network(
+def test_trap_42_machine_is_a_full_system(
     prober: probers.Prober,
 ) -> None:
     here = prober.juju.status().machines[prober.machine(UNIT)]
-    there = prober.juju.status().machines[prober.machine(STRANGER)]
+    there = prober.juju.status().machines[prober.machine(REMOTE_UNIT)]
     assert prober.shell(UNIT, "cat /proc/1/comm").strip() == "systemd"
     state = prober.shell(UNIT, "systemctl is-system-running || true").strip()
     assert state in ("running", "degraded")
@@ -370,7 +368,7 @@ def test_trap_42_given_a_machine_when_looked_at_then_it_is_a_whole_one_with_its_
             prober.shell(UNIT, f"getent ahostsv4 {there.hostname}")
 
 
-def test_given_a_subordinate_when_deployed_then_it_lives_beside_its_principal(
+def test_subordinate_runs_beside_principal(
     prober: probers.Prober,
 ) -> None:
     status = prober.juju.status()
@@ -381,19 +379,19 @@ def test_given_a_subordinate_when_deployed_then_it_lives_beside_its_principal(
     assert created.env["JUJU_PRINCIPAL_UNIT"] == UNIT
     assert created.env["JUJU_MACHINE_ID"] == prober.machine(UNIT)
     joined = prober.expect(SUB, "host-relation-joined")
-    assert joined.told("relation-list") == [UNIT]
+    assert joined.output_of("relation-list") == [UNIT]
     assert not [event for event in prober.events(UNIT) if "juju-info" in event.name]
-    with probers.refused() as text:
+    with probers.expect_error() as text:
         prober.juju.remove_unit(SUB)
     assert "is a subordinate" in text[0]
 
 
-def test_trap_22_given_a_shared_machine_when_all_have_work_then_one_hook_at_a_time(
+def test_trap_22_one_hook_at_a_time_per_machine(
     prober: probers.Prober,
 ) -> None:
-    every = {APP: UNIT, BESIDE: MATE, AWAY: STRANGER, ASIDE: SUB}
+    every = {APP: UNIT, BESIDE: COLOCATED_UNIT, AWAY: REMOTE_UNIT, ASIDE: SUB}
     for unit in every.values():
-        prober.plan_in(unit, config_changed=[{"sleep": 2}], do=[])
+        prober.set_unit_plan(unit, config_changed=[{"sleep": 2}], do=[])
     mark = prober.mark()
     for application in every:
         prober.juju.config(application, {"text": "twenty-two"})
@@ -405,39 +403,39 @@ def test_trap_22_given_a_shared_machine_when_all_have_work_then_one_hook_at_a_ti
     assert task
     shared = sorted(
         (event.begin, event.end or event.begin)
-        for event in prober.events(UNIT, MATE, SUB, after=mark)
+        for event in prober.events(UNIT, COLOCATED_UNIT, SUB, after=mark)
     )
     assert len(shared) == 4
     for (_, end), (begin, _) in itertools.pairwise(shared):
         assert begin >= end
-    (away,) = prober.events(STRANGER, after=mark)
+    (away,) = prober.events(REMOTE_UNIT, after=mark)
     assert any(begin < (away.end or 0) and away.begin < end for begin, end in shared)
 
 
-def test_trap_43_given_a_shared_machine_when_one_unit_goes_then_the_machine_stays(
+def test_trap_43_shared_machine_outlives_a_unit(
     prober: probers.Prober,
 ) -> None:
     machine = prober.machine(UNIT)
-    prober.do(MATE, ["open-port", "7100"])
-    prober.juju.remove_unit(MATE)
-    prober.gone(MATE)
+    prober.run_steps(COLOCATED_UNIT, ["open-port", "7100"])
+    prober.juju.remove_unit(COLOCATED_UNIT)
+    prober.wait_until_removed(COLOCATED_UNIT)
     assert machine in prober.juju.status().machines
-    prober.do(UNIT, ["open-port", "7100"])
+    prober.run_steps(UNIT, ["open-port", "7100"])
 
 
-def test_given_a_principal_when_removed_then_its_subordinate_goes_first(
+def test_subordinate_removed_with_principal(
     prober: probers.Prober,
 ) -> None:
     mark = prober.mark()
     prober.juju.remove_unit(UNIT)
-    prober.gone(UNIT)
+    prober.wait_until_removed(UNIT)
     ends = {event.unit: event for event in prober.events(after=mark) if event.name == "remove"}
     assert set(ends) == {UNIT, SUB}
-    assert "host-relation-broken" in prober.names(SUB, after=mark)
+    assert "host-relation-broken" in prober.event_names(SUB, after=mark)
     assert prober.juju.status().apps[APP].units == {}
 
 
-def test_given_the_human_formats_when_asked_then_they_show(prober: probers.Prober) -> None:
+def test_human_readable_formats(prober: probers.Prober) -> None:
     table = prober.juju.cli("status")
     assert re.search(r"^Unit +Workload +Agent +Machine", table, re.MULTILINE)
     assert re.search(r"^away/0\* +unknown +idle", table, re.MULTILINE)

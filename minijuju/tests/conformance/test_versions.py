@@ -1,7 +1,7 @@
-"""What differs between Juju 3.6 and Juju 4: every test holds for both, each in its own way.
+"""The differences between Juju 3.6 and Juju 4. Each test expects the result for its version.
 
-On minijuju each runs twice, in a model of either; elsewhere once, for what is there. The
-differences themselves, with their sources, are data: `minijuju.model.behaviour`.
+On minijuju, each test runs once per version. On Juju, it runs for the installed version.
+`minijuju.model.behaviour` lists the differences and their sources.
 """
 
 from __future__ import annotations
@@ -20,28 +20,28 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Iterator
 
-APP, MATE = "vary", "beside"
+APP, COLOCATED = "vary", "beside"
 
 
 @pytest.fixture(scope="module", params=sorted(behaviour.BEHAVIOURS))
 def prober(request: pytest.FixtureRequest, on_minijuju: bool) -> Iterator[probers.Prober]:
-    """A model of each version; two units, and one beside the first that is related to them."""
+    """A `Prober` for a new model of each Juju version."""
     config = {"agent-version": request.param} if on_minijuju else {}
     with jubilant.temp_model(config=config) as juju:
         made = probers.Prober(juju, on_minijuju)
         if made.behaviour.name != request.param:
-            pytest.skip(f"this Juju is {made.behaviour.name}")
+            pytest.skip(f"this controller is Juju {made.behaviour.name}")
         yield made
 
 
 @pytest.fixture(scope="module", autouse=True)
 def deployed(prober: probers.Prober, probe: pathlib.Path) -> None:
-    """All units have started; nothing has been entered yet."""
+    """Deploy two units, and a related unit on the first one's machine, without using SSH."""
     prober.juju.deploy(probe, APP, num_units=2, storage={"data": "lxd,1,64M"})
-    prober.juju.deploy(probe, MATE, to="0")
-    prober.juju.integrate(f"{APP}:source", f"{MATE}:sink")
-    for unit in (f"{APP}/0", f"{APP}/1", f"{MATE}/0"):
-        prober.expect(unit, "start", timeout=probers.BOOT_PATIENCE)
+    prober.juju.deploy(probe, COLOCATED, to="0")
+    prober.juju.integrate(f"{APP}:source", f"{COLOCATED}:sink")
+    for unit in (f"{APP}/0", f"{APP}/1", f"{COLOCATED}/0"):
+        prober.expect(unit, "start", timeout=probers.BOOT_TIMEOUT)
     prober.settle()
 
 
@@ -54,10 +54,10 @@ def _status(prober: probers.Prober) -> dict[str, Any]:
     return json.loads(prober.juju.cli("status", "--format", "json"))
 
 
-def test_given_a_new_model_when_entered_without_a_key_then_as_this_juju_does(
+def test_ssh_without_a_key(
     prober: probers.Prober,
 ) -> None:
-    if prober.behaviour.key_needed:
+    if prober.behaviour.needs_ssh_key:
         with pytest.raises(jubilant.CLIError) as failed:
             prober.juju.ssh(f"{APP}/0", "true")
         assert "Permission denied" in failed.value.stderr
@@ -67,60 +67,60 @@ def test_given_a_new_model_when_entered_without_a_key_then_as_this_juju_does(
     assert prober.juju.ssh(f"{APP}/0", "whoami").strip() == "ubuntu"
 
 
-def test_given_a_model_when_its_version_is_asked_then_all_say_the_same(
+def test_version_is_reported_consistently(
     prober: probers.Prober,
 ) -> None:
     version = prober.juju.status().model.version
-    assert behaviour.of(version) == prober.behaviour
+    assert behaviour.for_version(version) == prober.behaviour
     assert prober.expect(f"{APP}/0", "install").env["JUJU_VERSION"] == version
-    told = prober.shell(f"{APP}/0", "/var/lib/juju/tools/machine-*/jujud version")
-    assert told.startswith(f"{version}-")
+    observed = prober.shell(f"{APP}/0", "/var/lib/juju/tools/machine-*/jujud version")
+    assert observed.startswith(f"{version}-")
 
 
-def test_given_a_hook_when_it_runs_then_its_variables_are_this_jujus(
+def test_version_specific_hook_variables(
     prober: probers.Prober,
 ) -> None:
     there = set(prober.expect(f"{APP}/0", "install").env)
     for name, other in behaviour.BEHAVIOURS.items():
-        variables = {variable for variable, _ in other.variables}
+        variables = {variable for variable, _ in other.hook_variables}
         if name == prober.behaviour.name:
             assert variables <= there
         else:
             assert not variables & there
 
 
-def test_given_a_follower_when_deployed_then_its_hooks_are_this_jujus(
+def test_non_leader_hooks_and_databag(
     prober: probers.Prober,
 ) -> None:
     _, follower = _leader_and_follower(prober)
-    told = "leader-settings-changed" in prober.names(follower)
-    assert told == prober.behaviour.leader_settings
+    observed = "leader-settings-changed" in prober.event_names(follower)
+    assert observed == prober.behaviour.leader_settings
     joined = prober.expect(follower, "mates-relation-joined")
     assert ("private-address" in joined.remote) == prober.behaviour.private_address
     assert joined.remote["ingress-address"]
 
 
-def test_given_nothing_stored_when_asked_for_then_as_this_juju_says_it(
+def test_state_get_with_nothing_stored(
     prober: probers.Prober,
 ) -> None:
-    told = prober.ask(f"{APP}/0", "state-get", "--format=json")
-    assert told == json.loads(prober.behaviour.no_state)
+    observed = prober.tool_json(f"{APP}/0", "state-get", "--format=json")
+    assert observed == json.loads(prober.behaviour.empty_state_output)
 
 
-def test_given_a_follower_when_it_reads_its_own_app_bag_then_as_this_juju_lets_it(
+def test_non_leader_reads_own_app_databag(
     prober: probers.Prober,
 ) -> None:
     _, follower = _leader_and_follower(prober)
-    (relation,) = prober.ask(follower, "relation-ids", "source", "--format=json")
+    (relation,) = prober.tool_json(follower, "relation-ids", "source", "--format=json")
     question = f"relation-get --format=json --app -r {relation} - {APP}".split()
-    code, out, error = prober.tool(follower, *question)
-    if prober.behaviour.own_app_bag:
+    code, out, error = prober.run_tool(follower, *question)
+    if prober.behaviour.reads_own_app_databag:
         assert (code, json.loads(out)) == (0, {})
     else:
         assert (code, "permission denied" in error) == (1, True)
 
 
-def test_given_bad_parameters_when_run_then_as_this_juju_refuses_them(
+def test_invalid_action_parameters(
     prober: probers.Prober,
 ) -> None:
     mark = prober.mark()
@@ -128,10 +128,10 @@ def test_given_bad_parameters_when_run_then_as_this_juju_refuses_them(
     for params in ({"steps": 7}, {"steps": "[]", "more": 1}, {}):
         with pytest.raises(wrong):
             prober.juju.run(f"{APP}/0", "do", params)
-    assert prober.names(f"{APP}/0", after=mark) == []
+    assert prober.event_names(f"{APP}/0", after=mark) == []
 
 
-def test_given_an_object_as_parameter_when_run_then_as_this_juju_takes_it(
+def test_object_action_parameter(
     prober: probers.Prober,
 ) -> None:
     params = {"steps": "[]", "nested": {"deep": 1}}
@@ -143,7 +143,7 @@ def test_given_an_object_as_parameter_when_run_then_as_this_juju_takes_it(
     assert "must be of type object, given" in failed.value.task.message
 
 
-def test_given_an_undeclared_parameter_when_run_then_as_this_juju_takes_it(
+def test_undeclared_action_parameter(
     prober: probers.Prober,
 ) -> None:
     if prober.behaviour.additional_properties:
@@ -154,14 +154,14 @@ def test_given_an_undeclared_parameter_when_run_then_as_this_juju_takes_it(
     assert prober.juju.run(f"{APP}/0", "loose", {"known": "x"}).status == "completed"
 
 
-def test_given_a_parameter_without_a_value_when_run_then_it_is_an_empty_text(
+def test_empty_parameter_is_an_empty_string(
     prober: probers.Prober,
 ) -> None:
-    told = prober.juju.cli("run", f"{APP}/0", "loose", "known=", "--format=json")
-    assert json.loads(told)[f"{APP}/0"]["status"] == "completed"
+    observed = prober.juju.cli("run", f"{APP}/0", "loose", "known=", "--format=json")
+    assert json.loads(observed)[f"{APP}/0"]["status"] == "completed"
 
 
-def test_given_the_status_when_read_then_its_fields_are_this_jujus(
+def test_version_specific_status_fields(
     prober: probers.Prober,
 ) -> None:
     shown = _status(prober)
@@ -170,90 +170,93 @@ def test_given_the_status_when_read_then_its_fields_are_this_jujus(
     for one in (application, machine, unit):
         assert ("life" in one) == prober.behaviour.status_life
     for field in ("display-name", "modification-status"):
-        assert (field in machine) == (field not in prober.behaviour.status_lacks)
-    assert ("sla" in shown["model"]) == ("sla" not in prober.behaviour.status_lacks)
-    of_machines = "agent-version-of-machines" not in prober.behaviour.status_lacks
+        assert (field in machine) == (field not in prober.behaviour.omitted_status_fields)
+    assert ("sla" in shown["model"]) == ("sla" not in prober.behaviour.omitted_status_fields)
+    of_machines = "agent-version-of-machines" not in prober.behaviour.omitted_status_fields
     assert ("version" in machine["juju-status"]) == of_machines
     assert ("juju-info" in application["endpoint-bindings"]) == prober.behaviour.binds_juju_info
     assert machine["constraints"].startswith("arch=")
-    bound = prober.ask(f"{APP}/0", "network-get", "--format=json", "source")["bind-addresses"][0]
+    bound = prober.tool_json(f"{APP}/0", "network-get", "--format=json", "source")[
+        "bind-addresses"
+    ][0]
     interface = machine["network-interfaces"][bound["interface-name"]]
     assert interface["gateway"]
     assert interface["mac-address"] == bound["mac-address"] != ""
 
 
-def test_given_storage_when_placed_and_detached_then_as_this_juju_does(
+def test_storage_location_and_detachment(
     prober: probers.Prober,
 ) -> None:
     unit = f"{APP}/0"
-    name = next(each for each in prober.ask(unit, "storage-list", "--format=json"))
-    place = prober.ask(unit, "storage-get", "-s", name, "location", "--format=json")
+    name = next(each for each in prober.tool_json(unit, "storage-list", "--format=json"))
+    place = prober.tool_json(unit, "storage-get", "-s", name, "location", "--format=json")
     by_name = place == f"/var/lib/juju/storage/{name}"
     assert place.startswith("/var/lib/juju/storage/")
     assert by_name != prober.behaviour.storage_by_uuid
-    assert prober.juju.status().storage.storage[name].persistent == prober.behaviour.persistent
+    assert (
+        prober.juju.status().storage.storage[name].persistent
+        == prober.behaviour.persistent_storage
+    )
     mark = prober.mark()
     prober.juju.cli("add-storage", unit, "data=rootfs,1,64M")
     bound = prober.expect(unit, "data-storage-attached", mark).env["JUJU_STORAGE_ID"]
     prober.settle()
     if not prober.behaviour.detaches_rootfs:
-        with probers.refused():
+        with probers.expect_error():
             prober.juju.cli("detach-storage", bound)
         return
     prober.juju.cli("detach-storage", bound)
     prober.expect(unit, "data-storage-detaching", mark)
 
 
-def test_given_a_charm_with_a_new_endpoint_when_refreshed_then_as_this_juju_does(
-    prober: probers.Prober, second_probe: pathlib.Path
-) -> None:
+def test_refresh_with_new_endpoint(prober: probers.Prober, second_probe: pathlib.Path) -> None:
     prober.settle()
-    before = prober.juju.status().apps[MATE].charm_rev
+    before = prober.juju.status().apps[COLOCATED].charm_rev
     if prober.behaviour.new_endpoints:
         mark = prober.mark()
-        prober.juju.refresh(MATE, path=second_probe)
-        prober.expect(f"{MATE}/0", "upgrade-charm", mark)
+        prober.juju.refresh(COLOCATED, path=second_probe)
+        prober.expect(f"{COLOCATED}/0", "upgrade-charm", mark)
         return
-    with probers.refused() as text:
-        prober.juju.refresh(MATE, path=second_probe)
+    with probers.expect_error() as text:
+        prober.juju.refresh(COLOCATED, path=second_probe)
     assert "one or more of the provided endpoints" in text[0]
     assert "late" in text[0]
-    assert prober.juju.status().apps[MATE].charm_rev == before
+    assert prober.juju.status().apps[COLOCATED].charm_rev == before
 
 
-def test_given_a_peer_that_is_gone_when_asked_then_as_this_juju_knows(
+def test_removed_peer_visibility(
     prober: probers.Prober,
 ) -> None:
     leader, follower = _leader_and_follower(prober)
-    (mates,) = prober.ask(leader, "relation-ids", "mates", "--format=json")
+    (mates,) = prober.tool_json(leader, "relation-ids", "mates", "--format=json")
     mark = prober.mark()
     prober.juju.remove_unit(follower)
-    prober.gone(follower)
+    prober.wait_until_removed(follower)
     prober.settle()
-    assert set(prober.ask(leader, "goal-state", "--format=json")["units"]) == {leader}
-    told = "mates-relation-departed" in prober.names(leader, after=mark)
-    listed = prober.ask(leader, "relation-list", "-r", mates, "--format=json")
+    assert set(prober.tool_json(leader, "goal-state", "--format=json")["units"]) == {leader}
+    observed = "mates-relation-departed" in prober.event_names(leader, after=mark)
+    listed = prober.tool_json(leader, "relation-list", "-r", mates, "--format=json")
     if prober.behaviour.peer_departed:
-        assert (told, listed) == (True, [])
+        assert (observed, listed) == (True, [])
         return
-    assert told or listed == [follower]  # not at each removal
+    assert observed or listed == [follower]  # The hook is only missing for some removals.
     prober.shell(leader, f"systemctl restart jujud-machine-{prober.machine(leader)}")
     prober.until(
-        lambda: prober.ask(leader, "relation-list", "-r", mates, "--format=json") == [],
-        "the agent forgets who is gone",
+        lambda: prober.tool_json(leader, "relation-list", "-r", mates, "--format=json") == [],
+        "the agent forgets the removed peer",
     )
 
 
-def test_given_a_unit_when_forced_out_then_within_this_jujus_time(
+def test_forced_removal_grace_period(
     prober: probers.Prober,
 ) -> None:
-    unit = f"{MATE}/0"
-    prober.plan_in(unit, stop=[{"exit": 1}])
+    unit = f"{COLOCATED}/0"
+    prober.set_unit_plan(unit, stop=[{"exit": 1}])
     mark = prober.mark()
     prober.juju.remove_unit(unit, force=True)
-    if prober.behaviour.force_seconds:  # it tears itself down, as far as it can
+    if prober.behaviour.force_seconds:  # The unit gets time to run its teardown hooks.
         prober.expect(unit, "stop", mark)
         assert unit in prober.units()
         prober.juju.cli("remove-unit", "--no-prompt", "--force", "--no-wait", unit)
-    prober.gone(unit)
-    assert "remove" not in prober.names(unit, after=mark)
+    prober.wait_until_removed(unit)
+    assert "remove" not in prober.event_names(unit, after=mark)

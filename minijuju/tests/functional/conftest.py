@@ -1,4 +1,4 @@
-"""Real machines for the tests of minijuju's machine layer; they need root."""
+"""Fixtures that start real machines. They need root."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ from collections.abc import Iterator
 import pytest
 from machines_support import Make, Trio
 
-from minijuju.machines import image, machine, network, system
+from minijuju.machines import image, system
+from minijuju.machines.container import machine, network
 
 
 @pytest.fixture(scope="session")
@@ -29,20 +30,20 @@ def home(tmp_path_factory: pytest.TempPathFactory) -> pathlib.Path:
 @pytest.fixture(scope="session")
 def net(root_image: pathlib.Path, home: pathlib.Path) -> Iterator[network.Network]:
     system.require()
-    one = network.Network(home / "network")
-    one.up()
-    yield one
-    one.down()
+    created = network.Network(home / "network")
+    created.up()
+    yield created
+    created.down()
 
 
 @pytest.fixture(scope="session")
 def make(root_image: pathlib.Path, home: pathlib.Path, net: network.Network) -> Iterator[Make]:
-    """Make a machine, not yet created; all are destroyed at the end."""
+    """Yield a function that returns a new `Machine` object. All are destroyed at the end."""
     made: list[machine.Machine] = []
 
     def make_one(**options: object) -> machine.Machine:
         number = len(made)
-        one = machine.Machine(
+        new = machine.Machine(
             home / f"m{number}",
             image=root_image,
             name=str(number),
@@ -51,17 +52,17 @@ def make(root_image: pathlib.Path, home: pathlib.Path, net: network.Network) -> 
             address=net.address(number),
             **options,  # type: ignore[arg-type]
         )
-        made.append(one)
-        return one
+        made.append(new)
+        return new
 
     yield make_one
-    for one in made:
-        one.destroy()
+    for new in made:
+        new.destroy()
 
 
 @pytest.fixture(scope="session")
 def trio(make: Make) -> Trio:
-    """Three machines that run."""
+    """Three running machines."""
     machines = [make() for _ in range(3)]
 
     def bring_up(one: machine.Machine) -> None:

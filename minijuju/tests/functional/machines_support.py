@@ -1,23 +1,23 @@
-"""What the tests of machines share."""
+"""Helpers for the tests that use real machines."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Callable
 
-from minijuju.machines import machine
+from minijuju.machines.container import machine
 
 Make = Callable[..., machine.Machine]
 Trio = list[machine.Machine]
 
 
 def reaches(
-    one: machine.Machine, other: machine.Machine | str, *, ipv6: bool = False, seconds: int = 30
+    source: machine.Machine, other: machine.Machine | str, *, ipv6: bool = False, seconds: int = 30
 ) -> bool:
-    """Whether a ping gets an answer, within so many seconds."""
+    """Return whether a ping gets a reply within `seconds`."""
     if isinstance(other, machine.Machine):
         other = str(other.address6 if ipv6 else other.address)
-    return one.run(["ping", "-c1", f"-w{seconds}", other], check=False).returncode == 0
+    return source.run(["ping", "-c1", f"-w{seconds}", other], check=False).returncode == 0
 
 
 def eventually(condition: Callable[[], bool], timeout: float = 60) -> bool:

@@ -1,4 +1,4 @@
-"""The controller's process: killed at any moment, it finds its models again."""
+"""The controller's daemon recovers its models after it is killed at any point."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ echo "$JUJU_DISPATCH_PATH" >> /root/hooks
 
 
 class Home:
-    """A controller of its own with one model."""
+    """A separate controller with one model, `m`."""
 
     def __init__(self, directory: pathlib.Path) -> None:
         self.directory = directory
@@ -42,37 +42,37 @@ class Home:
     def __call__(self, verb: str, **params: Any) -> Any:
         return client.call(verb, {"model": "m", **params}, directory=self.directory)
 
-    def plain(self, verb: str, **params: Any) -> Any:
-        """Call a verb in no model, or in the one that is named."""
+    def call(self, verb: str, **params: Any) -> Any:
+        """Call an API method without passing the model `m`."""
         return client.call(verb, params, directory=self.directory)
 
     def kill(self, number: int = signal.SIGKILL) -> None:
-        """End the daemon and wait until it is gone."""
+        """Send a signal to the daemon, and wait until it has exited."""
         pid = int((self.directory / "pid").read_text())
         os.kill(pid, number)
-        until(lambda: not os.path.exists(f"/proc/{pid}"), "the daemon has ended")
+        until(lambda: not os.path.exists(f"/proc/{pid}"), "the daemon has exited")
 
     def unit(self, name: str = "probe/0") -> dict[str, Any]:
         applications = self("view", name="status")["applications"]
         return applications[name.partition("/")[0]]["units"][name]
 
     def shell(self, script: str) -> dict[str, Any]:
-        """Run a script in machine 0; gives its results."""
+        """Run a script on machine 0, and return its results."""
         (task,) = self("execute", command=script, machines=["0"])["tasks"]
         done = self("wait_tasks", tasks=[task["id"]], timeout=30)
         return done[task["id"]]["results"]
 
 
 def until(condition: Callable[[], bool], what: str, seconds: float = 60) -> None:
-    """Wait for something that happens soon."""
+    """Poll until `condition()` is true, and fail after `seconds`."""
     deadline = time.monotonic() + seconds
     while not condition():
-        assert time.monotonic() < deadline, f"not in {seconds} s: {what}"
+        assert time.monotonic() < deadline, f"timed out after {seconds} s waiting until {what}"
         time.sleep(0.1)
 
 
-def runs(seconds: str) -> bool:
-    """Whether a `sleep` of so many seconds runs on this host, in whichever machine."""
+def is_sleeping(seconds: str) -> bool:
+    """Return whether `sleep SECONDS` is running in any machine on this host."""
     wanted = b"sleep\0" + seconds.encode() + b"\0"
     for folder in pathlib.Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):
@@ -86,15 +86,15 @@ def status(home: Home, name: str = "probe/0") -> tuple[str, str]:
     return unit["workload-status"]["current"], unit["juju-status"]["current"]
 
 
-def up(home: Home, model: str) -> bool:
-    """Whether a model's machine 0 can be entered."""
-    machine = home.plain("view", model=model, name="machines")["0"]
+def machine_started(home: Home, model: str) -> bool:
+    """Return whether machine 0 of a model has started."""
+    machine = home.call("view", model=model, name="machines")["0"]
     return machine["juju-status"]["current"] == "started"
 
 
 @pytest.fixture(scope="module")
 def probe(tmp_path_factory: pytest.TempPathFactory) -> str:
-    """A charm's directory."""
+    """The directory of a small charm."""
     folder = tmp_path_factory.mktemp("charm")
     (folder / "metadata.yaml").write_text(METADATA)
     (folder / "config.yaml").write_text(CONFIG)
@@ -115,7 +115,7 @@ def home(tmp_path_factory: pytest.TempPathFactory, probe: str) -> Iterator[Home]
     made.kill(signal.SIGTERM)
 
 
-def test_given_an_idle_model_when_the_controller_is_killed_then_nothing_is_lost_or_run_again(
+def test_killed_idle_controller_loses_nothing(
     home: Home,
 ) -> None:
     before = home.shell("cat /root/hooks")["stdout"]
@@ -127,59 +127,55 @@ def test_given_an_idle_model_when_the_controller_is_killed_then_nothing_is_lost_
     assert home.shell("cat /proc/sys/kernel/random/boot_id")["stdout"] == boot
 
 
-def test_given_a_running_hook_when_the_controller_is_killed_then_it_has_failed_and_is_retried(
+def test_hook_is_retried_after_controller_kill(
     home: Home,
 ) -> None:
     home.shell("touch /root/slow")
     home("config", application="probe", values={"text": "b"})
-    until(lambda: runs("3017"), "the hook runs")
+    until(lambda: is_sleeping("3017"), "the hook runs")
     home.kill()
-    assert runs("3017"), "the machine does not depend on the controller"
+    assert is_sleeping("3017"), "the machine does not depend on the controller"
     until(lambda: status(home)[0] == "error", "the hook counts as failed")
-    assert not runs("3017")
+    assert not is_sleeping("3017")
     home.shell("rm -f /root/slow")
     until(lambda: status(home) == ("active", "idle"), "the hook was tried again")
     assert home.shell("tail -n 1 /root/hooks")["stdout"] == "hooks/config-changed\n"
 
 
-def test_given_a_running_action_when_the_controller_is_killed_then_it_is_terminated(
+def test_action_fails_after_controller_kill(
     home: Home,
 ) -> None:
     (task,) = home("run", receivers=["probe/0"], action="slow")["tasks"]
-    until(lambda: runs("3018"), "the action runs")
+    until(lambda: is_sleeping("3018"), "the action runs")
     home.kill()
     done = home("wait_tasks", tasks=[task["id"]], timeout=30)[task["id"]]
     assert (done["status"], done["message"]) == ("failed", "action terminated")
-    assert not runs("3018")
+    assert not is_sleeping("3018")
 
 
-def test_given_a_machine_killed_in_leader_elected_when_another_leads_then_its_unit_goes_on(
-    home: Home, probe: str
-) -> None:
+def test_unit_recovers_from_kill_in_leader_elected(home: Home, probe: str) -> None:
     home("model_config", values={"minijuju-lease-seconds": "2"})
     home("deploy", charm=probe, application="led", config={"text": "long"})
-    until(lambda: runs("3016"), "the hook runs")
+    until(lambda: is_sleeping("3016"), "the hook runs")
     machine = home.unit("led/0")["machine"]
     home("chaos", action="kill", machine=machine)
     home("config", application="led", values={"text": "short"})
     home("add_unit", application="led")
     until(lambda: bool(home.unit("led/1").get("leader")), "another leads")
     home("chaos", action="start", machine=machine)
-    until(lambda: status(home, "led/0") == ("active", "idle"), "the unit is in no error")
+    until(lambda: status(home, "led/0") == ("active", "idle"), "the unit is active")
     assert home.unit("led/1")["leader"]
 
 
-def test_given_a_controller_when_it_is_juju_4_then_its_new_models_are_and_let_nobody_in(
-    home: Home, probe: str
-) -> None:
+def test_juju4_model_needs_ssh_key(home: Home, probe: str) -> None:
     with pytest.raises(errors.JujuError, match="unsupported agent version"):
-        home.plain("bootstrap", version="2.9")
-    assert home.plain("bootstrap", version="4.0").startswith("4.0.")
-    home.plain("add_model", name="four", switch=False)
-    home.plain("bootstrap", version="3.6")
+        home.call("bootstrap", version="2.9")
+    assert home.call("bootstrap", version="4.0").startswith("4.0.")
+    home.call("add_model", name="four", switch=False)
+    home.call("bootstrap", version="3.6")
     try:
-        home.plain("deploy", model="four", charm=probe)
-        shown = home.plain("view", model="four", name="status")
+        home.call("deploy", model="four", charm=probe)
+        shown = home.call("view", model="four", name="status")
         assert shown["model"]["version"].startswith("4.0.")
         assert home("view", name="status")["model"]["version"].startswith("3.6.")
         machine = {
@@ -188,10 +184,10 @@ def test_given_a_controller_when_it_is_juju_4_then_its_new_models_are_and_let_no
             "destination": str(home.directory),
         }
         with pytest.raises(errors.JujuError, match="Permission denied"):
-            home.plain("copy", **machine)
-        home.plain("ssh_keys", model="four", add=["ssh-ed25519 AAAA one"], remove=[])
-        until(lambda: up(home, "four"), "the machine is up")
-        home.plain("copy", **machine)
+            home.call("copy", **machine)
+        home.call("ssh_keys", model="four", add=["ssh-ed25519 AAAA one"], remove=[])
+        until(lambda: machine_started(home, "four"), "the machine is up")
+        home.call("copy", **machine)
         assert (home.directory / "hostname").read_text().startswith("juju-")
     finally:
-        home.plain("destroy_model", model="four", force=True, destroy_storage=True)
+        home.call("destroy_model", model="four", force=True, destroy_storage=True)

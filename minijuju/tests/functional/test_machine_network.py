@@ -1,4 +1,4 @@
-"""One network for the machines of a model, and cuts in it."""
+"""The network between a model's machines, and its partitions."""
 
 from __future__ import annotations
 
@@ -9,23 +9,20 @@ import textwrap
 import pytest
 from machines_support import Trio, eventually, reaches
 
-from minijuju.machines import network, system
+from minijuju.machines import system
+from minijuju.machines.container import network
 
 pytestmark = pytest.mark.slow
 
 
-def test_given_one_network_when_machines_talk_then_they_reach_each_other_and_the_host(
-    trio: Trio, net: network.Network
-) -> None:
+def test_machines_reach_each_other_and_the_host(trio: Trio, net: network.Network) -> None:
     assert reaches(trio[0], trio[1])
     assert reaches(trio[1], trio[2], ipv6=True)
     assert reaches(trio[2], str(net.gateway))
 
 
-def test_given_a_connection_when_its_machine_is_cut_then_it_is_silent_until_healed(
-    trio: Trio, net: network.Network
-) -> None:
-    one, other, third = trio
+def test_cut_stalls_open_connection_until_healed(trio: Trio, net: network.Network) -> None:
+    first, other, third = trio
     listen = textwrap.dedent(f"""
         import socket
         server = socket.create_server(("{other.address}", 7000))
@@ -49,7 +46,7 @@ def test_given_a_connection_when_its_machine_is_cut_then_it_is_silent_until_heal
     with other.popen(["python3", "-c", listen], **pipes) as server:
         assert server.stdout
         assert server.stdout.readline() == "up\n"
-        with one.popen(["python3", "-c", talk], **pipes) as client:
+        with first.popen(["python3", "-c", talk], **pipes) as client:
             assert client.stdin
             assert client.stdout
 
@@ -63,8 +60,8 @@ def test_given_a_connection_when_its_machine_is_cut_then_it_is_silent_until_heal
             assert ask() == "x"
             net.cut(other)
             assert ask() == "silent"
-            assert not reaches(one, other, ipv6=True, seconds=1)
-            assert reaches(one, third)
+            assert not reaches(first, other, ipv6=True, seconds=1)
+            assert reaches(first, third)
             assert reaches(other, str(net.gateway))
             net.heal(other)
             assert eventually(lambda: "x" in ask())
@@ -73,39 +70,35 @@ def test_given_a_connection_when_its_machine_is_cut_then_it_is_silent_until_heal
         server.wait(10)
 
 
-def test_given_a_cut_between_two_when_a_third_is_asked_then_it_reaches_both(
-    trio: Trio, net: network.Network
-) -> None:
-    one, other, third = trio
-    net.cut(one, [other])
-    assert not reaches(other, one, seconds=1)
-    assert reaches(third, one)
+def test_cut_between_two_spares_a_third(trio: Trio, net: network.Network) -> None:
+    first, other, third = trio
+    net.cut(first, [other])
+    assert not reaches(other, first, seconds=1)
+    assert reaches(third, first)
     assert reaches(third, other)
-    net.heal(one, [other])
-    assert reaches(other, one)
+    net.heal(first, [other])
+    assert reaches(other, first)
 
 
-def test_given_a_machine_that_is_muted_when_others_send_then_it_hears_and_they_do_not(
-    trio: Trio, net: network.Network
-) -> None:
-    one, other, third = trio
+def test_muted_machine_receives_but_cannot_send(trio: Trio, net: network.Network) -> None:
+    first, other, third = trio
     listen = "import socket as s\nu = s.socket(type=s.SOCK_DGRAM)\nu.bind(('', 7002))\n"
     listen += "print('up', flush=True)\nwhile True: print(u.recv(9).decode(), flush=True)"
-    net.mute(one, [other])
-    for address in (str(one.address), str(other.address)):  # resolved anew, though it is muted
-        for who in (one, other):
+    net.mute(first, [other])
+    for address in (str(first.address), str(other.address)):  # ARP must work while it is muted.
+        for who in (first, other):
             who.run(["ip", "neigh", "del", address, "dev", network.INTERFACE], check=False)
     pipes = {"stdout": subprocess.PIPE, "text": True}
     with (
-        one.popen(["python3", "-c", listen], **pipes) as muted,
+        first.popen(["python3", "-c", listen], **pipes) as muted,
         other.popen(["python3", "-c", listen], **pipes) as deaf,
     ):
-        for hears, address, senders in (
-            (muted, one.address, (other, third)),
-            (deaf, other.address, (one, third)),
+        for listener, address, senders in (
+            (muted, first.address, (other, third)),
+            (deaf, other.address, (first, third)),
         ):
-            assert hears.stdout
-            assert hears.stdout.readline() == "up\n"
+            assert listener.stdout
+            assert listener.stdout.readline() == "up\n"
             for number, sender in enumerate(senders):
                 say = f"echo -n {number} > /dev/udp/{address}/7002"
                 sender.run(["bash", "-c", say])
@@ -113,14 +106,12 @@ def test_given_a_machine_that_is_muted_when_others_send_then_it_hears_and_they_d
         assert deaf.stdout.readline() == "1\n"
         muted.kill()
         deaf.kill()
-    assert not reaches(one, other, seconds=1)
-    net.heal(one)
-    assert reaches(one, other)
+    assert not reaches(first, other, seconds=1)
+    net.heal(first)
+    assert reaches(first, other)
 
 
-def test_given_two_networks_when_up_then_they_share_nothing(
-    net: network.Network, tmp_path: pathlib.Path
-) -> None:
+def test_two_networks_do_not_overlap(net: network.Network, tmp_path: pathlib.Path) -> None:
     other = network.Network(tmp_path / "network", ipv6=False)
     other.up()
     try:

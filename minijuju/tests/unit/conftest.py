@@ -1,4 +1,4 @@
-"""A model without machines."""
+"""The `world` fixture: a model without machines."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Unit agents over a model in memory: what runs, in which order, and what is kept."""
+"""Which hooks agents run, in which order, and which changes they keep, without machines."""
 
 from __future__ import annotations
 
@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from minijuju.agent import actions, ports
+from minijuju.agent import actions, protocols
 from minijuju.controller import deployment
-from minijuju.model import errors, records, relations, store
+from minijuju.model import errors, records, store
+from minijuju.model.rules import relations
 
 if TYPE_CHECKING:
     import pathlib
@@ -17,7 +18,7 @@ if TYPE_CHECKING:
     from unit import world as worlds
 
 
-def test_given_a_new_unit_when_it_comes_up_then_hooks_run_in_jujus_order(
+def test_new_unit_runs_hooks_in_order(
     world: worlds.World,
 ) -> None:
     world.deploy("probe", storage={"data": {"type": "filesystem", "location": "/srv"}})
@@ -35,9 +36,7 @@ def test_given_a_new_unit_when_it_comes_up_then_hooks_run_in_jujus_order(
 
 
 @pytest.mark.parametrize("storage", [True, False])
-def test_given_an_early_action_when_a_storage_hook_came_first_then_it_precedes_install(
-    world: worlds.World, storage: bool
-) -> None:
+def test_early_action_can_precede_install(world: worlds.World, storage: bool) -> None:
     declared = {"storage": {"data": {"type": "filesystem"}}} if storage else {}
     world.deploy("probe", actions={"act": {"additionalProperties": False}}, **declared)
     with world.store.transaction():
@@ -51,7 +50,7 @@ def test_given_an_early_action_when_a_storage_hook_came_first_then_it_precedes_i
     )
 
 
-def test_given_a_resource_when_its_extension_is_another_then_refused(
+def test_resource_with_wrong_extension_rejected(
     world: worlds.World, tmp_path: pathlib.Path
 ) -> None:
     world.deploy("probe", resources={"blob": {"type": "file", "filename": "blob.bin"}})
@@ -72,9 +71,7 @@ def test_given_a_resource_when_its_extension_is_another_then_refused(
 
 
 @pytest.mark.parametrize(("code", "kept"), [(0, "new"), (1, "new"), (-9, "")])
-def test_given_juju_exec_when_its_shell_fails_then_only_a_signal_drops_what_it_wrote(
-    world: worlds.World, code: int, kept: str
-) -> None:
+def test_exec_writes_dropped_only_on_signal(world: worlds.World, code: int, kept: str) -> None:
     world.deploy("probe")
     world.run()
 
@@ -83,12 +80,12 @@ def test_given_juju_exec_when_its_shell_fails_then_only_a_signal_drops_what_it_w
         return code
 
     world.scripts["juju-exec"] = write
-    assert world.agent("probe/0").shell("...", None)[0] == code
+    assert world.agent("probe/0").run_shell("...", None)[0] == code
     (relation,) = world.state.relations_of("probe")
     assert relation.units["probe/0"].data.get("key", "") == kept
 
 
-def test_given_a_peer_app_bag_when_the_leader_writes_then_all_get_one_app_changed(
+def test_peer_app_write_notifies_every_unit(
     world: worlds.World,
 ) -> None:
     world.deploy("probe", 2)
@@ -106,7 +103,7 @@ def test_given_a_peer_app_bag_when_the_leader_writes_then_all_get_one_app_change
     assert world.environment("probe/0", "mates-relation-changed").JUJU_REMOTE_UNIT == ""
 
 
-def test_given_app_data_when_a_unit_joins_then_app_changed_comes_first(
+def test_app_changed_precedes_joined(
     world: worlds.World,
 ) -> None:
     world.deploy("server")
@@ -128,7 +125,7 @@ def test_given_app_data_when_a_unit_joins_then_app_changed_comes_first(
     assert world.hooks("server/0").count("db-relation-changed") == 1
 
 
-def test_given_a_failing_hook_when_it_fails_then_nothing_is_flushed_and_it_is_retried(
+def test_failed_hook_discards_writes_and_retries(
     world: worlds.World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world.deploy("probe", config={"x": {"type": "string", "default": "a"}})
@@ -156,7 +153,7 @@ def test_given_a_failing_hook_when_it_fails_then_nothing_is_flushed_and_it_is_re
     assert world.state.units["probe/0"].workload.message == "stays"
 
 
-def test_given_a_failed_hook_when_resolved_without_retry_then_it_counts_as_done(
+def test_resolved_no_retry_skips_the_hook(
     world: worlds.World,
 ) -> None:
     world.scripts["install"] = lambda tools: 1
@@ -169,16 +166,16 @@ def test_given_a_failed_hook_when_resolved_without_retry_then_it_counts_as_done(
     assert world.hooks("probe/0")[-1] == "start"
 
 
-def test_given_an_agent_that_died_in_a_hook_when_restarted_then_the_hook_has_failed(
+def test_interrupted_hook_counts_as_failed(
     world: worlds.World,
 ) -> None:
     def dying(tools: worlds.Tools) -> int:
-        world.agents["probe/0"]._ending = True
+        world.agents["probe/0"]._stopping = True
         return 0
 
     world.scripts["install"] = dying
     world.deploy("probe")
-    with pytest.raises(ports.Gone):
+    with pytest.raises(protocols.AgentStopped):
         world.run()
     world.restart("probe/0")
     del world.scripts["install"]
@@ -186,26 +183,26 @@ def test_given_an_agent_that_died_in_a_hook_when_restarted_then_the_hook_has_fai
     assert world.state.units["probe/0"].agent.message == 'hook failed: "install"'
 
 
-def test_given_a_machine_killed_in_leader_elected_when_another_leads_then_the_hook_is_moot(
+def test_stale_leader_elected_is_not_retried(
     world: worlds.World,
 ) -> None:
     def dying(tools: worlds.Tools) -> int:
-        world.agents["probe/0"]._ending = True
+        world.agents["probe/0"]._stopping = True
         return 0
 
     world.scripts["probe/0:leader-elected"] = dying
     world.deploy("probe")
-    with pytest.raises(ports.Gone):
+    with pytest.raises(protocols.AgentStopped):
         world.run()
-    world.silent.add("probe/0")
+    world.disconnected.add("probe/0")
     world.add_unit("probe")
     lease = world.state.applications["probe"].lease
     world.run()
-    world.settle_leases(now=lease.expiry)
+    world.reconcile(now=lease.expiry)
     world.run()
     assert world.state.applications["probe"].lease.holder == "probe/1"
     del world.scripts["probe/0:leader-elected"]
-    world.silent.clear()
+    world.disconnected.clear()
     world.restart("probe/0")
     world.agent("probe/0").hooks.retry_at = 0
     world.run()
@@ -215,28 +212,28 @@ def test_given_a_machine_killed_in_leader_elected_when_another_leads_then_the_ho
     assert "start" in world.hooks("probe/0")
 
 
-def test_given_an_agent_that_died_in_leader_elected_when_it_still_leads_then_retried_in_5_s(
+def test_interrupted_leader_elected_is_retried(
     world: worlds.World,
 ) -> None:
     def dying(tools: worlds.Tools) -> int:
-        world.agents["probe/0"]._ending = True
+        world.agents["probe/0"]._stopping = True
         return 0
 
     world.scripts["leader-elected"] = dying
     world.deploy("probe")
-    with pytest.raises(ports.Gone):
+    with pytest.raises(protocols.AgentStopped):
         world.run()
     del world.scripts["leader-elected"]
     world.restart("probe/0")
     begun = time.time()
-    one = world.agent("probe/0")
-    assert begun + 4.8 <= one.hooks.retry_at <= time.time() + 5.6
-    one.hooks.retry_at = 0
+    agent = world.agent("probe/0")
+    assert begun + 4.8 <= agent.hooks.retry_at <= time.time() + 5.6
+    agent.hooks.retry_at = 0
     assert world.run()[:1] == ["probe/0:leader-elected"]
     assert world.state.units["probe/0"].agent.current == "idle"
 
 
-def test_given_a_leaving_unit_when_removed_then_others_learn_when_juju_says_so(
+def test_removed_unit_hook_order(
     world: worlds.World,
 ) -> None:
     world.deploy("server", 2)
@@ -263,7 +260,7 @@ def test_given_a_leaving_unit_when_removed_then_others_learn_when_juju_says_so(
     assert "server/1" not in world.state.units
 
 
-def test_given_a_removed_relation_when_all_have_left_then_it_is_gone(
+def test_relation_removed_after_all_leave(
     world: worlds.World,
 ) -> None:
     world.deploy("server")
@@ -282,7 +279,7 @@ def test_given_a_removed_relation_when_all_have_left_then_it_is_gone(
     assert relation.id not in world.state.relations
 
 
-def test_given_an_unrelated_hook_when_a_remote_bag_changed_then_the_cached_one_is_read(
+def test_other_hooks_read_cached_databag(
     world: worlds.World,
 ) -> None:
     world.deploy("server")
@@ -294,15 +291,15 @@ def test_given_an_unrelated_hook_when_a_remote_bag_changed_then_the_cached_one_i
     world.scripts["client/0:update-status"] = lambda tools: seen.append(tools(*read))
     world.run()
     with world.store.transaction():
-        relations.write(world.state.relations[relation.id].units["server/0"], {"k": "new"})
-    one = world.agent("client/0")
-    one.perform_hook(records.Hook("update-status"), one._decide()[1])
+        relations.write_databag(world.state.relations[relation.id].units["server/0"], {"k": "new"})
+    agent = world.agent("client/0")
+    agent.perform_hook(records.Hook("update-status"), agent._next_operation()[1])
     assert seen == ["", ""]
     world.run()
     assert seen[-1] == "new\n"
 
 
-def test_given_a_unit_that_has_not_joined_when_its_bag_changes_then_each_hook_reads_it_afresh(
+def test_unjoined_unit_databag_is_not_cached(
     world: worlds.World,
 ) -> None:
     world.deploy("server")
@@ -315,16 +312,18 @@ def test_given_a_unit_that_has_not_joined_when_its_bag_changes_then_each_hook_re
 
     world.scripts["client/0:update-status"] = look
     world.run()
-    one = world.agent("client/0")
-    del one.unit.state.relations[relation.id].members["server/0"]
+    agent = world.agent("client/0")
+    del agent.unit.state.relations[relation.id].members["server/0"]
     for value in ("old", "new"):
         with world.store.transaction():
-            relations.write(world.state.relations[relation.id].units["server/0"], {"k": value})
-        one.perform_hook(records.Hook("update-status"), one._decide()[1])
+            relations.write_databag(
+                world.state.relations[relation.id].units["server/0"], {"k": value}
+            )
+        agent.perform_hook(records.Hook("update-status"), agent._next_operation()[1])
     assert seen == ["old\n", "new\n"]
 
 
-def test_given_a_subordinate_when_its_principal_goes_then_it_goes_first(
+def test_subordinate_removed_with_principal(
     world: worlds.World,
 ) -> None:
     world.deploy("principal", 2)
@@ -345,7 +344,7 @@ def test_given_a_subordinate_when_its_principal_goes_then_it_goes_first(
     assert "principal/0" not in world.state.units
 
 
-def test_given_a_refresh_when_units_see_it_then_upgrade_and_config_but_no_start(
+def test_refresh_runs_upgrade_but_not_start(
     world: worlds.World,
 ) -> None:
     world.deploy("probe")
@@ -364,10 +363,10 @@ def test_given_a_refresh_when_units_see_it_then_upgrade_and_config_but_no_start(
     assert world.state.units["probe/0"].charm_url == "local:probe-1"
 
 
-def test_given_a_charm_of_many_files_when_refreshed_then_they_go_and_no_record_lists_them(
+def test_refresh_keeps_unit_record_small(
     world: worlds.World,
 ) -> None:
-    """Each change in any model writes out the record of every unit, to compare it."""
+    """Unit records must stay small, because every transaction serialises them for comparison."""
     world.deploy("probe")
     large = world.charm("probe")
     for number in range(500):
@@ -383,7 +382,7 @@ def test_given_a_charm_of_many_files_when_refreshed_then_they_go_and_no_record_l
         assert len(store.encode(world.state.units["probe/0"])) < 2000
 
 
-def test_given_a_lost_leadership_when_a_hook_has_app_writes_then_its_flush_fails(
+def test_app_write_fails_after_losing_leadership(
     world: worlds.World,
 ) -> None:
     world.deploy("probe")
@@ -401,24 +400,24 @@ def test_given_a_lost_leadership_when_a_hook_has_app_writes_then_its_flush_fails
     assert world.state.relations[0].apps["probe"].data == {}
 
 
-def test_given_a_machine_that_falls_silent_when_the_term_is_over_then_another_leads(
+def test_lease_expires_for_disconnected_leader(
     world: worlds.World,
 ) -> None:
     world.deploy("probe", 2)
     world.run()
     lease = world.state.applications["probe"].lease
     leader = lease.holder
-    world.silent.add(leader)
-    world.settle_leases()
+    world.disconnected.add(leader)
+    world.reconcile()
     lease = world.state.applications["probe"].lease
     assert lease.holder == leader
     assert lease.expiry is not None
     assert 30 <= lease.expiry - time.time() <= 61
-    world.settle_leases(now=lease.expiry + 0.1)
+    world.reconcile(now=lease.expiry + 0.1)
     assert world.state.applications["probe"].lease.holder not in ("", leader)
 
 
-def test_given_a_broken_transaction_when_it_raises_then_all_is_as_before(
+def test_failed_transaction_rolls_back(
     world: worlds.World,
 ) -> None:
     world.deploy("probe")
@@ -430,7 +429,7 @@ def test_given_a_broken_transaction_when_it_raises_then_all_is_as_before(
     assert "0" in world.state.machines
 
 
-def test_given_finished_transactions_when_one_breaks_then_what_they_did_stays(
+def test_rollback_keeps_earlier_transactions(
     world: worlds.World,
 ) -> None:
     world.deploy("probe", 2)

@@ -1,4 +1,4 @@
-"""Command lines are read as Juju reads them."""
+"""The command line: parsing arguments as Juju does, output, and errors."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ import pytest
 
 from minijuju.cli import argv
 from minijuju.cli import main as cli
-from minijuju.cli.verbs import tasks
+from minijuju.cli.commands import tasks
 
 CHARMS = pathlib.Path(__file__).parents[2] / "charms"
 
 
-def test_given_mixed_words_when_parsed_then_flags_and_positionals_part() -> None:
+def test_flags_and_positionals_can_be_mixed() -> None:
     flags = argv.parse(
         "model,m= num-units,n= config=* force",
         ["-m", "m1", "./x.charm", "--config", "a=1", "app", "-n=3", "--config=b=2", "--force"],
@@ -25,21 +25,21 @@ def test_given_mixed_words_when_parsed_then_flags_and_positionals_part() -> None
     assert flags.text("model") == "m1"
     assert flags.integer("num-units", 1) == 3
     assert flags.all("config") == ["a=1", "b=2"]
-    assert flags.on("force")
+    assert flags.enabled("force")
     assert not flags.given("quiet")
 
 
-def test_given_a_short_flag_when_its_value_is_glued_then_read() -> None:
+def test_short_flag_with_attached_value() -> None:
     assert argv.parse("num-units,n=", ["-n3"]).integer("num-units", 1) == 3
 
 
-def test_given_two_dashes_when_parsed_then_flags_end() -> None:
+def test_double_dash_ends_flags() -> None:
     flags = argv.parse("unit,u=", ["--unit", "a/0", "--", "ls", "-l", "--", "x"])
     assert flags.text("unit") == "a/0"
     assert flags.positionals == ["ls", "-l", "--", "x"]
 
 
-def test_given_an_unmixed_verb_when_parsed_then_the_first_word_ends_the_flags() -> None:
+def test_unmixed_flags_end_at_first_positional() -> None:
     flags = argv.parse("model,m=", ["--model", "m", "a/0", "-v", "--model", "x"], mixed=False)
     assert flags.positionals == ["a/0", "-v", "--model", "x"]
     assert flags.text("model") == "m"
@@ -54,39 +54,39 @@ def test_given_an_unmixed_verb_when_parsed_then_the_first_word_ends_the_flags() 
         (["--force=maybe"], 'invalid boolean value "maybe" for --force: invalid syntax'),
     ],
 )
-def test_given_a_wrong_flag_when_parsed_then_usage_error(words: list[str], text: str) -> None:
+def test_invalid_flag_is_a_usage_error(words: list[str], text: str) -> None:
     with pytest.raises(argv.UsageError, match=text):
         argv.parse("model,m= force", words)
 
 
 @pytest.mark.parametrize(("text", "value"), [("true", True), ("True", True), ("0", False)])
-def test_given_a_go_boolean_when_given_to_a_switch_then_read(text: str, value: bool) -> None:
-    assert argv.parse("force", [f"--force={text}"]).on("force") is value
+def test_boolean_flag_accepts_go_values(text: str, value: bool) -> None:
+    assert argv.parse("force", [f"--force={text}"]).enabled("force") is value
 
 
 @pytest.mark.parametrize(
     ("text", "seconds"),
     [("90s", 90), ("60.0s", 60), ("1m30s", 90), ("1h", 3600), ("500ms", 0.5), ("0", 0)],
 )
-def test_given_a_duration_when_read_then_seconds(text: str, seconds: float) -> None:
-    assert argv.duration(text) == pytest.approx(seconds)
+def test_duration_is_parsed(text: str, seconds: float) -> None:
+    assert argv.parse_duration(text) == pytest.approx(seconds)
 
 
 @pytest.mark.parametrize("text", ["", "90", "s", "1x", "1.2.3s", "-1s", "."])
-def test_given_no_duration_when_read_then_usage_error(text: str) -> None:
+def test_invalid_duration_is_a_usage_error(text: str) -> None:
     with pytest.raises(argv.UsageError):
-        argv.duration(text)
+        argv.parse_duration(text)
 
 
-def test_given_pairs_when_read_then_only_the_first_equals_counts() -> None:
-    assert argv.pairs(["a=b=c", "d="]) == {"a": "b=c", "d": ""}
+def test_pairs_split_at_first_equals_sign() -> None:
+    assert argv.parse_pairs(["a=b=c", "d="]) == {"a": "b=c", "d": ""}
     with pytest.raises(argv.UsageError):
-        argv.pairs(["novalue"])
+        argv.parse_pairs(["novalue"])
     with pytest.raises(argv.UsageError):
-        argv.pairs(["=x"])
+        argv.parse_pairs(["=x"])
 
 
-def test_given_ssh_words_when_options_lead_then_only_the_command_remains() -> None:
+def test_ssh_options_are_dropped() -> None:
     words = ["-t", "-o", "StrictHostKeyChecking=no", "-L8080:x:80", "ls", "-l"]
     assert tasks.without_ssh_options(words) == ["ls", "-l"]
     assert tasks.without_ssh_options([]) == []
@@ -127,9 +127,9 @@ JUBILANT = [
 
 
 @pytest.mark.parametrize("line", JUBILANT, ids=lambda line: line.split()[0])
-def test_given_what_jubilant_sends_when_parsed_then_every_flag_is_known(line: str) -> None:
+def test_jubilant_flags_are_known(line: str) -> None:
     verb, *words = line.split()
-    _, spec = cli.VERBS[verb]
+    _, spec = cli.COMMANDS[verb]
     argv.parse(spec, words, mixed=verb not in ("ssh", "scp"))
 
 
@@ -145,17 +145,15 @@ def test_given_what_jubilant_sends_when_parsed_then_every_flag_is_known(line: st
         (["echo", "a;b", "*"], "echo a;b *"),
     ],
 )
-def test_given_words_to_execute_when_joined_then_quoted_as_juju_does(
-    words: list[str], command: str
-) -> None:
+def test_exec_arguments_are_quoted_like_juju(words: list[str], command: str) -> None:
     assert tasks.command_string(words) == command
 
 
 @pytest.mark.parametrize("line", ["deploy ./x.charm --num-units 0", "add-unit x -n 0"])
-def test_given_no_units_when_asked_for_then_exit_2(
+def test_zero_units_is_a_usage_error(
     line: str, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch, capsys: Any
 ) -> None:
-    from minijuju.cli.verbs import models
+    from minijuju.cli.commands import models
 
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(models, "ensure_image", lambda: None)
@@ -164,8 +162,8 @@ def test_given_no_units_when_asked_for_then_exit_2(
     assert capsys.readouterr().err == "ERROR --num-units must be a positive integer\n"
 
 
-def _scheduled(monkeypatch: pytest.MonkeyPatch, *ids: str, **results: Any) -> None:
-    """A controller that schedules tasks with these ids, and has run them."""
+def _fake_tasks(monkeypatch: pytest.MonkeyPatch, *ids: str, **results: Any) -> None:
+    """Fake a controller that schedules tasks with these IDs and reports them as completed."""
     from minijuju.controller import client
 
     made = [{"id": each, "receiver": f"etcd/{number}"} for number, each in enumerate(ids)]
@@ -189,41 +187,39 @@ def _scheduled(monkeypatch: pytest.MonkeyPatch, *ids: str, **results: Any) -> No
         ("yes", True),
     ],
 )
-def test_given_a_parameter_when_typed_or_in_a_file_then_it_is_read_as_juju_does(
+def test_action_parameters_are_typed_like_juju(
     typed: str, sent: Any, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     from minijuju.controller import client
 
-    asked: list[Any] = []
+    received: list[Any] = []
 
     def call(_verb: str, params: dict[str, Any], **_: Any) -> Any:
-        asked.append(json.loads(json.dumps(params))["params"])
+        received.append(json.loads(json.dumps(params))["params"])
         return {"operation": "1", "tasks": [], "errors": []}
 
     monkeypatch.setattr(client, "call", call)
     (tmp_path / "params.yaml").write_text(f"time: {typed}\n")
     cli.main(["run", "etcd/leader", "restore", f"time={typed}"])
     cli.main(["run", "etcd/leader", "restore", "--params", str(tmp_path / "params.yaml")])
-    assert asked == [{"time": sent}] * 2
+    assert received == [{"time": sent}] * 2
 
 
-def test_given_a_file_when_a_secret_is_made_of_it_then_its_values_are_the_texts_that_stand_there(
+def test_secret_file_values_stay_strings(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     from minijuju.controller import client
 
-    asked: list[Any] = []
-    monkeypatch.setattr(client, "call", lambda _, params, **__: asked.append(params["data"]))
+    received: list[Any] = []
+    monkeypatch.setattr(client, "call", lambda _, params, **__: received.append(params["data"]))
     (tmp_path / "keys.yaml").write_text("pin: 0123\nrate: 1.50\nyes: no\nquoted: '07'\nnone:\n")
     assert cli.main(["add-secret", "keys", "--file", str(tmp_path / "keys.yaml")]) == 0
-    assert asked == [{"pin": "0123", "rate": "1.50", "yes": "no", "quoted": "07", "none": ""}]
+    assert received == [{"pin": "0123", "rate": "1.50", "yes": "no", "quoted": "07", "none": ""}]
 
 
 @pytest.mark.parametrize("form", ["plain", "json", "yaml"])
-def test_given_a_background_task_when_scheduled_then_nothing_is_on_stdout(
-    form: str, monkeypatch: pytest.MonkeyPatch, capsys: Any
-) -> None:
-    _scheduled(monkeypatch, "2")
+def test_background_task_output(form: str, monkeypatch: pytest.MonkeyPatch, capsys: Any) -> None:
+    _fake_tasks(monkeypatch, "2")
     assert cli.main(["run", "etcd/0", "health", "--background", "--format", form]) == 0
     assert capsys.readouterr() == (
         "",
@@ -231,35 +227,33 @@ def test_given_a_background_task_when_scheduled_then_nothing_is_on_stdout(
         "Check operation status with 'juju show-operation 1'\n"
         "Check task status with 'juju show-task 2'\n",
     )
-    _scheduled(monkeypatch, "2", "3")
+    _fake_tasks(monkeypatch, "2", "3")
     assert cli.main(["run", "etcd/0", "health", "--background", "--format", form]) == 0
-    out, said = capsys.readouterr()
+    out, stderr = capsys.readouterr()
     assert out == 'etcd/0:\n  id: "2"\netcd/1:\n  id: "3"\n'
-    assert "operation 1 with 2 tasks" in said
-    assert "show-task <id>" in said
+    assert "operation 1 with 2 tasks" in stderr
+    assert "show-task <id>" in stderr
 
 
-def test_given_results_when_shown_then_keys_are_sorted_and_tables_stay_whole(
-    monkeypatch: pytest.MonkeyPatch, capsys: Any
-) -> None:
+def test_results_are_sorted_and_keep_tables(monkeypatch: pytest.MonkeyPatch, capsys: Any) -> None:
     table = "ID  NAME\n1   etcd-0\n2   etcd-1"
     long = " ".join(["word"] * 20)
-    _scheduled(monkeypatch, "2", members=table, count="2", text=long, m10="x", m9="yes")
+    _fake_tasks(monkeypatch, "2", members=table, count="2", text=long, m10="x", m9="yes")
     assert cli.main(["run", "etcd/0", "member-list"]) == 0
-    out, said = capsys.readouterr()
+    out, stderr = capsys.readouterr()
     assert out == (
         'count: "2"\nm9: "yes"\nm10: x\n'
         "members: |-\n  ID  NAME\n  1   etcd-0\n  2   etcd-1\n"
-        # A line ends with the word that passes column 80.
+        # A line is wrapped after the word that crosses column 80.
         f"text: {' '.join(['word'] * 16)}\n  {' '.join(['word'] * 4)}\n"
     )
-    assert said == (
+    assert stderr == (
         "Running operation 1 with 1 task\n  - task 2 on unit-etcd-0\n\nWaiting for task 2...\n"
     )
 
 
 @pytest.mark.parametrize(
-    ("line", "said"),
+    ("line", "stderr"),
     [
         ("version --all --output no/such/file", "No such file or directory: 'no/such/file'"),
         ("config etcd --file scalar.yaml", 'no settings found for "etcd" in scalar.yaml'),
@@ -267,15 +261,15 @@ def test_given_results_when_shown_then_keys_are_sorted_and_tables_stay_whole(
         ("status", "belongs to another user: run this as root or with sudo"),
     ],
 )
-def test_given_a_file_that_cannot_be_used_when_named_then_one_sentence(
-    line: str, said: str, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch, capsys: Any
+def test_unusable_file_gives_one_line_error(
+    line: str, stderr: str, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch, capsys: Any
 ) -> None:
     from minijuju.controller import client
 
     def dial(directory: pathlib.Path) -> None:
         raise PermissionError(13, "Permission denied", str(directory))
 
-    monkeypatch.setattr(client, "_dial", dial)
+    monkeypatch.setattr(client, "_open_socket", dial)
     monkeypatch.setenv("MINIJUJU_HOME", str(tmp_path / "home"))
     monkeypatch.chdir(tmp_path)
     (tmp_path / "scalar.yaml").write_text("etcd: 5\n")
@@ -283,62 +277,64 @@ def test_given_a_file_that_cannot_be_used_when_named_then_one_sentence(
     assert cli.main(line.split()) == 1
     error = capsys.readouterr().err
     assert error.startswith("ERROR ")
-    assert said in error
+    assert stderr in error
     assert error.count("\n") == 1
 
 
-def test_given_a_dry_run_when_asked_for_then_nothing_is_removed_or_deployed(
+def test_dry_run_changes_nothing(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch, capsys: Any
 ) -> None:
     from minijuju.controller import client, controller
 
     charm = str(CHARMS / "deferring")
-    kept = controller.Controller(tmp_path)  # never started: it acts on nothing
-    monkeypatch.setattr(client, "call", lambda verb, params, **_: kept.call(verb, params))
-    kept.call("add-model", {"name": "dry"})
-    kept.call("deploy", {"model": "", "charm": charm, "application": "mine"})
+    api = controller.Controller(tmp_path)  # It is never started, so it creates no machines.
+    monkeypatch.setattr(client, "call", lambda verb, params, **_: api.call(verb, params))
+    api.call("add-model", {"name": "dry"})
+    api.call("deploy", {"model": "", "charm": charm, "application": "mine"})
     assert cli.main(["remove-application", "mine", "--dry-run", "--no-prompt"]) == 0
     assert cli.main(["remove-machine", "0", "--dry-run", "--force", "--no-prompt"]) == 0
     assert "will remove application mine" in capsys.readouterr().out
     assert cli.main(["deploy", charm, "other", "--dry-run"]) == 1
-    state = kept.state("dry")
+    state = api.state("dry")
     assert state.applications.names() == ["mine"]
     assert {state.applications["mine"].life, state.machines["0"].life} == {"alive"}
-    kept.store.close()
+    api.store.close()
 
 
 @pytest.mark.parametrize("key", ["update-status-hook-interval", "minijuju-lease-seconds"])
-def test_given_an_interval_that_is_none_when_set_then_refused(
+def test_invalid_model_interval_rejected(
     key: str, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch, capsys: Any
 ) -> None:
     from minijuju.controller import client, controller
 
-    kept = controller.Controller(tmp_path)
-    monkeypatch.setattr(client, "call", lambda verb, params, **_: kept.call(verb, params))
-    kept.call("add-model", {"name": "any", "config": {key: "10"} if "lease" in key else {}})
+    api = controller.Controller(tmp_path)
+    monkeypatch.setattr(client, "call", lambda verb, params, **_: api.call(verb, params))
+    api.call("add-model", {"name": "any", "config": {key: "10"} if "lease" in key else {}})
     assert cli.main(["model-config", f"{key}=5x"]) == 1
     assert 'invalid duration "5x"' in capsys.readouterr().err
-    assert kept.state("any").model.config.get(key) != "5x"
+    assert api.state("any").model.config.get(key) != "5x"
     assert cli.main(["model-config", "update-status-hook-interval=10s"]) == 0
-    kept.store.close()
+    api.store.close()
 
 
-def test_given_every_verb_when_looked_up_then_it_is_implemented() -> None:
+def test_every_command_is_implemented() -> None:
     import importlib
 
-    for place, _ in cli.VERBS.values():
+    for place, _ in cli.COMMANDS.values():
         module, _, function = place.partition(".")
-        assert callable(getattr(importlib.import_module(f"minijuju.cli.verbs.{module}"), function))
+        assert callable(
+            getattr(importlib.import_module(f"minijuju.cli.commands.{module}"), function)
+        )
 
 
-def test_given_an_unknown_verb_when_called_then_exit_2(capsys: pytest.CaptureFixture[str]) -> None:
+def test_unknown_command_exits_2(capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.main(["conquer"]) == 2
     captured = capsys.readouterr()
     assert captured.out == ""
     assert captured.err.startswith("ERROR ")
 
 
-def test_given_version_when_asked_then_jubilant_can_read_it(
+def test_jubilant_parses_version(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     import json
@@ -350,10 +346,10 @@ def test_given_version_when_asked_then_jubilant_can_read_it(
     assert version.tuple >= (3, 6, 0)
 
 
-def test_given_a_home_with_other_files_when_taken_down_then_only_ours_go(
+def test_down_keeps_unrelated_files(
     tmp_path: pathlib.Path,
 ) -> None:
-    from minijuju.cli.verbs import models
+    from minijuju.cli.commands import models
 
     (tmp_path / "models" / "uuid").mkdir(parents=True)
     for name in ("state.db", "state.db-wal", "lock", "pid", "letter-to-mum"):
@@ -365,7 +361,7 @@ def test_given_a_home_with_other_files_when_taken_down_then_only_ours_go(
     assert not tmp_path.exists()
 
 
-def test_given_no_root_when_a_model_is_added_then_one_sentence(
+def test_add_model_needs_root(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: 1000)

@@ -1,4 +1,4 @@
-"""The table of differences is whole, and each of its rows has a test that exists."""
+"""Juju 4 behaviour, and the completeness of the table of differences."""
 
 from __future__ import annotations
 
@@ -27,98 +27,100 @@ def _tests() -> set[str]:
     }
 
 
-def test_given_the_differences_when_read_then_each_differs_and_has_its_test() -> None:
-    there = _tests()
+def test_each_difference_has_a_test() -> None:
+    test_names = _tests()
     for name, row in behaviour.differences().items():
         assert row.values[0] != row.values[1], name
-        assert row.shown[0] != row.shown[1], name
-        assert row.test in there, name
+        assert row.labels[0] != row.labels[1], name
+        assert row.test in test_names, name
         assert row.source, name
 
 
-def test_given_what_is_lacking_when_read_then_each_has_a_test_or_a_reason() -> None:
-    there = _tests()
-    for lack in behaviour.LACKS:
-        assert lack.check in there or re.match(r"none: \w", lack.check), lack.what
+def test_each_limitation_has_a_test_or_reason() -> None:
+    test_names = _tests()
+    for limitation in behaviour.LIMITATIONS:
+        assert limitation.test in test_names or re.match(r"none: \w", limitation.test), (
+            limitation.juju
+        )
 
 
 @pytest.mark.parametrize(
     ("version", "name"), [("", "3.6"), ("3.6.14", "3.6"), ("4.0", "4.0"), ("4.0.15", "4.0")]
 )
-def test_given_a_version_when_looked_up_then_its_behaviour_is_found(
-    version: str, name: str
-) -> None:
-    assert behaviour.of(version).name == name
+def test_behaviour_is_found_by_version(version: str, name: str) -> None:
+    assert behaviour.for_version(version).name == name
     with pytest.raises(KeyError):
-        behaviour.of("2.9")
+        behaviour.for_version("2.9")
 
 
 @pytest.fixture
-def four(tmp_path: pathlib.Path) -> Iterator[worlds.World]:
-    """A model of Juju 4."""
+def juju4(tmp_path: pathlib.Path) -> Iterator[worlds.World]:
+    """A model that behaves like Juju 4."""
     made = worlds.World(tmp_path)
     with made.store.transaction():
         made.state.model.agent_version = "4.0"
     yield made
 
 
-def test_given_juju_4_when_a_peer_goes_then_it_is_listed_until_the_agent_restarts(
-    four: worlds.World,
+def test_juju4_lists_removed_peer_until_restart(
+    juju4: worlds.World,
 ) -> None:
-    four.deploy("probe", 3)
-    four.run()
-    four.remove_unit("probe/2")
-    four.run("probe/2")
-    four.ran.clear()
-    four.run()
-    assert four.hooks("probe/0") == []
-    members = four.state.units["probe/0"].state.relations[0].members
+    juju4.deploy("probe", 3)
+    juju4.run()
+    juju4.remove_unit("probe/2")
+    juju4.run("probe/2")
+    juju4.ran.clear()
+    juju4.run()
+    assert juju4.hooks("probe/0") == []
+    members = juju4.state.units["probe/0"].state.relations[0].members
     assert set(members) == {"probe/1", "probe/2"}
-    four.restart("probe/0")
-    four.run()
-    members = four.state.units["probe/0"].state.relations[0].members
+    juju4.restart("probe/0")
+    juju4.run()
+    members = juju4.state.units["probe/0"].state.relations[0].members
     assert set(members) == {"probe/1"}
-    assert four.hooks("probe/0") == []
+    assert juju4.hooks("probe/0") == []
 
 
-def test_given_juju_4_when_a_unit_comes_up_then_its_hooks_and_bags_are_its_own(
-    four: worlds.World,
+def test_juju4_hooks_variables_and_databags(
+    juju4: worlds.World,
 ) -> None:
-    four.deploy("probe", 2)
-    four.run()
-    assert "leader-settings-changed" not in {name for _, name, _ in four.ran}
-    environment = vars(four.environment("probe/0", "install"))
+    juju4.deploy("probe", 2)
+    juju4.run()
+    assert "leader-settings-changed" not in {name for _, name, _ in juju4.ran}
+    environment = vars(juju4.environment("probe/0", "install"))
     assert environment["JUJU_VERSION"] == "4.0.15"
     assert "JUJU_SLA" not in environment
     assert "JUJU_CHARM_TRACE_CONFIG_CA_CERT" in environment
-    assert "private-address" not in four.state.relations[0].units["probe/0"].data
+    assert "private-address" not in juju4.state.relations[0].units["probe/0"].data
 
 
-def test_given_juju_4_when_parameters_do_not_fit_then_the_task_fails_in_the_unit(
-    four: worlds.World,
+def test_juju4_checks_parameters_on_the_unit(
+    juju4: worlds.World,
 ) -> None:
     schema = {"params": {"map": {"type": "object"}, "word": {"type": "string"}}}
-    four.deploy("probe", actions={"act": schema})
-    four.run()
+    juju4.deploy("probe", actions={"act": schema})
+    juju4.run()
     wrong: list[dict[str, Any]] = [{"map": {"a": 1}}, {"word": 7}, {"other": "x"}]
-    with four.store.transaction():
+    with juju4.store.transaction():
         for params in wrong:
-            assert actions.enqueue(four.state, ["probe/0"], "act", params)["tasks"]
-        actions.enqueue(four.state, ["probe/0"], "act", {"word": "x"})
-    four.run()
-    tasks = list(four.state.tasks)
+            assert actions.enqueue(juju4.state, ["probe/0"], "act", params)["tasks"]
+        actions.enqueue(juju4.state, ["probe/0"], "act", {"word": "x"})
+    juju4.run()
+    tasks = list(juju4.state.tasks)
     assert [task.status for task in tasks] == ["failed"] * 3 + ["completed"]
     assert 'must be of type object, given "map' in tasks[0].message
-    assert four.hooks("probe/0").count("act") == 1
+    assert juju4.hooks("probe/0").count("act") == 1
 
 
-def test_given_juju_4_when_a_charm_has_an_endpoint_more_then_its_refresh_is_refused(
-    four: worlds.World,
+def test_juju4_rejects_refresh_with_new_endpoint(
+    juju4: worlds.World,
 ) -> None:
-    four.deploy("probe")
-    more = four.charm("probe", provides={"db": {"interface": "probe"}, "more": {"interface": "x"}})
-    uploaded = deployment.upload_charm(four.state, four.home, str(more))
-    with pytest.raises(errors.JujuError) as caught, four.store.transaction():
-        record = four.state.applications["probe"]
-        deployment.refresh(four.state, four.home, record, uploaded, {})
+    juju4.deploy("probe")
+    more = juju4.charm(
+        "probe", provides={"db": {"interface": "probe"}, "more": {"interface": "x"}}
+    )
+    uploaded = deployment.upload_charm(juju4.state, juju4.home, str(more))
+    with pytest.raises(errors.JujuError) as caught, juju4.store.transaction():
+        record = juju4.state.applications["probe"]
+        deployment.refresh(juju4.state, juju4.home, record, uploaded, {})
     assert '"backend, db, juju-info, mates, more" do not exist' in caught.value.text

@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 from minijuju.cli import main
-from minijuju.cli.verbs import models
+from minijuju.cli.commands import models
 from minijuju.controller import client, controller
 
 if TYPE_CHECKING:

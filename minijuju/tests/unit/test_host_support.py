@@ -1,4 +1,4 @@
-"""What a user reads where machines cannot run, and the parts that need no machine."""
+"""Host checks, the image builder, and other parts of `machines` that need no real machine."""
 
 from __future__ import annotations
 
@@ -21,20 +21,20 @@ from minijuju.machines import (
     image_recipe,
     inside,
     juju_files,
-    network,
     package_sources,
     system,
 )
+from minijuju.machines.container import network
 
 
 @pytest.fixture
 def debian(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A supported host, and root."""
+    """Pretend to run as root on a supported host."""
     monkeypatch.setattr(system, "os_release", lambda: {"ID": "debian", "VERSION_ID": "12"})
     monkeypatch.setattr(os, "geteuid", lambda: 0)
 
 
-def test_given_another_distribution_when_required_then_one_sentence_names_it(
+def test_unsupported_distribution_is_named(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(system, "os_release", lambda: {"ID": "fedora", "PRETTY_NAME": "Fedora 41"})
@@ -44,7 +44,7 @@ def test_given_another_distribution_when_required_then_one_sentence_names_it(
 
 
 @pytest.mark.usefixtures("debian")
-def test_given_no_root_when_required_then_one_sentence_says_sudo(
+def test_non_root_user_is_told_to_use_sudo(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
@@ -53,7 +53,7 @@ def test_given_no_root_when_required_then_one_sentence_says_sudo(
 
 
 @pytest.mark.usefixtures("debian")
-def test_given_a_missing_tool_when_it_cannot_be_installed_then_its_package_is_named(
+def test_missing_tool_names_its_package(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setitem(system.TOOLS, "no-such-tool", "no-such-package")
@@ -61,7 +61,7 @@ def test_given_a_missing_tool_when_it_cannot_be_installed_then_its_package_is_na
         system.require(install=False)
 
 
-def test_given_a_recipe_when_anything_in_it_changes_then_so_does_its_digest() -> None:
+def test_digest_changes_with_the_recipe() -> None:
     first = image_recipe.Recipe("debian", "trixie", "amd64", ("a",), ("b",))
     assert first.digest == dataclasses.replace(first).digest
     others = [
@@ -73,7 +73,7 @@ def test_given_a_recipe_when_anything_in_it_changes_then_so_does_its_digest() ->
     assert len({one.digest for one in (first, *others)}) == 5
 
 
-def test_given_a_project_when_its_recipe_is_read_then_its_packages_are_in_it(
+def test_recipe_includes_project_packages(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(system, "run", lambda *_argv, **_options: "amd64\n")
@@ -94,12 +94,12 @@ def test_controller_uses_the_image_of_the_last_project(tmp_path, monkeypatch) ->
     for folder in ("/", project, "/"):
         monkeypatch.chdir(folder)
         image.select(home)
-        monkeypatch.chdir("/")  # where the controller runs
+        monkeypatch.chdir("/")  # The controller runs here.
         repositories.append(tuple(image.ensure_selected(home).repository))
     assert repositories == [image_recipe.DEFAULT_REPOSITORY, ("jq",), ("jq",)]
 
 
-def test_given_two_homes_when_networks_are_named_then_no_name_is_shared(
+def test_networks_of_two_homes_do_not_collide(
     tmp_path: pathlib.Path,
 ) -> None:
     one, other = (network.Network(tmp_path / home / "network") for home in "ab")
@@ -108,7 +108,7 @@ def test_given_two_homes_when_networks_are_named_then_no_name_is_shared(
     assert len(one.bridge) <= 15
 
 
-def test_given_a_network_when_addresses_are_asked_for_then_they_pair_up(
+def test_ipv4_and_ipv6_addresses_correspond(
     tmp_path: pathlib.Path,
 ) -> None:
     (tmp_path / "network.json").write_text('{"index": 3, "ipv6": true}')
@@ -124,33 +124,33 @@ def test_given_a_network_when_addresses_are_asked_for_then_they_pair_up(
 
 
 @pytest.mark.usefixtures("debian")
-def test_given_another_builder_when_the_image_is_wanted_then_it_waits_and_takes_theirs(
+def test_concurrent_build_is_awaited(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("MINIJUJU_CACHE", str(tmp_path))
     monkeypatch.setattr(system, "require", lambda: None)
     wanted = image_recipe.Recipe("debian", "trixie", "amd64")
     root = image_recipe.path(wanted)
-    said: list[str] = []
+    output: list[str] = []
     waiting = threading.Event()
 
-    def hear(text: str) -> None:
-        said.append(text)
+    def record_progress(text: str) -> None:
+        output.append(text)
         waiting.set()
 
     with concurrent.futures.ThreadPoolExecutor() as pool:
         with system.locked(root.parent.with_suffix(".lock")):
-            answer = pool.submit(image.ensure, wanted, progress=hear)
+            answer = pool.submit(image.ensure, wanted, progress=record_progress)
             assert waiting.wait(10)
             root.mkdir(parents=True)
         assert answer.result(10) == root
-    assert said == ["Waiting for another process that builds the same machine image"]
+    assert output == ["Waiting for another process that is building the same machine image"]
 
 
-def test_given_a_careful_umask_when_an_image_is_built_then_all_read_its_folders(
+def test_image_is_readable_despite_umask(
     monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path
 ) -> None:
-    monkeypatch.setattr(package_sources, "of_image", lambda _: [])
+    monkeypatch.setattr(package_sources, "for_image", lambda _: [])
     monkeypatch.setattr(image_builder._Builder, "bootstrap", lambda self: _unpack(self._root))
     for step in ("install", "fill_repository", "configure"):
         monkeypatch.setattr(image_builder._Builder, step, lambda _: None)
@@ -170,14 +170,14 @@ def _unpack(root: pathlib.Path) -> None:
     system.write(root, "etc/dpkg/dpkg.cfg", "")
 
 
-def test_given_a_full_disk_when_an_image_is_built_then_one_sentence_and_nothing_is_left(
+def test_failed_build_leaves_only_its_log(
     monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path
 ) -> None:
     def full(self: image_builder._Builder) -> None:
         system.write(self._root, "debootstrap/debootstrap.log", "all that it said\n")
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr(package_sources, "of_image", lambda _: [])
+    monkeypatch.setattr(package_sources, "for_image", lambda _: [])
     monkeypatch.setattr(image_builder._Builder, "bootstrap", full)
     with pytest.raises(system.Error, match="No space left on device"):
         recipe = image_recipe.Recipe("debian", "trixie", "amd64")
@@ -231,17 +231,17 @@ Packages http://mirror/debian/ bookworm-updates bookworm-updates main Debian
         ),
     ],
 )
-def test_given_sources_of_others_when_an_image_is_built_then_from_the_distributions_own(
+def test_third_party_apt_sources_are_ignored(
     host: str, suite: str, told: str, found: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(system, "os_release", lambda: {"VERSION_CODENAME": host})
     monkeypatch.setattr(system, "run", lambda *_, **__: told)
     distribution = "ubuntu" if host == "noble" else "debian"
-    sources = package_sources.of_image(image_recipe.Recipe(distribution, suite, "amd64"))
+    sources = package_sources.for_image(image_recipe.Recipe(distribution, suite, "amd64"))
     assert [f"{source.uri} {source.suite}" for source in sources] == found
 
 
-def test_given_machines_below_any_path_when_an_image_is_built_then_their_disks_are_let_go(
+def test_build_unmounts_disks_with_escaped_paths(
     tmp_path: pathlib.Path,
 ) -> None:
     mounts = tmp_path / "mounts"
@@ -250,19 +250,17 @@ def test_given_machines_below_any_path_when_an_image_is_built_then_their_disks_a
         r"minijuju /srv/etcd\0402/100%\134n/root overlay rw 0 0"
         "\n"
     )
-    script = build_root.FORGET_MACHINES.replace("/proc/self/mounts", str(mounts))
-    said = system.run("sh", "-ec", f'umount() {{ printf "%s\\n" "$2"; }}\n{script}')
-    assert said.splitlines() == [r"/srv/etcd 2/100%\n/root", r"/srv/etcd 2/100%\n/disk"]
+    script = build_root.UNMOUNT_MACHINES.replace("/proc/self/mounts", str(mounts))
+    output = system.run("sh", "-ec", f'umount() {{ printf "%s\\n" "$2"; }}\n{script}')
+    assert output.splitlines() == [r"/srv/etcd 2/100%\n/root", r"/srv/etcd 2/100%\n/disk"]
 
 
-def test_given_a_path_with_an_accent_when_a_machine_starts_then_it_knows_the_others_disks() -> (
-    None
-):
+def test_mountpoint_decodes_non_ascii_paths() -> None:
     line = r"553 468 0:106 / /home/jürgen/etcd\0402/root rw - overlay minijuju rw"
     assert inside._mountpoint(line) == "/home/jürgen/etcd 2/root"
 
 
-def test_given_a_lock_that_is_removed_when_another_waits_then_it_locks_the_new_file(
+def test_lock_survives_removal_of_its_file(
     tmp_path: pathlib.Path,
 ) -> None:
     path = tmp_path / "lock"
@@ -279,15 +277,15 @@ def test_given_a_lock_that_is_removed_when_another_waits_then_it_locks_the_new_f
         assert answer.result(10)
 
 
-def test_given_a_failing_command_when_run_then_the_error_has_its_words(
+def test_command_error_includes_output(
     tmp_path: pathlib.Path,
 ) -> None:
-    with pytest.raises(system.CommandError, match="sh failed with 3: no luck"):
+    with pytest.raises(system.CommandError, match="sh exited with code 3: no luck"):
         system.run("sh", "-c", "echo no luck >&2; exit 3")
     assert system.run("sh", "-c", "exit 3", accept=(3,)) == ""
     with pytest.raises(system.CommandError, match="not installed"):
         system.run("no-such-command")
-    with pytest.raises(system.CommandError, match=r"took over 0\.1 s"):
+    with pytest.raises(system.CommandError, match=r"timed out after 0\.1 s"):
         system.run("sleep", "5", timeout=0.1)
     log = tmp_path / "log"
     with pytest.raises(system.CommandError, match="seen"):
@@ -295,28 +293,30 @@ def test_given_a_failing_command_when_run_then_the_error_has_its_words(
     assert log.read_text() == "seen\n"
 
 
-def test_given_a_unit_that_is_gone_when_its_machine_stays_then_only_its_own_directories_go(
+def test_removed_unit_loses_only_its_directories(
     tmp_path: pathlib.Path,
 ) -> None:
-    places = [tmp_path / each.lstrip("/") for each in (hookcontext.AGENTS, hookcontext.TOOLS)]
+    places = [
+        tmp_path / each.lstrip("/") for each in (hookcontext.AGENTS_DIR, hookcontext.TOOLS_DIR)
+    ]
     for folder in places:
         for name in ("unit-etcd-0", "unit-other-3", "machine-0"):
             (folder / name / "charm").mkdir(parents=True)
     data = tmp_path / "var/lib/etcd/current"
     data.mkdir(parents=True)
-    juju_files.recall(tmp_path, {"unit-other-3"})
+    juju_files.remove_other_units(tmp_path, {"unit-other-3"})
     for folder in places:
         assert {p.name for p in folder.iterdir()} == {"unit-other-3", "machine-0"}
     assert data.is_dir()
 
 
-def test_given_a_unit_that_is_gone_when_its_directory_cannot_go_then_that_is_raised(
+def test_failed_directory_removal_raises(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The machine's thread looks again after an error, and else not before something changes."""
-    (tmp_path / hookcontext.AGENTS.lstrip("/") / "unit-etcd-0").mkdir(parents=True)
+    """The machine's thread retries after an error, but otherwise only when something changes."""
+    (tmp_path / hookcontext.AGENTS_DIR.lstrip("/") / "unit-etcd-0").mkdir(parents=True)
     (tmp_path / "rm").write_text("#!/bin/sh\necho Directory not empty >&2\nexit 1\n")
     (tmp_path / "rm").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(system.CommandError, match="not empty"):
-        juju_files.recall(tmp_path, set())
+        juju_files.remove_other_units(tmp_path, set())

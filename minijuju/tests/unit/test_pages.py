@@ -1,4 +1,4 @@
-"""The documentation that is made from the code is what the code says."""
+"""The generated documentation is up to date."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pathlib
 ROOT = pathlib.Path(__file__).parents[2]
 
 
-def test_given_the_code_when_the_pages_are_written_again_then_they_are_the_same():
+def test_generated_pages_are_up_to_date():
     spec = importlib.util.spec_from_file_location("pages", ROOT / "scripts" / "pages.py")
     assert spec
     assert spec.loader

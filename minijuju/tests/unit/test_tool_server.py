@@ -1,4 +1,4 @@
-"""What `juju-exec` inside a machine takes for its own and what for the command."""
+"""How `juju-exec` splits its arguments into its own flags, a unit and a command."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from minijuju.agent import toolserver
 
 @pytest.fixture
 def server() -> Any:
-    """A tool server whose machine has one unit; nothing listens."""
+    """A tool server without a socket, for a machine with one unit."""
     made = toolserver.ToolServer.__new__(toolserver.ToolServer)
     made._host = types.SimpleNamespace(agents={"db/0": None})  # type: ignore[assignment]
     return made
@@ -35,23 +35,23 @@ def server() -> Any:
         ([], None, "missing unit-name"),
     ],
 )
-def test_given_words_when_executed_then_unit_and_script_are_jujus(
+def test_juju_exec_finds_unit_and_script(
     server: Any, words: list[str], unit: str | None, script: str
 ) -> None:
     if unit is None:
-        code, out, said = server._execute(["juju-exec", *words], "")
+        code, out, stderr = server._execute(["juju-exec", *words], "")
         assert (code, out) == (2, "")
-        assert script in said
+        assert script in stderr
     else:
-        assert server._executed(["juju-exec", *words], "") == (unit, script)
+        assert server._parse_exec(["juju-exec", *words], "") == (unit, script)
 
 
-def test_given_a_hook_when_it_calls_juju_exec_then_refused(server: Any) -> None:
-    code, _, said = server._execute(["juju-exec", "db/0", "is-leader"], "db/0-start-1")
-    assert (code, "from within a hook" in said) == (2, True)
+def test_juju_exec_rejected_inside_a_hook(server: Any) -> None:
+    code, _, stderr = server._execute(["juju-exec", "db/0", "is-leader"], "db/0-start-1")
+    assert (code, "from within a hook" in stderr) == (2, True)
 
 
-def test_given_two_units_when_none_is_named_then_refused(server: Any) -> None:
+def test_juju_exec_needs_unit_on_shared_machine(server: Any) -> None:
     server._host.agents["web/0"] = None
     assert server._execute(["juju-exec", "is-leader"], "") == (
         *(2, ""),

@@ -1,4 +1,4 @@
-"""What is shown: JSON that jubilant reads, tables that people read."""
+"""The views: JSON that jubilant can parse, and tables for people."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import jubilant
 import pytest
 from jubilant import modeltypes, secrettypes, unittypes
 
-from minijuju.cli.verbs import showing
+from minijuju.cli.commands import showing
 from minijuju.controller import views
 from minijuju.model import errors, formats, records, store
 
@@ -28,27 +28,27 @@ def state(tmp_path: pathlib.Path) -> store.ModelState:
         "actions.yaml": "health: {description: Is it well}\n",
     }.items():
         (tmp_path / name).write_text(text)
-    memory = store.Store()
-    with memory.transaction():
-        made = memory.new_model(records.Model(name="m", uuid="u-1"))
-        made.charms.add("local:etcd-4", records.Charm("local:etcd-4", "etcd", 4, str(tmp_path)))
-        etcd = made.applications.add("etcd", records.Application("etcd", "local:etcd-4"))
+    records_store = store.Store()
+    with records_store.transaction():
+        model = records_store.new_model(records.Model(name="m", uuid="u-1"))
+        model.charms.add("local:etcd-4", records.Charm("local:etcd-4", "etcd", 4, str(tmp_path)))
+        etcd = model.applications.add("etcd", records.Application("etcd", "local:etcd-4"))
         etcd.lease.holder = "etcd/1"
-        made.applications.add("web", records.Application("web", "local:etcd-4"))
-        made.applications.add(
+        model.applications.add("web", records.Application("web", "local:etcd-4"))
+        model.applications.add(
             "agent", records.Application("agent", "local:etcd-4", subordinate=True)
         )
-        made.machines.add("0", _machine("0"))
-        made.machines.add("1", _machine("1"))
+        model.machines.add("0", _machine("0"))
+        model.machines.add("1", _machine("1"))
         for number in (0, 1):
             unit = _unit("etcd", number, str(number))
             unit.workload = records.Status("active", "Healthy with 2 known peers")
             unit.ports = [{"endpoint": "", "protocol": "tcp", "from": 2379, "to": 2379}]
-            made.units.add(unit.name, unit)
+            model.units.add(unit.name, unit)
         sub = _unit("agent", 0, "0")
         sub.principal = "etcd/0"
-        made.units.add("agent/0", sub)
-        made.relations.add(
+        model.units.add("agent/0", sub)
+        model.relations.add(
             7,
             records.Relation(
                 7,
@@ -56,11 +56,11 @@ def state(tmp_path: pathlib.Path) -> store.ModelState:
                     records.Endpoint("etcd", "db", "etcd", "provider"),
                     records.Endpoint("web", "db", "etcd", "requirer"),
                 ],
-                units={"etcd/0": records.Bag({"a": "1"}, 1, in_scope=True)},
-                apps={"etcd": records.Bag({"b": "2"}, 1)},
+                units={"etcd/0": records.Databag({"a": "1"}, 1, in_scope=True)},
+                apps={"etcd": records.Databag({"b": "2"}, 1)},
             ),
         )
-    return made
+    return model
 
 
 def _machine(name: str) -> records.MachineRecord:
@@ -85,7 +85,7 @@ def _status(state: store.ModelState) -> jubilant.Status:
     return jubilant.Status._from_dict(json.loads(json.dumps(views.status.status(state))))
 
 
-def test_given_a_model_when_shown_then_jubilant_reads_it(state: store.ModelState) -> None:
+def test_jubilant_parses_status(state: store.ModelState) -> None:
     status = _status(state)
     etcd = status.apps["etcd"]
     assert (etcd.charm, etcd.charm_rev, etcd.charm_origin) == ("local:etcd-4", 4, "local")
@@ -101,7 +101,7 @@ def test_given_a_model_when_shown_then_jubilant_reads_it(state: store.ModelState
     assert status.storage.storage == {}
 
 
-def test_given_an_error_when_shown_then_workload_is_error_and_agent_idle(
+def test_hook_error_shows_as_workload_status(
     state: store.ModelState,
 ) -> None:
     with state.store.transaction():
@@ -116,7 +116,7 @@ def test_given_an_error_when_shown_then_workload_is_error_and_agent_idle(
     assert status.apps["etcd"].app_status.current == "error"
 
 
-def test_given_a_dead_machine_when_shown_then_its_unit_is_lost(state: store.ModelState) -> None:
+def test_unit_on_dead_machine_is_lost(state: store.ModelState) -> None:
     with state.store.transaction():
         state.machines["1"].agent = records.Status("down")
     shown = _status(state).apps["etcd"].units["etcd/1"]
@@ -126,7 +126,7 @@ def test_given_a_dead_machine_when_shown_then_its_unit_is_lost(state: store.Mode
     assert shown.leader
 
 
-def test_given_an_application_status_when_units_differ_then_it_stays(
+def test_leader_status_overrides_unit_statuses(
     state: store.ModelState,
 ) -> None:
     with state.store.transaction():
@@ -144,7 +144,7 @@ def test_given_an_application_status_when_units_differ_then_it_stays(
         ("terminated", "active", "active"),
     ],
 )
-def test_given_units_when_application_is_shown_then_the_worst_counts(
+def test_application_shows_worst_unit_status(
     state: store.ModelState, first: str, second: str, worst: str
 ) -> None:
     with state.store.transaction():
@@ -154,7 +154,7 @@ def test_given_units_when_application_is_shown_then_the_worst_counts(
     assert (shown.current, shown.message) == (worst, worst)
 
 
-def test_given_storage_when_shown_then_jubilant_reads_it(state: store.ModelState) -> None:
+def test_jubilant_parses_storage(state: store.ModelState) -> None:
     with state.store.transaction():
         state.storage.add(
             "data/0",
@@ -181,7 +181,7 @@ def test_given_storage_when_shown_then_jubilant_reads_it(state: store.ModelState
     assert "data/0" in formats.storage_table(views.status.storage(state))
 
 
-def test_given_a_unit_when_shown_then_jubilant_reads_its_relations(
+def test_jubilant_parses_show_unit(
     state: store.ModelState,
 ) -> None:
     shown = views.applications.show_unit(state, units=["etcd/0"])["etcd/0"]
@@ -195,7 +195,7 @@ def test_given_a_unit_when_shown_then_jubilant_reads_its_relations(
         views.applications.show_unit(state, units=["etcd/9"])
 
 
-def test_given_config_when_shown_then_source_and_values(state: store.ModelState) -> None:
+def test_config_shows_source_and_value(state: store.ModelState) -> None:
     shown = views.applications.config(state, application="etcd")
     assert shown["settings"]["port"]["value"] == 2379
     assert shown["settings"]["port"]["source"] == "default"
@@ -203,7 +203,7 @@ def test_given_config_when_shown_then_source_and_values(state: store.ModelState)
     assert shown["application-config"]["trust"]["value"] is False
 
 
-def test_given_secrets_when_shown_then_jubilant_reads_them(state: store.ModelState) -> None:
+def test_jubilant_parses_secrets(state: store.ModelState) -> None:
     with state.store.transaction():
         state.secrets.add(
             "9m4e2mr0ui3e8a215n4g",
@@ -230,26 +230,26 @@ def test_given_secrets_when_shown_then_jubilant_reads_them(state: store.ModelSta
     assert views.secrets.secrets(state, owner="web") == {}
 
 
-def test_given_a_model_when_asked_about_then_jubilant_reads_it(state: store.ModelState) -> None:
+def test_jubilant_parses_show_model(state: store.ModelState) -> None:
     (shown,) = views.models.show_model(state).values()
     info = modeltypes.ModelInfo._from_dict(shown)
     assert (info.short_name, info.life, info.model_uuid) == ("m", "alive", "u-1")
     assert info.machines["0"].cores >= 1
 
 
-def test_given_a_task_when_shown_then_times_and_log_have_juju_form() -> None:
+def test_task_times_use_juju_format() -> None:
     record: dict[str, Any] = vars(
         records.Task("2", "1", "etcd/0", "health", status="completed", log=[(0.0, "hi")])
     )
     record = {**record, "enqueued": 0.0, "results": {"return-code": 0}}
-    shown = views.tasks.task_shown(record)
+    shown = views.tasks.format_task(record)
     assert shown["timing"]["enqueued"] == "1970-01-01 00:00:00 +0000 UTC"
     assert shown["log"] == ["1970-01-01 00:00:00 +0000 UTC hi"]
     assert shown["unit"] == "etcd/0"
 
 
-def test_given_a_status_when_tabled_then_columns_and_leader_mark(state: store.ModelState) -> None:
-    table = formats.status(views.status.status(state), relations=True).splitlines()
+def test_status_table_marks_the_leader(state: store.ModelState) -> None:
+    table = formats.status_tables(views.status.status(state), relations=True).splitlines()
     assert table[0].split() == [
         *("Model", "Controller", "Cloud/Region", "Version", "SLA", "Timestamp")
     ]
@@ -260,28 +260,28 @@ def test_given_a_status_when_tabled_then_columns_and_leader_mark(state: store.Mo
     assert any(line.startswith("etcd:db") for line in table)
 
 
-def test_given_an_empty_model_when_tabled_then_it_says_so() -> None:
-    memory = store.Store()
-    with memory.transaction():
-        empty = memory.new_model(records.Model(name="void", uuid="u-2"))
+def test_status_table_reports_empty_model() -> None:
+    records_store = store.Store()
+    with records_store.transaction():
+        empty = records_store.new_model(records.Model(name="void", uuid="u-2"))
     data = views.status.status(empty)
     assert (data["machines"], data["applications"]) == ({}, {})
-    assert 'Model "void" is empty.' in formats.status(data)
+    assert 'Model "void" is empty.' in formats.status_tables(data)
 
 
-def test_given_names_when_status_is_filtered_then_only_those(state: store.ModelState) -> None:
-    data = showing.only(views.status.status(state), ["etcd/1"])
+def test_status_filter_keeps_named_units(state: store.ModelState) -> None:
+    data = showing.filter_status(views.status.status(state), ["etcd/1"])
     assert list(data["applications"]) == ["etcd"]
     assert list(data["applications"]["etcd"]["units"]) == ["etcd/1"]
     assert list(data["machines"]) == ["1"]
 
 
-def test_given_cells_when_tabled_then_aligned() -> None:
+def test_table_aligns_columns() -> None:
     assert formats.table(["A", "Long"], [["xx", "1"], ["y"]], right=(1,)) == (
         "A   Long\nxx     1\ny"
     )
 
 
-def test_given_an_unknown_format_when_dumped_then_refused() -> None:
+def test_unknown_format_rejected() -> None:
     with pytest.raises(formats.FormatError):
         formats.dump({}, "xml")

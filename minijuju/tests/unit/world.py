@@ -1,4 +1,4 @@
-"""A controller without machines: agents driven step by step, scripts that are Python functions."""
+"""A controller without machines. Tests step its agents, and its hooks are Python functions."""
 
 from __future__ import annotations
 
@@ -11,7 +11,8 @@ import yaml
 
 from minijuju.agent import agent, hooktools
 from minijuju.controller import deployment
-from minijuju.model import leases, lifecycle, records, relations, store
+from minijuju.model import records, store
+from minijuju.model.rules import leases, lifecycle, relations
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -35,10 +36,10 @@ class FakeHost:
         self.lock = threading.Lock()
         self.lines: list[tuple[str, str]] = []
 
-    def told(self) -> None:
-        """Nobody waits."""
+    def notify_waiters(self) -> None:
+        """Do nothing, because no thread waits in these tests."""
 
-    def lost(self) -> bool:
+    def went_down(self) -> bool:
         return not self.available
 
     def prepare_unit(self, unit: records.Unit) -> bool:
@@ -54,14 +55,14 @@ class FakeHost:
         return self.world.state.machines[self.id].address
 
     def detach_storage(self, identity: str) -> None:
-        """Nothing is mounted."""
+        """Do nothing, because nothing is mounted."""
 
     def log(self, unit: str, level: str, module: str, message: str) -> None:
         self.lines.append((level, message))
 
 
 class Tools:
-    """The hook tools as a script calls them."""
+    """Calls hook tools for a script, and checks their exit codes."""
 
     def __init__(self, context: Any, services: Any) -> None:
         self.context, self.services = context, services
@@ -75,11 +76,11 @@ class Tools:
 
 
 class DrivenAgent(agent.Agent):
-    """An agent whose scripts are functions; `world.step` drives it instead of a thread."""
+    """An agent that runs functions instead of scripts. `World.step` drives it, not a thread."""
 
     world: World
 
-    def script(self, context: Any, path: str, line: Any, **_: Any) -> int:
+    def run_script(self, context: Any, path: str, line: Any, **_: Any) -> int:
         name = path.rpartition("/")[2] or "juju-exec"
         env = context.environment()
         self.world.ran.append((self.unit_name, name, env))
@@ -89,7 +90,7 @@ class DrivenAgent(agent.Agent):
 
 
 class World:
-    """One model with everything in memory."""
+    """A model that is stored in memory."""
 
     def __init__(self, home: pathlib.Path) -> None:
         self.home = home
@@ -100,10 +101,10 @@ class World:
         self.scripts: dict[str, Callable[[Tools], int | None]] = {}
         self.hosts: dict[str, FakeHost] = {}
         self.agents: dict[str, DrivenAgent] = {}
-        self.silent: set[str] = set()
+        self.disconnected: set[str] = set()
 
     def charm(self, name: str = "probe", **metadata: Any) -> pathlib.Path:
-        """Write a charm's directory; keyword arguments change its metadata."""
+        """Write a charm directory. Keyword arguments override its metadata."""
         folder = self.home / f"charm-{name}-{len(list(self.home.iterdir()))}"
         folder.mkdir(parents=True)
         config = metadata.pop("config", {})
@@ -117,7 +118,7 @@ class World:
         return folder
 
     def deploy(self, application: str, units: int = 1, **metadata: Any) -> list[str]:
-        """Deploy a charm of the application's name."""
+        """Deploy a charm with the same name as the application, and return the units' names."""
         path = self.charm(application, **metadata)
         uploaded = deployment.upload_charm(self.state, self.home, str(path))
         count = None if metadata.get("subordinate") else units
@@ -127,7 +128,7 @@ class World:
             ]
 
     def add_unit(self, application: str) -> str:
-        """One more unit."""
+        """Add a unit, and return its name."""
         with self.store.transaction():
             record = self.state.applications[application]
             return deployment.add_units(self.state, self.home, record, 1, [], [])[0]
@@ -138,12 +139,12 @@ class World:
             return relations.integrate(self.state, first, second)
 
     def remove_unit(self, unit: str, **options: Any) -> None:
-        """Begin a unit's removal."""
+        """Start the removal of a unit."""
         with self.store.transaction():
             lifecycle.destroy_unit(self.state, self.state.units[unit], **options)
 
     def agent(self, unit: str) -> DrivenAgent:
-        """A unit's agent, made on first use and again after `restart`."""
+        """Return a unit's agent. It is created on first use, and again after `restart`."""
         if unit not in self.agents:
             machine = self.state.units[unit].machine
             host = self.hosts.setdefault(machine, FakeHost(self, machine))
@@ -154,14 +155,16 @@ class World:
         return self.agents[unit]
 
     def restart(self, unit: str) -> None:
-        """Forget an agent's memory of this run."""
+        """Discard a unit's agent, which loses the state that is not stored."""
         self.agents.pop(unit, None)
 
-    def settle_leases(self, now: float | None = None) -> None:
-        """What the manager does on each change."""
+    def reconcile(self, now: float | None = None) -> None:
+        """Do the manager's work: update leases, assign addresses and attach storage."""
         with self.store.transaction():
-            leases.settle(
-                self.state, lambda u: u.name in self.agents and u.name not in self.silent, now
+            leases.update_all(
+                self.state,
+                lambda u: u.name in self.agents and u.name not in self.disconnected,
+                now,
             )
             for record in self.state.machines:
                 record.address = record.address or f"198.18.0.{10 + int(record.id)}"
@@ -170,35 +173,35 @@ class World:
                     instance.attachment = "attached"
 
     def step(self, unit: str) -> bool:
-        """One operation of a unit; whether there was one."""
+        """Run a unit's next operation, and return whether there was one."""
         if unit not in self.state.units:
             self.agents.pop(unit, None)
             return False
-        one = self.agent(unit)
-        self.settle_leases()
-        operation, remote, _ = one._decide()
+        unit_agent = self.agent(unit)
+        self.reconcile()
+        operation, remote, _ = unit_agent._next_operation()
         if operation is None:
-            one._idle(remote)
+            unit_agent._mark_idle(remote)
             return False
-        one._perform(operation, remote)
+        unit_agent._perform(operation, remote)
         return True
 
     def run(self, *units: str, limit: int = 500) -> list[str]:
-        """Run agents in turn until none has anything to do; returns `unit:hook` in order."""
+        """Step the agents in turn until all are idle. Return the `unit:hook` names in order."""
         before = len(self.ran)
         for _ in range(limit):
             chosen = units or tuple(
-                name for name in self.state.units.names() if name not in self.silent
+                name for name in self.state.units.names() if name not in self.disconnected
             )
             if not [name for name in chosen if self.step(name)]:
                 return [f"{unit}:{name}" for unit, name, _ in self.ran[before:]]
         raise AssertionError("the agents do not come to rest")
 
     def hooks(self, unit: str) -> list[str]:
-        """The hooks that a unit has run."""
+        """Return the hooks that a unit has run."""
         return [name for who, name, _ in self.ran if who == unit]
 
     def environment(self, unit: str, hook: str) -> types.SimpleNamespace:
-        """The environment of a unit's last run of a hook."""
+        """Return the environment from a unit's last run of a hook."""
         found = [env for who, name, env in self.ran if (who, name) == (unit, hook)]
         return types.SimpleNamespace(**found[-1])

@@ -1,11 +1,11 @@
-"""Serve data_interfaces, version 1, or use it; the library does all else."""
+"""A minimal provider and requirer for version 1 of the data_interfaces library."""
 
 import ops
 from dpcharmlibs import interfaces
 
 
 class DataCharm(ops.CharmBase):
-    """A server on one endpoint, a client on the other."""
+    """Acts as a server on one endpoint, and as a client on the other."""
 
     def __init__(self, framework: ops.Framework):
         super().__init__(framework)
@@ -20,9 +20,9 @@ class DataCharm(ops.CharmBase):
         )
         framework.observe(self.server.on.resource_requested, self._on_requested)
         framework.observe(self.on.rotate_action, self._on_rotate)
-        framework.observe(self.client.on.resource_created, self._on_answer)
-        framework.observe(self.client.on.authentication_updated, self._on_answer)
-        framework.observe(self.on.client_relation_broken, self._on_gone)
+        framework.observe(self.client.on.resource_created, self._on_response)
+        framework.observe(self.client.on.authentication_updated, self._on_response)
+        framework.observe(self.on.client_relation_broken, self._on_client_broken)
         framework.observe(self.on.start, self._on_start)
 
     def _on_start(self, _: ops.StartEvent) -> None:
@@ -45,13 +45,13 @@ class DataCharm(ops.CharmBase):
                 response.password = "second"
                 self.server.set_response(relation.id, response)
 
-    def _on_answer(self, event: ops.EventBase) -> None:
-        answer = event.response  # type: ignore[attr-defined]
+    def _on_response(self, event: ops.EventBase) -> None:
+        response = event.response  # type: ignore[attr-defined]
         self.unit.status = ops.ActiveStatus(
-            f"{answer.resource}: {answer.username}, {answer.password}"
+            f"{response.resource}: {response.username}, {response.password}"
         )
 
-    def _on_gone(self, _: ops.RelationBrokenEvent) -> None:
+    def _on_client_broken(self, _: ops.RelationBrokenEvent) -> None:
         self.unit.status = ops.ActiveStatus("no server")
 
 

@@ -10,7 +10,7 @@ GO = pathlib.Path("/run/go")
 
 
 class DeferringCharm(ops.CharmBase):
-    """One event, deferred."""
+    """Defers `start`, and shows in its status which hook finally delivered it."""
 
     def __init__(self, framework: ops.Framework):
         super().__init__(framework)

@@ -1,20 +1,21 @@
-"""Write down what Juju does to a unit, and do what a test asks.
+"""Record every event of a unit, and run the steps that a test asks for.
 
-Every dispatch leaves two lines, one when it begins and one when it ends, in
-``/var/lib/probe/<unit>/events.jsonl`` and, after the word ``PROBE``, in the unit's Juju log. The
-log survives the unit and is one ordered record for the whole model.
+Each dispatch logs one line when it starts and one when it ends. The lines go to
+`/var/lib/probe/<unit>/events.jsonl`, and to the Juju log after the word `PROBE`. The Juju log
+outlives the unit, and orders the events of the whole model.
 
-What to do is a JSON object from an event's name, or ``*`` for every event, to a list of steps. It
-comes from the option ``plan``, overlaid by ``/var/lib/probe/<unit>/plan.json``. The actions ``do``
-and ``apart`` bring their own list. A step is one of:
+The plan is a JSON object that maps an event name, or `*` for all events, to a list of steps. It
+comes from the option `plan`, and `/var/lib/probe/<unit>/plan.json` overrides it. The actions `do`
+and `apart` take their steps as a parameter instead. A step is one of these:
 
-- a list: a command with its arguments, whose answer is recorded;
-- a string: a bash script, recorded likewise;
-- ``{"run": LIST OR STRING, "stdin": TEXT}``: the same with an input;
-- ``{"sleep": SECONDS}``;
-- ``{"exit": CODE}``: end the dispatch now;
-- any such object with ``"times": N`` and ``"tag": NAME``: only the first N times in this unit;
-- ``{"kill": SIGNAL NUMBER}``: send a signal to this very process.
+- A list: run this command, and record its output.
+- A string: run this bash script, and record its output.
+- `{"run": LIST OR STRING, "stdin": TEXT}`: the same, with input.
+- `{"sleep": SECONDS}`: wait.
+- `{"exit": CODE}`: exit immediately.
+- `{"kill": SIGNAL NUMBER}`: send a signal to this process.
+
+An object with `"times": N` and `"tag": NAME` only runs the first N times on each unit.
 """
 
 import json
@@ -29,8 +30,8 @@ ROOT = pathlib.Path("/var/lib/probe") / UNIT.replace("/", "-")
 EVENT = os.environ["JUJU_DISPATCH_PATH"].partition("/")[2]
 
 
-def ask(command, stdin=None):
-    """Run a command and return its record."""
+def run_command(command, stdin=None):
+    """Run a command, and return its exit code and output."""
     argv = command if isinstance(command, list) else ["/bin/bash", "-c", command]
     try:
         done = subprocess.run(argv, input=stdin, capture_output=True, text=True, timeout=120)
@@ -39,7 +40,7 @@ def ask(command, stdin=None):
     return {"run": command, "code": done.returncode, "out": done.stdout, "err": done.stderr}
 
 
-def note(record):
+def log_record(record):
     """Append one line to the unit's file and to the Juju log."""
     line = json.dumps(record, sort_keys=True)
     with (ROOT / "events.jsonl").open("a") as stream:
@@ -48,7 +49,7 @@ def note(record):
 
 
 def observe():
-    """Ask what a charm would look at in this event."""
+    """Run the hook tools that a charm would typically call for this event."""
     commands = [["is-leader", "--format=json"]]
     relation = os.environ.get("JUJU_RELATION_ID")
     if relation:
@@ -62,22 +63,24 @@ def observe():
             commands.append(["relation-get", "--format=json", "-r", relation, "--app", "-", app])
     if os.environ.get("JUJU_STORAGE_ID"):
         commands.append(["storage-get", "--format=json"])
-    return [ask(command) for command in commands]
+    return [run_command(command) for command in commands]
 
 
-def plan():
+def planned_steps():
     """Return the steps for this event."""
     if os.environ.get("JUJU_ACTION_NAME") in ("do", "apart"):
-        return json.loads(json.loads(ask(["action-get", "--format=json"])["out"])["steps"])
-    steps = json.loads(json.loads(ask(["config-get", "--format=json"])["out"]).get("plan") or "{}")
+        return json.loads(json.loads(run_command(["action-get", "--format=json"])["out"])["steps"])
+    steps = json.loads(
+        json.loads(run_command(["config-get", "--format=json"])["out"]).get("plan") or "{}"
+    )
     file = ROOT / "plan.json"
     if file.exists():
         steps.update(json.loads(file.read_text()))
     return steps.get(EVENT, []) + steps.get("*", [])
 
 
-def spent(step):
-    """Whether a step that works only so many times has done so."""
+def limit_reached(step):
+    """Count a step that has a `times` limit, and return whether the limit was already reached."""
     if "times" not in step:
         return False
     file = ROOT / f"count-{step['tag']}"
@@ -86,15 +89,15 @@ def spent(step):
     return count >= step["times"]
 
 
-def act(calls):
-    """Do the steps, recording answers in *calls*, and return the exit code."""
-    for step in plan():
+def run_steps(calls):
+    """Run the planned steps, append their output to `calls`, and return the exit code."""
+    for step in planned_steps():
         if not isinstance(step, dict):
-            calls.append(ask(step))
-        elif spent(step):
+            calls.append(run_command(step))
+        elif limit_reached(step):
             continue
         elif "run" in step:
-            calls.append(ask(step["run"], step.get("stdin")))
+            calls.append(run_command(step["run"], step.get("stdin")))
         elif "sleep" in step:
             time.sleep(step["sleep"])
         elif "kill" in step:
@@ -105,7 +108,7 @@ def act(calls):
 
 
 def main():
-    """Record the beginning, act, record the end."""
+    """Log the start of the event, run its steps, and log its end."""
     ROOT.mkdir(parents=True, exist_ok=True)
     seen = observe()
     head = {
@@ -122,13 +125,13 @@ def main():
         else "",
         "seen": seen,
     }
-    note(head)
+    log_record(head)
     calls = []
-    code = act(calls)
+    code = run_steps(calls)
     if os.environ.get("JUJU_ACTION_NAME"):
-        ask(["action-set", "calls=" + json.dumps(calls)])
+        run_command(["action-set", "calls=" + json.dumps(calls)])
     tail = {key: head[key] for key in ("id", "unit", "event")}
-    note({**tail, "phase": "end", "at": time.time(), "calls": calls, "code": code})
+    log_record({**tail, "phase": "end", "at": time.time(), "calls": calls, "code": code})
     return code
 
 

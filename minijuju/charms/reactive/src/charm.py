@@ -1,4 +1,4 @@
-"""Tell the other side a word, and show what it told: hooks and states of charmhelpers alone."""
+"""Exchange a word with a related application, using only the hooks and state of charmhelpers."""
 
 import pathlib
 import site
@@ -6,7 +6,7 @@ import sys
 
 CHARM = pathlib.Path(__file__).parents[1]
 sys.path.insert(0, str(CHARM / "venv"))
-site.addsitedir(str(CHARM / "venv"))  # for its .pth: charmhelpers imports distutils
+site.addsitedir(str(CHARM / "venv"))  # Load its .pth files, because charmhelpers needs distutils.
 
 from charmhelpers.core import hookenv, unitdata  # noqa: E402
 
@@ -14,18 +14,20 @@ hooks = hookenv.Hooks()
 
 
 @hooks.hook("install", "start", "update-status")
-def show():
-    """Show what was heard; without any, what is waited for."""
-    heard = unitdata.kv().get("heard")
-    if not heard:
+def set_status():
+    """Show the received word in the status, or wait for one."""
+    received = unitdata.kv().get("heard")
+    if not received:
         hookenv.status_set("waiting", "for a word")
         return
-    hookenv.status_set("active", f"{heard['word']} from {heard['address']}, Juju {heard['juju']}")
+    hookenv.status_set(
+        "active", f"{received['word']} from {received['address']}, Juju {received['juju']}"
+    )
 
 
 @hooks.hook("config-changed", "source-relation-joined", "sink-relation-joined")
-def tell():
-    """Tell all that are related."""
+def publish():
+    """Publish the word, the address and the Juju version in all relations."""
     for endpoint in ("source", "sink"):
         for relation in hookenv.relation_ids(endpoint):
             address = hookenv.network_get(endpoint, relation)["ingress-addresses"][0]
@@ -41,24 +43,24 @@ def tell():
 
 
 @hooks.hook("source-relation-changed", "sink-relation-changed")
-def hear():
-    """Keep what a unit tells, once all of it is there."""
-    told = hookenv.relation_get()
-    if told.get("word"):
-        assert told["lines"].count("'three'") == 20
-        unitdata.kv().set("heard", {key: told[key] for key in ("word", "address", "juju")})
-    show()
+def receive():
+    """Store the remote unit's data once it includes a word."""
+    databag = hookenv.relation_get()
+    if databag.get("word"):
+        assert databag["lines"].count("'three'") == 20
+        unitdata.kv().set("heard", {key: databag[key] for key in ("word", "address", "juju")})
+    set_status()
 
 
 @hooks.hook("source-relation-broken", "sink-relation-broken")
 def forget():
-    """Wait for another."""
+    """Forget the received word."""
     unitdata.kv().unset("heard")
-    show()
+    set_status()
 
 
 def main():
-    """Run the hook that Juju names."""
+    """Run the handler for the current hook."""
     try:
         hooks.execute([hookenv.hook_name()])
     except hookenv.UnregisteredHookError:

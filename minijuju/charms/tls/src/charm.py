@@ -1,4 +1,4 @@
-"""Give out certificates, or ask for one; the library does all else."""
+"""A minimal provider and requirer for the tls_certificates library."""
 
 import datetime
 import hashlib
@@ -9,12 +9,12 @@ from charmlibs.interfaces import tls_certificates as tls
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 
-KEPT = pathlib.Path("/var/lib/tls-authority")
+CA_DIRECTORY = pathlib.Path("/var/lib/tls-authority")
 DAY = datetime.timedelta(days=1)
 
 
 class TLSCharm(ops.CharmBase):
-    """An authority on one endpoint, a server on the other."""
+    """Acts as a CA on one endpoint, and as a server on the other."""
 
     def __init__(self, framework: ops.Framework):
         super().__init__(framework)
@@ -26,23 +26,23 @@ class TLSCharm(ops.CharmBase):
             [tls.CertificateRequestAttributes(common_name=name, sans_dns=frozenset({name}))],
             refresh_events=[self.on.config_changed],
         )
-        framework.observe(self.on.authority_relation_changed, self._on_asked)
+        framework.observe(self.on.authority_relation_changed, self._on_requests)
         framework.observe(self.certificates.on.certificate_available, self._on_certificate)
-        framework.observe(self.on.certificates_relation_broken, self._on_gone)
+        framework.observe(self.on.certificates_relation_broken, self._on_certificates_broken)
         framework.observe(self.on.rotate_action, self._on_rotate)
         framework.observe(self.on.renew_root_action, self._on_renew_root)
         framework.observe(self.on.renew_issuer_action, self._on_renew_issuer)
         framework.observe(self.on.sign_again_action, self._on_sign_again)
         framework.observe(self.on.revoke_action, self._on_revoke)
-        framework.observe(self.on.config_changed, self._on_asked)
+        framework.observe(self.on.config_changed, self._on_requests)
         framework.observe(self.on.start, self._on_start)
 
     def _on_start(self, _: ops.StartEvent) -> None:
         self.unit.status = ops.ActiveStatus("started")
 
     def _root(self) -> tuple[tls.PrivateKey, tls.Certificate]:
-        KEPT.mkdir(exist_ok=True)
-        key_file, certificate_file = KEPT / "ca.key", KEPT / "ca.pem"
+        CA_DIRECTORY.mkdir(exist_ok=True)
+        key_file, certificate_file = CA_DIRECTORY / "ca.key", CA_DIRECTORY / "ca.pem"
         if not certificate_file.exists():
             key = tls.PrivateKey.generate()
             attributes = tls.CertificateRequestAttributes(common_name="a root", is_ca=True)
@@ -55,11 +55,11 @@ class TLSCharm(ops.CharmBase):
         return key, tls.Certificate.from_string(certificate_file.read_text())
 
     def _issuer(self) -> tuple[tls.PrivateKey, list[tls.Certificate]]:
-        """The key that signs, and its certificate with those above it."""
+        """Return the signing key and its certificate chain, with the root last."""
         key, root = self._root()
         if not self.config["issuer"]:
             return key, [root]
-        key_file, certificate_file = KEPT / "issuer.key", KEPT / "issuer.pem"
+        key_file, certificate_file = CA_DIRECTORY / "issuer.key", CA_DIRECTORY / "issuer.pem"
         if not certificate_file.exists():
             own = tls.PrivateKey.generate()
             attributes = tls.CertificateRequestAttributes(common_name="an issuer", is_ca=True)
@@ -73,12 +73,12 @@ class TLSCharm(ops.CharmBase):
     def _sign(self, request: tls.RequirerCertificateRequest) -> None:
         key, above = self._issuer()
         csr = request.certificate_signing_request
-        signed = _signed(csr, above[0], key)
+        signed = _issue_certificate(csr, above[0], key)
         self.authority.set_relation_certificate(
             tls.ProviderCertificate(request.relation_id, signed, csr, above[0], [signed, *above])
         )
 
-    def _on_asked(self, _: ops.EventBase) -> None:
+    def _on_requests(self, _: ops.EventBase) -> None:
         answers = str(self.config["answers"])
         if not self.unit.is_leader() or answers == "nothing":
             return
@@ -99,11 +99,11 @@ class TLSCharm(ops.CharmBase):
         self.authority.set_relation_error(tls.ProviderCertificateError(relation_id, csr, error))
 
     def _on_renew_root(self, _: ops.ActionEvent) -> None:
-        (KEPT / "ca.pem").unlink()
-        (KEPT / "issuer.pem").unlink(missing_ok=True)
+        (CA_DIRECTORY / "ca.pem").unlink()
+        (CA_DIRECTORY / "issuer.pem").unlink(missing_ok=True)
 
     def _on_renew_issuer(self, _: ops.ActionEvent) -> None:
-        (KEPT / "issuer.pem").unlink()
+        (CA_DIRECTORY / "issuer.pem").unlink()
 
     def _on_sign_again(self, _: ops.ActionEvent) -> None:
         for request in self.authority.get_certificate_requests():
@@ -122,29 +122,32 @@ class TLSCharm(ops.CharmBase):
     def _on_rotate(self, _: ops.ActionEvent) -> None:
         self.certificates.regenerate_private_key()
 
-    def _on_gone(self, _: ops.RelationBrokenEvent) -> None:
+    def _on_certificates_broken(self, _: ops.RelationBrokenEvent) -> None:
         self.unit.status = ops.ActiveStatus("no authority")
 
 
-def _signed(
+def _issue_certificate(
     csr: tls.CertificateSigningRequest, issuer: tls.Certificate, key: tls.PrivateKey
 ) -> tls.Certificate:
-    """A certificate for ten days; the library's own names the issuer's issuer as who signed it."""
-    asked = x509.load_pem_x509_csr(str(csr).encode())
+    """Return a certificate that is valid for ten days.
+
+    The library's own signing is avoided: with an intermediate CA, it names the root as the issuer.
+    """
+    request = x509.load_pem_x509_csr(str(csr).encode())
     signer = serialization.load_pem_private_key(str(key).encode(), None)
     now = datetime.datetime.now(datetime.timezone.utc)
-    made = x509.CertificateBuilder(
+    builder = x509.CertificateBuilder(
         issuer_name=x509.load_pem_x509_certificate(str(issuer).encode()).subject,
-        subject_name=asked.subject,
-        public_key=asked.public_key(),
+        subject_name=request.subject,
+        public_key=request.public_key(),
         serial_number=x509.random_serial_number(),
         not_valid_before=now,
         not_valid_after=now + 10 * DAY,
     )
-    for extension in asked.extensions:
-        made = made.add_extension(extension.value, extension.critical)
+    for extension in request.extensions:
+        builder = builder.add_extension(extension.value, extension.critical)
     above = x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key())
-    signed = made.add_extension(above, critical=False).sign(signer, hashes.SHA256())
+    signed = builder.add_extension(above, critical=False).sign(signer, hashes.SHA256())
     return tls.Certificate.from_string(signed.public_bytes(serialization.Encoding.PEM).decode())
 
 

@@ -1,4 +1,4 @@
-"""Actions: checking parameters, queueing, and running one on a unit."""
+"""Actions and `juju exec` tasks: validating parameters, queueing tasks, and running them."""
 
 from __future__ import annotations
 
@@ -8,10 +8,11 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from minijuju.agent import hookcontext
-from minijuju.model import errors, records, relations
+from minijuju.model import errors, records
+from minijuju.model.rules import relations
 
 if TYPE_CHECKING:
-    from minijuju.agent import ports
+    from minijuju.agent import protocols
     from minijuju.model import store
 
 EXEC = "juju-exec"
@@ -26,11 +27,11 @@ KINDS: dict[str, tuple[type, ...]] = {
 }
 
 
-# -- schemas
+# -- Validating parameters
 
 
 def with_defaults(schema: dict[str, Any], value: dict[str, Any]) -> dict[str, Any]:
-    """Parameters with the schema's defaults filled in, nested ones too."""
+    """Return the parameters with the schema's defaults filled in, including nested defaults."""
     filled = dict(value)
     for name, spec in (schema.get("properties") or {}).items():
         if not isinstance(spec, dict):
@@ -45,10 +46,10 @@ def with_defaults(schema: dict[str, Any], value: dict[str, Any]) -> dict[str, An
 
 
 def problems(schema: dict[str, Any], value: Any, path: str = "(root)") -> list[str]:
-    """Why a value does not fit a JSON schema: one sentence each, as gojsonschema puts it."""
+    """Return a message for each violation of a JSON schema, worded like gojsonschema's."""
     kind = schema.get("type")
     kinds = [kind] if isinstance(kind, str) else kind or []
-    if kinds and not any(_is(value, one) for one in kinds):
+    if kinds and not any(_has_type(value, name) for name in kinds):
         return [f"{path} : must be of type {' or '.join(kinds)}, given {value!r}"]
     found: list[str] = []
     if "enum" in schema and value not in schema["enum"]:
@@ -67,7 +68,7 @@ def problems(schema: dict[str, Any], value: Any, path: str = "(root)") -> list[s
     return found
 
 
-def _is(value: Any, kind: str) -> bool:
+def _has_type(value: Any, kind: str) -> bool:
     if isinstance(value, bool):
         return kind == "boolean"
     if kind == "integer" and isinstance(value, float):
@@ -118,8 +119,10 @@ def _number_problems(schema: dict[str, Any], value: float, path: str) -> list[st
     return found
 
 
-def misfits(state: store.ModelState, schema: dict[str, Any], params: dict[str, Any]) -> list[str]:
-    """Why parameters do not fit an action's schema, as this Juju has it."""
+def parameter_errors(
+    state: store.ModelState, schema: dict[str, Any], params: dict[str, Any]
+) -> list[str]:
+    """Return a message for each invalid parameter, by the rules of the model's Juju version."""
     found = [
         f'(root).{name} : must be of type object, given "map{sorted(params[name])}"'
         for name, spec in (schema.get("properties") or {}).items()
@@ -131,29 +134,29 @@ def misfits(state: store.ModelState, schema: dict[str, Any], params: dict[str, A
     return problems(default | schema, params)
 
 
-# -- queueing
+# -- Queueing tasks
 
 
 def enqueue(
     state: store.ModelState, receivers: list[str], action: str, params: dict[str, Any]
 ) -> dict[str, Any]:
-    """Make an operation with a task for each receiver that takes the action."""
+    """Create an operation, with a task for each receiver that accepts the action."""
     operation = records.Operation(str(state.model.next("task") + 1), f"{action} run on")
     state.operations.add(operation.id, operation)
-    made: list[dict[str, str]] = []
+    tasks: list[dict[str, str]] = []
     reasons: list[str] = []
     for receiver in receivers:
         try:
-            task = _task(state, operation, receiver, action, params)
+            task = _add_action_task(state, operation, receiver, action, params)
         except errors.JujuError as error:
             reasons.append(error.text)
             continue
-        made.append({"id": task.id, "receiver": task.receiver})
-    return {"operation": operation.id, "tasks": made, "errors": reasons}
+        tasks.append({"id": task.id, "receiver": task.receiver})
+    return {"operation": operation.id, "tasks": tasks, "errors": reasons}
 
 
 def resolve_receiver(state: store.ModelState, receiver: str) -> records.Unit:
-    """The unit meant by a name or by `app/leader`."""
+    """Return the unit that a unit name or `APPLICATION/leader` refers to."""
     if receiver.endswith("/leader"):
         name = receiver.rsplit("/", 1)[0]
         receiver = state.application(name).lease.holder
@@ -162,7 +165,7 @@ def resolve_receiver(state: store.ModelState, receiver: str) -> records.Unit:
     return state.unit(receiver)
 
 
-def _task(
+def _add_action_task(
     state: store.ModelState,
     operation: records.Operation,
     receiver: str,
@@ -170,12 +173,12 @@ def _task(
     params: dict[str, Any],
 ) -> records.Task:
     unit = resolve_receiver(state, receiver)
-    declared = relations.running(state, unit).actions.get(action)
+    declared = relations.unit_meta(state, unit).actions.get(action)
     if declared is None:
         raise errors.JujuError(f'action "{action}" not defined on unit "{unit.name}"')
     filled = with_defaults(declared.schema, params)
     if state.behaviour.checks_parameters:
-        wrong = misfits(state, declared.schema, filled)
+        wrong = parameter_errors(state, declared.schema, filled)
         if wrong:
             raise errors.JujuError(f"validation failed: {'; '.join(wrong)}")
     task = add_task(state, operation, unit.name, action, filled)
@@ -190,106 +193,111 @@ def add_task(
     name: str,
     params: dict[str, Any],
 ) -> records.Task:
-    """A new pending task of an operation."""
+    """Add a pending task to an operation."""
     task = records.Task(str(state.model.next("task") + 1), operation.id, receiver, name, params)
     operation.tasks.append(task.id)
     return state.tasks.add(task.id, task)
 
 
 def finish(task: records.Task, status: str, message: str = "") -> None:
-    """Record a task's end (inside a transaction)."""
+    """Record the final status of a task. Call this in a transaction."""
     task.status, task.message, task.completed = status, message, time.time()
 
 
-# -- running
+# -- Running tasks
 
 
-def perform(owner: ports.Owner, identity: str) -> None:
+def run_task(owner: protocols.UnitAgent, task_id: str) -> None:
     """Run a pending task on its unit."""
-    task = owner.state.tasks[identity]
+    task = owner.state.tasks[task_id]
     locked = not task.parallel or bool(task.execution_group)
     with owner.machine_lock() if locked else contextlib.nullcontext():
         with owner.store.transaction(quiet=True):
-            task = owner.state.tasks[identity]
+            task = owner.state.tasks[task_id]
             if task.status != "pending":
                 return
             task.status, task.started = "running", time.time()
             what = "juju-exec command" if task.name == EXEC else f"action {task.name}"
             before = owner.unit.agent
             if before.current != "error":
-                owner.agent_status("executing", f"running {what}")
+                owner.set_agent_status("executing", f"running {what}")
         if task.name == EXEC:
-            _perform_command(owner, identity)
-        elif wrong := _wrong_parameters(owner, task):
+            _run_command(owner, task_id)
+        elif wrong := _late_parameter_errors(owner, task):
             with owner.store.transaction():
-                _record(owner, identity, "failed", f"validation failed: {wrong}", {})
+                _record_result(owner, task_id, "failed", f"validation failed: {wrong}", {})
         else:
-            _perform_action(owner, identity)
-    owner.host.told()
+            _run_action(owner, task_id)
+    owner.host.notify_waiters()
 
 
-def _wrong_parameters(owner: ports.Owner, task: records.Task) -> str:
-    """Why a unit refuses a task whose parameters nobody has checked; "" when they fit."""
+def _late_parameter_errors(owner: protocols.UnitAgent, task: records.Task) -> str:
+    """Return the errors in a task's parameters, or "". Juju 4 checks them only on the unit."""
     if owner.state.behaviour.checks_parameters:
         return ""
-    declared = relations.running(owner.state, owner.unit).actions[task.name]
-    return "; ".join(misfits(owner.state, declared.schema, task.params))
+    declared = relations.unit_meta(owner.state, owner.unit).actions[task.name]
+    return "; ".join(parameter_errors(owner.state, declared.schema, task.params))
 
 
-def _perform_command(owner: ports.Owner, identity: str) -> None:
-    task = owner.state.tasks[identity]
-    code, out, err = owner.shell(
+def _run_command(owner: protocols.UnitAgent, task_id: str) -> None:
+    task = owner.state.tasks[task_id]
+    code, out, err = owner.run_shell(
         str(task.params["command"]), task, float(task.params.get("timeout") or 0) or None
     )
-    if owner.host.lost():
+    if owner.host.went_down():
         return
     with owner.store.transaction():
-        task = owner.state.tasks[identity]
+        task = owner.state.tasks[task_id]
         task.results = _results({}, code, out, err)
         aborted = task.status == "aborting"
-        finish(task, owner.state.behaviour.cancelled if aborted else "completed")
+        finish(task, owner.state.behaviour.cancelled_task_status if aborted else "completed")
 
 
-def _perform_action(owner: ports.Owner, identity: str) -> None:
-    task = owner.state.tasks[identity]
-    context = hookcontext.Context(owner.state, owner.unit_name, owner.bags, owner.home, task=task)
+def _run_action(owner: protocols.UnitAgent, task_id: str) -> None:
+    task = owner.state.tasks[task_id]
+    context = hookcontext.Context(
+        owner.state, owner.unit_name, owner.databags, owner.home, task=task
+    )
     text: dict[str, list[str]] = {"stdout": [], "stderr": []}
 
-    def line(stream: str, one: str) -> None:
-        text[stream].append(one + "\n")
+    def line(stream: str, content: str) -> None:
+        text[stream].append(content + "\n")
         level = "DEBUG" if stream == "stdout" else "WARNING"
-        owner.services.log(level, f"unit.{owner.unit_name}.{task.name}", one)
+        owner.services.log(level, f"unit.{owner.unit_name}.{task.name}", content)
 
-    code = owner.script(context, f"actions/{task.name}", line)
-    if owner.ended():
+    code = owner.run_script(context, f"actions/{task.name}", line)
+    if owner.interrupted():
         return
     missing = code == owner.SKIPPED
-    status, message = _verdict(context, code, owner.unit_name, missing=missing)
+    status, message = _final_status(context, code, owner.unit_name, missing=missing)
     out, err = "".join(text["stdout"]), "".join(text["stderr"])
     try:
         with owner.store.transaction():
             if code == 0:
                 context.flush()
-            _record(owner, identity, status, message, _results(context.results, code, out, err))
+            _record_result(
+                owner, task_id, status, message, _results(context.results, code, out, err)
+            )
     except errors.JujuError as error:
         with owner.store.transaction():
             results = _results(context.results, 0, out, err)
-            _record(owner, identity, "failed", f"cannot flush: {error.text}", results)
+            _record_result(owner, task_id, "failed", f"cannot flush: {error.text}", results)
 
 
-def _record(
-    owner: ports.Owner, identity: str, status: str, message: str, results: dict[str, Any]
+def _record_result(
+    owner: protocols.UnitAgent, task_id: str, status: str, message: str, results: dict[str, Any]
 ) -> None:
-    task = owner.state.tasks[identity]
+    task = owner.state.tasks[task_id]
     if task.status == "aborting":
-        status, message = owner.state.behaviour.cancelled, ""
+        status, message = owner.state.behaviour.cancelled_task_status, ""
     task.results = results
     finish(task, status, message)
 
 
-def _verdict(
+def _final_status(
     context: hookcontext.Context, code: int, unit: str, *, missing: bool
 ) -> tuple[str, str]:
+    """Return the final status and message of an action whose script exited with `code`."""
     if missing:
         return "failed", f'action not implemented on unit "{unit}"'
     if code < 0:

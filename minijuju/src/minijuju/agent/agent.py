@@ -1,8 +1,8 @@
-"""A unit's agent: one thread, one operation at a time, for as long as its machine is up.
+"""A unit's agent: a thread that runs the unit's operations one at a time.
 
-An agent lives from one start of its machine to the next stop; what it must remember longer is in
-`records.AgentState`. It waits on an event that any change of the model sets, or for the earliest
-timer (retry, update-status, secrets).
+An agent lasts from a boot of its machine until the machine stops. State that must last longer is
+in `records.AgentState`. When idle, the agent sleeps until the model changes or a timer is due: a
+hook retry, `update-status`, or a secret's rotation or expiry.
 """
 
 from __future__ import annotations
@@ -16,16 +16,9 @@ import time
 import traceback
 from typing import TYPE_CHECKING, Any
 
-from minijuju.agent import actions, hookcontext, hooks, observe, ports, process, services
-from minijuju.model import (
-    charm,
-    errors,
-    lifecycle,
-    records,
-    relations,
-    resolver,
-    times,
-)
+from minijuju.agent import actions, hookcontext, hooks, observe, process, protocols, services
+from minijuju.model import charm, errors, records, times
+from minijuju.model.rules import lifecycle, relations, resolver
 
 if TYPE_CHECKING:
     import pathlib
@@ -35,7 +28,7 @@ if TYPE_CHECKING:
 
 @dataclasses.dataclass
 class Command:
-    """A `juju-exec` from inside the machine, waiting for its turn."""
+    """A queued `juju-exec` call from inside the machine, and its result."""
 
     script: str
     done: threading.Event = dataclasses.field(default_factory=threading.Event)
@@ -45,10 +38,10 @@ class Command:
 
 
 class Agent(threading.Thread):
-    """The agent of one unit during one run of its machine."""
+    """The agent of one unit, for one boot of its machine."""
 
     def __init__(
-        self, state: store.ModelState, unit: str, place: ports.Place, home: pathlib.Path
+        self, state: store.ModelState, unit: str, place: protocols.AgentHost, home: pathlib.Path
     ) -> None:
         super().__init__(name=f"agent-{unit}", daemon=True)
         self.state, self.unit_name, self.host, self.home = state, unit, place, home
@@ -57,95 +50,95 @@ class Agent(threading.Thread):
         self.ready = False
         self.context: hookcontext.Context | None = None
         self.commands: list[Command] = []
-        self.bags = hookcontext.BagCache()
+        self.databags = hookcontext.DatabagCache()
         self.services = services.Services(self)
-        self.hooks = hooks.Hooks(self)
-        self._running: process.Running | None = None
-        self._ending = False
+        self.hooks = hooks.HookRunner(self)
+        self._running: process.RunningScript | None = None
+        self._stopping = False
         self.rebooted = False
         self._update_every = ""
         self._update_at = 0.0
 
     SKIPPED = -1000
-    """In place of an exit code: there is no script for this hook."""
+    """Returned instead of an exit code if the charm has no script for a hook or action."""
 
-    def ended(self) -> bool:
-        """Whether agent or machine ended while a script ran."""
-        return self._ending or self.host.lost()
+    def interrupted(self) -> bool:
+        """Return whether the agent was stopped, or its machine went down, while a script ran."""
+        return self._stopping or self.host.went_down()
 
-    # -- from other threads
+    # -- Called from other threads
 
     def stop(self) -> None:
-        """End the thread; a running script is killed and stays recorded as begun."""
-        self._ending = True
+        """Stop the thread. A running script is killed, and its hook stays recorded as pending."""
+        self._stopping = True
         running = self._running
         if running:
             running.interrupt()
         self.wakeup.set()
 
     def interrupt(self, number: int = signal.SIGTERM) -> None:
-        """Signal the running script."""
+        """Send a signal to the running script, if there is one."""
         running = self._running
         if running:
             running.interrupt(number)
 
     def submit(self, script: str) -> Command:
-        """Queue a `juju-exec` of the machine."""
+        """Queue a `juju-exec` call from inside the machine."""
         command = Command(script)
         with self.store.lock:
             self.commands.append(command)
         self.wakeup.set()
         return command
 
-    # -- the loop
+    # -- The main loop
 
     def run(self) -> None:
-        """Set up, then act until told to end or the unit is gone."""
+        """Run operations until the agent is stopped or the unit is removed."""
         try:
             self._set_up()
-            while not self._ending:
+            while not self._stopping:
                 self.wakeup.clear()
                 if not self.host.available:
                     self.wakeup.wait()
                     continue
-                operation, remote, pause = self._decide()
+                operation, remote, pause = self._next_operation()
                 if operation is None:
-                    self._idle(remote)
+                    self._mark_idle(remote)
                     self.wakeup.wait(pause)
                     continue
                 self._perform(operation, remote)
-        except ports.Gone:
+        except protocols.AgentStopped:
             pass
         except Exception as error:
             if self.unit_name in self.state.units:
                 traceback.print_exc()
-                self._crash(error)
+                self._report_crash(error)
         finally:
             self.ready = False
             for command in self.commands:
                 command.done.set()
 
-    def _crash(self, error: Exception) -> None:
-        """An error of our own: show it, and let the next start of the agent try again."""
-        if self._ending or not self.host.available:
+    def _report_crash(self, error: Exception) -> None:
+        """Report an internal error in the unit's status, and have the agent restarted."""
+        if self._stopping or not self.host.available:
             return
         self.services.log("ERROR", "juju.worker.uniter", f"agent ended: {error!r}")
         with self.store.transaction(quiet=True):
             if self.unit_name in self.state.units:
-                self.agent_status("failed", f"agent ended: {error}")
+                self.set_agent_status("failed", f"agent ended: {error}")
         time.sleep(hooks.RETRY_SECONDS[0])
-        threading.Timer(0.1, self.host.poke).start()
+        threading.Timer(0.1, self.host.wake).start()
 
     @property
     def unit(self) -> records.Unit:
         """The unit's record."""
         unit = self.state.units.get(self.unit_name)
         if unit is None:
-            raise ports.Gone(self.unit_name)
+            raise protocols.AgentStopped(self.unit_name)
         return unit
 
-    def _plan_update(self) -> None:
-        """Set the next update-status: an interval from now, give or take a fifth."""
+    def _schedule_update_status(self) -> None:
+        """Schedule the next `update-status` one interval from now, plus or minus 20%."""
         self._update_every = self._interval()
         seconds = max(1.0, times.parse(self._update_every) - time.time())
         self._update_at = time.time() + seconds * random.uniform(0.8, 1.2)
@@ -153,12 +146,13 @@ class Agent(threading.Thread):
     def _interval(self) -> str:
         return str(self.state.model.config.get("update-status-hook-interval", "5m"))
 
-    def _decide(self) -> tuple[resolver.Operation | None, resolver.Remote, float | None]:
+    def _next_operation(self) -> tuple[resolver.Operation | None, resolver.Remote, float | None]:
+        """Return the next operation, the state behind it, and the seconds until the next timer."""
         now = time.time()
         with self.store.lock:
             unit = self.unit
             if self._update_every != self._interval():
-                self._plan_update()
+                self._schedule_update_status()
             retry = self.hooks.retry_at is not None and now >= self.hooks.retry_at
             automatic = self.state.model.config.get("automatically-retry-hooks", True)
             remote, later = observe.observe(
@@ -188,62 +182,62 @@ class Agent(threading.Thread):
             if operation.kind in ("deploy", "upgrade"):
                 self._deploy(upgrade=operation.kind == "upgrade")
         if operation.kind == "task":
-            actions.perform(self, operation.task)
+            actions.run_task(self, operation.task)
         elif operation.kind == "command":
-            self._command()
+            self._run_queued_command()
         elif operation.kind == "enter":
             self.enter_scopes()
         elif operation.kind == "leave":
-            self.leave(operation.relation)
+            self.leave_scope(operation.relation)
         elif operation.kind == "resign":
             with self.store.transaction():
                 self.unit.state.leader = False
         elif operation.kind == "dead":
             with self.store.transaction():
-                lifecycle.bury(self.state, self.unit)
-                lifecycle.tidy_relations(self.state)
-            self._ending = True
+                lifecycle.remove_unit(self.state, self.unit)
+                lifecycle.remove_finished_applications(self.state)
+            self._stopping = True
 
     @contextlib.contextmanager
     def machine_lock(self) -> Any:
-        """Hold the machine, on which one script runs at a time.
+        """Hold the machine's lock, so that only one script runs on the machine at a time.
 
         Raises:
-            ports.Gone: the agent must end.
+            protocols.AgentStopped: the agent was stopped while it waited.
         """
         while not self.host.lock.acquire(timeout=1):
-            if self._ending or not self.host.available:
-                raise ports.Gone(self.unit_name)
+            if self._stopping or not self.host.available:
+                raise protocols.AgentStopped(self.unit_name)
         try:
-            if self._ending:
-                raise ports.Gone(self.unit_name)
+            if self._stopping:
+                raise protocols.AgentStopped(self.unit_name)
             yield
         finally:
             self.host.lock.release()
 
-    # -- statuses
+    # -- Statuses
 
-    def _idle(self, remote: resolver.Remote) -> None:
+    def _mark_idle(self, remote: resolver.Remote) -> None:
         unit = self.unit
         failed = unit.state.step == "pending"
         if unit.agent.current not in ("idle", "error") or (unit.agent.current == "error") > failed:
             with self.store.transaction(quiet=True):
-                self.agent_status("idle")
+                self.set_agent_status("idle")
 
-    def agent_status(self, current: str, message: str = "", **data: Any) -> None:
-        """Set juju-status (inside a transaction)."""
+    def set_agent_status(self, current: str, message: str = "", **data: Any) -> None:
+        """Set the agent's status. Call this in a transaction."""
         unit = self.unit
         if (unit.agent.current, unit.agent.message) == (current, message):
             return
         unit.agent = records.Status(current, message, data=data)
         self.store.record_status(self.state, unit.name, "juju-unit", unit.agent)
 
-    def workload_status(self, current: str, message: str = "") -> None:
-        """Set the workload's status (inside a transaction)."""
+    def set_workload_status(self, current: str, message: str = "") -> None:
+        """Set the workload's status. Call this in a transaction."""
         self.unit.workload = records.Status(current, message)
         self.store.record_status(self.state, self.unit_name, "workload", self.unit.workload)
 
-    # -- the start
+    # -- Start-up and scopes
 
     def _set_up(self) -> None:
         unit = self.unit
@@ -256,33 +250,35 @@ class Agent(threading.Thread):
                     actions.finish(task, "failed", "action terminated")
             self._forget_peers()
             if unit.state.step == "pending":
-                self.hooks.failed(unit.state.hook)
+                self.hooks.record_failure(unit.state.hook)
             elif unit.state.deployed:
-                self.agent_status("idle")
+                self.set_agent_status("idle")
             else:
-                self.workload_status("waiting", "agent initialising")
-                self.agent_status("executing")
+                self.set_workload_status("waiting", "agent initialising")
+                self.set_agent_status("executing")
             self.ready = True
-        self.host.told()
+        self.host.notify_waiters()
 
     def _forget_peers(self) -> None:
-        """Leave out peers that are gone, where no hook has told or will tell of them."""
+        """Forget removed peers, on Juju versions that run no `relation-departed` for them."""
         if self.state.behaviour.peer_departed:
             return
-        for number, mine in self.unit.state.relations.items():
+        for number, local in self.unit.state.relations.items():
             relation = self.state.relations.get(number)
             if relation and relation.peer:
-                there = relations.members(self.state, relation, self.unit)
-                mine.members = {unit: seen for unit, seen in mine.members.items() if unit in there}
+                present = relations.members(self.state, relation, self.unit)
+                local.members = {
+                    unit: seen for unit, seen in local.members.items() if unit in present
+                }
 
     def _deploy(self, *, upgrade: bool) -> None:
         with self.store.lock:
             unit = self.unit
             application = self.state.applications[unit.application]
             url, version = application.charm_url, application.charm_modified_version
-            previous = relations.running(self.state, unit) if unit.state.deployed else None
-            source = relations.meta(self.state, unit.application)
-        charm.deploy(source, self.host.charm_dir(unit.name), url, previous)
+            previous = relations.unit_meta(self.state, unit) if unit.state.deployed else None
+            source = relations.application_meta(self.state, unit.application)
+        charm.install_files(source, self.host.charm_dir(unit.name), url, previous)
         with self.store.transaction():
             unit = self.unit
             state = unit.state
@@ -292,38 +288,38 @@ class Agent(threading.Thread):
                 state.hook, state.step = records.Hook("upgrade-charm"), "queued"
 
     def enter_scopes(self) -> None:
-        """Join the relations in which the unit is not yet."""
+        """Enter the scope of each relation that the unit is not in yet."""
         with self.store.transaction():
             unit = self.unit
             seen = observe.observe(self.state, unit)[0].relations
             for relation in self.state.relations_of(unit.application):
                 known = seen[relation.id]
-                if known.alive and known.known and not known.in_scope:
+                if known.alive and known.endpoint_known and not known.in_scope:
                     address = self.host.address(unit, relation.endpoint(unit.application).name)
-                    relations.enter(self.state, relation, unit, address)
+                    relations.enter_scope(self.state, relation, unit, address)
 
-    def leave(self, identity: int | None) -> None:
-        """Leave a relation for good."""
-        relation = self.state.relations.get(identity)
+    def leave_scope(self, relation_id: int | None) -> None:
+        """Leave a relation's scope permanently."""
+        relation = self.state.relations.get(relation_id)
         if relation:
             with self.store.transaction():
-                relations.leave(self.state, relation, self.unit_name)
-                lifecycle.tidy_relations(self.state)
+                relations.leave_scope(self.state, relation, self.unit_name)
+                lifecycle.remove_finished_applications(self.state)
 
-    # -- scripts
+    # -- Running scripts
 
     def perform_hook(
         self, hook: records.Hook, remote: resolver.Remote, *, skip: bool = False
     ) -> None:
-        """Run a hook, or only record that it is over."""
+        """Run a hook. With `skip`, only record it as done."""
         if skip:
             self.hooks.skip(hook, remote)
             return
         self.hooks.run(hook, remote)
         if hook.name == "update-status":
-            self._plan_update()
+            self._schedule_update_status()
 
-    def script(
+    def run_script(
         self,
         context: hookcontext.Context,
         path: str,
@@ -332,7 +328,7 @@ class Agent(threading.Thread):
         argv: list[str] | None = None,
         timeout: float | None = None,
     ) -> int:
-        """Run the charm's script for `path` (or `argv`); returns its exit code or SKIPPED."""
+        """Run the charm's script for `path`, or else `argv`. Return its exit code or `SKIPPED`."""
         if argv is None:
             argv = self._script_argv(path)
         if argv is None:
@@ -342,12 +338,12 @@ class Agent(threading.Thread):
         started = self.host.popen(
             argv,
             env=context.environment(),
-            cwd=f"{hookcontext.AGENTS}/{hookcontext.tag(self.unit_name)}/charm",
+            cwd=f"{hookcontext.AGENTS_DIR}/{hookcontext.tag(self.unit_name)}/charm",
         )
         self.context = context
-        self._running = process.Running(started, context.id)
+        self._running = process.RunningScript(started, context.id)
         try:
-            if self._ending:
+            if self._stopping:
                 self._running.interrupt()
             code = self._running.follow(line, timeout)
             if self._running.timed_out:
@@ -358,45 +354,47 @@ class Agent(threading.Thread):
             self.context = None
 
     def _script_argv(self, path: str) -> list[str] | None:
-        inside = f"{hookcontext.AGENTS}/{hookcontext.tag(self.unit_name)}/charm"
-        there = self.host.charm_dir(self.unit_name)
-        if (there / "dispatch").exists():
+        inside = f"{hookcontext.AGENTS_DIR}/{hookcontext.tag(self.unit_name)}/charm"
+        charm_dir = self.host.charm_dir(self.unit_name)
+        if (charm_dir / "dispatch").exists():
             return [f"{inside}/dispatch"]
-        return [f"{inside}/{path}"] if (there / path).exists() else None
+        return [f"{inside}/{path}"] if (charm_dir / path).exists() else None
 
-    def reboot_if_wanted(self, context: hookcontext.Context, code: int) -> None:
-        """Reboot the machine where the script asked for it; raises `ports.Gone` then."""
+    def reboot_if_requested(self, context: hookcontext.Context, code: int) -> None:
+        """If the script called `juju-reboot`, reboot and raise `protocols.AgentStopped`."""
         if not context.reboot or (context.reboot == "after" and code != 0):
             return
         with self.store.transaction(quiet=True):
-            self.agent_status("rebooting")
+            self.set_agent_status("rebooting")
         self.host.reboot()
-        raise ports.Gone(self.unit_name)
+        raise protocols.AgentStopped(self.unit_name)
 
-    def _command(self) -> None:
+    def _run_queued_command(self) -> None:
         with self.store.lock:
             command = self.commands.pop(0)
         try:
             with self.machine_lock():
-                code, out, err = self.shell(command.script, None)
+                code, out, err = self.run_shell(command.script, None)
             command.code, command.stdout, command.stderr = code, out, err
         finally:
             command.done.set()
 
-    def shell(
+    def run_shell(
         self, script: str, task: records.Task | None, timeout: float | None = None
     ) -> tuple[int, str, str]:
-        """Run a shell script in a context of its own.
+        """Run a shell script in a new hook context, and return its exit code, stdout and stderr.
 
-        What it buffered is kept whatever its exit code is: Juju drops it only where a signal ends
-        the shell.
+        As in Juju, its buffered changes are applied even if it fails. They are only discarded if a
+        signal kills the shell.
         """
-        context = hookcontext.Context(self.state, self.unit_name, self.bags, self.home, task=task)
+        context = hookcontext.Context(
+            self.state, self.unit_name, self.databags, self.home, task=task
+        )
         text: dict[str, list[str]] = {"stdout": [], "stderr": []}
-        code = self.script(
+        code = self.run_script(
             context,
             "",
-            lambda stream, one: text[stream].append(one + "\n"),
+            lambda stream, content: text[stream].append(content + "\n"),
             argv=["/bin/bash", "-c", script],
             timeout=timeout,
         )
@@ -407,5 +405,5 @@ class Agent(threading.Thread):
                     context.flush()
             except errors.JujuError as error:
                 return 1, out, f"{err}ERROR {error.text}\n"
-        self.reboot_if_wanted(context, code)
+        self.reboot_if_requested(context, code)
         return code, out, err

@@ -1,7 +1,8 @@
-"""One run of a hook, an action or a command: its environment, what it reads, what it buffers.
+"""The context of a running hook, action or command: its environment, reads and buffered writes.
 
-A context is the only thing a hook tool talks to. What Juju applies together when the script exits
-0 is kept here until `flush`; leadership is checked again there, and any refusal undoes all of it.
+Hook tools act on the model through a context. The writes that Juju applies only when the script
+exits with 0 are buffered here until `flush`. That checks leadership again, and applies either all
+of the writes or none.
 """
 
 from __future__ import annotations
@@ -11,7 +12,8 @@ import secrets as tokens
 import time
 from typing import TYPE_CHECKING, Any
 
-from minijuju.model import errors, formats, leases, records, relations, secrets, storage
+from minijuju.model import errors, formats, records
+from minijuju.model.rules import leases, relations, secrets, storage
 
 if TYPE_CHECKING:
     import pathlib
@@ -20,67 +22,67 @@ if TYPE_CHECKING:
     from minijuju.model import charm, store
 
 SEARCH_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/snap/bin"
-AGENTS = "/var/lib/juju/agents"
-TOOLS = "/var/lib/juju/tools"
+AGENTS_DIR = "/var/lib/juju/agents"
+TOOLS_DIR = "/var/lib/juju/tools"
 
 
 def tag(unit: str) -> str:
-    """`unit-db-0` for `db/0`."""
+    """Return a unit's tag, such as `unit-db-0` for `db/0`."""
     return "unit-" + unit.replace("/", "-")
 
 
-class BagCache:
-    """Remote unit bags as an agent has read them; one for each agent session."""
+class DatabagCache:
+    """An agent's cache of the databags of remote units. It is lost when the agent restarts."""
 
     def __init__(self) -> None:
-        self._bags: dict[tuple[int, str], dict[str, str]] = {}
+        self._databags: dict[tuple[int, str], dict[str, str]] = {}
 
     def get(self, relation: int, unit: str) -> dict[str, str] | None:
-        """A cached bag."""
-        return self._bags.get((relation, unit))
+        """Return a cached databag, or None."""
+        return self._databags.get((relation, unit))
 
     def put(self, relation: int, unit: str, data: dict[str, str]) -> None:
-        """Remember a bag."""
-        self._bags[relation, unit] = data
+        """Cache a databag."""
+        self._databags[relation, unit] = data
 
     def forget(self, relation: int, unit: str) -> None:
-        """Read it afresh next time."""
-        self._bags.pop((relation, unit), None)
+        """Drop a databag from the cache."""
+        self._databags.pop((relation, unit), None)
 
     def prune(self, joined: Callable[[int], list[str]]) -> None:
-        """Keep the bags of joined units only: others are read afresh by each script."""
-        for relation, unit in list(self._bags):
+        """Drop the databags of units that have not joined, so each script reads them again."""
+        for relation, unit in list(self._databags):
             if unit not in joined(relation):
                 self.forget(relation, unit)
 
 
 @dataclasses.dataclass
 class Buffer:
-    """What waits for the script's success."""
+    """The writes that are applied if the script succeeds."""
 
     units: dict[int, dict[str, str]] = dataclasses.field(default_factory=dict)
     apps: dict[int, dict[str, str]] = dataclasses.field(default_factory=dict)
     ports: list[tuple[str, dict[str, Any]]] = dataclasses.field(default_factory=list)
-    """("open" or "close", range)."""
+    """Pairs of "open" or "close" and a port range."""
     storage: list[tuple[str, str]] = dataclasses.field(default_factory=list)
     charm_state: dict[str, str | None] = dataclasses.field(default_factory=dict)
-    """Values set, None for deleted keys."""
+    """The values from `state-set`, with None for a deleted key."""
 
 
 class Context:
-    """What one script may see and do. Attributes end when the script ends."""
+    """The state of one running script. It is discarded when the script exits."""
 
     def __init__(
         self,
         state: store.ModelState,
         unit: str,
-        bags: BagCache,
+        databags: DatabagCache,
         home: pathlib.Path,
         *,
         hook: records.Hook | None = None,
         task: records.Task | None = None,
     ) -> None:
-        self.state, self.unit_name, self.bags, self.home = state, unit, bags, home
+        self.state, self.unit_name, self.databags, self.home = state, unit, databags, home
         self.hook, self.task = hook, task
         what = hook.name if hook else task.name if task else "juju-run"
         self.id = f"{unit}-{what}-{tokens.token_hex(8)}"
@@ -88,68 +90,68 @@ class Context:
         self.secrets = secrets.Changes(state, unit)
         self.status_set = False
         self.reboot = ""
-        """"after" for `juju-reboot`, "now" with `--now`."""
+        """Set to "after" by `juju-reboot`, and to "now" by `juju-reboot --now`."""
         self.results: dict[str, Any] = {}
         self.failure: str | None = None
-        self._deposed = False
+        self._lost_leadership = False
         self._config: dict[str, Any] | None = None
-        bags.prune(self.members)
+        databags.prune(self.members)
         if hook and hook.relation is not None and hook.kind != "relation-departed":
-            bags.forget(hook.relation, hook.remote_unit)
+            databags.forget(hook.relation, hook.remote_unit)
 
-    # -- what is read
+    # -- Reading and buffering
 
     @property
     def unit(self) -> records.Unit:
-        """The unit's record as it is now."""
+        """The unit's current record."""
         return self.state.units[self.unit_name]
 
     @property
     def application(self) -> records.Application:
-        """The application's record as it is now."""
+        """The application's current record."""
         return self.state.applications[self.unit.application]
 
     @property
     def meta(self) -> charm.Meta:
-        """The charm that the unit runs."""
-        return relations.running(self.state, self.unit)
+        """The metadata of the charm that the unit runs."""
+        return relations.unit_meta(self.state, self.unit)
 
     def is_leader(self) -> bool:
-        """Whether the unit leads; once false in a context, always false."""
-        if self._deposed or not leases.leads(self.state, self.unit):
-            self._deposed = True
-        return not self._deposed
+        """Return whether the unit is the leader. Once false, it stays false in this context."""
+        if self._lost_leadership or not leases.is_leader(self.state, self.unit):
+            self._lost_leadership = True
+        return not self._lost_leadership
 
     def config(self, *, everything: bool = False) -> dict[str, Any]:
-        """The effective configuration, as it was when first asked for."""
+        """Return the effective configuration as it was when this context first read it."""
         if self._config is None:
-            self._config = self.meta.settings(self.application.config, everything=True)
+            self._config = self.meta.effective_config(self.application.config, everything=True)
         return {k: v for k, v in self._config.items() if everything or v is not None}
 
-    def relation(self, identity: int) -> records.Relation:
-        """A relation that the unit has; raises "relation not found"."""
-        relation = self.state.relations.get(identity)
+    def relation(self, relation_id: int) -> records.Relation:
+        """Return one of the unit's relations, or raise `errors.JujuError`."""
+        relation = self.state.relations.get(relation_id)
         if relation is None or self.unit_name not in relation.units:
             raise errors.JujuError("relation not found")
         return relation
 
     def relation_ids(self, endpoint: str) -> list[str]:
-        """Ids such as `db:3` of an endpoint's relations, without one that is broken."""
+        """Return the IDs of an endpoint's relations, such as `db:3`, except broken relations."""
         found: list[int] = []
         for relation in self.state.relations_of(self.unit.application):
-            bag = relation.units.get(self.unit_name)
-            if relation.end(self.unit.application).name != endpoint or not bag:
+            databag = relation.units.get(self.unit_name)
+            if relation.end(self.unit.application).name != endpoint or not databag:
                 continue
-            ending = relation.life != records.ALIVE or not bag.in_scope
+            ending = relation.life != records.ALIVE or not databag.in_scope
             if not relation.peer and ending and not self.members(relation.id):
                 continue
             found.append(relation.id)
         return [f"{endpoint}:{number}" for number in sorted(found)]
 
     def members(self, relation: int) -> list[str]:
-        """The remote units that this unit has joined, the present hook's counted."""
-        mine = self.unit.state.relations.get(relation)
-        found = set(mine.members) if mine else set()
+        """Return the remote units that have joined, including the effect of the running hook."""
+        local = self.unit.state.relations.get(relation)
+        found = set(local.members) if local else set()
         hook = self.hook
         if hook and hook.relation == relation:
             if hook.kind == "relation-joined":
@@ -160,59 +162,59 @@ class Context:
                 found.clear()
         return sorted(found)
 
-    def bag(self, identity: int, target: str) -> dict[str, str]:
-        """A bag as this script sees it: own ones with buffered writes, remote ones cached."""
-        relation = self.relation(identity)
+    def read_databag(self, relation_id: int, target: str) -> dict[str, str]:
+        """Return a databag. Local ones include buffered writes, and remote units' are cached."""
+        relation = self.relation(relation_id)
         own_unit = target == self.unit_name
         own_app = target == self.unit.application
         if own_unit or "/" not in target:
-            data = relations.read(
+            data = relations.read_databag(
                 self.state, relation, self.unit, target, leader=own_app and self.is_leader()
             )
         else:
-            data = self._remote(relation, target)
+            data = self._read_remote_databag(relation, target)
         pending = self.buffer.units if own_unit else self.buffer.apps if own_app else {}
-        for key, value in pending.get(identity, {}).items():
+        for key, value in pending.get(relation_id, {}).items():
             data[key] = value
         return {key: value for key, value in data.items() if value != ""}
 
-    def _remote(self, relation: records.Relation, target: str) -> dict[str, str]:
-        data = self.bags.get(relation.id, target)
+    def _read_remote_databag(self, relation: records.Relation, target: str) -> dict[str, str]:
+        data = self.databags.get(relation.id, target)
         if data is None:
-            data = relations.read(self.state, relation, self.unit, target, leader=False)
-            self.bags.put(relation.id, target, data)
+            data = relations.read_databag(self.state, relation, self.unit, target, leader=False)
+            self.databags.put(relation.id, target, data)
         return dict(data)
 
-    def set_bag(self, identity: int, changes: dict[str, str], *, app: bool) -> None:
-        """Buffer changes of the own unit's or application's bag."""
-        self.relation(identity)
+    def write_databag(self, relation_id: int, changes: dict[str, str], *, app: bool) -> None:
+        """Buffer changes to the databag of this unit or of its application."""
+        self.relation(relation_id)
         if app and not self.is_leader():
             raise errors.JujuError("cannot write relation settings")
         target = self.buffer.apps if app else self.buffer.units
-        target.setdefault(identity, {}).update(changes)
+        target.setdefault(relation_id, {}).update(changes)
 
     def ports(self) -> list[dict[str, Any]]:
-        """Opened ranges with the buffered changes."""
+        """Return the opened port ranges, including buffered changes."""
         ports = [dict(port) for port in self.unit.ports]
-        for verb, port in self.buffer.ports:
-            ports = _apply_port(ports, verb, port)
+        for change, port in self.buffer.ports:
+            ports = _apply_port(ports, change, port)
         return ports
 
     def charm_state(self) -> dict[str, str]:
-        """`state-get` with the buffered changes."""
+        """Return the values for `state-get`, including buffered changes."""
         merged: dict[str, str | None] = {**self.unit.state.charm_state, **self.buffer.charm_state}
         return {key: value for key, value in merged.items() if value is not None}
 
     def storage(self) -> list[records.StorageInstance]:
-        """Instances that are attached to the unit, one that is being detached included."""
+        """Return the unit's attached storage instances, including those that are detaching."""
         return [i for i in self.state.storage_of(self.unit_name) if i.attachment != "attaching"]
 
-    # -- the environment
+    # -- The environment
 
     def environment(self) -> dict[str, str]:
-        """Exactly what the script gets (juju.md 2.1)."""
+        """Return the script's complete environment. Like Juju's, it inherits nothing."""
         unit, config = self.unit, self.state.model.config
-        charm_dir = f"{AGENTS}/{tag(unit.name)}/charm"
+        charm_dir = f"{AGENTS_DIR}/{tag(unit.name)}/charm"
         machine = self.state.machines.get(unit.machine)
         env = {
             "CHARM_DIR": charm_dir,
@@ -230,13 +232,13 @@ class Context:
             "JUJU_AVAILABILITY_ZONE": machine.zone if machine else "",
             "JUJU_VERSION": self.state.behaviour.version,
             "CLOUD_API_VERSION": "",
-            **dict(self.state.behaviour.variables),
+            **dict(self.state.behaviour.hook_variables),
             "JUJU_CHARM_HTTP_PROXY": config.get("juju-http-proxy", ""),
             "JUJU_CHARM_HTTPS_PROXY": config.get("juju-https-proxy", ""),
             "JUJU_CHARM_FTP_PROXY": config.get("juju-ftp-proxy", ""),
             "JUJU_CHARM_NO_PROXY": config.get("juju-no-proxy", "127.0.0.1,localhost,::1"),
             "JUJU_DISPATCH_PATH": self._dispatch_path(),
-            "PATH": f"{TOOLS}/{tag(unit.name)}:{SEARCH_PATH}",
+            "PATH": f"{TOOLS_DIR}/{tag(unit.name)}:{SEARCH_PATH}",
             "DEBIAN_FRONTEND": "noninteractive",
             "APT_LISTCHANGES_FRONTEND": "none",
             "LANG": "C.UTF-8",
@@ -283,21 +285,25 @@ class Context:
                 env["JUJU_SECRET_REVISION"] = str(hook.secret_revision)
         return env
 
-    # -- the end
+    # -- Applying the buffered writes
 
     def flush(self) -> None:
-        """Apply all that was buffered (inside a transaction); raises if any part is refused."""
-        leader = leases.leads(self.state, self.unit)
+        """Apply all buffered writes. Call this in a transaction.
+
+        Raises:
+            errors.JujuError: a write was rejected.
+        """
+        leader = leases.is_leader(self.state, self.unit)
         if self.buffer.apps and not leader:
             raise errors.JujuError("cannot write relation settings: this unit is not the leader")
-        for identity, changes in self.buffer.units.items():
-            relation = self.state.relations.get(identity)
+        for relation_id, changes in self.buffer.units.items():
+            relation = self.state.relations.get(relation_id)
             if relation and self.unit_name in relation.units:
-                relations.write(relation.units[self.unit_name], changes)
-        for identity, changes in self.buffer.apps.items():
-            relation = self.state.relations.get(identity)
+                relations.write_databag(relation.units[self.unit_name], changes)
+        for relation_id, changes in self.buffer.apps.items():
+            relation = self.state.relations.get(relation_id)
             if relation:
-                relations.write(relation.apps[self.unit.application], changes)
+                relations.write_databag(relation.apps[self.unit.application], changes)
         self._flush_ports()
         for name, directive in self.buffer.storage:
             storage.add(self.state, self.unit, name, directive, self.home)
@@ -307,8 +313,8 @@ class Context:
 
     def _flush_ports(self) -> None:
         ports = self.ports()
-        for verb, port in self.buffer.ports:
-            alone = verb == "close" or self.state.behaviour.shared_ports
+        for change, port in self.buffer.ports:
+            alone = change == "close" or self.state.behaviour.shared_ports
             for other in () if alone else self.state.units_on(self.unit.machine):
                 for taken in other.ports if other.name != self.unit_name else ():
                     if _overlaps(port, taken):
@@ -335,16 +341,16 @@ class Context:
 
 
 def _apply_port(
-    ports: list[dict[str, Any]], verb: str, port: dict[str, Any]
+    ports: list[dict[str, Any]], change: str, port: dict[str, Any]
 ) -> list[dict[str, Any]]:
-    if verb == "open":
+    if change == "open":
         return ports if port in ports else [*ports, port]
     if port["endpoint"]:
         return [p for p in ports if p != port]
     return [p for p in ports if {**p, "endpoint": ""} != port]
 
 
-def _overlaps(one: dict[str, Any], two: dict[str, Any]) -> bool:
-    if one["protocol"] != two["protocol"] or one["protocol"] == "icmp":
+def _overlaps(first: dict[str, Any], second: dict[str, Any]) -> bool:
+    if first["protocol"] != second["protocol"] or first["protocol"] == "icmp":
         return False
-    return one["from"] <= two["to"] and two["from"] <= one["to"]
+    return first["from"] <= second["to"] and second["from"] <= first["to"]

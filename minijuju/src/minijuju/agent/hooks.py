@@ -1,4 +1,4 @@
-"""One hook of a unit: preparing it, running it, and recording what came of it."""
+"""Prepare a hook, run it, and record its result."""
 
 from __future__ import annotations
 
@@ -7,29 +7,30 @@ import signal
 import time
 from typing import Any
 
-from minijuju.agent import hookcontext, ports
-from minijuju.model import errors, leases, records, relations, resolver, secrets, storage
+from minijuju.agent import hookcontext, protocols
+from minijuju.model import errors, records
+from minijuju.model.rules import leases, relations, resolver, secrets, storage
 
 RETRY_SECONDS = (5.0, 300.0)
-"""First and longest wait before a failed hook is tried again."""
+"""The first and the longest delay before a failed hook is retried."""
 
 
-class Hooks:
-    """The hooks of one agent, and when a failed one is tried again."""
+class HookRunner:
+    """Runs the hooks of one agent, and schedules the retry of a failed hook."""
 
-    def __init__(self, owner: ports.Owner) -> None:
+    def __init__(self, owner: protocols.UnitAgent) -> None:
         self._agent = owner
         self._attempts = 0
         self.retry_at: float | None = None
 
     def skip(self, hook: records.Hook, remote: resolver.Remote) -> None:
-        """Record a hook as done that is not run."""
+        """Record a hook as done without running it."""
         with self._agent.store.transaction():
             self._agent.unit.resolved = ""
             self._commit(hook, remote, None)
 
     def run(self, hook: records.Hook, remote: resolver.Remote) -> None:
-        """Run a hook, unless it has become moot."""
+        """Run a hook, unless it is obsolete."""
         with self._agent.machine_lock():
             if hook.kind == "relation-created":
                 self._agent.enter_scopes()
@@ -37,37 +38,42 @@ class Hooks:
                 self._execute(hook, remote)
 
     def _prepare(self, hook: records.Hook) -> bool:
-        """Record that a hook begins; False when it has become moot."""
+        """Record that a hook is starting. Return False instead if the hook is obsolete."""
         with self._agent.store.transaction(quiet=True):
             unit = self._agent.unit
-            if self._moot(hook):
+            if self._is_obsolete(hook):
                 unit.state.hook, unit.state.step = None, ""
                 self._attempts, self.retry_at = 0, None
                 return False
             self._agent.context = hookcontext.Context(
                 self._agent.state,
                 self._agent.unit_name,
-                self._agent.bags,
+                self._agent.databags,
                 self._agent.home,
                 hook=hook,
             )
             unit.state.hook, unit.state.step = hook, "pending"
             unit.resolved = ""
             if hook.name != "update-status":
-                self._agent.agent_status("executing", f"running {hook.name} hook")
+                self._agent.set_agent_status("executing", f"running {hook.name} hook")
             if hook.name == "install" and not unit.state.status_set:
-                self._agent.workload_status("maintenance", "installing charm software")
+                self._agent.set_workload_status("maintenance", "installing charm software")
             if hook.name == "stop":
-                self._agent.workload_status("maintenance", "stopping charm software")
+                self._agent.set_workload_status("maintenance", "stopping charm software")
             if hook.name == "remove":
-                self._agent.workload_status("maintenance", "cleaning up prior to charm deletion")
+                self._agent.set_workload_status(
+                    "maintenance", "cleaning up prior to charm deletion"
+                )
         return True
 
-    def _moot(self, hook: records.Hook) -> bool:
-        """Whether what a hook was to tell of is over, a failed one's too: it is not run."""
+    def _is_obsolete(self, hook: records.Hook) -> bool:
+        """Return whether the leadership or storage that a hook announces is already gone.
+
+        Such a hook is not run, even as a retry.
+        """
         owner = self._agent
         if hook.name == "leader-elected":
-            return not leases.leads(owner.state, owner.unit)
+            return not leases.is_leader(owner.state, owner.unit)
         return bool(hook.storage) and hook.storage not in owner.state.storage
 
     def _execute(self, hook: records.Hook, remote: resolver.Remote) -> None:
@@ -79,11 +85,11 @@ class Hooks:
             self._agent.services.log("DEBUG" if stream == "stdout" else "WARNING", module, text)
 
         try:
-            code = self._agent.script(context, f"hooks/{hook.name}", line)
+            code = self._agent.run_script(context, f"hooks/{hook.name}", line)
         finally:
             self._agent.context = None
-        if self._agent.ended():
-            raise ports.Gone(self._agent.unit_name)
+        if self._agent.interrupted():
+            raise protocols.AgentStopped(self._agent.unit_name)
         if context.reboot == "now" or code in (-signal.SIGTERM, -signal.SIGKILL):
             with self._agent.store.transaction():
                 self._agent.unit.state.step = "queued"
@@ -96,7 +102,7 @@ class Hooks:
                     "juju.worker.uniter.operation",
                     f'ran "{hook.name}" hook (via hook dispatching script: dispatch)',
                 )
-            self._succeed(hook, remote, context)
+            self._record_success(hook, remote, context)
         else:
             self._agent.services.log(
                 "ERROR",
@@ -105,10 +111,10 @@ class Hooks:
                 f"exit status {code}",
             )
             with self._agent.store.transaction():
-                self.failed(hook)
-        self._agent.reboot_if_wanted(context, code)
+                self.record_failure(hook)
+        self._agent.reboot_if_requested(context, code)
 
-    def _succeed(
+    def _record_success(
         self, hook: records.Hook, remote: resolver.Remote, context: hookcontext.Context
     ) -> None:
         if hook.kind == "storage-detaching":
@@ -124,12 +130,12 @@ class Hooks:
                 f'hook "{hook.name}" failed: cannot flush: {error.text}',
             )
             with self._agent.store.transaction():
-                self.failed(hook)
+                self.record_failure(hook)
             return
         self._attempts, self.retry_at = 0, None
 
-    def failed(self, hook: records.Hook | None) -> None:
-        """Show a failed hook, and set when it is tried again (inside a transaction)."""
+    def record_failure(self, hook: records.Hook | None) -> None:
+        """Put the unit in error, and schedule a retry. Call this in a transaction."""
         assert hook
         self._attempts += 1
         first, longest = RETRY_SECONDS
@@ -139,7 +145,7 @@ class Hooks:
         if hook.relation is not None:
             data["relation-id"] = hook.relation
             data["remote-unit"] = hook.remote_unit
-        self._agent.agent_status("error", f'hook failed: "{hook.name}"', **data)
+        self._agent.set_agent_status("error", f'hook failed: "{hook.name}"', **data)
 
     def _commit(
         self,
@@ -153,32 +159,32 @@ class Hooks:
             unit.state.status_set = True
         kind = hook.kind
         if kind == "relation-departed" and hook.relation is not None:
-            self._agent.bags.forget(hook.relation, hook.remote_unit)
+            self._agent.databags.forget(hook.relation, hook.remote_unit)
         elif kind == "relation-broken":
-            self._agent.leave(hook.relation)
+            self._agent.leave_scope(hook.relation)
         elif kind == "storage-detaching" and hook.storage in self._agent.state.storage:
-            storage.released(self._agent.state, self._agent.state.storage[hook.storage])
+            storage.mark_detached(self._agent.state, self._agent.state.storage[hook.storage])
         elif kind in ("secret-rotate", "secret-expired"):
-            secrets.told(self._agent.state, hook)
+            secrets.record_timed_hook(self._agent.state, hook)
         elif kind == "config-changed":
             self._refresh_addresses()
         elif kind == "start":
             self._agent.rebooted = False
             if not unit.state.status_set:
-                self._agent.workload_status("unknown")
+                self._agent.set_workload_status("unknown")
         elif kind == "stop":
-            self._agent.workload_status("maintenance")
+            self._agent.set_workload_status("maintenance")
         elif kind == "remove":
-            self._agent.workload_status("terminated")
+            self._agent.set_workload_status("terminated")
 
     def _refresh_addresses(self) -> None:
         unit = self._agent.unit
         for relation in self._agent.state.relations_of(unit.application):
             endpoint = relation.endpoint(unit.application).name
-            wanted = relations.addresses(
+            wanted = relations.address_keys(
                 self._agent.state, self._agent.host.address(unit, endpoint)
             )
-            bag = relation.units.get(unit.name)
-            known = bag.data.get("ingress-address") if bag and bag.in_scope else None
-            if bag and known not in (None, wanted["ingress-address"]):
-                relations.write(bag, wanted)
+            databag = relation.units.get(unit.name)
+            known = databag.data.get("ingress-address") if databag and databag.in_scope else None
+            if databag and known not in (None, wanted["ingress-address"]):
+                relations.write_databag(databag, wanted)

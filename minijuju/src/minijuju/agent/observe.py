@@ -1,4 +1,4 @@
-"""The controller's state as one unit's agent sees it: the input of the resolver."""
+"""Build the resolver's input: the controller's state as one unit sees it."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ import hashlib
 import json
 from typing import TYPE_CHECKING, Any
 
-from minijuju.model import leases, records, relations, resolver, secrets
+from minijuju.model import records
+from minijuju.model.rules import leases, relations, resolver, secrets
 
 if TYPE_CHECKING:
     from minijuju.model import store
@@ -25,10 +26,10 @@ def observe(
     retry_due: bool = False,
     update_due: bool = False,
 ) -> tuple[resolver.Remote, float | None]:
-    """What decides a unit's next operation, and when time alone may change it (Unix seconds)."""
+    """Return the resolver's input for a unit, and the Unix time of its next secret timer."""
     application = state.applications[unit.application]
-    meta = relations.running(state, unit)
-    hooks, later = secrets.due(state, unit) if unit.state.installed else ([], None)
+    meta = relations.unit_meta(state, unit)
+    hooks, later = secrets.due_hooks(state, unit) if unit.state.installed else ([], None)
     upgrade = (unit.charm_url, unit.charm_modified_version) != (
         application.charm_url,
         application.charm_modified_version,
@@ -36,12 +37,12 @@ def observe(
     remote = resolver.Remote(
         dying=unit.life != records.ALIVE,
         application_dying=application.life != records.ALIVE,
-        leader=leases.leads(state, unit),
+        leader=leases.is_leader(state, unit),
         leader_settings=state.behaviour.leader_settings,
         resolved=unit.resolved,
         upgrade=upgrade and unit.state.deployed,
         force_upgrade=application.force_units,
-        config_hash=_hash(meta.settings(application.config)),
+        config_hash=_hash(meta.effective_config(application.config)),
         trust_hash=_hash(application.trust),
         address_hash=_hash(state.machines[unit.machine].address),
         relations={
@@ -65,20 +66,21 @@ def observe(
 def _relation(
     state: store.ModelState, relation: records.Relation, unit: records.Unit
 ) -> resolver.RemoteRelation:
-    mine, other = relation.end(unit.application), relation.other(unit.application)
-    bag = relation.units.get(unit.name)
+    own, other = relation.end(unit.application), relation.other(unit.application)
+    databag = relation.units.get(unit.name)
     host = unit.principal.rsplit("/", 1)[0]
     foreign = relation.scope == "container" and bool(host) and not relation.involves(host)
     return resolver.RemoteRelation(
         id=relation.id,
-        endpoint=mine.name,
+        endpoint=own.name,
         remote_app=other.application,
         peer=relation.peer,
-        implicit=mine.implicit,
-        known=relations.running(state, unit).endpoint(mine.name) is not None and not foreign,
+        implicit=own.implicit,
+        endpoint_known=relations.unit_meta(state, unit).endpoint(own.name) is not None
+        and not foreign,
         alive=relation.life == records.ALIVE,
         members=relations.members(state, relation, unit),
         app_version=relation.apps[other.application].version,
-        in_scope=bool(bag and bag.in_scope),
-        tells_departed=not relation.peer or state.behaviour.peer_departed,
+        in_scope=bool(databag and databag.in_scope),
+        runs_departed=not relation.peer or state.behaviour.peer_departed,
     )

@@ -1,4 +1,4 @@
-"""Running a script in a machine: its output line by line, and its end."""
+"""Follow the output of a script that runs in a machine, and kill the script when needed."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 GRACE_SECONDS = 0.1
-"""How long output is still read after the script's end, when children hold it open (Juju)."""
+"""How long to keep reading after a script exits if its children hold the pipes, as in Juju."""
 
 
-class Running:
-    """A started script. `interrupt` may be called from any thread."""
+class RunningScript:
+    """A running script. `interrupt` can be called from any thread."""
 
     def __init__(self, process: subprocess.Popen[bytes], context_id: str) -> None:
         self.process, self.context_id = process, context_id
@@ -27,15 +27,15 @@ class Running:
         self.timed_out = False
 
     def interrupt(self, number: int = signal.SIGKILL) -> None:
-        """End the script and all that carries its context."""
+        """Send a signal to the script, and to all processes that have its context ID."""
         kill_context(self.context_id, number)
         with contextlib.suppress(ProcessLookupError):
             self.process.send_signal(number)
 
     def follow(self, line: Callable[[str, str], None], timeout: float | None = None) -> int:
-        """Pass each line of output to `line(stream, text)`; returns the exit code.
+        """Call `line(stream, text)` for each line of output, and return the exit code.
 
-        After `timeout` seconds the script is killed and `timed_out` set.
+        After `timeout` seconds, the script is killed and `timed_out` is set.
         """
         deadline = None if timeout is None else time.monotonic() + timeout
         handle = self._handle
@@ -74,6 +74,7 @@ class Running:
 
 
 def _drain(handle: int, buffer: bytearray, name: str, line: Callable[[str, str], None]) -> bool:
+    """Pass the complete lines that are available to `line`. Return False at end of file."""
     with contextlib.suppress(BlockingIOError):
         data = os.read(handle, 65536)
         *lines, rest = (bytes(buffer) + data).split(b"\n")
@@ -85,7 +86,7 @@ def _drain(handle: int, buffer: bytearray, name: str, line: Callable[[str, str],
 
 
 def kill_context(context_id: str, number: int = signal.SIGKILL) -> None:
-    """Signal every process of the host that carries a context in its environment."""
+    """Send a signal to every process on the host that has this `JUJU_CONTEXT_ID`."""
     if not context_id:
         return
     wanted = f"JUJU_CONTEXT_ID={context_id}".encode()

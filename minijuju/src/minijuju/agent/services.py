@@ -1,4 +1,4 @@
-"""What hook tools need from the agent: its log, statuses, resource files, addresses."""
+"""The agent's services to hook tools: logging, statuses, resource files and addresses."""
 
 from __future__ import annotations
 
@@ -7,26 +7,27 @@ import signal
 from typing import TYPE_CHECKING, Any
 
 from minijuju.agent import hookcontext
-from minijuju.model import errors, records, spaces
+from minijuju.model import errors, records
+from minijuju.model.rules import spaces
 
 if TYPE_CHECKING:
-    from minijuju.agent import ports
+    from minijuju.agent import protocols
 
 
 class Services:
-    """One for each agent."""
+    """The operations that hook tools need from one agent."""
 
-    def __init__(self, owner: ports.Owner) -> None:
+    def __init__(self, owner: protocols.UnitAgent) -> None:
         self._agent = owner
         self._state = owner.state
 
     def log(self, level: str, module: str, message: str) -> None:
-        """A line in the model's log and in the unit's own."""
+        """Write a line to the model's log and to the unit's log file."""
         self._agent.host.log(self._agent.unit_name, level, module, message)
 
-    def told(self) -> None:
-        """Wake those who wait for tasks."""
-        self._agent.host.told()
+    def notify_waiters(self) -> None:
+        """Wake the threads that are waiting for tasks."""
+        self._agent.host.notify_waiters()
 
     def interrupt(self, context: hookcontext.Context) -> None:
         """Kill the running script."""
@@ -35,7 +36,7 @@ class Services:
     def set_status(
         self, context: hookcontext.Context, status: records.Status, *, app: bool
     ) -> None:
-        """Record a status at once."""
+        """Record the status of the unit or its application immediately."""
         store = self._state.store
         with store.transaction(quiet=True):
             if app:
@@ -56,7 +57,7 @@ class Services:
                 store.record_status(self._state, unit.name, "workload", status)
 
     def fetch_resource(self, context: hookcontext.Context, name: str) -> str:
-        """The path inside of a resource's file, brought there if it is not."""
+        """Copy a resource's file to the machine if it has changed, and return its path there."""
         declared = context.meta.resources.get(name)
         stored = self._state.resources.get(f"{context.application.name}/{name}")
         if declared is None or stored is None:
@@ -65,7 +66,7 @@ class Services:
                 "not found"
             )
         inside = (
-            f"{hookcontext.AGENTS}/{hookcontext.tag(context.unit_name)}/resources/{name}/"
+            f"{hookcontext.AGENTS_DIR}/{hookcontext.tag(context.unit_name)}/resources/{name}/"
             f"{declared['filename']}"
         )
         target = self._agent.host.path(inside)
@@ -83,7 +84,7 @@ class Services:
     def network(
         self, context: hookcontext.Context, endpoint: str, *, legacy: bool
     ) -> dict[str, Any]:
-        """What `network-get` answers; `legacy` adds the old keys of YAML output."""
+        """Return the output of `network-get`. `legacy` adds the old keys of its YAML output."""
         application = context.state.applications[context.unit.application]
-        space = spaces.bound(application, endpoint)
+        space = spaces.bound_space(application, endpoint)
         return self._agent.host.network_info(space, legacy=legacy)

@@ -1,7 +1,7 @@
-"""How a hook tool is called: its arguments, its output, its exit code.
+"""The framework for hook tools: registration, argument parsing, output and exit codes.
 
-`call` runs one tool of `hooktools` and says what it prints and how it exits, as Juju 3.6's `jujuc`
-does: 0, 1 for a failure, 2 for wrong usage, `ERROR <text>` on stderr.
+`call` runs a tool from `hooktools`. As with `jujuc` in Juju 3.6, the exit code is 0 for success, 1
+for a failure and 2 for invalid arguments, and errors go to stderr as `ERROR <text>`.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ if TYPE_CHECKING:
 FORMATS = ("smart", "json", "yaml")
 
 
-class Usage(errors.JujuError):
-    """Wrong arguments: exit 2."""
+class UsageError(errors.JujuError):
+    """The arguments are invalid. The tool exits with 2."""
 
     def __init__(self, text: str) -> None:
         super().__init__(text, 2)
@@ -31,52 +31,54 @@ class Usage(errors.JujuError):
 
 @dataclasses.dataclass
 class Call:
-    """One call of a tool: its context, parsed arguments, and the way to the caller's files."""
+    """One call of a hook tool: its context, its parsed arguments, and access to the machine."""
 
     context: hookcontext.Context
     tool: str
     flags: dict[str, Any]
     words: list[str]
     read: Callable[[str], bytes]
-    """The content of a file inside the machine; "-" is the caller's stdin."""
+    """Returns the content of a file in the machine, or the caller's stdin for "-"."""
     services: Any
-    """What only the agent can do: `log`, `set_status`, `fetch_resource`, `network`."""
+    """The agent's `services.Services`."""
 
     def flag(self, name: str) -> str:
-        """A flag's text, or ""."""
+        """Return the value of a flag, or ""."""
         return str(self.flags.get(name) or "")
 
     def word(self, index: int, default: str = "") -> str:
-        """A positional argument."""
+        """Return the positional argument at `index`, or `default`."""
         return self.words[index] if index < len(self.words) else default
 
     def relation(self) -> int:
-        """The relation meant by `-r`, or that of the hook."""
+        """Return the relation ID from `-r`, or else that of the running hook."""
         given = self.flag("r") or self.flag("relation")
         if given:
             number = given.rsplit(":", 1)[-1]
             try:
                 relation = self.context.relation(int(number))
             except (ValueError, errors.JujuError):
-                raise Usage(f'invalid value "{given}" for option -r: relation not found') from None
+                raise UsageError(
+                    f'invalid value "{given}" for option -r: relation not found'
+                ) from None
             return relation.id
         hook = self.context.hook
         if hook is None or hook.relation is None:
-            raise Usage("no relation id specified")
+            raise UsageError("no relation id specified")
         return hook.relation
 
 
 @dataclasses.dataclass(frozen=True)
 class Spec:
-    """How a tool is called: its flags with a value, its boolean flags, its default format."""
+    """A registered tool: its function, value flags, boolean flags and default output format."""
 
     run: Callable[[Call], Any]
     values: frozenset[str]
     switches: frozenset[str]
     format: str
     needs_task: bool
-    free: bool
-    """Whether it runs without the store's lock: it takes long, or changes nothing stored."""
+    unlocked: bool
+    """Whether it runs without the store's lock, because it is slow or changes no records."""
 
 
 TOOLS: dict[str, Spec] = {}
@@ -89,14 +91,14 @@ def tool(
     switches: str = "",
     form: str = "",
     needs_task: bool = False,
-    free: bool = False,
+    unlocked: bool = False,
 ) -> Callable[[Callable[[Call], Any]], Callable[[Call], Any]]:
-    """Register a tool. With `form`, it takes `--format` and its result is printed so."""
+    """Register a hook tool. If `form` is set, it accepts `--format`, with `form` as default."""
 
     def register(run: Callable[[Call], Any]) -> Callable[[Call], Any]:
         wanted = {*values.split(), *(("format", "o", "output") if form else ())}
         TOOLS[name] = Spec(
-            run, frozenset(wanted), frozenset(switches.split()), form, needs_task, free
+            run, frozenset(wanted), frozenset(switches.split()), form, needs_task, unlocked
         )
         return run
 
@@ -104,8 +106,8 @@ def tool(
 
 
 @dataclasses.dataclass(frozen=True)
-class Plain:
-    """Output that is printed as it is, whatever the format."""
+class PlainOutput:
+    """Output that is printed unchanged, whatever the format."""
 
     text: str
 
@@ -116,7 +118,7 @@ def call(
     read: Callable[[str], bytes],
     services: Any,
 ) -> tuple[int, str, str]:
-    """Run a tool; returns exit code, stdout, stderr."""
+    """Run a hook tool, and return its exit code, stdout and stderr."""
     spec = TOOLS.get(argv[0])
     if spec is None:
         return 1, "", f"ERROR unknown command {argv[0]}\n"
@@ -126,13 +128,15 @@ def call(
         flags, words = parse(spec, argv[1:])
         form = str(flags.get("format") or spec.format)
         if spec.format and form not in FORMATS:
-            raise Usage(f'invalid value "{form}" for option --format: unknown format "{form}"')
+            raise UsageError(
+                f'invalid value "{form}" for option --format: unknown format "{form}"'
+            )
         if spec.needs_task and (context.task is None or context.task.name == "juju-exec"):
             raise errors.JujuError("not running an action")
         result = _run(spec, Call(context, argv[0], flags, words, read, services))
     except errors.JujuError as error:
         return error.code, "", f"ERROR {error.text}\n"
-    if isinstance(result, Plain):
+    if isinstance(result, PlainOutput):
         return 0, result.text, ""
     return 0, render(form, result) if spec.format else "", ""
 
@@ -143,7 +147,7 @@ def _wants_help(argv: list[str]) -> bool:
 
 
 def _help(name: str, spec: Spec) -> str:
-    """What `--help` prints: charms look for the flags in it that they may use."""
+    """Return the output of `--help`. Some charms search it to find out which flags exist."""
     flags = [f"{_dashed(flag)} (= false)" for flag in spec.switches]
     flags += [f"{_dashed(flag)}  VALUE" for flag in spec.values]
     listed = "".join(f"{flag}\n" for flag in sorted(flags, key=lambda flag: flag.lstrip("-")))
@@ -155,11 +159,11 @@ def _dashed(flag: str) -> str:
     return f"-{flag}" if len(flag) == 1 else f"--{flag}"
 
 
-def _run(spec: Spec, asked: Call) -> Any:
-    """Run a tool with the store held, but never while it waits for the caller's files."""
-    if spec.free:
-        return spec.run(asked)
-    lock, read = asked.context.state.store.lock, asked.read
+def _run(spec: Spec, tool_call: Call) -> Any:
+    """Run a tool with the store locked, except while it waits for a file from the caller."""
+    if spec.unlocked:
+        return spec.run(tool_call)
+    lock, read = tool_call.context.state.store.lock, tool_call.read
 
     def unlocked(name: str) -> bytes:
         lock.release()
@@ -169,11 +173,11 @@ def _run(spec: Spec, asked: Call) -> Any:
             lock.acquire()
 
     with lock:
-        return spec.run(dataclasses.replace(asked, read=unlocked))
+        return spec.run(dataclasses.replace(tool_call, read=unlocked))
 
 
 def parse(spec: Spec, argv: list[str]) -> tuple[dict[str, Any], list[str]]:
-    """Go-style flags anywhere among positional arguments; `--` ends them."""
+    """Split arguments into flags and positional arguments. They can be mixed until `--`."""
     flags: dict[str, Any] = {}
     words: list[str] = []
     rest = list(argv)
@@ -188,25 +192,25 @@ def parse(spec: Spec, argv: list[str]) -> tuple[dict[str, Any], list[str]]:
         name, given, value = word.lstrip("-").partition("=")
         if name in spec.switches:
             if value and value not in charm.TRUE + charm.FALSE:
-                raise Usage(f'invalid boolean value "{value}" for option --{name}')
+                raise UsageError(f'invalid boolean value "{value}" for option --{name}')
             flags[name] = value in charm.TRUE if given else True
         elif name in spec.values:
             if not given and not rest:
-                raise Usage(f"option needs an argument: --{name}")
+                raise UsageError(f"option needs an argument: --{name}")
             value = value if given else rest.pop(0)
             flags[name] = [*flags.get(name, []), value] if name == "file-list" else value
         else:
             dashes = "--" if word.startswith("--") else "-"
-            raise Usage(f"option provided but not defined: {dashes}{name}")
+            raise UsageError(f"option provided but not defined: {dashes}{name}")
     return flags, words
 
 
 def render(form: str, value: Any) -> str:
-    """A result as the tool prints it."""
+    """Format a tool's result as `json`, `yaml` or `smart`."""
     if form == "json":
         return json.dumps(value, separators=(",", ":"), ensure_ascii=False) + "\n"
     if form == "yaml":
-        return formats.yaml_text(formats.ordered(value))
+        return formats.yaml_text(formats.sort_keys(value))
     if value is None or value == "":
         return ""
     if isinstance(value, bool):
@@ -216,8 +220,8 @@ def render(form: str, value: Any) -> str:
     return render("yaml", value) if isinstance(value, dict) else f"{value}\n"
 
 
-def settings(call: Call, words: list[str]) -> dict[str, str]:
-    """`key=value` arguments over the map of `--file`."""
+def parse_settings(call: Call, words: list[str]) -> dict[str, str]:
+    """Return the settings from `--file`, overridden by the `key=value` arguments."""
     values: dict[str, str] = {}
     if call.flag("file"):
         try:
@@ -226,16 +230,17 @@ def settings(call: Call, words: list[str]) -> dict[str, str]:
             raise errors.JujuError(f"cannot parse settings: {error}") from None
         if not isinstance(read, dict):
             raise errors.JujuError("cannot parse settings: not a map")
-        values = {str(k): "" if v is None else text(v) for k, v in read.items()}
+        values = {str(k): "" if v is None else scalar_text(v) for k, v in read.items()}
     for word in words:
         key, given, value = word.partition("=")
         if not given or not key:
-            raise Usage(f'expected "key=value", got "{word}"')
+            raise UsageError(f'expected "key=value", got "{word}"')
         values[key] = value
     return values
 
 
-def text(value: Any) -> str:
+def scalar_text(value: Any) -> str:
+    """Convert a YAML scalar to a string as Juju does, with booleans in lower case."""
     if isinstance(value, bool):
         return str(value).lower()
     return value if isinstance(value, str) else str(value)

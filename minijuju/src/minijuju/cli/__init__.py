@@ -1,0 +1,1 @@
+"""The command line, which imitates that of `juju`."""

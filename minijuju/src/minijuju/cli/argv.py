@@ -1,9 +1,10 @@
-"""Command lines the way Juju reads them.
+"""Parse command lines as Juju does.
 
-Flags and positionals mix freely, ``--x y`` equals ``--x=y``, ``--`` ends the flags. A verb's flags
-are declared in one short string so that a call of the command line imports and builds almost
-nothing: ``"format= num-units,n= config=* force"`` declares ``--format VALUE``, ``--num-units`` or
-``-n VALUE``, a ``--config VALUE`` that may be repeated, and the boolean ``--force``.
+Flags and positional arguments can be mixed, `--x y` equals `--x=y`, and `--` ends the flags.
+
+A command declares its flags in one short string, so that starting the program imports and builds
+almost nothing. For example, `"format= num-units,n= config=* force"` declares `--format VALUE`,
+`--num-units VALUE` with the alias `-n`, a repeatable `--config VALUE`, and the boolean `--force`.
 """
 
 from __future__ import annotations
@@ -15,14 +16,14 @@ _FALSE = {"0", "f", "F", "false", "FALSE", "False"}
 
 
 class UsageError(Exception):
-    """The command line cannot be understood; Juju exits with 2."""
+    """The command line is invalid. Juju exits with 2 in this case."""
 
 
 class Flags:
-    """The flags of one command line.
+    """A parsed command line.
 
     Attributes:
-        positionals: what remains when flags are taken away, in order.
+        positionals: the arguments that are not flags, in order.
     """
 
     def __init__(self) -> None:
@@ -30,32 +31,32 @@ class Flags:
         self.positionals: list[str] = []
 
     def text(self, name: str, default: str = "") -> str:
-        """Value of a flag that takes one, or *default* when it was not given."""
+        """Return the value of a flag, or `default` if it was not given."""
         value = self._values.get(name, default)
         return value if isinstance(value, str) else default
 
     def given(self, name: str) -> bool:
-        """Whether the flag occurred at all."""
+        """Return whether a flag was given."""
         return name in self._values
 
-    def on(self, name: str) -> bool:
-        """Whether a boolean flag is set."""
+    def enabled(self, name: str) -> bool:
+        """Return whether a boolean flag is true."""
         return self._values.get(name) is True
 
     def all(self, name: str) -> list[str]:
-        """Values of a flag that may be repeated, in order."""
+        """Return the values of a repeatable flag, in order."""
         value = self._values.get(name, [])
         return list(value) if isinstance(value, list) else []
 
     def csv(self, name: str) -> list[str]:
-        """Value of a flag that holds a comma-separated list."""
+        """Return the items of a flag whose value is a comma-separated list."""
         return [item.strip() for item in self.text(name).split(",") if item.strip()]
 
     def integer(self, name: str, default: int) -> int:
-        """Value of a flag that takes a whole number.
+        """Return the value of an integer flag.
 
         Raises:
-            UsageError: if it is not one.
+            UsageError: the value is not an integer.
         """
         text = self.text(name)
         if not text:
@@ -66,9 +67,9 @@ class Flags:
             raise UsageError(f'invalid value "{text}" for option --{name}: parse error') from None
 
     def seconds(self, name: str, default: float) -> float:
-        """Value of a flag that takes a Go duration, in seconds."""
+        """Return the value of a Go duration flag in seconds."""
         text = self.text(name)
-        return duration(text) if text else default
+        return parse_duration(text) if text else default
 
     def _store(self, name: str, kind: str, value: str | bool) -> None:
         if kind == "=*":
@@ -79,11 +80,11 @@ class Flags:
             self._values[name] = value
 
 
-def duration(text: str) -> float:
-    """Seconds of a Go duration such as ``90s``, ``1m30s``, ``500ms`` or ``60.0s``.
+def parse_duration(text: str) -> float:
+    """Convert a Go duration such as `90s`, `1m30s`, `500ms` or `60.0s` to seconds.
 
     Raises:
-        UsageError: if *text* is not one.
+        UsageError: `text` is not a duration.
     """
     units = {"h": 3600.0, "m": 60.0, "s": 1.0, "ms": 1e-3, "us": 1e-6, "ns": 1e-9}
     total, rest = 0.0, text
@@ -104,11 +105,11 @@ def duration(text: str) -> float:
     return total
 
 
-def boolean(text: str) -> bool:
-    """The value of a Go boolean.
+def parse_boolean(text: str) -> bool:
+    """Parse a boolean as Go does.
 
     Raises:
-        UsageError: if *text* is not one.
+        UsageError: `text` is not a boolean.
     """
     if text in _TRUE:
         return True
@@ -117,11 +118,11 @@ def boolean(text: str) -> bool:
     raise UsageError(f'strconv.ParseBool: parsing "{text}": invalid syntax')
 
 
-def pairs(items: list[str]) -> dict[str, str]:
-    """Turn ``key=value`` words into a mapping; a later word wins.
+def parse_pairs(items: list[str]) -> dict[str, str]:
+    """Convert `key=value` arguments to a dictionary. For a repeated key, the last value wins.
 
     Raises:
-        UsageError: if a word has no ``=`` or an empty key.
+        UsageError: an argument has no `=`, or an empty key.
     """
     result: dict[str, str] = {}
     for item in items:
@@ -133,17 +134,17 @@ def pairs(items: list[str]) -> dict[str, str]:
 
 
 def parse(spec: str, words: list[str], *, mixed: bool = True) -> Flags:
-    """Read *words* by *spec*.
+    """Parse the arguments of a command.
 
     Args:
-        spec: the flags of the verb, as the module describes them.
-        words: everything after the verb.
-        mixed: whether flags may follow positionals; ``ssh`` and ``scp`` stop at the first one.
+        spec: the command's flags, in the format that the module's docstring describes.
+        words: the arguments after the command's name.
+        mixed: whether flags can follow positional arguments. They cannot for `ssh` and `scp`.
 
     Raises:
-        UsageError: for an unknown flag, a flag without its value, or a boolean with a bad one.
+        UsageError: a flag is unknown, lacks its value, or has an invalid boolean value.
     """
-    known = _declared(f"{spec} {COMMON}")
+    known = _parse_spec(f"{spec} {COMMON}")
     flags = Flags()
     index = 0
     while index < len(words):
@@ -163,7 +164,7 @@ def parse(spec: str, words: list[str], *, mixed: bool = True) -> Flags:
             raise UsageError(f"option provided but not defined: {word.partition('=')[0]}")
         canonical, kind = known[name]
         if not kind:
-            flags._store(canonical, kind, _switch(word, value) if equals else True)
+            flags._store(canonical, kind, _parse_switch(word, value) if equals else True)
             continue
         if not equals:
             if index >= len(words):
@@ -181,8 +182,8 @@ def _leading(text: str, allowed: str) -> str:
     return text[:end]
 
 
-def _declared(spec: str) -> dict[str, tuple[str, str]]:
-    """Map each spelling to its canonical name and its kind: '', '=' or '=*'."""
+def _parse_spec(spec: str) -> dict[str, tuple[str, str]]:
+    """Map each flag and alias in `spec` to its canonical name and its kind: '', '=' or '=*'."""
     known: dict[str, tuple[str, str]] = {}
     for word in spec.split():
         names, equals, star = word.partition("=")
@@ -195,13 +196,13 @@ def _declared(spec: str) -> dict[str, tuple[str, str]]:
 def _split(word: str, known: dict[str, tuple[str, str]]) -> tuple[str, str, str]:
     name, equals, value = word.lstrip("-").partition("=")
     if not word.startswith("--") and name not in known and known.get(name[:1], ("", ""))[1]:
-        return name[:1], "=", word[2:]  # -n3
+        return name[:1], "=", word[2:]  # A short flag with an attached value, such as -n3.
     return name, equals, value
 
 
-def _switch(word: str, value: str) -> bool:
+def _parse_switch(word: str, value: str) -> bool:
     try:
-        return boolean(value)
+        return parse_boolean(value)
     except UsageError:
         name = word.partition("=")[0]
         raise UsageError(f'invalid boolean value "{value}" for {name}: invalid syntax') from None

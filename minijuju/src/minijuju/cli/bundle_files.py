@@ -40,7 +40,7 @@ def _read_documents(path: pathlib.Path) -> list[bundle.Document]:
     except (yaml.YAMLError, TypeError, ValueError, errors.JujuError) as error:
         raise errors.JujuError(f"cannot read bundle {path}: {error}") from None
     if unknown:
-        context.say(f"WARNING ignoring unknown fields in {path}: {', '.join(unknown)}")
+        context.print_stderr(f"WARNING ignoring unknown fields in {path}: {', '.join(unknown)}")
     return documents
 
 

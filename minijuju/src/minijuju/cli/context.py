@@ -1,4 +1,4 @@
-"""What every verb of the command line needs: flags, model, the daemon, places to write."""
+"""Helpers for all commands: arguments, calls to the controller, output, and reading files."""
 
 from __future__ import annotations
 
@@ -12,68 +12,68 @@ from minijuju.model import errors, formats
 
 
 class Context:
-    """One call of the command line.
+    """One invocation of the command line.
 
     Attributes:
-        verb: the subcommand.
-        flags: what was given to it.
+        command: the command's name.
+        flags: the command's parsed arguments.
     """
 
-    def __init__(self, verb: str, flags: argv.Flags) -> None:
-        self.verb = verb
+    def __init__(self, command: str, flags: argv.Flags) -> None:
+        self.command = command
         self.flags = flags
 
     @property
-    def words(self) -> list[str]:
+    def arguments(self) -> list[str]:
         """The positional arguments."""
         return self.flags.positionals
 
     @property
     def model(self) -> str:
-        """The model asked for; "" means the current one."""
+        """The model from `--model` or the environment, or "" for the current model."""
         named = self.flags.text("model")
         return named or os.environ.get("MINIJUJU_MODEL") or os.environ.get("JUJU_MODEL") or ""
 
-    def one(self, what: str) -> str:
-        """The only positional argument; *what* names it in the error."""
-        self.at_least(1, what)
-        self.at_most(1)
-        return self.words[0]
+    def single_argument(self, what: str) -> str:
+        """Return the only positional argument. `what` names the argument in the error message."""
+        self.require_at_least(1, what)
+        self.require_at_most(1)
+        return self.arguments[0]
 
-    def at_least(self, count: int, what: str) -> None:
-        """Refuse fewer than *count* positional arguments."""
-        if len(self.words) < count:
+    def require_at_least(self, count: int, what: str) -> None:
+        """Raise a usage error if there are fewer than `count` positional arguments."""
+        if len(self.arguments) < count:
             raise argv.UsageError(f"no {what} specified")
 
-    def at_most(self, count: int) -> None:
-        """Refuse more than *count* positional arguments."""
-        if len(self.words) > count:
-            rest = ", ".join(f'"{word}"' for word in self.words[count:])
+    def require_at_most(self, count: int) -> None:
+        """Raise a usage error if there are more than `count` positional arguments."""
+        if len(self.arguments) > count:
+            rest = ", ".join(f'"{word}"' for word in self.arguments[count:])
             raise argv.UsageError(f"unrecognized args: [{rest}]")
 
-    def call(self, verb: str, **params: Any) -> Any:
-        """Ask the controller for a verb in this model."""
-        return client.call(verb, {"model": self.model, **params})
+    def call(self, method: str, **params: Any) -> Any:
+        """Call an API method of the controller for the selected model."""
+        return client.call(method, {"model": self.model, **params})
 
-    def plain(self, verb: str, **params: Any) -> Any:
-        """Ask the controller for a verb that belongs to no model."""
-        return client.call(verb, params)
+    def call_without_model(self, method: str, **params: Any) -> Any:
+        """Call an API method of the controller without passing the selected model."""
+        return client.call(method, params)
 
-    def stream(self, verb: str, **params: Any) -> Any:
-        """Ask for a verb that runs a command on this process' standard streams."""
-        return client.call(verb, {"model": self.model, **params}, fds=(0, 1, 2))
+    def call_with_streams(self, method: str, **params: Any) -> Any:
+        """Call an API method that runs a command on this process's stdin, stdout and stderr."""
+        return client.call(method, {"model": self.model, **params}, fds=(0, 1, 2))
 
     def view(self, name: str, **params: Any) -> Any:
-        """Ask for one of the `views`."""
+        """Return the result of one of the controller's `views`."""
         return self.call("view", name=name, **params)
 
-    def emit(self, data: Any, table: str | None = None, default: str = "yaml") -> int:
-        """Print *data* as ``--format`` says, or *table* for ``tabular``.
+    def write_output(self, data: Any, table: str | None = None, default: str = "yaml") -> int:
+        """Write `data` in the format from `--format`, or write `table` for a tabular format.
 
-        It goes to stdout, or to the file of ``--output``.
+        The output goes to stdout, or to the file from `--output`.
 
         Returns:
-            0, so that a verb can end with it.
+            0, so that a command can return it as its exit code.
         """
         form = self.flags.text("format", default)
         if table is not None and form in ("tabular", "plain", "smart"):
@@ -89,26 +89,26 @@ class Context:
         return 0
 
     def confirm(self, warning: str) -> None:
-        """Ask a person before something is destroyed, unless ``--no-prompt`` was given."""
-        if self.flags.on("no-prompt"):
+        """Ask the user to confirm a destructive command, unless `--no-prompt` was given."""
+        if self.flags.enabled("no-prompt"):
             return
-        say(warning)
+        print_stderr(warning)
         print("\nContinue [y/N]? ", end="", file=sys.stderr, flush=True)
         if sys.stdin.readline().strip().lower() not in ("y", "yes"):
-            raise errors.JujuError(f"{self.verb}: aborted")
+            raise errors.JujuError(f"{self.command}: aborted")
 
 
-def say(*lines: str) -> None:
-    """Tell the person something: on stderr, because stdout is for data."""
+def print_stderr(*lines: str) -> None:
+    """Print messages for the user to stderr, because stdout is reserved for data."""
     for line in lines:
         print(line, file=sys.stderr, flush=True)
 
 
 def read_file(path: str) -> str:
-    """Text of a file of the caller (``-`` is stdin).
+    """Return the text of a local file, or of stdin for `-`.
 
     Raises:
-        errors.JujuError: if it cannot be read.
+        errors.JujuError: the file cannot be read.
     """
     if path == "-":
         return sys.stdin.read()
@@ -147,10 +147,10 @@ def yaml_loader() -> Any:
 
 
 def read_yaml(path: str, *, as_text: bool = False) -> dict[str, Any]:
-    """A mapping from a YAML file of the caller; with `as_text` its values as they stand there.
+    """Return the map in a local YAML file. With `as_text`, all scalars stay strings.
 
     Raises:
-        errors.JujuError: if it cannot be read or is no mapping.
+        errors.JujuError: the file cannot be read, or does not contain a map.
     """
     import yaml
 
@@ -166,16 +166,16 @@ def read_yaml(path: str, *, as_text: bool = False) -> dict[str, Any]:
     return {str(key): value for key, value in data.items()}
 
 
-def scalar(value: Any) -> str:
-    """A YAML scalar as a person would have typed it on the command line."""
+def scalar_text(value: Any) -> str:
+    """Return a YAML scalar as it would be typed on the command line."""
     if isinstance(value, bool):
         return "true" if value else "false"
     return "" if value is None else str(value)
 
 
-def settings(items: list[str]) -> dict[str, str]:
-    """Options from ``key=value`` words, where ``key=@file`` reads the file."""
-    values = argv.pairs(items)
+def parse_settings(items: list[str]) -> dict[str, str]:
+    """Parse `key=value` arguments. `key=@FILE` takes the value from a file."""
+    values = argv.parse_pairs(items)
     return {
         key: read_file(value[1:]) if value.startswith("@") else value
         for key, value in values.items()

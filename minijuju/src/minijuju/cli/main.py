@@ -1,6 +1,6 @@
-"""``minijuju VERB ...``: the command line of ``juju`` for a controller on this machine.
+"""minijuju is a Juju controller for this machine, with the command line of `juju`.
 
-State is stored under $MINIJUJU_HOME. The model is taken from ``--model``, $MINIJUJU_MODEL,
+State is stored under $MINIJUJU_HOME. The model is taken from `--model`, $MINIJUJU_MODEL,
 $JUJU_MODEL or the current model, in that order. Data goes to stdout. Errors and progress go to
 stderr. The exit code is 0 for success, 1 for an error, and 2 for an invalid command line.
 """
@@ -17,13 +17,13 @@ _MODEL = "model,m="
 _SHOW = "format= output,o="
 _FORCED = "force no-wait no-prompt"
 
-VERBS: dict[str, tuple[str, str]] = {
+COMMANDS: dict[str, tuple[str, str]] = {
     "actions": ("showing.actions", f"{_MODEL} {_SHOW} schema"),
     "add-cloud": (
-        "models.refused",
+        "models.unsupported",
         "client controller,c= credential= file,f= force target-controller=",
     ),
-    "add-credential": ("models.refused", "client controller,c= file,f= region="),
+    "add-credential": ("models.unsupported", "client controller,c= file,f= region="),
     "add-machine": (
         "applications.add_machine",
         f"{_MODEL} base= constraints=* disks=* n= private-key= public-key= series=",
@@ -45,7 +45,7 @@ VERBS: dict[str, tuple[str, str]] = {
     "chaos": ("models.chaos", f"{_MODEL} from= to= leave-mib= iops="),
     "config": ("applications.config", f"{_MODEL} {_SHOW} file= reset= color no-color"),
     "constraints": ("applications.constraints", f"{_MODEL} {_SHOW}"),
-    "consume": ("models.refused", _MODEL),
+    "consume": ("models.unsupported", _MODEL),
     "controllers": ("models.controllers", f"{_SHOW} refresh managed"),
     "debug-log": (
         "showing.debug_log",
@@ -80,7 +80,7 @@ VERBS: dict[str, tuple[str, str]] = {
     ),
     "model-constraints": ("models.model_constraints", f"{_MODEL} {_SHOW}"),
     "models": ("models.models", f"{_SHOW} controller,c= all uuid user= exact-time"),
-    "offer": ("models.refused", "controller,c="),
+    "offer": ("models.unsupported", "controller,c="),
     "operations": (
         "tasks.operations",
         f"{_MODEL} {_SHOW} utc limit= offset= units= machines= apps= status= actions=",
@@ -108,7 +108,7 @@ VERBS: dict[str, tuple[str, str]] = {
     ),
     "resolved": ("applications.resolved", f"{_MODEL} no-retry all"),
     "resources": ("applications.resources", f"{_MODEL} {_SHOW} details"),
-    "retry-provisioning": ("models.refused", f"{_MODEL} all"),
+    "retry-provisioning": ("models.unsupported", f"{_MODEL} all"),
     "revoke-secret": ("secrets.grant_secret", _MODEL),
     "run": (
         "tasks.run",
@@ -140,17 +140,17 @@ VERBS: dict[str, tuple[str, str]] = {
     ),
     "subnets": ("models.subnets", f"{_MODEL} {_SHOW} space= zone="),
     "storage": ("applications.storage", f"{_MODEL} {_SHOW} filesystem volume"),
-    "suspend-relation": ("models.refused", f"{_MODEL} message="),
+    "suspend-relation": ("models.unsupported", f"{_MODEL} message="),
     "switch": ("models.switch", f"controller,c= {_MODEL}"),
     "trust": ("applications.trust", f"{_MODEL} remove scope="),
     "unexpose": ("applications.expose", f"{_MODEL} endpoints="),
     "up": ("models.up", ""),
-    "update-cloud": ("models.refused", "client controller,c= file,f="),
+    "update-cloud": ("models.unsupported", "client controller,c= file,f="),
     "update-secret": ("secrets.update_secret", f"{_MODEL} file= info= name= auto-prune"),
     "version": ("models.version", f"{_SHOW} all"),
     "whoami": ("models.whoami", f"{_SHOW} controller,c="),
 }
-"""Where each verb is implemented, and its flags."""
+"""For each command, its function in `minijuju.cli.commands` and its flags (see `argv`)."""
 
 ALIASES = {
     "relate": "integrate",
@@ -170,8 +170,8 @@ ALIASES = {
     "resolve": "resolved",
 }
 
-_IN_ORDER = ("ssh", "scp")
-"""Verbs whose flags end at the first positional."""
+_FLAGS_FIRST = ("ssh", "scp")
+"""The commands whose flags end at the first positional argument."""
 
 
 def main(arguments: list[str] | None = None) -> int:
@@ -184,8 +184,8 @@ def main(arguments: list[str] | None = None) -> int:
         return 0
     if words[0] == "--version":
         words = ["version"]
-    verb = ALIASES.get(words[0], words[0])
-    if verb not in VERBS:
+    command = ALIASES.get(words[0], words[0])
+    if command not in COMMANDS:
         print(
             f'ERROR minijuju: "{words[0]}" is not a minijuju command. See "minijuju --help".',
             file=sys.stderr,
@@ -194,7 +194,7 @@ def main(arguments: list[str] | None = None) -> int:
     from minijuju.model import errors
 
     try:
-        return _run(verb, words[1:])
+        return _run(command, words[1:])
     except argv.UsageError as error:
         print(f"ERROR {error}", file=sys.stderr)
         return 2
@@ -206,24 +206,24 @@ def main(arguments: list[str] | None = None) -> int:
     except BrokenPipeError:
         os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
         return 141
-    except (OSError, UnicodeDecodeError) as error:  # a file that was named, or of another user
+    except (OSError, UnicodeDecodeError) as error:  # A missing, binary or unreadable file.
         print(f"ERROR {error}", file=sys.stderr)
         return 1
 
 
-def _run(verb: str, words: list[str]) -> int:
-    place, spec = VERBS[verb]
-    flags = argv.parse(spec, words, mixed=verb not in _IN_ORDER)
-    if flags.on("help"):
-        print(_usage([verb]))
+def _run(command: str, words: list[str]) -> int:
+    place, spec = COMMANDS[command]
+    flags = argv.parse(spec, words, mixed=command not in _FLAGS_FIRST)
+    if flags.enabled("help"):
+        print(_usage([command]))
         return 0
     from minijuju.cli import context
     from minijuju.model import formats
 
     module, _, function = place.partition(".")
-    action = getattr(importlib.import_module(f"minijuju.cli.verbs.{module}"), function)
+    action = getattr(importlib.import_module(f"minijuju.cli.commands.{module}"), function)
     try:
-        code = action(context.Context(verb, flags))
+        code = action(context.Context(command, flags))
         sys.stdout.flush()
         return code
     except formats.FormatError as error:
@@ -231,18 +231,20 @@ def _run(verb: str, words: list[str]) -> int:
 
 
 def _usage(words: list[str]) -> str:
-    verb = ALIASES.get(words[0], words[0]) if words else ""
-    if verb in VERBS:
-        place, spec = VERBS[verb]
+    import inspect  # Imported here, because only --help needs it.
+
+    command = ALIASES.get(words[0], words[0]) if words else ""
+    if command in COMMANDS:
+        place, spec = COMMANDS[command]
         module, _, function = place.partition(".")
-        action = getattr(importlib.import_module(f"minijuju.cli.verbs.{module}"), function)
+        action = getattr(importlib.import_module(f"minijuju.cli.commands.{module}"), function)
         flags = " ".join(
             f"[--{word.partition('=')[0].partition(',')[0]}{' VALUE' if '=' in word else ''}]"
             for word in spec.split()
         )
-        return f"Usage: minijuju {verb} {flags} ...\n\n{(action.__doc__ or '').strip()}"
-    listed = "\n".join(f"  {name}" for name in sorted(VERBS))
-    return f"Usage: minijuju VERB ...\n\n{(__doc__ or '').strip()}\n\nVerbs:\n{listed}"
+        return f"Usage: minijuju {command} {flags} ...\n\n{inspect.getdoc(action)}"
+    listed = "\n".join(f"  {name}" for name in sorted(COMMANDS))
+    return f"Usage: minijuju COMMAND ...\n\n{(__doc__ or '').strip()}\n\nCommands:\n{listed}"
 
 
 if __name__ == "__main__":

@@ -1,0 +1,1 @@
+"""The controller's daemon, its API, and the client that the command line uses."""

@@ -13,7 +13,8 @@ import shutil
 from typing import TYPE_CHECKING
 
 from minijuju.controller import deployment
-from minijuju.model import bundle, charm, errors, records, relations
+from minijuju.model import bundle, charm, errors, records
+from minijuju.model.rules import relations
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -102,7 +103,7 @@ class BundleDeployment:
         if record.subordinate and application.num_units:
             raise errors.JujuError("a subordinate application cannot have num_units")
         before = dict(record.config)
-        options = _options_as_text(relations.meta(self._state, name), application)
+        options = _options_as_text(relations.application_meta(self._state, name), application)
         deployment.set_config(self._state, record, options, [])
         if record.config != before and not is_new:
             self._changes.append(f"set application options for {name}")
@@ -155,7 +156,7 @@ class BundleDeployment:
 
     def _add_relation(self, first: str, second: str) -> None:
         try:
-            ends, _ = relations.match(self._state, first, second)
+            ends, _ = relations.match_endpoints(self._state, first, second)
             if any(r.endpoints == ends and r.life == records.ALIVE for r in self._state.relations):
                 return
             relations.integrate(self._state, first, second)

@@ -1,4 +1,4 @@
-"""How the command line reaches the controller's process, which it starts when nobody answers."""
+"""The client of the controller's daemon. It starts the daemon if it is not running."""
 
 from __future__ import annotations
 
@@ -17,25 +17,33 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 START_SECONDS = 20.0
-"""How long a caller waits for a daemon it has started."""
+"""How long to wait for a newly started daemon to accept connections."""
 
 
 def call(
-    verb: str,
+    method: str,
     params: dict[str, Any],
     fds: Sequence[int] = (),
     directory: pathlib.Path | None = None,
     *,
     start: bool = True,
 ) -> Any:
-    """Ask the daemon for a verb and return its result; raises `errors.JujuError`.
+    """Call an API method of the controller, and return its result.
 
-    `fds`: stdin, stdout and stderr for verbs that run a command. The daemon ends such a command
-    when this process goes away. With `start` False a daemon that is not there is an error.
+    Args:
+        method: the method's name.
+        params: the method's parameters.
+        fds: stdin, stdout and stderr, for a method that runs a command. The daemon terminates that
+            command if this process exits.
+        directory: the controller's home. The default is `paths.home()`.
+        start: whether to start the daemon if it is not running.
+
+    Raises:
+        errors.JujuError: the method failed, or the daemon could not be reached.
     """
     directory = directory or paths.home()
     with contextlib.closing(_connect(directory, start)) as connection:
-        request = json.dumps({"verb": verb, "params": params}).encode() + b"\n"
+        request = json.dumps({"verb": method, "params": params}).encode() + b"\n"
         if fds:
             socket.send_fds(connection, [request[:1]], list(fds))
             connection.sendall(request[1:])
@@ -52,21 +60,21 @@ def call(
 
 def _connect(directory: pathlib.Path, start: bool) -> socket.socket:
     try:
-        return _dial(directory)
+        return _open_socket(directory)
     except PermissionError:
         raise errors.JujuError(
             f"the controller in {directory} belongs to another user: run this as root or with sudo"
         ) from None
     except OSError:
-        pass  # nobody answers
+        pass  # The daemon is not running.
     if not start:
         raise errors.JujuError("no controller is running")
-    return _started(directory)
+    return _start_daemon(directory)
 
 
-def _started(directory: pathlib.Path) -> socket.socket:
-    """A connection to a daemon that is started for it."""
-    # Nearly every call finds one, and a program that polls `juju status` pays for each import.
+def _start_daemon(directory: pathlib.Path) -> socket.socket:
+    """Start the daemon, and return a connection to it."""
+    # Imported here because it is rarely needed, and imports slow down every `juju status`.
     import subprocess
     import threading
 
@@ -81,21 +89,21 @@ def _started(directory: pathlib.Path) -> socket.socket:
             start_new_session=True,
             env={**os.environ, "PYTHONPATH": str(pathlib.Path(__file__).parents[2])},
         )
-    threading.Thread(target=process.wait, daemon=True).start()  # reaped, should we outlive it
+    threading.Thread(target=process.wait, daemon=True).start()  # Reap it if it exits first.
     deadline = time.monotonic() + START_SECONDS
     while time.monotonic() < deadline:
         with contextlib.suppress(OSError):
-            return _dial(directory)
+            return _open_socket(directory)
         if process.returncode not in (None, 0):
             break
         time.sleep(0.02)
     raise errors.JujuError(f"the controller failed to start; see {directory / 'daemon.log'}")
 
 
-def _dial(directory: pathlib.Path) -> socket.socket:
+def _open_socket(directory: pathlib.Path) -> socket.socket:
     connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
-        with paths.address(directory, "socket") as path:
+        with paths.socket_path(directory, "socket") as path:
             connection.connect(path)
     except OSError:
         connection.close()

@@ -1,57 +1,54 @@
-"""The controller's verbs: what the command line asks for.
+"""The controller's API, which the command line calls through the daemon.
 
-The daemon calls `Controller.call(verb, params)` with a verb that is a public method's name (dashes
-allowed) and JSON parameters. A verb records its change and returns; agents act later. Results are
-JSON-ready. What a user did wrong raises `errors.JujuError(text, code)`.
+Each public method is an API method. The daemon passes its name, with dashes or underscores, and
+its JSON parameters to `Controller.call`. Most methods only record a change, and agents act on it
+later. Results can be serialised as JSON. A user's mistake raises `errors.JujuError`.
 
-Every verb takes `model`: a name as jubilant writes it (`m`, `admin/m`, `minijuju:admin/m`), or ""
-for the current model. `view` runs a pure function of the `views` module over the stored records.
+The `model` parameter is a name in any form that jubilant uses (`m`, `admin/m` or
+`minijuju:admin/m`), or "" for the current model.
 """
 
 from __future__ import annotations
 
 from typing import Any
 
-from minijuju.controller import (
-    bundles,
-    deployment,
-    model_verbs,
-    secret_verbs,
-    storage_verbs,
-    task_verbs,
-    views,
-)
-from minijuju.model import bundle, errors, lifecycle, relations, storage
+from minijuju.controller import bundles, deployment, views
+from minijuju.controller.api.models import ModelApi
+from minijuju.controller.api.secrets import SecretApi
+from minijuju.controller.api.storage import StorageApi
+from minijuju.controller.api.tasks import TaskApi
+from minijuju.model import bundle, errors
+from minijuju.model.rules import lifecycle, relations, storage
 
 
 class Controller(
-    model_verbs.ModelVerbs,
-    storage_verbs.StorageVerbs,
-    secret_verbs.SecretVerbs,
-    task_verbs.TaskVerbs,
+    ModelApi,
+    StorageApi,
+    SecretApi,
+    TaskApi,
 ):
-    """All verbs. One instance lives in the daemon of one $MINIJUJU_HOME."""
+    """The whole API. The daemon has one instance. The `api` package has the other methods."""
 
     def start(self) -> None:
-        """Begin to act on what is recorded."""
+        """Start the background threads that run machines and agents."""
         self.manager.start()
 
     def stop(self) -> None:
-        """Stop acting; machines run on."""
+        """Stop the background threads, and close the store. The machines keep running."""
         self.manager.stop()
         self.store.close()
 
-    def call(self, verb: str, params: dict[str, Any]) -> Any:
-        """Run a verb by name."""
-        name = verb.replace("-", "_")
-        method = getattr(self, name, None)
-        if name.startswith("_") or name in ("call", "start", "stop", "state") or method is None:
-            raise errors.JujuError(f'unknown verb "{verb}"', 2)
+    def call(self, method: str, params: dict[str, Any]) -> Any:
+        """Call the API method with this name."""
+        name = method.replace("-", "_")
+        function = getattr(self, name, None)
+        if name.startswith("_") or name in ("call", "start", "stop", "state") or function is None:
+            raise errors.JujuError(f'unknown API method "{method}"', 2)
         if name not in ("ssh", "attach_console"):
             params = {k: v for k, v in params.items() if k not in ("fds", "caller")}
-        return method(**params)
+        return function(**params)
 
-    # -- applications and units
+    # -- Applications, units and relations
 
     def deploy(
         self,
@@ -70,11 +67,14 @@ class Controller(
         trust: bool = False,
         force: bool = False,
     ) -> dict[str, Any]:
-        """Deploy a local charm: an absolute path of a `.charm` file or of a charm directory.
+        """Deploy a local charm. `charm` is the absolute path of a `.charm` file or a directory.
 
-        `config` values are strings as typed (the option's type decides); `resources` maps names to
-        absolute host paths; `storage` maps names to directives. Returns {"application", "charm"
-        (URL), "units": [names], "messages": [lines for stderr]}.
+        `config` holds strings, which are converted to the options' types. `resources` maps names
+        to absolute host paths, and `storage` maps names to directives.
+
+        Returns:
+            A dictionary with `application`, `charm` (the URL), `units` (their names) and
+            `messages` (lines for stderr).
         """
         state = self.state(model)
         if application:
@@ -136,7 +136,7 @@ class Controller(
         force: bool = False,
         force_units: bool = False,
     ) -> dict[str, Any]:
-        """Upload `charm` as a new revision and switch the application to it; returns {"charm"}."""
+        """Switch an application to a new revision of its charm. Return `{"charm": URL}`."""
         state = self.state(model)
         state.application(application)
         uploaded = deployment.upload_charm(state, self.home, charm) if charm else None
@@ -160,11 +160,11 @@ class Controller(
         to: list[str] | None = None,
         attach_storage: list[str] | None = None,
     ) -> list[str]:
-        """Add units; returns their names."""
+        """Add units, and return their names."""
         state = self.state(model)
         with self.store.transaction():
             record = state.application(application)
-            given = storage.detached(state, attach_storage or [])
+            given = storage.find_detached(state, attach_storage or [])
             return deployment.add_units(state, self.home, record, num_units, to or [], given)
 
     def remove_unit(
@@ -179,8 +179,11 @@ class Controller(
     ) -> dict[str, Any]:
         """Remove units.
 
-        Returns {"messages": [stdout lines `will remove unit x/0` ...], "errors": [stderr texts],
-        "code"}. With `num_units`, `units` is one application, whose newest units go.
+        If `num_units` is given, `units` names one application, and its newest units are removed.
+
+        Returns:
+            A dictionary with `messages` (lines for stdout), `errors` (lines for stderr) and `code`
+            (the exit code).
         """
         state = self.state(model)
         messages: list[str] = []
@@ -203,7 +206,7 @@ class Controller(
                     )
                     continue
                 messages.append(f"will remove unit {name}")
-                messages += storage.farewell(state, unit, destroy=destroy_storage)
+                messages += storage.removal_messages(state, unit, destroy=destroy_storage)
                 if not dry_run:
                     lifecycle.destroy_unit(
                         state, unit, force=force, no_wait=no_wait, destroy_storage=destroy_storage
@@ -219,7 +222,7 @@ class Controller(
         destroy_storage: bool = False,
         dry_run: bool = False,
     ) -> dict[str, Any]:
-        """Remove applications; returns the same shape as `remove_unit`."""
+        """Remove applications. The result has the same keys as that of `remove_unit`."""
         state = self.state(model)
         messages: list[str] = []
         failed: list[str] = []
@@ -234,7 +237,7 @@ class Controller(
                 messages.append(f"will remove application {name}")
                 for unit in state.units_of(name):
                     messages.append(f"- will remove unit {unit.name}")
-                    messages += storage.farewell(state, unit, destroy=destroy_storage)
+                    messages += storage.removal_messages(state, unit, destroy=destroy_storage)
                 if not dry_run:
                     lifecycle.destroy_application(
                         state,
@@ -246,7 +249,7 @@ class Controller(
         return {"messages": messages, "errors": failed, "code": 1 if failed else 0}
 
     def integrate(self, model: str, first: str, second: str) -> dict[str, Any]:
-        """Relate `app[:endpoint]` to `app[:endpoint]`; returns {"id", "key"}."""
+        """Relate two `APPLICATION[:ENDPOINT]` arguments. Return the relation's `id` and `key`."""
         state = self.state(model)
         with self.store.transaction():
             relation = relations.integrate(state, first, second)
@@ -255,7 +258,7 @@ class Controller(
     def remove_relation(
         self, model: str, first: str, second: str = "", force: bool = False
     ) -> None:
-        """Remove a relation given by two endpoints, or by id in `first`."""
+        """Remove the relation between two endpoints, or the relation with ID `first`."""
         state = self.state(model)
         with self.store.transaction():
             relation = relations.find(state, first, second)
@@ -268,20 +271,20 @@ class Controller(
         values: dict[str, str] | None = None,
         reset: list[str] | None = None,
     ) -> None:
-        """Set options (strings as typed; `@file` is the command line's work) and reset others."""
+        """Set options from strings, and reset others. The caller must expand `@FILE` values."""
         state = self.state(model)
         with self.store.transaction():
             record = state.application(application)
             deployment.set_config(state, record, values or {}, reset or [])
 
     def trust(self, model: str, application: str, remove: bool = False) -> None:
-        """Give or take the application's access to the cloud credential."""
+        """Grant or remove an application's access to the cloud credential."""
         state = self.state(model)
         with self.store.transaction():
             state.application(application).trust = not remove
 
     def expose(self, model: str, application: str, exposed: bool = True) -> None:
-        """Mark an application exposed or not."""
+        """Set whether the status shows an application as exposed."""
         state = self.state(model)
         with self.store.transaction(quiet=True):
             state.application(application).exposed = exposed
@@ -293,7 +296,7 @@ class Controller(
         no_retry: bool = False,
         everything: bool = False,
     ) -> None:
-        """End a unit's hook error."""
+        """Make units that are in error retry their failed hook, or skip it with `no_retry`."""
         state = self.state(model)
         with self.store.transaction():
             if everything:
@@ -304,7 +307,7 @@ class Controller(
                     raise errors.JujuError(f'unit "{name}" is not in an error state')
                 unit.resolved = "no-retry" if no_retry else "retry"
 
-    # -- resources and storage
+    # -- Resources
 
     def attach_resource(self, model: str, application: str, name: str, path: str) -> None:
         """Upload a host file as a new revision of a resource."""
@@ -313,12 +316,12 @@ class Controller(
             record = state.application(application)
             deployment.add_resource(state, self.home, record, name, path)
 
-    # -- reading
+    # -- Queries
 
     def view(self, model: str, name: str, **params: Any) -> Any:
-        """Call a view of `views.BY_NAME` under the store's lock.
+        """Call a view from `views.BY_NAME` with the store locked.
 
-        `state` is the `store.ModelState`, or the whole `store.Store` for model "*".
+        The view gets the model's `store.ModelState`, or the whole `store.Store` if `model` is "*".
         """
         function = views.BY_NAME.get(name.replace("-", "_"))
         if function is None:
@@ -330,9 +333,9 @@ class Controller(
     def debug_log(
         self, model: str, limit: int = 0, include: list[str] | None = None, level: str = ""
     ) -> list[dict[str, Any]]:
-        """Log records, oldest first: {"entity", "time", "level", "module", "message"}."""
+        """Return log records, oldest first, with entity, time, level, module and message."""
         return self.manager.log(self.state(model)).read(limit, include, level)
 
     def status_history(self, model: str, entity: str, limit: int = 20) -> list[dict[str, Any]]:
-        """Status changes of an entity: {"kind", "since", "status", "message"}, oldest first."""
+        """Return an entity's statuses, oldest first, with kind, since, status and message."""
         return self.store.history(self.state(model), entity, limit)

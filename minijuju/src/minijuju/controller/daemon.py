@@ -1,9 +1,9 @@
-"""The process that holds the controller; `client` asks it.
+"""The daemon process that runs the controller. `client` is its client.
 
-One daemon serves one home (`$MINIJUJU_HOME`, by default `~/.local/share/minijuju`). It listens on
-`<home>/socket`: a request is one line of JSON, `{"verb", "params"}`, with the caller's standard
-streams attached where the verb runs a command; the answer is one line, `{"result"}` or
-`{"error", "code"}`.
+There is one daemon per home directory: $MINIJUJU_HOME, or `~/.local/share/minijuju` by default. It
+listens on `<home>/socket`. A request is one line of JSON with `verb`, the name of an API method,
+and `params`. If the method runs a command, the caller's standard streams are passed with the
+request. The response is one line of JSON with either `result`, or `error` and `code`.
 """
 
 from __future__ import annotations
@@ -27,32 +27,34 @@ if TYPE_CHECKING:
 
 
 class Server:
-    """Answers requests on the home's socket, one thread each."""
+    """Serves requests on the controller's socket, with a thread for each request."""
 
     def __init__(self, directory: pathlib.Path, verbs: controller.Controller) -> None:
-        self._verbs = verbs
+        self._api = verbs
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         (directory / "socket").unlink(missing_ok=True)
-        with paths.address(directory, "socket") as path:
+        with paths.socket_path(directory, "socket") as path:
             self._socket.bind(path)
         self._socket.listen(128)
 
     def serve(self) -> None:
-        """Accept until `close`."""
+        """Accept connections until `close` is called."""
         while True:
             try:
                 connection, _ = self._socket.accept()
             except OSError:
                 return
-            threading.Thread(target=self._answer, args=(connection,), daemon=True).start()
+            threading.Thread(
+                target=self._handle_connection, args=(connection,), daemon=True
+            ).start()
 
     def close(self) -> None:
-        """Stop accepting."""
+        """Stop accepting connections."""
         with contextlib.suppress(OSError):
             self._socket.shutdown(socket.SHUT_RDWR)
         self._socket.close()
 
-    def _answer(self, connection: socket.socket) -> None:
+    def _handle_connection(self, connection: socket.socket) -> None:
         with contextlib.closing(connection):
             first, fds, _, _ = socket.recv_fds(connection, 1, 3)
             try:
@@ -71,7 +73,7 @@ class Server:
     ) -> dict[str, Any]:
         try:
             extra = {"fds": fds, "caller": connection.fileno()} if fds else {}
-            result = self._verbs.call(request["verb"], {**request["params"], **extra})
+            result = self._api.call(request["verb"], {**request["params"], **extra})
         except errors.JujuError as error:
             return {"error": error.text, "code": error.code}
         except Exception as error:
@@ -81,7 +83,7 @@ class Server:
 
 
 def main() -> int:
-    """Hold the controller of one home until told to stop (SIGTERM)."""
+    """Run the controller for the home directory in `sys.argv[1]` until SIGTERM or SIGINT."""
     from minijuju.controller import controller
 
     directory = pathlib.Path(sys.argv[1])

@@ -1,6 +1,6 @@
-"""Deploying and refreshing: charms, applications, units, and the machines they need.
+"""Deploy and refresh applications, and add their units, machines and resources.
 
-All functions change a `store.ModelState` inside a transaction of the caller.
+Except for `upload_charm`, functions that change records must be called in a transaction.
 """
 
 from __future__ import annotations
@@ -12,7 +12,8 @@ import shutil
 import uuid
 from typing import TYPE_CHECKING, Any
 
-from minijuju.model import charm, errors, records, relations, spaces, storage
+from minijuju.model import charm, errors, records
+from minijuju.model.rules import relations, spaces, storage
 
 if TYPE_CHECKING:
     from minijuju.model import store
@@ -21,7 +22,7 @@ DEFAULT_BASE = "ubuntu@24.04"
 
 
 def upload_charm(state: store.ModelState, home: pathlib.Path, path: str) -> records.Charm:
-    """Store a charm as the next local revision of its name (its own transaction)."""
+    """Store a charm as the next local revision of its name. This opens its own transaction."""
     source, digest = pathlib.Path(path), charm_digest(path)
     folder = home / "models" / state.uuid / "charms"
     part = folder / f"part-{uuid.uuid4().hex}"
@@ -58,8 +59,8 @@ def set_config(
     values: dict[str, str],
     reset: list[str],
 ) -> None:
-    """Set options as typed, and put others back to their defaults."""
-    meta = relations.meta(state, application.name)
+    """Set options from strings, and reset the options in `reset` to their defaults."""
+    meta = relations.application_meta(state, application.name)
     for name in [*values, *reset]:
         if name != "trust" and name not in meta.options:
             raise errors.JujuError(f'unknown option "{name}"')
@@ -73,7 +74,7 @@ def set_config(
 
 
 def choose_base(meta: charm.Meta, wanted: str, *, force: bool) -> str:
-    """The base that `juju status` shows; machines are all of one image."""
+    """Return the base to show in `juju status`. All machines actually use the same image."""
     if wanted and wanted not in meta.bases and meta.bases and not force:
         raise errors.JujuError(
             f'base "{wanted}/stable" is not supported, supported bases are: '
@@ -91,15 +92,15 @@ def deploy(
     placement: list[str],
     options: dict[str, Any],
 ) -> dict[str, Any]:
-    """Record a new application with its units."""
+    """Record a new application and its units."""
     meta = charm.load(pathlib.Path(uploaded.directory))
     name = application or meta.name
     check_name(state, name)
     if not options.get("force"):
         version = [int(part) for part in state.behaviour.version.split(".")]
         charm.check_assumes(meta.raw, tuple(version))
-    storage.check(meta, options.get("storage") or {})
-    given = storage.detached(state, options.get("attach_storage") or [])
+    storage.check_directives(meta, options.get("storage") or {})
+    given = storage.find_detached(state, options.get("attach_storage") or [])
     if meta.subordinate and num_units not in (None, 0):
         raise errors.JujuError("cannot use --num-units with subordinate application")
     if meta.subordinate and placement:
@@ -113,7 +114,7 @@ def deploy(
         constraints=options.get("constraints") or {},
         storage=dict(options.get("storage") or {}),
     )
-    record.bindings = bindings(state, meta, options.get("bind") or "")
+    record.bindings = parse_bindings(state, meta, options.get("bind") or "")
     state.applications.add(name, record)
     set_config(state, record, options.get("config") or {}, [])
     for resource, path in (options.get("resources") or {}).items():
@@ -125,7 +126,7 @@ def deploy(
 
 
 def check_name(state: store.ModelState, name: str) -> None:
-    """Refuse an application name that is invalid or taken."""
+    """Raise `errors.JujuError` if an application name is invalid or already in use."""
     if not charm.NAME.fullmatch(name):
         raise errors.JujuError(f'invalid application name "{name}"')
     if name in state.applications:
@@ -134,8 +135,11 @@ def check_name(state: store.ModelState, name: str) -> None:
         )
 
 
-def bindings(state: store.ModelState, meta: charm.Meta, bind: str) -> dict[str, str]:
-    """Endpoint to its space, as `--bind "SPACE ENDPOINT=SPACE..."` says; "" is the default."""
+def parse_bindings(state: store.ModelState, meta: charm.Meta, bind: str) -> dict[str, str]:
+    """Return the space of each endpoint, given `--bind "SPACE ENDPOINT=SPACE..."`.
+
+    The key "" holds the default space.
+    """
     endpoints = ("", *meta.endpoints, *meta.extra_bindings)
     chosen: dict[str, str] = {}
     for word in bind.split():
@@ -157,7 +161,10 @@ def add_units(
     placement: list[str],
     given: list[records.StorageInstance],
 ) -> list[str]:
-    """New units, each on a machine of its own unless `placement` names machines."""
+    """Add units and return their names. Each gets a new machine, unless `placement` names one.
+
+    `given` lists detached storage instances to attach to the new unit.
+    """
     if application.subordinate and count:
         raise errors.JujuError(
             f'application "{application.name}" is a subordinate: cannot add unit to it'
@@ -170,7 +177,7 @@ def add_units(
     for index in range(count):
         where = placement[index] if index < len(placement) else ""
         if where and not where.startswith("zone="):
-            record = _placed(state, where)
+            record = _existing_machine(state, where)
         else:
             siblings = [unit.machine for unit in state.units_of(application.name)]
             record = new_machine(
@@ -184,7 +191,7 @@ def add_units(
     return names
 
 
-def _placed(state: store.ModelState, where: str) -> records.MachineRecord:
+def _existing_machine(state: store.ModelState, where: str) -> records.MachineRecord:
     record = state.machines.get(where)
     if record is None and re.fullmatch(r"[a-z]+:.*|[a-z].*", where):
         raise errors.JujuError(
@@ -244,7 +251,7 @@ def check_resource(
     state: store.ModelState, application: records.Application, name: str, path: str
 ) -> None:
     """Raise `errors.JujuError` unless the file at `path` can be uploaded as this resource."""
-    declared = relations.meta(state, application.name).resources.get(name)
+    declared = relations.application_meta(state, application.name).resources.get(name)
     if declared is None:
         raise errors.JujuError(f'unrecognized resource "{name}"')
     source = pathlib.Path(path)
@@ -264,7 +271,7 @@ def add_resource(
     name: str,
     path: str,
 ) -> None:
-    """Store a file as a resource's next revision; its units run `upgrade-charm`."""
+    """Store a file as the next revision of a resource. Existing units then run `upgrade-charm`."""
     check_resource(state, application, name, path)
     key = f"{application.name}/{name}"
     revision = state.model.next(f"resource:{key}") + 1
@@ -284,7 +291,7 @@ def add_resource(
 
 
 def _extension(name: str) -> str:
-    """From the last dot on, as Go has it: `.gz`, and for `.profile` all of it."""
+    """Return a name from its last dot onwards, as Go does. For `.profile`, that is all of it."""
     return name[name.rindex(".") :] if "." in name else ""
 
 
@@ -295,16 +302,18 @@ def refresh(
     uploaded: records.Charm | None,
     options: dict[str, Any],
 ) -> None:
-    """Switch an application to an uploaded revision, with new settings."""
+    """Switch an application to an uploaded revision, if given, and apply the new settings."""
     if uploaded is not None:
         _check_refresh(state, application, charm.load(pathlib.Path(uploaded.directory)))
         application.charm_url = uploaded.url
         application.charm_modified_version += 1
         application.force_units = bool(options.get("force_units"))
-        known = relations.meta(state, application.name).options
+        known = relations.application_meta(state, application.name).options
         application.config = {k: v for k, v in application.config.items() if k in known}
         relations.add_peers(state, application.name)
-    storage.check(relations.meta(state, application.name), options.get("storage") or {})
+    storage.check_directives(
+        relations.application_meta(state, application.name), options.get("storage") or {}
+    )
     application.storage.update(options.get("storage") or {})
     if options.get("trust"):
         application.trust = True
@@ -316,7 +325,7 @@ def refresh(
 def _check_refresh(
     state: store.ModelState, application: records.Application, meta: charm.Meta
 ) -> None:
-    old = relations.meta(state, application.name)
+    old = relations.application_meta(state, application.name)
     if old.name != meta.name:
         raise errors.JujuError(
             f'cannot refresh "{application.name}": charm name "{meta.name}" does not match '
@@ -343,8 +352,8 @@ def _check_refresh(
                 f'relation "{relation.key}"'
             )
     for instance in state.storage:
-        mine = instance.owner.rsplit("/", 1)[0] == application.name
-        if mine and instance.name not in meta.storage:
+        in_use = instance.owner.rsplit("/", 1)[0] == application.name
+        if in_use and instance.name not in meta.storage:
             raise errors.JujuError(
                 f'cannot upgrade application "{application.name}": in-use storage '
                 f'"{instance.name}" removed'

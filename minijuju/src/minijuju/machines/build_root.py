@@ -1,4 +1,4 @@
-"""Commands in a root directory that is no machine: while an image is built, or a charm packed."""
+"""Run commands in a chroot of the machine image, to build the image or to pack a charm."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from minijuju.machines import image_recipe, package_sources, system
 if TYPE_CHECKING:
     from collections.abc import Generator, Mapping, Sequence
 
-FORGET_MACHINES = """\
+UNMOUNT_MACHINES = """\
 while read -r source point type _; do
     [ "$source $type" = "minijuju overlay" ] || continue
     point=$(printf %b "$(printf %s "$point" | sed 's/\\\\/&0/g')")
     umount --lazy "$point" && umount --lazy "${point%/root}/disk" || true
 done < /proc/self/mounts"""
-"""Drops a mount namespace's copies of machines' disks, which would keep them busy."""
+"""A script that unmounts machine disks in a new mount namespace, which would keep them busy."""
 
 
 def chroot(
@@ -35,18 +35,18 @@ def chroot(
     binds: Mapping[str, str] | None = None,
     cwd: str = "/",
 ) -> list[str]:
-    """The words to put before a command so that it runs inside a root directory.
+    """Return a command prefix that runs a command inside a root directory.
 
-    All mounts live in a namespace of the command's own and its processes die with it.
+    The command gets its own mount namespace, and its child processes are killed when it exits.
 
     Args:
-        root: the directory; with ``lower``, what is written over it.
-        lower: a directory to see through ``root`` and never to be written.
-        work: an empty directory beside ``root``, for overlayfs; only with ``lower``.
-        binds: directories or files of the host by the path they get inside.
-        cwd: working directory inside.
+        root: the root directory. With `lower`, it is the upper layer of an overlay.
+        lower: the read-only lower layer of the overlay.
+        work: an empty work directory for overlayfs, next to `root`. Only used with `lower`.
+        binds: maps paths inside the root to the host's files or directories to mount there.
+        cwd: the working directory inside the root.
     """
-    lines = ["set -e", FORGET_MACHINES]
+    lines = ["set -e", UNMOUNT_MACHINES]
     top = str(root)
     if lower:
         top = f"{root}.view"
@@ -75,14 +75,14 @@ def chroot(
 
 @dataclasses.dataclass(frozen=True)
 class BuildRoot:
-    """A writable copy of an image that reaches the network as the host does."""
+    """A writable overlay on an image, with the host's network access."""
 
     image: pathlib.Path
     directory: pathlib.Path
 
     @property
     def upper(self) -> pathlib.Path:
-        """What was written in it, as a directory of the host."""
+        """The host directory that holds everything written to the overlay."""
         return self.directory / "upper"
 
     def run(
@@ -95,15 +95,15 @@ class BuildRoot:
         timeout: float = 1800,
         **options: Any,
     ) -> subprocess.CompletedProcess[Any]:
-        """Run a command in it, as root, and wait.
+        """Run a command as root in the overlay, and wait for it.
 
         Args:
             argv: the command and its arguments.
-            binds: directories or files of the host by the path they get inside.
-            env: additions to environment().
-            cwd: working directory inside.
-            timeout: seconds.
-            options: for subprocess.run, such as ``check`` or ``capture_output``.
+            binds: maps paths inside the root to the host's files or directories to mount there.
+            env: variables to add to `environment()`.
+            cwd: the working directory inside the root.
+            timeout: the timeout in seconds.
+            options: passed to `subprocess.run`, such as `check` or `capture_output`.
         """
         prefix = chroot(
             self.upper,
@@ -117,7 +117,7 @@ class BuildRoot:
         return subprocess.run([*prefix, *argv], env=inside, timeout=timeout, **options)
 
     def environment(self) -> dict[str, str]:
-        """The environment of commands in it: a plain root's, and how the host gets at PyPI."""
+        """Return a basic environment for root, plus the host's proxy, TLS and PyPI settings."""
         kept = ("PIP_", "UV_", "SSL_", "REQUESTS_", "CURL_", "NO_PROXY", "no_proxy")
         env = {name: value for name, value in os.environ.items() if name.startswith(kept)}
         proxies = ("http_proxy", "https_proxy", "all_proxy")
@@ -140,11 +140,11 @@ class BuildRoot:
 def writable(
     image: pathlib.Path, *, directory: pathlib.Path | None = None
 ) -> Generator[BuildRoot]:
-    """A writable root on top of an image with the host's network, certificates and mirrors.
+    """Yield a writable overlay on an image, with the host's network, CA bundle and mirrors.
 
     Args:
-        image: a root directory from image.ensure().
-        directory: keeps what is written, for another time; by default it is thrown away.
+        image: a root directory from `image.ensure()`.
+        directory: where to keep the written files for later use. By default they are deleted.
     """
     system.require()
     with contextlib.ExitStack() as stack:
@@ -159,9 +159,9 @@ def writable(
         upper = directory / "upper"
         if fresh:
             upper.chmod(0o755)
-            made: dict[str, Any] = json.loads((image.parent / "recipe.json").read_text())
-            made = {name: tuple(v) if isinstance(v, list) else v for name, v in made.items()}
-            package_sources.connect(upper, image_recipe.Recipe(**made))
+            fields: dict[str, Any] = json.loads((image.parent / "recipe.json").read_text())
+            fields = {name: tuple(v) if isinstance(v, list) else v for name, v in fields.items()}
+            package_sources.connect(upper, image_recipe.Recipe(**fields))
             system.write(upper, "etc/hosts", "127.0.0.1 localhost\n")
             bundle = pathlib.Path("/etc/ssl/certs/ca-certificates.crt")
             if bundle.exists():

@@ -1,7 +1,8 @@
-"""One machine at work: bringing it up, noticing when it goes down, and serving its hook tools.
+"""Supervise one machine: create and boot it, notice when it stops, and run its units' agents.
 
-Each machine has a thread that creates and boots it and then waits for its first process to end.
-While the machine is up, the units on it have agents.
+Each machine has a thread that reconciles the machine with its record. The thread then sleeps until
+it is woken or the machine's init process exits. The agents run only while the machine is up and
+its `jujud` service is connected to the tool server.
 """
 
 from __future__ import annotations
@@ -16,9 +17,11 @@ import time
 import traceback
 from typing import TYPE_CHECKING, Any, Protocol
 
-from minijuju.agent import agent, hookcontext, ports, toolserver
-from minijuju.machines import juju_files, network
-from minijuju.model import records, spaces
+from minijuju.agent import agent, hookcontext, protocols, toolserver
+from minijuju.machines import juju_files
+from minijuju.machines.container import network
+from minijuju.model import records
+from minijuju.model.rules import spaces
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -28,13 +31,13 @@ if TYPE_CHECKING:
 
 REBOOT_FLAGS = "/run/juju/reboot-monitor"
 RETRY_SECONDS = 5.0
-"""How long until a machine that failed to come up is tried again, more each time."""
+"""The delay before a failed machine is retried. It is multiplied by the number of failures."""
 READY_SECONDS = 90.0
-"""How long a boot or reboot may take."""
+"""The timeout for a boot or reboot."""
 
 
 class MachineLike(Protocol):
-    """What is needed of `machine.Machine`; tests bring a fake."""
+    """The parts of `machine.Machine` that this module needs, so that tests can pass a fake."""
 
     directory: pathlib.Path
 
@@ -45,7 +48,7 @@ class MachineLike(Protocol):
     @property
     def boot_id(self) -> str | None: ...
     def state(self) -> Any: ...
-    def leader(self) -> int | None: ...
+    def init_pid(self) -> int | None: ...
     def create(self) -> None: ...
     def start(self) -> None: ...
     def reboot(self) -> None: ...
@@ -58,179 +61,188 @@ class MachineLike(Protocol):
 
 
 class Host:
-    """The run-time side of one machine record."""
+    """The supervisor of one machine."""
 
     def __init__(
         self,
         state: store.ModelState,
-        identity: str,
+        machine_id: str,
         make: Callable[[], MachineLike],
         log: logs.Log,
         home: pathlib.Path,
-        told: Callable[[], None],
+        notify_waiters: Callable[[], None],
     ) -> None:
-        self.state, self.id, self.home, self.told = state, identity, home, told
+        self.state, self.id, self.home, self.notify_waiters = (
+            state,
+            machine_id,
+            home,
+            notify_waiters,
+        )
         self.lock = threading.Lock()
         self.available = False
-        self.looked = False
-        """Whether the machine has been seen since the controller began."""
+        self.reconciled = False
+        """Whether the machine has been reconciled at least once since the controller started."""
         self.agents: dict[str, agent.Agent] = {}
-        self.gone = False
-        self._make, self._log = make, log
+        self.removed = False
+        self._make_machine, self._log = make, log
         self._machine: MachineLike | None = None
         self._wake_read, self._wake_write = os.pipe()
         os.set_blocking(self._wake_read, False)
-        self._ending = False
+        self._stopping = False
         self._rebooting = False
         self._paused = False
         self._up = False
-        self._anchors = self._anchoring = self._anchored = 0
+        self._jujud_connected = self._jujud_connects = self._jujud_connects_seen = 0
         self._boot: str | None = None
         self._tools: toolserver.ToolServer | None = None
-        self._thread = threading.Thread(target=self._run, name=f"machine-{identity}", daemon=True)
+        self._thread = threading.Thread(
+            target=self._run, name=f"machine-{machine_id}", daemon=True
+        )
 
-    # -- life
+    # -- The supervising thread
 
-    def begin(self) -> None:
+    def start(self) -> None:
         """Start the machine's thread."""
         self._thread.start()
 
-    def poke(self) -> None:
-        """Have the thread look at its record and its machine."""
+    def wake(self) -> None:
+        """Wake the thread, so that it reconciles the machine with its record."""
         with contextlib.suppress(OSError):
             os.write(self._wake_write, b"x")
 
-    def end(self) -> None:
-        """Stop agents and thread; the machine itself runs on."""
-        self._ending = True
-        self.poke()
-        self._take_down()
+    def stop(self) -> None:
+        """Stop the agents and the thread. The machine keeps running."""
+        self._stopping = True
+        self.wake()
+        self._stop_services()
 
     def join(self, timeout: float) -> None:
-        """Wait for the thread's end."""
+        """Wait for the thread to exit."""
         self._thread.join(timeout)
 
     @property
     def machine(self) -> MachineLike:
-        """The machine; raises `ports.Gone` before it exists."""
+        """The machine. Raises `protocols.AgentStopped` if it does not exist yet."""
         if self._machine is None:
-            raise ports.Gone(self.id)
+            raise protocols.AgentStopped(self.id)
         return self._machine
 
     @property
     def reachable(self) -> bool:
-        """Whether one can get in: it is up and not paused, whatever its agents do."""
-        return self._up and not self._stopped() and self.machine.state().value == "running"
+        """Whether commands can run in the machine: it is up and not paused. Agents may be down."""
+        return self._up and not self._is_stopped() and self.machine.state().value == "running"
 
     @property
     def record(self) -> records.MachineRecord | None:
-        """The machine's record, None when it is gone."""
+        """The machine's record, or None if it was removed."""
         return self.state.machines.get(self.id)
 
     def _run(self) -> None:
         failures = 0
         try:
-            while not self._ending:
+            while not self._stopping:
                 try:
-                    self._look()
-                    self.looked, failures = True, 0
-                    self.told()
-                except ports.Gone:
+                    self._reconcile()
+                    self.reconciled, failures = True, 0
+                    self.notify_waiters()
+                except protocols.AgentStopped:
                     pass
                 except Exception as error:
                     traceback.print_exc()
                     failures += 1
-                    self._complain(error, RETRY_SECONDS * failures)
-                if self.gone:
+                    self._report_error(error, RETRY_SECONDS * failures)
+                if self.removed:
                     return
                 self._wait()
         finally:
-            self._take_down()
+            self._stop_services()
 
-    def _complain(self, error: Exception, pause: float) -> None:
-        """Show what went wrong with the machine, and look again after `pause` seconds."""
+    def _report_error(self, error: Exception, pause: float) -> None:
+        """Show a provisioning error in the machine's status, and retry after `pause` seconds."""
         record = self.record
         if record and record.status.current != "running":
             self._machine = None
-            self._status("provisioning error", str(error), agent="down")
-        timer = threading.Timer(pause, self.poke)
+            self._set_status("provisioning error", str(error), agent="down")
+        timer = threading.Timer(pause, self.wake)
         timer.daemon = True
         timer.start()
 
-    def _bring_into_being(self) -> None:
+    def _provision(self) -> None:
         record = self.record
         if record is None:
-            raise ports.Gone(self.id)
+            raise protocols.AgentStopped(self.id)
         fresh = record.status.current != "running"
         if fresh:
-            self._status("allocating", "starting")
-        self._machine = self._make()
+            self._set_status("allocating", "starting")
+        self._machine = self._make_machine()
         if fresh:
             self._machine.create()
             juju_files.install(self.machine.root, self.id, self.state.behaviour.version)
-        if record.wanted == "running" and self._stopped():
+        if record.wanted == "running" and self._is_stopped():
             self._machine.start()
-        self._status("running", "Container started")
+        self._set_status("running", "Container started")
 
-    def _stopped(self) -> bool:
+    def _is_stopped(self) -> bool:
         return self.machine.state().value == "stopped"
 
-    def _look(self) -> None:
-        """Compare the machine with what was known of it, and act on the difference."""
-        if self._dispose_if_dead():
+    def _reconcile(self) -> None:
+        """Compare the machine with its last known state, and act on the difference."""
+        if self._destroy_if_dead():
             return
         if self._machine is None:
-            self._bring_into_being()
+            self._provision()
         state = self.machine.state().value
         boot = self.machine.boot_id if state == "running" else None
         if self._up and (state == "stopped" or (state == "running" and boot != self._boot)):
-            self._take_down()
+            self._stop_services()
         if state == "running" and not self._up:
-            state = self._come_up_when_ready()
+            state = self._wait_for_boot()
         if state == "stopped":
-            self._went_down()
+            self._on_stopped()
         self._paused = state == "paused"
         if self._up:
-            self._check_anchor()
-            self.available = state == "running" and not self._rebooting and self._anchors > 0
+            self._check_jujud()
+            self.available = (
+                state == "running" and not self._rebooting and self._jujud_connected > 0
+            )
             if self.available:
                 self._prepare_storage()
-                self._tend_agents()
+                self._reconcile_agents()
 
     def _wait(self) -> None:
         with contextlib.ExitStack() as stack:
             selector = stack.enter_context(selectors.DefaultSelector())
             selector.register(self._wake_read, selectors.EVENT_READ)
-            leader = self._machine.leader() if self._up and self._machine else None
-            if leader is not None:
+            pid = self._machine.init_pid() if self._up and self._machine else None
+            if pid is not None:
                 with contextlib.suppress(ProcessLookupError):
-                    handle = os.pidfd_open(leader)
+                    handle = os.pidfd_open(pid)
                     stack.callback(os.close, handle)
                     selector.register(handle, selectors.EVENT_READ)
             selector.select()
         with contextlib.suppress(BlockingIOError):
             while os.read(self._wake_read, 4096):
                 pass
-        if leader is not None and not os.path.exists(f"/proc/{leader}"):
-            time.sleep(0.1)  # a reboot keeps the machine's control group; a stop empties it
+        if pid is not None and not os.path.exists(f"/proc/{pid}"):
+            time.sleep(0.1)  # Wait to see if the control group empties (a stop) or not (a reboot).
 
-    def _come_up_when_ready(self) -> str:
+    def _wait_for_boot(self) -> str:
         deadline = time.monotonic() + READY_SECONDS
-        while not self._stopped():
-            if os.path.exists(f"/proc/{self.machine.leader()}/root/run/minijuju-ready"):
-                self._come_up()
+        while not self._is_stopped():
+            if os.path.exists(f"/proc/{self.machine.init_pid()}/root/run/minijuju-ready"):
+                self._on_booted()
                 return "running"
             if time.monotonic() > deadline:
                 raise TimeoutError(f"machine {self.id} is not ready after {READY_SECONDS:g} s")
             time.sleep(0.02)
         return "stopped"
 
-    def _come_up(self) -> None:
+    def _on_booted(self) -> None:
         machine = self.machine
         self._boot = machine.boot_id
         self._rebooting = False
         juju_files.install(self.machine.root, self.id, self.state.behaviour.version)
-        self._anchored = self._anchoring
+        self._jujud_connects_seen = self._jujud_connects
         self._tools = toolserver.ToolServer(machine.run_dir, self)
         self._tools.start()
         self._up = True
@@ -239,33 +251,35 @@ class Host:
             if record:
                 record.wanted, record.mac = "running", self._mac()
 
-    def anchored(self, change: int) -> None:
-        """The machine's own service has come (1) or gone (-1)."""
+    def jujud_connection_changed(self, change: int) -> None:
+        """Record that the machine's `jujud` has connected (1) or disconnected (-1)."""
         with self.state.store.lock:
-            self._anchors += change
-            self._anchoring += change > 0
-        self.poke()
+            self._jujud_connected += change
+            self._jujud_connects += change > 0
+        self.wake()
 
-    def _check_anchor(self) -> None:
-        """Agents live as long as one connection of the machine's service."""
-        if self.agents and (not self._anchors or self._anchored != self._anchoring):
+    def _check_jujud(self) -> None:
+        """Stop the agents if `jujud` has disconnected or reconnected, and update the status."""
+        if self.agents and (
+            not self._jujud_connected or self._jujud_connects_seen != self._jujud_connects
+        ):
             self.available = False
             self._stop_agents()
-        self._anchored = self._anchoring
-        speaking = self._anchors and not self._paused
-        known = "started" if speaking else "down" if self._anchoring else ""
-        self._status("running", "Container started", agent=known)
+        self._jujud_connects_seen = self._jujud_connects
+        speaking = self._jujud_connected and not self._paused
+        known = "started" if speaking else "down" if self._jujud_connects else ""
+        self._set_status("running", "Container started", agent=known)
 
-    def _went_down(self) -> None:
+    def _on_stopped(self) -> None:
         record = self.record
         if record and record.agent.current == "started":
-            self._status("stopped", "", agent="down")
+            self._set_status("stopped", "", agent="down")
             with self.state.store.transaction():
                 if self.record:
                     self.record.wanted = "stopped"
 
-    def _take_down(self) -> None:
-        """Agents and tools end with the machine (or with the controller)."""
+    def _stop_services(self) -> None:
+        """Stop the agents and the tool server, because the machine or the controller stops."""
         self.available = self._up = False
         if self._tools:
             self._tools.stop()
@@ -273,30 +287,30 @@ class Host:
         self._stop_agents()
 
     def _stop_agents(self) -> None:
-        for one in list(self.agents.values()):
-            one.stop()
-        for one in list(self.agents.values()):
-            if one is not threading.current_thread() and one.is_alive():
-                one.join(5)
+        for unit_agent in list(self.agents.values()):
+            unit_agent.stop()
+        for unit_agent in list(self.agents.values()):
+            if unit_agent is not threading.current_thread() and unit_agent.is_alive():
+                unit_agent.join(5)
         self.agents.clear()
 
-    def _dispose_if_dead(self) -> bool:
+    def _destroy_if_dead(self) -> bool:
         record = self.record
         if record is not None and record.life != records.DEAD:
             return False
-        self._take_down()
+        self._stop_services()
         machine = self._machine
         if machine is None and record is not None and record.status.current != "pending":
-            machine = self._make()
+            machine = self._make_machine()
         if machine is not None:
             machine.destroy()
         with self.state.store.transaction():
             self.state.machines.remove(self.id)
-        self.gone = True
-        self.told()
+        self.removed = True
+        self.notify_waiters()
         return True
 
-    def _status(self, current: str, message: str, agent: str = "") -> None:
+    def _set_status(self, current: str, message: str, agent: str = "") -> None:
         store = self.state.store
         with store.transaction():
             record = self.record
@@ -309,26 +323,28 @@ class Host:
                 record.agent = records.Status(agent)
                 store.record_status(self.state, self.id, "juju-machine", record.agent)
 
-    # -- what is on it
+    # -- Agents and storage
 
-    def _tend_agents(self) -> None:
+    def _reconcile_agents(self) -> None:
         with self.state.store.lock:
             wanted = {unit.name for unit in self.state.units_on(self.id)}
         for name in wanted:
-            one = self.agents.get(name)
-            if one is None or not one.is_alive():
+            unit_agent = self.agents.get(name)
+            if unit_agent is None or not unit_agent.is_alive():
                 self.agents[name] = agent.Agent(self.state, name, self, self.home)
                 self.agents[name].start()
         for name in set(self.agents) - wanted:
-            gone = self.agents.pop(name)
-            gone.stop()
-            gone.join(5)
-        juju_files.recall(self.machine.root, {hookcontext.tag(name) for name in wanted})
+            removed = self.agents.pop(name)
+            removed.stop()
+            removed.join(5)
+        juju_files.remove_other_units(
+            self.machine.root, {hookcontext.tag(name) for name in wanted}
+        )
 
     def wake_agents(self) -> None:
-        """Something in the model has changed."""
-        for one in list(self.agents.values()):
-            one.wakeup.set()
+        """Wake all agents, because the model has changed."""
+        for unit_agent in list(self.agents.values()):
+            unit_agent.wakeup.set()
 
     def _prepare_storage(self) -> None:
         with self.state.store.lock:
@@ -349,43 +365,43 @@ class Host:
                 if current and current.attachment == "attaching":
                     current.attachment, current.since = "attached", time.time()
 
-    def detach_storage(self, identity: str) -> None:
-        """Take a detachable instance's directory away from the machine."""
-        instance = self.state.storage.get(identity)
+    def detach_storage(self, storage_id: str) -> None:
+        """Unmount a detachable storage instance from the machine."""
+        instance = self.state.storage.get(storage_id)
         if instance and instance.directory:
             self.machine.detach(instance.location, force=True)
 
     def agent_for(self, unit: str) -> agent.Agent | None:
-        """The agent of a unit on this machine."""
+        """Return the agent of a unit on this machine, or None."""
         return self.agents.get(unit)
 
-    def context_of(self, identity: str) -> tuple[hookcontext.Context, Any] | None:
-        """The context of a running script, by its id, with what its tools need."""
-        for one in list(self.agents.values()):
-            context = one.context
-            if context is not None and context.id == identity:
-                return context, one.services
+    def context_of(self, context_id: str) -> tuple[hookcontext.Context, Any] | None:
+        """Return the running hook context with this ID and its agent's services, or None."""
+        for unit_agent in list(self.agents.values()):
+            context = unit_agent.context
+            if context is not None and context.id == context_id:
+                return context, unit_agent.services
         return None
 
-    # -- for agents
+    # -- Called by agents
 
-    def lost(self) -> bool:
-        """Whether the machine is not the one that was up a moment ago."""
-        if not self._up or self._stopped():
+    def went_down(self) -> bool:
+        """Return whether the machine has stopped or rebooted since the agents started."""
+        if not self._up or self._is_stopped():
             return True
         return self.machine.state().value == "running" and self.machine.boot_id != self._boot
 
     def path(self, inside: str) -> pathlib.Path:
-        """A machine's file as the host sees it."""
+        """Return the host path of a file in the machine."""
         return self.machine.root / inside.lstrip("/")
 
     def charm_dir(self, unit: str) -> pathlib.Path:
-        """A unit's charm directory as the host sees it."""
-        return self.path(f"{hookcontext.AGENTS}/{hookcontext.tag(unit)}/charm")
+        """Return the host path of a unit's charm directory."""
+        return self.path(f"{hookcontext.AGENTS_DIR}/{hookcontext.tag(unit)}/charm")
 
     def prepare_unit(self, unit: records.Unit) -> bool:
-        """Directories and tools of a unit; returns whether the machine has rebooted."""
-        juju_files.make_unit(self.machine.root, unit.name, self.state.uuid)
+        """Create a unit's directories and tools, and return whether the machine has rebooted."""
+        juju_files.create_unit(self.machine.root, unit.name, self.state.uuid)
         flag = f"{REBOOT_FLAGS}/{hookcontext.tag(unit.name)}"
         answer = self.machine.run(
             ["sh", "-c", f'test -e "$0" && exit 9; mkdir -p {REBOOT_FLAGS} && touch "$0"', flag],
@@ -396,21 +412,21 @@ class Host:
     def popen(
         self, argv: list[str], *, env: Mapping[str, str], cwd: str
     ) -> subprocess.Popen[bytes]:
-        """Start a script with its output in pipes, in a session of its own.
+        """Start a script in a new session, with pipes for its output.
 
-        Linux shares processors out by sessions (autogroup). In the controller's, the hooks of all
-        machines together would get what one service of one machine gets.
+        Linux divides CPU time between sessions (autogroup). If hooks ran in the controller's
+        session, all machines' hooks together would get the share of a single service.
         """
         pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
         try:
             return self.machine.popen(argv, env=env, cwd=cwd, start_new_session=True, **pipes)
         except Exception as error:
-            if self._stopped():
-                raise ports.Gone(self.id) from error
+            if self._is_stopped():
+                raise protocols.AgentStopped(self.id) from error
             raise
 
     def reboot(self) -> None:
-        """Reboot the machine; its thread notices and takes the agents down and up."""
+        """Start a reboot. The machine's thread notices it, and restarts the agents."""
         self._rebooting, self.available = True, False
         threading.Thread(target=self._reboot, daemon=True).start()
 
@@ -419,10 +435,10 @@ class Host:
             self.machine.reboot()
         finally:
             self._rebooting = False
-            self.poke()
+            self.wake()
 
     def log(self, unit: str, level: str, module: str, message: str) -> None:
-        """A line in the model's log and the unit's own."""
+        """Write a line to the model's log and to the unit's log file."""
         config = str(self.state.model.config.get("logging-config", "<root>=INFO"))
         entity = hookcontext.tag(unit) if "/" in unit else unit
         line = self._log.write(entity, level, module, message, config)
@@ -434,8 +450,8 @@ class Host:
                     file.write(line)
 
     def address(self, unit: records.Unit, endpoint: str) -> str:
-        """Where an endpoint of a unit is reached."""
-        space = spaces.bound(self.state.applications[unit.application], endpoint)
+        """Return a unit's address in the space that an endpoint is bound to."""
+        space = spaces.bound_space(self.state.applications[unit.application], endpoint)
         record = self.state.machines[unit.machine]
         if space == spaces.ALPHA and not self.state.model.spaces:
             return record.address
@@ -444,16 +460,14 @@ class Host:
         return found[0][0] if found else record.address
 
     def network_info(self, space: str, *, legacy: bool) -> dict[str, Any]:
-        """`network-get`'s answer for an endpoint in this space."""
+        """Return the output of `network-get` for an endpoint in this space."""
         machine: Any = self.machine
         addresses = spaces.addresses(self.state.model, machine, space)
         return spaces.network_info(addresses, network.INTERFACE, self._mac(), legacy=legacy)
 
     def _mac(self) -> str:
-        leader = self.machine.leader()
+        pid = self.machine.init_pid()
         with contextlib.suppress(OSError):
-            listing = pathlib.Path(
-                f"/proc/{leader}/root/sys/class/net/{network.INTERFACE}/address"
-            )
+            listing = pathlib.Path(f"/proc/{pid}/root/sys/class/net/{network.INTERFACE}/address")
             return listing.read_text().strip()
         return ""

@@ -1,10 +1,10 @@
-"""The machine image: a root directory that all machines share, built once and cached.
+"""The machine image: a root directory that all machines share. It is built once and cached.
 
-It is a debootstrap of the host's own distribution with systemd in it, and with a local apt
-repository, so that machines without any outside network can install packages.
+The image is a debootstrap of the host's distribution with systemd. It includes a local apt
+repository, so that machines can install packages without an external network.
 
-From the shell: ``python -m minijuju.machines.image ensure | path | run [--bind HOST:INSIDE] --
-COMMAND``.
+From a shell, run `python -m minijuju.machines.image` with `ensure`, `path`, or `run [--bind
+HOST:INSIDE] -- COMMAND`.
 """
 
 from __future__ import annotations
@@ -28,33 +28,33 @@ SELECTION = "image.json"
 
 
 def ensure(
-    of: image_recipe.Recipe | None = None, *, progress: image_builder.Progress | None = None
+    recipe: image_recipe.Recipe | None = None, *, progress: image_builder.Progress | None = None
 ) -> pathlib.Path:
-    """Check that this host can run machines, build the image if need be, return its root.
+    """Check that this host can run machines, build the image if necessary, and return its root.
 
     Args:
-        of: what to build; by default image_recipe.read().
-        progress: called with a short sentence as each step begins.
+        recipe: the image to build. The default is `image_recipe.read()`.
+        progress: called with a short message at the start of each step.
 
     Raises:
         system.Unsupported: this host cannot run machines.
-        system.CommandError: a step failed; the message names the log.
+        system.Error: a step failed. The message names the log file.
     """
-    of = of or image_recipe.read()
-    root = image_recipe.path(of)
+    recipe = recipe or image_recipe.read()
+    root = image_recipe.path(recipe)
     system.require()
     if root.is_dir():
         return root
-    say = progress or (lambda _: None)
+    report = progress or (lambda _: None)
     lock = root.parent.with_suffix(".lock")
     with contextlib.ExitStack() as stack:
         try:
             stack.enter_context(system.locked(lock, blocking=False))
         except BlockingIOError:
-            say("Waiting for another process that builds the same machine image")
+            report("Waiting for another process that is building the same machine image")
             stack.enter_context(system.locked(lock))
         if not root.is_dir():
-            image_builder.build(of, root.parent, say)
+            image_builder.build(recipe, root.parent, report)
     return root
 
 
@@ -94,20 +94,20 @@ def main(arguments: Sequence[str] | None = None) -> int:
         prog="python -m minijuju.machines.image", description="machine images"
     )
     verbs = parser.add_subparsers(dest="verb", required=True)
-    verbs.add_parser("ensure", help="build the image if need be and print its directory")
-    verbs.add_parser("path", help="print the directory the image has or will have")
-    runner = verbs.add_parser("run", help="run a command in a throw-away copy of the image")
+    verbs.add_parser("ensure", help="build the image if necessary, and print its directory")
+    verbs.add_parser("path", help="print the image's directory without building it")
+    runner = verbs.add_parser("run", help="run a command in a temporary copy of the image")
     runner.add_argument("--bind", action="append", default=[], metavar="HOST:INSIDE")
-    runner.add_argument("--cwd", default="/root", help="working directory inside")
-    runner.add_argument("--keep", type=pathlib.Path, help="directory that keeps what is written")
+    runner.add_argument("--cwd", default="/root", help="working directory in the image")
+    runner.add_argument("--keep", type=pathlib.Path, help="keep written files in this directory")
     runner.add_argument("command", nargs="+")
     options = parser.parse_args(arguments)
     try:
-        if options.verb == "path":
+        if options.command == "path":
             print(image_recipe.path(image_recipe.read()))
             return 0
         root = ensure(progress=lambda text: print(text, file=sys.stderr, flush=True))
-        if options.verb == "ensure":
+        if options.command == "ensure":
             print(root)
             return 0
         binds: dict[str, str | os.PathLike[str]] = {}

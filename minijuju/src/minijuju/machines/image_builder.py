@@ -1,7 +1,7 @@
-"""The steps that turn an empty directory into a machine image.
+"""Build a machine image.
 
-On a Debian host the image says in ``/etc/os-release`` that it is Ubuntu 24.04, because Juju's
-charms look there; ``/usr/lib/os-release`` and ``/etc/debian_version`` stay Debian's.
+On a Debian host, the image's `/etc/os-release` claims to be Ubuntu 24.04, because charms check
+that file. `/usr/lib/os-release` and `/etc/debian_version` still say Debian.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Generator
 
 REPOSITORY = "/usr/share/minijuju/repository"
-"""Where the local apt repository is inside a machine."""
+"""The path of the local apt repository in a machine."""
 Progress = Callable[[str], None]
 _BASE_PACKAGES = (
     "ca-certificates",
@@ -96,7 +96,7 @@ _PHASES = (
     ("I: Extracting ", "unpacking the core packages"),
     ("I: Retrieving ", "downloading packages"),
 )
-"""What debootstrap says as a phase begins, the last phase first, and what it means."""
+"""The debootstrap output that starts each phase, and our progress message. Last phase first."""
 _NETWORK_UNIT = """\
 [Unit]
 Description=Addresses of this machine
@@ -130,42 +130,47 @@ WantedBy=basic.target
 """
 
 
-def build(of: image_recipe.Recipe, target: pathlib.Path, say: Progress) -> None:
-    """Build an image, complete or not at all.
+def build(recipe: image_recipe.Recipe, target: pathlib.Path, progress: Progress) -> None:
+    """Build an image. If a step fails, no partial image is left.
 
     Args:
-        of: what is to be in it.
-        target: the directory that will hold its root.
-        say: is told what goes on.
+        recipe: the contents of the image.
+        target: the directory that will contain the image's root.
+        progress: called with each progress message.
 
     Raises:
-        system.Error: a step failed; the message names the log.
+        system.Error: a step failed. The message names the log file.
     """
     part = target.with_suffix(".part")
     log = target.with_suffix(".log")
     shutil.rmtree(part, ignore_errors=True)
     part.mkdir(parents=True)
     log.unlink(missing_ok=True)
-    builder = _Builder(of, part / "root", log, say)
+    builder = _Builder(recipe, part / "root", log, progress)
     begun = time.monotonic()
-    # Whoever asks may keep what they make to themselves: in a machine, others read /etc.
+    # The caller's umask may be strict, but all users in a machine must be able to read /etc.
     before = os.umask(0o022)
     try:
-        say(f"Building the machine image ({of.distribution} {of.suite}); this takes a few minutes")
+        progress(
+            f"Building the machine image ({recipe.distribution} {recipe.suite}); this takes a few "
+            "minutes"
+        )
         builder.bootstrap()
-        if of.packages:
-            say(f"Installing {' '.join(of.packages)} in the image")
+        if recipe.packages:
+            progress(f"Installing {' '.join(recipe.packages)} in the image")
         builder.install()
-        if of.repository:
-            say(f"Downloading packages for the image's repository: {' '.join(of.repository)}")
+        if recipe.repository:
+            progress(
+                f"Downloading packages for the image's repository: {' '.join(recipe.repository)}"
+            )
         builder.fill_repository()
         builder.configure()
-        (part / "recipe.json").write_text(json.dumps(dataclasses.asdict(of), indent=2) + "\n")
+        (part / "recipe.json").write_text(json.dumps(dataclasses.asdict(recipe), indent=2) + "\n")
         part.rename(target)
     except (system.CommandError, subprocess.SubprocessError, OSError) as error:
         inner = part / "root/debootstrap/debootstrap.log"
         details = inner.read_bytes() if inner.exists() else b""
-        shutil.rmtree(part, ignore_errors=True)  # which makes room for the log, too
+        shutil.rmtree(part, ignore_errors=True)  # This also frees space for the log.
         with log.open("ab") as file:
             file.write(details)
         raise system.Error(
@@ -174,22 +179,22 @@ def build(of: image_recipe.Recipe, target: pathlib.Path, say: Progress) -> None:
     finally:
         os.umask(before)
         shutil.rmtree(part, ignore_errors=True)
-    say(f"The machine image is ready after {time.monotonic() - begun:.0f} s")
+    progress(f"Built the machine image in {time.monotonic() - begun:.0f} s")
 
 
 @contextlib.contextmanager
-def _narrated(log: pathlib.Path, say: Progress) -> Generator[None]:
-    """Say what debootstrap is at while it fills a log."""
+def _report_phases(log: pathlib.Path, progress: Progress) -> Generator[None]:
+    """Watch debootstrap's log, and report each new phase through `progress`."""
     ended = threading.Event()
 
     def watch() -> None:
-        told = ""
+        reported = ""
         while not ended.wait(1):
             text = log.read_text(errors="replace") if log.exists() else ""
-            phase = next((words for mark, words in _PHASES if mark in text), told)
-            if phase != told:
-                say(f"  ... {phase}")
-                told = phase
+            phase = next((words for mark, words in _PHASES if mark in text), reported)
+            if phase != reported:
+                progress(f"  ... {phase}")
+                reported = phase
 
     watcher = threading.Thread(target=watch, name="narrate", daemon=True)
     watcher.start()
@@ -204,16 +209,20 @@ class _Builder:
     """The steps that turn an empty directory into an image."""
 
     def __init__(
-        self, of: image_recipe.Recipe, root: pathlib.Path, log: pathlib.Path, say: Progress
+        self,
+        recipe: image_recipe.Recipe,
+        root: pathlib.Path,
+        log: pathlib.Path,
+        progress: Progress,
     ):
-        self._recipe = of
-        self._say = say
+        self._recipe = recipe
+        self._progress = progress
         self._root = root
         self._log = log
-        self._sources = package_sources.of_image(of)
+        self._sources = package_sources.for_image(recipe)
 
     def bootstrap(self) -> None:
-        """Unpack the distribution with the basic packages."""
+        """Install the distribution's base system and our base packages."""
         system.write(self._root, "etc/dpkg/dpkg.cfg.d/minijuju", _DPKG_CONFIGURATION)
         release = self._recipe
         options = ["--variant=minbase", f"--arch={release.architecture}"]
@@ -222,8 +231,8 @@ class _Builder:
         env = package_sources.proxies()
         command = ["debootstrap", *options, release.suite, str(self._root), self._sources[0].uri]
         private = ["unshare", "--mount", "--fork", "--kill-child", "--propagation", "private"]
-        shell = ["sh", "-c", f'{build_root.FORGET_MACHINES}\nexec "$@"', "sh"]
-        with _narrated(self._log, self._say):
+        shell = ["sh", "-c", f'{build_root.UNMOUNT_MACHINES}\nexec "$@"', "sh"]
+        with _report_phases(self._log, self._progress):
             system.run(*private, "--", *shell, *command, timeout=1800, env=env, log=self._log)
 
     def install(self) -> None:
@@ -234,24 +243,24 @@ class _Builder:
             self._in_image("apt-get", "install", "-yq", *self._recipe.packages)
 
     def fill_repository(self) -> None:
-        """Download the repository's packages and all they need that the image lacks."""
+        """Download the repository's packages, and their dependencies that the image lacks."""
         folder = self._root / REPOSITORY.lstrip("/")
         (folder / "partial").mkdir(parents=True)
         option = f"Dir::Cache::archives={REPOSITORY}"
         for package in self._recipe.repository:
-            # One by one: packages that conflict with each other each get what they need.
+            # Download each package separately, because some of them may conflict.
             self._in_image("apt-get", "install", "-yq", "--download-only", "-o", option, package)
         shutil.rmtree(folder / "partial")
         (folder / "lock").unlink(missing_ok=True)
         for package in folder.glob("*.deb"):
-            _store(package)
+            _decompress_package(package)
         scan = ("dpkg-scanpackages", "--multiversion", ".", "/dev/null")
         index = system.run(*scan, timeout=300, cwd=folder)
         (folder / "Packages").write_text(index)
         _write_release(folder, index.encode())
 
     def configure(self) -> None:
-        """Cut the image off from the outside and make it boot fast, as Juju's Ubuntu."""
+        """Remove the image's external sources, make it look like Ubuntu, and speed up its boot."""
         package_sources.disconnect(self._root)
         system.write(
             self._root, "etc/apt/sources.list", f"deb [trusted=yes] file:{REPOSITORY} ./\n"
@@ -298,7 +307,7 @@ class _Builder:
             "[Journal]\nStorage=persistent\nSystemMaxUse=64M\nSplitMode=none\nAudit=no\n",
         )
         for folder in ("etc", "var"):
-            # Newer than /usr: no unit that waits for an update of the system runs at boot.
+            # A marker newer than /usr keeps systemd's post-update units from running at boot.
             (self._root / folder / ".updated").touch()
 
     def _in_image(self, *argv: str) -> None:
@@ -306,10 +315,10 @@ class _Builder:
         system.run(*build_root.chroot(self._root), *argv, timeout=1200, env=env, log=self._log)
 
 
-def _store(package: pathlib.Path) -> None:
-    """Write a Debian package anew without compression: every machine unpacks it.
+def _decompress_package(package: pathlib.Path) -> None:
+    """Rewrite a Debian package without compression, because every machine has to unpack it.
 
-    It is an archive of `ar` with three members, see deb(5).
+    A package is an `ar` archive with three members. See deb(5).
     """
     parts = {"debian-binary": b"2.0\n"}
     for name, option in (("control.tar", "--ctrl-tarfile"), ("data.tar", "--fsys-tarfile")):

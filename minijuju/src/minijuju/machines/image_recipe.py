@@ -1,12 +1,12 @@
-"""What is in a machine image: the distribution, and what a project adds to it.
+"""The recipe of a machine image: the distribution, and the packages that a project adds.
 
-A project names its packages under ``[tool.minijuju]`` in its ``pyproject.toml``::
+A project lists its packages in its `pyproject.toml`::
 
     [tool.minijuju]
-    image-packages = ["jq"]            # installed in every machine
-    repository-packages = ["nginx"]    # to be had by apt-get install, with all they depend on
+    image-packages = ["jq"]            # installed on every machine
+    repository-packages = ["nginx"]    # installable with apt, including dependencies
 
-Without such a table, the repository holds `DEFAULT_REPOSITORY`.
+Without this table, the repository holds `DEFAULT_REPOSITORY`.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ except ModuleNotFoundError:  # Python 3.10
     import tomli as tomllib  # pyright: ignore[reportMissingImports]
 
 SCHEMA = 3
-"""Part of every recipe's digest: raise it when what the builder does changes."""
+"""Part of every recipe's digest. Increment it when the builder changes, to force a rebuild."""
 DEBIAN_SUITE = "trixie"
 DEFAULT_REPOSITORY = (
     "easy-rsa",
@@ -42,15 +42,15 @@ DEFAULT_REPOSITORY = (
 
 @dataclasses.dataclass(frozen=True)
 class Recipe:
-    """All that decides what is in an image.
+    """Everything that determines an image's contents. The field names are part of the digest.
 
     Attributes:
-        distribution: ``debian`` or ``ubuntu``.
-        suite: its code name, such as ``trixie``.
-        architecture: dpkg's name for the machine's architecture.
-        packages: installed besides the basic ones.
-        repository: in the local apt repository, with all they depend on.
-        schema: see SCHEMA.
+        distribution: `debian` or `ubuntu`.
+        suite: the release's code name, such as `trixie`.
+        architecture: the architecture, as dpkg names it.
+        packages: the packages to install in addition to the base packages.
+        repository: the packages for the local apt repository. Their dependencies are added.
+        schema: see `SCHEMA`.
     """
 
     distribution: str
@@ -62,19 +62,19 @@ class Recipe:
 
     @property
     def digest(self) -> str:
-        """Twelve hexadecimal digits that change when the recipe does."""
+        """A hash of the recipe in twelve hexadecimal digits. It is the image's cache key."""
         text = json.dumps(dataclasses.asdict(self), sort_keys=True)
         return hashlib.sha256(text.encode()).hexdigest()[:12]
 
 
 def read(project: pathlib.Path | None = None) -> Recipe:
-    """The recipe for this host and a project.
+    """Return the recipe for this host and a project.
+
+    The environment variable MINIJUJU_SUITE selects another release of the host's distribution.
 
     Args:
-        project: a directory with a ``pyproject.toml``; by default the nearest one at or above
-            the working directory that has a ``[tool.minijuju]`` table.
-
-    The environment variable MINIJUJU_SUITE names another suite of the host's distribution.
+        project: a directory with a `pyproject.toml`. The default is the nearest directory, from
+            the working directory upwards, whose file has a `[tool.minijuju]` table.
     """
     release = system.os_release()
     distribution = "ubuntu" if release.get("ID") == "ubuntu" else "debian"
@@ -106,10 +106,10 @@ def project_table(project: pathlib.Path | None = None) -> dict[str, Any] | None:
 
 
 def cache() -> pathlib.Path:
-    """The directory of built images: $MINIJUJU_CACHE or ``/var/cache/minijuju``."""
+    """Return the cache directory for images: $MINIJUJU_CACHE or `/var/cache/minijuju`."""
     return pathlib.Path(os.environ.get("MINIJUJU_CACHE") or "/var/cache/minijuju")
 
 
-def path(of: Recipe) -> pathlib.Path:
-    """The root directory that this recipe's image has or will have."""
-    return cache() / "images" / of.digest / "root"
+def path(recipe: Recipe) -> pathlib.Path:
+    """Return the root directory of a recipe's image, whether or not it has been built."""
+    return cache() / "images" / recipe.digest / "root"

@@ -1,25 +1,26 @@
-"""Enter a machine's namespaces; run as a program of its own, by path, with ``python -I -S``.
+"""A standalone program that starts machines and enters their namespaces.
 
-A process can change its namespaces only while it has one thread, and the controller has many.
-So this file uses nothing but the standard library and is never imported by the controller.
+A process can only change its namespaces while it has a single thread, and the controller has many.
+So the controller never imports this file, but runs it by path with `python -I -S`. It must use
+only the standard library. Running machines remember its path, so do not move it.
 
-    inside.py launch DIRECTORY                  become systemd-nspawn for the machine there
-    inside.py exec LEADER CGROUP USER CWD -- COMMAND...
-    inside.py attach LEADER SOURCE TARGET MODE  bind a directory of the host, MODE rw or ro
-    inside.py detach LEADER TARGET MODE         MODE now or lazy
+    inside.py launch DIRECTORY                  exec systemd-nspawn for the machine in DIRECTORY
+    inside.py exec PID CGROUP USER CWD -- COMMAND...
+    inside.py attach PID SOURCE TARGET MODE     bind-mount a host directory; MODE is rw or ro
+    inside.py detach PID TARGET MODE            MODE is now or lazy
 
-LEADER is the host's number of the machine's first process.
+PID is the host PID of the machine's init process.
 """
 
-# The builtin half of signal: this program starts with every hook, and each import costs it
-# milliseconds; signal's own would be the dearest.
+# This program starts for every hook, and each import costs milliseconds. `signal` would be the
+# slowest, so use its built-in C module instead.
 import _signal as signal  # pyright: ignore[reportMissingImports]
 import ctypes
 import os
 import resource
 import sys
 
-_SETNS = {
+_NAMESPACES = {
     "cgroup": 0x02000000,
     "ipc": 0x08000000,
     "uts": 0x04000000,
@@ -27,7 +28,7 @@ _SETNS = {
     "pid": 0x20000000,
     "mnt": 0x00020000,
 }
-_SYS_OPEN_TREE = 428  # the same on every architecture
+_SYS_OPEN_TREE = 428  # These numbers are the same on every architecture.
 _SYS_MOVE_MOUNT = 429
 _SYS_MOUNT_SETATTR = 442
 _OPEN_TREE_CLONE = 1
@@ -52,12 +53,12 @@ def _check(answer: int, what: str) -> int:
     return answer
 
 
-def _enter(leader: int, names: tuple[str, ...]) -> int:
-    """Change namespaces; return a descriptor of the machine's root directory."""
-    root = os.open(f"/proc/{leader}/root", os.O_PATH | os.O_DIRECTORY)
-    handles = [(name, os.open(f"/proc/{leader}/ns/{name}", os.O_RDONLY)) for name in names]
+def _enter(init_pid: int, names: tuple[str, ...]) -> int:
+    """Enter the named namespaces of a machine, and return a descriptor of its root directory."""
+    root = os.open(f"/proc/{init_pid}/root", os.O_PATH | os.O_DIRECTORY)
+    handles = [(name, os.open(f"/proc/{init_pid}/ns/{name}", os.O_RDONLY)) for name in names]
     for name, handle in handles:
-        _check(_libc.setns(handle, _SETNS[name]), f"enter {name} namespace")
+        _check(_libc.setns(handle, _NAMESPACES[name]), f"enter {name} namespace")
         os.close(handle)
     return root
 
@@ -69,23 +70,23 @@ def _change_root(root: int) -> None:
     os.close(root)
 
 
-# ---------------------------------------------------------------- launch
+# -- The launch command
 
 
 def launch(directory: str) -> None:
-    """Become systemd-nspawn, in a mount namespace that the caller made for it alone."""
-    import json  # Only here, for the same reason.
+    """Replace this process with systemd-nspawn. The caller provides a new mount namespace."""
+    import json  # Imported here to keep the other commands fast.
 
     with open(os.path.join(directory, "machine.json")) as handle:
         spec = json.load(handle)
-    attached = [one["source"] for one in spec["attachments"]]
-    _forget_other_mounts([directory, *attached])
+    attached = [attachment["source"] for attachment in spec["attachments"]]
+    _unmount_other_machines([directory, *attached])
     group = os.path.join(spec["cgroup"], "machine")
     _make_group(group)
     with open(os.path.join(group, "cgroup.procs"), "w") as handle:
         handle.write(str(os.getpid()))
     if not os.path.exists("/sys/fs/cgroup/cgroup.controllers"):
-        # This hides the path of the group, which systemd-nspawn does not need.
+        # This mount hides the path of our control group, which systemd-nspawn does not need.
         code = _libc.mount(b"cgroup2", b"/sys/fs/cgroup", b"cgroup2", 0, None)
         _check(code, "mount cgroup2")
     argv = [
@@ -99,7 +100,7 @@ def launch(directory: str) -> None:
         "--resolv-conf=off",
         "--timezone=off",
         "--console=read-only",
-        # Services ask for limits that only these allow; a machine of one's own has them.
+        # Services set resource limits that need these capabilities, as on a real machine.
         "--capability=CAP_IPC_LOCK,CAP_SYS_RESOURCE",
         f"--machine={spec['id']}",
         f"--uuid={spec['machine_id']}",
@@ -110,10 +111,12 @@ def launch(directory: str) -> None:
     ]
     if os.path.exists("/dev/fuse"):
         argv.append("--bind=/dev/fuse")
-    for one in spec["attachments"]:
-        if os.path.isdir(one["source"]):
-            option = "--bind-ro" if one["read_only"] else "--bind"
-            argv.append(f"{option}={_escape(one['source'])}:{_escape(one['target'])}")
+    for attachment in spec["attachments"]:
+        if os.path.isdir(attachment["source"]):
+            option = "--bind-ro" if attachment["read_only"] else "--bind"
+            argv.append(
+                f"{option}={_escape(attachment['source'])}:{_escape(attachment['target'])}"
+            )
     env = {
         "PATH": _DEFAULT_PATH,
         "SYSTEMD_NSPAWN_TMPFS_TMP": "0",
@@ -122,7 +125,7 @@ def launch(directory: str) -> None:
 
 
 def _make_group(path: str) -> None:
-    """Make a control group, but not those above it: without them the machine is gone."""
+    """Create a control group. Fail if its parent is missing, which means the machine is gone."""
     try:
         os.mkdir(path)
     except FileExistsError:
@@ -133,8 +136,8 @@ def _escape(path: str) -> str:
     return path.replace("\\", "\\\\").replace(":", "\\:")
 
 
-def _forget_other_mounts(kept: list[str]) -> None:
-    """Drop this namespace's copies of other machines' mounts, which they would keep busy."""
+def _unmount_other_machines(kept: list[str]) -> None:
+    """Unmount other machines' disks in this mount namespace, which would keep them busy."""
     kept = [os.path.join(os.path.realpath(path), "") for path in kept]
     with open("/proc/self/mountinfo") as handle:
         lines = handle.read().splitlines()
@@ -151,36 +154,36 @@ def _forget_other_mounts(kept: list[str]) -> None:
 
 
 def _mountpoint(line: str) -> str:
-    """The mount point in a line of mountinfo, where blanks are octal numbers."""
+    """Return the mount point in a line of mountinfo, with its octal escapes decoded."""
     point = os.fsencode(line.split()[4]).decode("unicode_escape")
     return os.fsdecode(point.encode("latin-1"))
 
 
-# ------------------------------------------------------------------ exec
+# -- The exec command
 
 
-def execute(leader: int, cgroup: str, user: str, cwd: str, argv: list[str]) -> int:
-    """Run a command in all of the machine's namespaces and its control group.
+def execute(init_pid: int, cgroup: str, user: str, cwd: str, argv: list[str]) -> int:
+    """Run a command in all of the machine's namespaces and in its control group.
 
-    The environment is the one this program was started with, to the letter.
+    The command gets exactly the environment that this program was started with.
 
-    Three processes: this one, which the caller knows; the command; and a guard between them on
-    the host's side, which kills the command when this one is killed and collects it. Left to
-    the host's init, a dead command could stay in the machine and delay its shutdown.
+    Three processes are involved: this one, which the caller started; a guard, which is its child;
+    and the command. If this process is killed, the guard kills the command and reaps it. Otherwise
+    the host's init would have to reap it, and a zombie could delay the machine's shutdown.
     """
     guard = os.fork()
     if guard == 0:
-        os._exit(_guard(leader, cgroup, user, cwd, argv))
+        os._exit(_guard(init_pid, cgroup, user, cwd, argv))
     return _wait(guard)
 
 
-def _guard(leader: int, cgroup: str, user: str, cwd: str, argv: list[str]) -> int:
+def _guard(init_pid: int, cgroup: str, user: str, cwd: str, argv: list[str]) -> int:
     try:
         env = _exact_environment()
-        bounding = _bounding_set(leader)
+        bounding = _bounding_set(init_pid)
         _make_group(cgroup)
         group = os.open(os.path.join(cgroup, "cgroup.procs"), os.O_WRONLY)
-        root = _enter(leader, tuple(_SETNS))
+        root = _enter(init_pid, tuple(_NAMESPACES))
         command = os.fork()
     except OSError as error:
         os.write(2, f"{argv[0]}: {error}\n".encode())
@@ -189,7 +192,7 @@ def _guard(leader: int, cgroup: str, user: str, cwd: str, argv: list[str]) -> in
         try:
             os.write(group, b"0")
             os.close(group)
-            _become(root, user, cwd, bounding)
+            _switch_user(root, user, cwd, bounding)
             for number in (signal.SIGPIPE, signal.SIGXFSZ):
                 signal.signal(number, signal.SIG_DFL)
             _exec(argv, env)
@@ -208,14 +211,14 @@ def _guard(leader: int, cgroup: str, user: str, cwd: str, argv: list[str]) -> in
     _libc.prctl(_PR_SET_PDEATHSIG, _ORPHANED, 0, 0, 0)
     if os.getppid() != caller:
         os.kill(command, signal.SIGKILL)
-    os.setpgid(0, 0)  # A signal to the caller's group is for the command, not for its guard.
+    os.setpgid(0, 0)  # Signals to the caller's process group must not reach the guard.
     os.close(root)
     os.close(group)
     return _wait(command)
 
 
 def _exec(argv: list[str], env: dict[bytes, bytes]) -> None:
-    """As os.execvpe, which imports a module: in the machine that would be the machine's."""
+    """Do what `os.execvpe` does. That imports a module, which would come from the machine."""
     if "/" in argv[0]:
         os.execve(argv[0], argv, env)
     for folder in os.fsdecode(env.get(b"PATH", _DEFAULT_PATH.encode())).split(":"):
@@ -225,25 +228,25 @@ def _exec(argv: list[str], env: dict[bytes, bytes]) -> None:
     raise FileNotFoundError
 
 
-def _become(root: int, user: str, cwd: str, bounding: int) -> None:
-    """In the new process: the machine's root, the user's identity, the machine's capabilities."""
+def _switch_user(root: int, user: str, cwd: str, bounding: int) -> None:
+    """Switch this process to the machine's root and capabilities, and to the given user."""
     _libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
     _change_root(root)
-    uid, gid, groups, home = _identity(user)
+    uid, gid, groups, home = _look_up_user(user)
     for capability in range(64):
         if not bounding >> capability & 1:
             _libc.prctl(_PR_CAPBSET_DROP, capability, 0, 0, 0)
     os.setgroups(groups)
     os.setgid(gid)
     os.setuid(uid)
-    # Changing the user forgets it.
+    # Changing the user clears the parent-death signal, so set it again.
     _libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
     os.umask(0o022)
     os.chdir(cwd or home)
 
 
 def _wait(child: int) -> int:
-    """Pass signals on until the child ends, and end as it did."""
+    """Forward signals to a child until it exits. Return its exit code, or die of its signal."""
 
     def forward(number: int, _frame: object) -> None:
         try:
@@ -253,7 +256,7 @@ def _wait(child: int) -> int:
 
     for number in _FORWARDED:
         signal.signal(number, forward)
-    # A terminal sends these to the command itself; anyone else means the command too.
+    # A terminal already sends these to the command. Without a terminal, forward them.
     for number in (signal.SIGINT, signal.SIGQUIT):
         signal.signal(number, signal.SIG_IGN if os.isatty(0) else forward)
     _, status = os.waitpid(child, 0)
@@ -267,29 +270,32 @@ def _wait(child: int) -> int:
 
 
 def _exact_environment() -> dict[bytes, bytes]:
-    """The environment as it was given: Python may have added to ``os.environ``."""
+    """Return this process's original environment. Python may have added to `os.environ`."""
     with open("/proc/self/environ", "rb") as handle:
         pairs = [entry.partition(b"=") for entry in handle.read().split(b"\0") if entry]
     return {name: value for name, _, value in pairs}
 
 
-def _bounding_set(leader: int) -> int:
-    with open(f"/proc/{leader}/status") as handle:
+def _bounding_set(init_pid: int) -> int:
+    with open(f"/proc/{init_pid}/status") as handle:
         for line in handle:
             if line.startswith("CapBnd:"):
                 return int(line.split()[1], 16)
     return 0
 
 
-def _identity(user: str) -> tuple[int, int, list[int], str]:
-    """Look a user up in the machine's own files; the host's libraries must not load its own."""
+def _look_up_user(user: str) -> tuple[int, int, list[int], str]:
+    """Return a user's UID, GID, groups and home from the machine's /etc/passwd and /etc/group.
+
+    The `pwd` module is avoided, because the host's libc must not load the machine's libraries.
+    """
     with open("/etc/passwd") as handle:
         for line in handle:
             fields = line.rstrip("\n").split(":")
             if user in (fields[0], fields[2]):
                 break
         else:
-            raise LookupError(f"no user {user} in this machine")
+            raise LookupError(f"user {user} does not exist in this machine")
     name, uid, gid, home = fields[0], int(fields[2]), int(fields[3]), fields[5]
     groups = [gid]
     with open("/etc/group") as handle:
@@ -300,15 +306,15 @@ def _identity(user: str) -> tuple[int, int, list[int], str]:
     return uid, gid, groups, home or "/"
 
 
-# ---------------------------------------------------------------- mounts
+# -- The attach and detach commands
 
 
 class _MountAttributes(ctypes.Structure):
     _fields_ = [(name, ctypes.c_uint64) for name in ("set", "clear", "propagation", "userns")]
 
 
-def attach(leader: int, source: str, target: str, mode: str) -> None:
-    """Bind a directory of the host into the machine as it runs."""
+def attach(init_pid: int, source: str, target: str, mode: str) -> None:
+    """Bind-mount a host directory into a running machine."""
     here = -100  # AT_FDCWD
     flags = _OPEN_TREE_CLONE | _AT_RECURSIVE | os.O_CLOEXEC
     tree = _check(
@@ -322,7 +328,7 @@ def attach(leader: int, source: str, target: str, mode: str) -> None:
             ctypes.byref(wanted), ctypes.c_size_t(size),
         )  # fmt: skip
         _check(code, f"make {source} read-only")
-    _change_root(_enter(leader, ("mnt",)))
+    _change_root(_enter(init_pid, ("mnt",)))
     os.makedirs(target, exist_ok=True)
     code = _libc.syscall(
         _SYS_MOVE_MOUNT, tree, b"", here, os.fsencode(target), _MOVE_MOUNT_F_EMPTY_PATH
@@ -330,9 +336,9 @@ def attach(leader: int, source: str, target: str, mode: str) -> None:
     _check(code, f"mount on {target}")
 
 
-def detach(leader: int, target: str, mode: str) -> None:
-    """Unmount what is on ``target`` in the machine."""
-    _change_root(_enter(leader, ("mnt",)))
+def detach(init_pid: int, target: str, mode: str) -> None:
+    """Unmount `target` in the machine, if it is mounted."""
+    _change_root(_enter(init_pid, ("mnt",)))
     if not os.path.ismount(target):
         return
     code = _libc.umount2(os.fsencode(target), _MNT_DETACH if mode == "lazy" else 0)
@@ -340,16 +346,16 @@ def detach(leader: int, target: str, mode: str) -> None:
 
 
 def main(arguments: list[str]) -> int:
-    """Do one of the verbs; see the module's docstring."""
-    verb, *rest = arguments
-    if verb == "exec":
-        leader, cgroup, user, cwd, _, *argv = rest
-        return execute(int(leader), cgroup, user, cwd, argv)
-    if verb == "launch":
+    """Run one of the commands that the module's docstring lists."""
+    command, *rest = arguments
+    if command == "exec":
+        init_pid, cgroup, user, cwd, _, *argv = rest
+        return execute(int(init_pid), cgroup, user, cwd, argv)
+    if command == "launch":
         launch(*rest)
-    elif verb == "attach":
+    elif command == "attach":
         attach(int(rest[0]), *rest[1:])
-    elif verb == "detach":
+    elif command == "detach":
         detach(int(rest[0]), *rest[1:])
     return 0
 

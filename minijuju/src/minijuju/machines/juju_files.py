@@ -1,4 +1,4 @@
-"""What of Juju lies in a machine: the programs of its agents, and the directories of its units."""
+"""Juju's files in a machine: the `jujud` service, the hook tools, and the units' directories."""
 
 from __future__ import annotations
 
@@ -28,15 +28,15 @@ WantedBy=multi-user.target
 
 
 def install(root: pathlib.Path, machine: str, version: str) -> None:
-    """Bring the hook tools' client, and the service without which there is no agent.
+    """Install the hook tool client, and the `jujud` service that the agents depend on.
 
     Args:
         root: the machine's root directory.
-        machine: its id.
-        version: that of Juju.
+        machine: the machine's ID.
+        version: the Juju version to report.
     """
     for name in ("hook-tool", "jujud"):
-        target = _inside(root, PROGRAMS_INSIDE) / name
+        target = _host_path(root, PROGRAMS_INSIDE) / name
         target.parent.mkdir(parents=True, exist_ok=True)
         if target.exists() and target.read_bytes() == (PROGRAMS / name).read_bytes():
             continue
@@ -44,13 +44,13 @@ def install(root: pathlib.Path, machine: str, version: str) -> None:
         shutil.copyfile(PROGRAMS / name, part)
         part.chmod(0o755)
         part.rename(target)
-    own = _inside(root, hookcontext.TOOLS) / f"machine-{machine}"
+    own = _host_path(root, hookcontext.TOOLS_DIR) / f"machine-{machine}"
     own.mkdir(exist_ok=True)
     whole = f"{version}-ubuntu-{system.architecture()}"
     (own / "downloaded-tools.txt").write_text(f'{{"version":"{whole}"}}\n')
     if not (own / "jujud").is_symlink():
         (own / "jujud").symlink_to(f"{PROGRAMS_INSIDE}/jujud")
-    for name in toolserver.EXECUTORS:
+    for name in toolserver.EXEC_TOOLS:
         link = root / "usr/bin" / name
         if not link.is_symlink():
             link.symlink_to(CLIENT_INSIDE)
@@ -65,21 +65,21 @@ def install(root: pathlib.Path, machine: str, version: str) -> None:
         wanted.symlink_to(f"/etc/systemd/system/{name}")
 
 
-def make_unit(root: pathlib.Path, unit: str, model: str) -> None:
-    """Make a unit's directories and the links that are its hook tools.
+def create_unit(root: pathlib.Path, unit: str, model: str) -> None:
+    """Create a unit's directories, and a symbolic link for each hook tool.
 
     Args:
         root: the machine's root directory.
-        unit: its name.
+        unit: the unit's name.
         model: the model's UUID.
     """
     name = hookcontext.tag(unit)
-    base = _inside(root, hookcontext.AGENTS) / name
+    base = _host_path(root, hookcontext.AGENTS_DIR) / name
     for folder in ("charm", "resources", "state"):
         (base / folder).mkdir(parents=True, exist_ok=True)
     if not (base / "agent.conf").exists():
         (base / "agent.conf").write_text(f"tag: {name}\nmodel: model-{model}\n")
-    tools = _inside(root, hookcontext.TOOLS) / name
+    tools = _host_path(root, hookcontext.TOOLS_DIR) / name
     tools.mkdir(parents=True, exist_ok=True)
     for tool in toolserver.names():
         link = tools / tool
@@ -87,20 +87,23 @@ def make_unit(root: pathlib.Path, unit: str, model: str) -> None:
             link.symlink_to(CLIENT_INSIDE)
 
 
-def recall(root: pathlib.Path, wanted: set[str]) -> None:
-    """Remove the directories of units that are not on the machine any more.
+def remove_other_units(root: pathlib.Path, wanted: set[str]) -> None:
+    """Remove the directories of all units whose tags are not in `wanted`.
 
-    As the deployer does; what such a unit has installed or runs is left as it is.
+    Like Juju's deployer, this leaves alone whatever those units installed or started.
 
     Raises:
-        system.CommandError: one is still there, as where something wrote into it meanwhile.
+        system.CommandError: a directory could not be removed, for example because a process was
+            writing to it.
     """
-    for place in _inside(root, hookcontext.AGENTS).glob("unit-*"):
+    for place in _host_path(root, hookcontext.AGENTS_DIR).glob("unit-*"):
         if place.name not in wanted:
-            # Not `shutil.rmtree`: for each file it waits for the controller's other threads.
-            system.run("rm", "-rf", "--", _inside(root, hookcontext.TOOLS) / place.name, place)
+            # `shutil.rmtree` is slow here: it waits for the GIL again after each file.
+            system.run(
+                "rm", "-rf", "--", _host_path(root, hookcontext.TOOLS_DIR) / place.name, place
+            )
 
 
-def _inside(root: pathlib.Path, path: str) -> pathlib.Path:
-    """An absolute path of the machine as the host sees it."""
+def _host_path(root: pathlib.Path, path: str) -> pathlib.Path:
+    """Return the host path of an absolute path in the machine."""
     return root / path.lstrip("/")

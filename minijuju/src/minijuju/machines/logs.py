@@ -1,4 +1,4 @@
-"""The models' logs: one file of JSON lines for each, and each unit's own log in its machine."""
+"""The log of a model, which is a file of JSON lines. `juju debug-log` reads it."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ LEVELS["CRITICAL"] = LEVELS["ERROR"]
 
 
 def threshold(config: str, module: str) -> int:
-    """The lowest level kept for a module by a config such as `<root>=INFO;unit=DEBUG`."""
+    """Return a module's lowest logged level, given a config like `<root>=INFO;unit=DEBUG`."""
     chosen, length = LEVELS["INFO"], -1
     for part in config.replace(",", ";").split(";"):
         name, _, level = part.strip().partition("=")
@@ -38,7 +38,7 @@ class Log:
     def write(
         self, entity: str, level: str, module: str, message: str, config: str = "<root>=INFO"
     ) -> str:
-        """Add a record; returns a line for the unit's own log, "" if the level is too low."""
+        """Append a record, and return it as a line of text. Return "" if it is filtered out."""
         if LEVELS.get(level, 2) < threshold(config, module):
             return ""
         now = time.time()
@@ -57,7 +57,7 @@ class Log:
     def read(
         self, limit: int = 0, include: list[str] | None = None, level: str = ""
     ) -> list[dict[str, Any]]:
-        """The newest `limit` records (0: all) of these entities, at least of this level."""
+        """Return the last `limit` records of these entities at `level` or above. 0 means all."""
         lowest = LEVELS.get(level.upper(), 0)
         found: collections.deque[dict[str, Any]] = collections.deque(maxlen=limit or None)
         with contextlib.suppress(FileNotFoundError), self._path.open() as file:

@@ -1,7 +1,7 @@
-"""What moves the controller when nobody asks it to: machines, leases, forced removals.
+"""The controller's background work: machines, leases, forced removals and dead storage.
 
-One thread wakes on every change of a model and at the next deadline, and brings what runs in line
-with what is recorded.
+One thread wakes whenever a model changes or a deadline passes, and reconciles what is running with
+the records.
 """
 
 from __future__ import annotations
@@ -15,151 +15,162 @@ import traceback
 from typing import TYPE_CHECKING
 
 from minijuju.agent import agent
-from minijuju.machines import host, image, logs, machine, network
-from minijuju.model import leases, lifecycle, records
+from minijuju.machines import host, image, logs
+from minijuju.machines.container import machine, network
+from minijuju.model import records
+from minijuju.model.rules import leases, lifecycle
 
 if TYPE_CHECKING:
     from minijuju.model import store
 
 
 class Manager:
-    """Holds the hosts of all models of one home."""
+    """Runs the background thread, and owns the `host.Host` of every machine in every model."""
 
-    def __init__(self, memory: store.Store, home: pathlib.Path) -> None:
-        self.store, self.home = memory, home
+    def __init__(self, records_store: store.Store, home: pathlib.Path) -> None:
+        self.store, self.home = records_store, home
         self.hosts: dict[tuple[str, str], host.Host] = {}
-        self.told = threading.Condition()
-        """Notified after each look; callers wait here for tasks and removals."""
+        self.reconciled = threading.Condition()
+        """Notified after each reconcile. Callers wait on it for tasks and removals."""
         self._wake = threading.Event()
-        self._ending = False
+        self._stopping = False
         self._logs: dict[str, logs.Log] = {}
         self._networks: dict[str, network.Network] = {}
         self._lock = threading.Lock()
         self._thread = threading.Thread(target=self._run, name="manager", daemon=True)
-        memory.listeners.append(self._changed)
+        records_store.listeners.append(self._on_change)
 
-    # -- life
+    # -- The background thread
 
     def start(self) -> None:
-        """Begin."""
+        """Start the background thread."""
         self._thread.start()
 
     def stop(self) -> None:
-        """End all threads; machines run on."""
-        self._ending = True
+        """Stop all threads. The machines keep running."""
+        self._stopping = True
         self._wake.set()
         self._thread.join(10)
-        for one in list(self.hosts.values()):
-            one.end()
+        for supervisor in list(self.hosts.values()):
+            supervisor.stop()
 
     def wake(self) -> None:
-        """Look soon."""
+        """Wake the background thread."""
         self._wake.set()
 
-    def _changed(self, models: set[str]) -> None:
-        for (uuid, _), one in list(self.hosts.items()):
+    def _on_change(self, models: set[str]) -> None:
+        for (uuid, _), supervisor in list(self.hosts.items()):
             if uuid in models:
-                one.wake_agents()
+                supervisor.wake_agents()
         self._wake.set()
 
     def _run(self) -> None:
-        while not self._ending:
+        while not self._stopping:
             self._wake.clear()
             pause: float | None = None
             try:
-                pause = self._look()
+                pause = self._reconcile()
             except Exception:
                 traceback.print_exc()
                 pause = 1.0
-            with self.told:
-                self.told.notify_all()
+            with self.reconciled:
+                self.reconciled.notify_all()
             self._wake.wait(pause)
 
-    def _look(self) -> float | None:
+    def _reconcile(self) -> float | None:
+        """Reconcile all models, and return the seconds until the next deadline, or None."""
         deadlines: list[float] = []
         for state in list(self.store.states.values()):
             if state.uuid not in self.store.models:
                 continue
-            self._tend_hosts(state)
+            self._reconcile_hosts(state)
             with self.store.transaction():
-                deadline = leases.settle(state, lambda unit, of=state: self.speaks(of, unit))
+                deadline = leases.update_all(
+                    state, lambda unit, model=state: self.is_connected(model, unit)
+                )
                 deadlines += [] if deadline is None else [deadline]
-                deadlines += self._force(state)
-                self._sweep_storage(state)
+                deadlines += self._force_due_removals(state)
+                self._remove_dead_storage(state)
         return max(0.02, min(deadlines) - time.time()) if deadlines else None
 
-    def _force(self, state: store.ModelState) -> list[float]:
+    def _force_due_removals(self, state: store.ModelState) -> list[float]:
+        """Remove the units whose forced removal is due, and return the other units' deadlines."""
         later: list[float] = []
         for unit in state.units:
             if unit.force_at is None or unit.name not in state.units:
                 continue
             if unit.force_at <= time.time():
-                lifecycle.force_out(state, unit)
-                lifecycle.tidy_relations(state)
+                lifecycle.force_remove_unit(state, unit)
+                lifecycle.remove_finished_applications(state)
             else:
                 later.append(unit.force_at)
         return later
 
-    def _sweep_storage(self, state: store.ModelState) -> None:
+    def _remove_dead_storage(self, state: store.ModelState) -> None:
         for instance in state.storage:
             if instance.life == records.DEAD:
                 state.storage.remove(instance.id)
                 if instance.directory:
                     shutil.rmtree(instance.directory, ignore_errors=True)
 
-    def _tend_hosts(self, state: store.ModelState) -> None:
+    def _reconcile_hosts(self, state: store.ModelState) -> None:
         with self.store.lock:
             names = state.machines.names()
         for name in names:
             key = (state.uuid, name)
             if key not in self.hosts:
-                made = self.hosts[key] = self._host(state, name)
-                made.begin()
-        for key, one in list(self.hosts.items()):
+                added = self.hosts[key] = self._make_host(state, name)
+                added.start()
+        for key, supervisor in list(self.hosts.items()):
             if key[0] == state.uuid:
-                if one.gone:
+                if supervisor.removed:
                     del self.hosts[key]
                 else:
-                    self._poke_if_needed(state, key[1], one)
+                    self._wake_if_needed(state, key[1], supervisor)
 
-    def _poke_if_needed(self, state: store.ModelState, name: str, one: host.Host) -> None:
+    def _wake_if_needed(self, state: store.ModelState, name: str, supervisor: host.Host) -> None:
         with self.store.lock:
             record = state.machines.get(name)
             units = {unit.name for unit in state.units_on(name)}
             waiting = any(i.machine == name and i.attachment == "attaching" for i in state.storage)
         dead = record is None or record.life == records.DEAD
-        living = {unit for unit, runner in one.agents.items() if runner.is_alive()}
-        gone = set(one.agents) - units
-        if dead or (one.available and (units != living or gone or waiting)):
-            one.poke()
+        living = {unit for unit, runner in supervisor.agents.items() if runner.is_alive()}
+        removed = set(supervisor.agents) - units
+        if dead or (supervisor.available and (units != living or removed or waiting)):
+            supervisor.wake()
 
-    def speaks(self, state: store.ModelState, unit: records.Unit) -> bool:
-        """Whether a unit's agent is up and can reach the controller."""
-        one = self.hosts.get((state.uuid, unit.machine))
-        runner = one.agents.get(unit.name) if one and one.available else None
+    def is_connected(self, state: store.ModelState, unit: records.Unit) -> bool:
+        """Return whether a unit's agent is running and can reach the controller."""
+        supervisor = self.hosts.get((state.uuid, unit.machine))
+        runner = supervisor.agents.get(unit.name) if supervisor and supervisor.available else None
         return bool(runner and runner.ready)
 
-    # -- machines
+    # -- Machines, networks and logs
 
-    def _host(self, state: store.ModelState, name: str) -> host.Host:
+    def _make_host(self, state: store.ModelState, name: str) -> host.Host:
         return host.Host(
-            state, name, lambda: self._machine(state, name), self.log(state), self.home, self.wake
+            state,
+            name,
+            lambda: self._make_machine(state, name),
+            self.log(state),
+            self.home,
+            self.wake,
         )
 
     def directory(self, state: store.ModelState) -> pathlib.Path:
-        """Where a model's machines are kept."""
+        """Return the directory that holds a model's machines, network and log."""
         return self.home / "models" / state.uuid
 
     def network(self, state: store.ModelState) -> network.Network:
-        """A model's network, up."""
+        """Return a model's network, after bringing it up if necessary."""
         with self._lock:
             if state.uuid not in self._networks:
-                made = network.Network(self.directory(state) / "network")
-                made.up()
-                self._networks[state.uuid] = made
+                net = network.Network(self.directory(state) / "network")
+                net.up()
+                self._networks[state.uuid] = net
             return self._networks[state.uuid]
 
-    def _machine(self, state: store.ModelState, name: str) -> machine.Machine:
+    def _make_machine(self, state: store.ModelState, name: str) -> machine.Machine:
         net = self.network(state)
         record = state.machines[name]
         address = net.address(int(name))
@@ -180,34 +191,34 @@ class Manager:
         )
 
     def log(self, state: store.ModelState) -> logs.Log:
-        """A model's log."""
+        """Return a model's log."""
         with self._lock:
             if state.uuid not in self._logs:
                 self._logs[state.uuid] = logs.Log(self.directory(state) / "model.log")
             return self._logs[state.uuid]
 
     def host(self, state: store.ModelState, name: str) -> host.Host:
-        """The host of a machine; raises KeyError."""
+        """Return the supervisor of a machine, or raise `KeyError`."""
         return self.hosts[state.uuid, name]
 
     def agent(self, state: store.ModelState, unit: records.Unit) -> agent.Agent | None:
-        """A unit's agent, if it is up."""
-        one = self.hosts.get((state.uuid, unit.machine))
-        return one.agents.get(unit.name) if one else None
+        """Return a unit's agent, or None if it is not running."""
+        supervisor = self.hosts.get((state.uuid, unit.machine))
+        return supervisor.agents.get(unit.name) if supervisor else None
 
     def wait(self, done: object, timeout: float) -> bool:
-        """Wait until `done()` is true or `timeout` seconds have passed; whether it is true."""
+        """Wait up to `timeout` seconds until `done()` is true, and return whether it is."""
         deadline = time.monotonic() + timeout
-        with self.told:
+        with self.reconciled:
             while not done():  # type: ignore[operator]
                 rest = deadline - time.monotonic()
                 if rest <= 0:
                     return False
-                self.told.wait(rest)
+                self.reconciled.wait(rest)
         return True
 
-    def drop(self, state: store.ModelState) -> None:
-        """Remove what a destroyed model left on the host."""
+    def remove_model_files(self, state: store.ModelState) -> None:
+        """Remove the network and the files of a destroyed model from the host."""
         with self._lock:
             net = self._networks.pop(state.uuid, None)
             self._logs.pop(state.uuid, None)

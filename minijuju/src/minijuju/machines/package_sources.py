@@ -1,4 +1,4 @@
-"""The package mirrors of the host, for a root directory that packages are installed in."""
+"""Let a root directory install packages from the host's apt mirrors."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ _CONNECTION = ("etc/apt/sources.list.d/build.list", "etc/apt/apt.conf.d/99build"
                "usr/sbin/policy-rc.d")  # fmt: skip
 
 
-def connect(root: pathlib.Path, of: image_recipe.Recipe) -> None:
-    """Give a root directory the host's mirrors, name servers and a rule to start no service."""
-    lines = [f"deb {source.uri} {source.suite} {source.component}" for source in of_image(of)]
+def connect(root: pathlib.Path, recipe: image_recipe.Recipe) -> None:
+    """Give a root directory the host's mirrors and name servers, and forbid starting services."""
+    lines = [f"deb {source.uri} {source.suite} {source.component}" for source in for_image(recipe)]
     configuration, files = _apt_transport()
     system.write(root, _CONNECTION[0], "\n".join(lines) + "\n")
     system.write(root, _CONNECTION[1], configuration)
@@ -40,7 +40,7 @@ def connect(root: pathlib.Path, of: image_recipe.Recipe) -> None:
 
 
 def disconnect(root: pathlib.Path) -> None:
-    """Take away what connect() gave, and what was downloaded through it."""
+    """Undo `connect`, and delete apt's indexes, downloads and logs."""
     _, files = _apt_transport()
     for name in _CONNECTION:
         (root / name).unlink(missing_ok=True)
@@ -55,28 +55,28 @@ def disconnect(root: pathlib.Path) -> None:
             file.unlink()
 
 
-def of_image(of: image_recipe.Recipe) -> list[Source]:
-    """The host's sources turned to the image's suite, the suite itself first.
+def for_image(recipe: image_recipe.Recipe) -> list[Source]:
+    """Return the host's apt sources, rewritten for the image's suite, with the main suite first.
 
     Raises:
-        system.Unsupported: the host's apt has no source of its own distribution.
+        system.Unsupported: the host's apt has no source for its own distribution.
     """
     host = system.os_release().get("VERSION_CODENAME", "")
     found: list[Source] = []
     for source in _host_sources():
         base, dash, pocket = source.suite.partition("-")
-        if base == host and pocket != "backports" and source.component in components(of):
-            found.append(dataclasses.replace(source, suite=f"{of.suite}{dash}{pocket}"))
-    found.sort(key=lambda source: source.suite != of.suite)
-    if not found or found[0].suite != of.suite:
+        if base == host and pocket != "backports" and source.component in components(recipe):
+            found.append(dataclasses.replace(source, suite=f"{recipe.suite}{dash}{pocket}"))
+    found.sort(key=lambda source: source.suite != recipe.suite)
+    if not found or found[0].suite != recipe.suite:
         raise system.Unsupported(
-            f"Cannot find a package mirror: apt on this host has no source for {host or 'itself'}."
+            f"Cannot find a package mirror: apt has no source for {host or 'this release'}."
         )
     return found
 
 
 def proxies() -> dict[str, str]:
-    """The proxies of the host's apt, as debootstrap's downloader wants them."""
+    """Return the proxies of the host's apt as environment variables for debootstrap."""
     env: dict[str, str] = {}
     for scheme in ("http", "https"):
         shell = system.run("apt-config", "shell", "PROXY", f"Acquire::{scheme}::Proxy")
@@ -86,9 +86,9 @@ def proxies() -> dict[str, str]:
     return env
 
 
-def components(of: image_recipe.Recipe) -> list[str]:
-    """The parts of the distribution that an image may take packages from."""
-    return ["main", "universe"] if of.distribution == "ubuntu" else ["main"]
+def components(recipe: image_recipe.Recipe) -> list[str]:
+    """Return the archive components that an image can install packages from."""
+    return ["main", "universe"] if recipe.distribution == "ubuntu" else ["main"]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -101,10 +101,10 @@ class Source:
 
 
 def _host_sources() -> list[Source]:
-    """The host's own binary package sources, as apt understands them."""
+    """Return the host's binary package sources, as apt reports them."""
     found = _known_sources()
     if not found:
-        # Of an index that was never downloaded apt says nothing.
+        # apt does not list a source whose index was never downloaded.
         system.run("apt-get", "update", timeout=300)
         found = _known_sources()
     return found
@@ -117,22 +117,24 @@ def _known_sources() -> list[Source]:
     for line in system.run("apt-get", "indextargets", "--format", form).splitlines():
         kind, uri, codename, release, component, *origin = (*line.split(), "", "", "", "", "")
         if kind == "Packages" and component:
-            # A source may say "stable"; what has no code name keeps the variable's. The updates of
-            # Ubuntu have that of the release itself.
+            # The release can be an alias such as "stable", so prefer the code name. But a source
+            # may have no code name (apt then prints "$(CODENAME)"), and Ubuntu's update pockets
+            # have the code name of the main suite.
             named = release.partition("-")[0] == codename.partition("-")[0]
             suite = release if named or codename.startswith("$") else codename
-            source = Source(_plain(uri), suite, component)
+            source = Source(_resolve_mirror(uri), suite, component)
             if source not in found:
                 found.append(source)
                 own += [source] if origin[0] in ("Debian", "Ubuntu") else []
-    # Others have no such mirror to offer, and the image has no keys for them; but a copy of the
-    # distribution may have another name, also beside the distribution's own security updates.
+    # Prefer official sources: third parties do not mirror the distribution, and the image lacks
+    # their keys. But a private mirror may have another origin. So use all sources if the main
+    # suite has no official one, even if the security updates do.
     host = system.os_release().get("VERSION_CODENAME", "")
     return own if any(source.suite == host for source in own) else found
 
 
-def _plain(uri: str) -> str:
-    """A mirror's address; of a ``mirror+file:`` list, the first one in it."""
+def _resolve_mirror(uri: str) -> str:
+    """Return a mirror's URI. For a `mirror+file:` list, return the first URI in the list."""
     if uri.startswith("mirror+file:"):
         listed = pathlib.Path(uri.removeprefix("mirror+file:").rstrip("/")).read_text().split()
         return listed[0]
@@ -140,7 +142,7 @@ def _plain(uri: str) -> str:
 
 
 def _apt_transport() -> tuple[str, list[pathlib.Path]]:
-    """How the host's apt reaches its mirrors: configuration text, and the files it names."""
+    """Return the HTTP settings of the host's apt as text, and the files that they refer to."""
     lines: list[str] = []
     files: list[pathlib.Path] = []
     for line in system.run("apt-config", "dump").splitlines():

@@ -1,4 +1,4 @@
-"""What minijuju needs from the host: tools, limits, commands and locks."""
+"""Check the host's prerequisites, run commands on it, and lock files."""
 
 from __future__ import annotations
 
@@ -27,28 +27,28 @@ TOOLS = {
     "unshare": "util-linux",
     "losetup": "mount",
 }
-"""Tools used, and the package of Debian and Ubuntu that brings each."""
+"""The tools that minijuju runs, and the Debian or Ubuntu package that provides each."""
 
 INOTIFY_INSTANCES = 2048
-"""Each systemd takes about eight of these; the kernel's default is 128 for all of root."""
+"""Each machine's systemd uses about 8 instances. The kernel's default is 128 for all of root."""
 
-_PAUSE = 0.01  # seconds between two looks in wait()
+_PAUSE = 0.01  # Seconds between two checks in `wait`.
 _SEARCH_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
 class Error(Exception):
-    """Something on the host did not do as asked; the message is a sentence for the user."""
+    """An operation on the host failed. The message is meant for the user."""
 
 
 class Unsupported(Error):
-    """This host cannot run machines; the message says why in one sentence."""
+    """This host cannot run machines. The message says why."""
 
 
 class CommandError(Error):
-    """A command on the host failed.
+    """A command failed.
 
     Attributes:
-        output: what it wrote, the last 20 lines.
+        output: the last 20 lines of the command's output.
     """
 
     def __init__(self, argv: Sequence[str], reason: str, output: str):
@@ -58,7 +58,7 @@ class CommandError(Error):
 
 
 def environment(extra: Mapping[str, str] | None = None) -> dict[str, str]:
-    """The caller's environment with the administrator's tools on PATH, and ``extra`` over it."""
+    """Return the current environment with the sbin directories on PATH, plus `extra`."""
     env = dict(os.environ)
     env["PATH"] = f"{env['PATH']}:{_SEARCH_PATH}" if env.get("PATH") else _SEARCH_PATH
     env["LC_ALL"] = "C.UTF-8"
@@ -75,19 +75,19 @@ def run(
     cwd: pathlib.Path | None = None,
     log: pathlib.Path | None = None,
 ) -> str:
-    """Run a command on the host and return what it wrote to standard output.
+    """Run a command on the host, and return its stdout.
 
     Args:
         argv: the command and its arguments.
         timeout: seconds until the command is killed.
-        accept: exit codes that mean it succeeded.
-        stdin: text for its standard input.
-        env: additions to the environment.
-        cwd: working directory.
-        log: a file that gets both outputs instead; the answer is then empty.
+        accept: the exit codes that mean success.
+        stdin: text for the command's stdin.
+        env: variables to add to the environment.
+        cwd: the working directory.
+        log: a file to append stdout and stderr to. The return value is then "".
 
     Raises:
-        CommandError: it failed, took too long or does not exist.
+        CommandError: the command failed, timed out or does not exist.
     """
     words = [os.fspath(word) for word in argv]
     with contextlib.ExitStack() as stack:
@@ -106,10 +106,10 @@ def run(
         except FileNotFoundError:
             raise CommandError(words, "is not installed", "") from None
         except subprocess.TimeoutExpired:
-            raise CommandError(words, f"took over {timeout:g} s", _tail(log)) from None
+            raise CommandError(words, f"timed out after {timeout:g} s", _tail(log)) from None
     if done.returncode not in accept:
         output = _tail(log) if log else (done.stderr or done.stdout).decode(errors="replace")
-        raise CommandError(words, f"failed with {done.returncode}", output)
+        raise CommandError(words, f"exited with code {done.returncode}", output)
     return "" if log else done.stdout.decode(errors="replace")
 
 
@@ -121,7 +121,7 @@ def _tail(log: pathlib.Path | None) -> str:
 
 
 def os_release() -> dict[str, str]:
-    """The host's ``os-release`` as a dictionary; empty where there is none."""
+    """Return the host's `os-release` as a dictionary, or {} if it has none."""
     try:
         return platform.freedesktop_os_release()
     except OSError:
@@ -129,10 +129,10 @@ def os_release() -> dict[str, str]:
 
 
 def require(*, install: bool = True) -> None:
-    """Check that this host can run machines, installing missing tools when allowed to.
+    """Check that this host can run machines. With `install`, install any missing tools.
 
     Raises:
-        Unsupported: it cannot, and why.
+        Unsupported: the host cannot run machines.
     """
     release = os_release()
     family = {release.get("ID", ""), *release.get("ID_LIKE", "").split()}
@@ -149,15 +149,13 @@ def require(*, install: bool = True) -> None:
             _install(missing)
         missing = sorted({TOOLS[tool] for tool in TOOLS if not _which(tool)})
     if missing:
-        raise Unsupported(
-            f"Tools are missing; install them with: apt-get install {' '.join(missing)}"
-        )
+        raise Unsupported(f"Required tools are missing. Run: apt-get install {' '.join(missing)}")
     for filesystem in ("overlay", "ext4", "cgroup2"):
         if not _has_filesystem(filesystem):
             raise Unsupported(f"This kernel has no {filesystem} file system, which machines need.")
     if not os.access("/dev/loop-control", os.W_OK):
         raise Unsupported(
-            "There are no loop devices here (/dev/loop-control), which machines need."
+            "Machines need loop devices, but /dev/loop-control is missing or not writable."
         )
     _raise_limit("fs/inotify/max_user_instances", INOTIFY_INSTANCES)
 
@@ -167,7 +165,7 @@ def _which(tool: str) -> str | None:
 
 
 def _install(packages: Sequence[str]) -> None:
-    # The second keeps Ubuntu's needrestart from restarting services of this host after it.
+    # NEEDRESTART_SUSPEND keeps Ubuntu's needrestart from restarting the host's services.
     env = {"DEBIAN_FRONTEND": "noninteractive", "NEEDRESTART_SUSPEND": "1"}
     command = ("apt-get", "install", "-y", "-q", "--no-install-recommends", *packages)
     try:
@@ -194,7 +192,7 @@ def _raise_limit(name: str, value: int) -> None:
 
 
 def write(root: pathlib.Path, name: str, text: str, mode: int = 0o644) -> None:
-    """Write a file of a root directory, with the folders above it."""
+    """Write the file `name` under `root`, creating its parent directories."""
     file = root / name
     file.parent.mkdir(parents=True, exist_ok=True)
     file.write_text(text)
@@ -202,10 +200,10 @@ def write(root: pathlib.Path, name: str, text: str, mode: int = 0o644) -> None:
 
 
 def wait(condition: Callable[[], bool], timeout: float) -> None:
-    """Wait for something that happens within milliseconds or seconds.
+    """Poll until `condition()` is true. This is meant for waits of a few seconds at most.
 
     Raises:
-        TimeoutError: it did not happen.
+        TimeoutError: the condition is still false after `timeout` seconds.
     """
     end = time.monotonic() + timeout
     while not condition():
@@ -216,22 +214,22 @@ def wait(condition: Callable[[], bool], timeout: float) -> None:
 
 @contextlib.contextmanager
 def locked(path: pathlib.Path, *, blocking: bool = True) -> Generator[None]:
-    """Hold an exclusive lock on ``path``, made if need be; it dies with the process.
+    """Hold an exclusive lock on `path`, creating it if necessary. A crash releases the lock.
 
     Raises:
-        BlockingIOError: another process holds it and ``blocking`` is false.
+        BlockingIOError: another process holds the lock, and `blocking` is false.
     """
     path.parent.mkdir(parents=True, exist_ok=True)
     while True:
         with path.open("a") as handle:
             fcntl.flock(handle, fcntl.LOCK_EX | (0 if blocking else fcntl.LOCK_NB))
-            # Whoever held it may have removed the file: then the lock is on a file of no name.
-            if _same(handle.fileno(), path):
+            # The previous holder may have deleted the file. If so, lock the new file instead.
+            if _is_same_file(handle.fileno(), path):
                 yield
                 return
 
 
-def _same(descriptor: int, path: pathlib.Path) -> bool:
+def _is_same_file(descriptor: int, path: pathlib.Path) -> bool:
     try:
         return os.path.samestat(os.fstat(descriptor), path.stat())
     except FileNotFoundError:
@@ -239,7 +237,7 @@ def _same(descriptor: int, path: pathlib.Path) -> bool:
 
 
 def architecture() -> str:
-    """This host's architecture by Juju's name."""
+    """Return the host's architecture, as Juju names it."""
     machine = platform.machine()
     names = {"x86_64": "amd64", "aarch64": "arm64", "ppc64le": "ppc64el"}
     return names.get(machine, machine)

@@ -1,0 +1,1 @@
+"""The controller's records, their store, and the rules by which they change."""

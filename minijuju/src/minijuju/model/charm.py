@@ -1,4 +1,4 @@
-"""Charm archives: reading, checking, unpacking, and laying a new revision over an old one."""
+"""Unpack and validate charms, read their metadata, and install them on a unit."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ SYSTEM_PATHS = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 @dataclasses.dataclass(frozen=True)
 class EndpointMeta:
-    """A declared endpoint."""
+    """An endpoint that a charm declares."""
 
     name: str
     role: str
@@ -38,14 +38,14 @@ class EndpointMeta:
 
 @dataclasses.dataclass(frozen=True)
 class StorageMeta:
-    """A declared storage; `most` None means without bound."""
+    """Storage that a charm declares. `size` is in MiB. A `max_count` of None means no limit."""
 
     name: str
     kind: str
     location: str = ""
     multiple: bool = False
-    least: int = 1
-    most: int | None = 1
+    min_count: int = 1
+    max_count: int | None = 1
     size: int = 1024
 
 
@@ -59,7 +59,7 @@ class Option:
     description: str = ""
 
     def parse(self, text: str) -> Any:
-        """A value as typed on the command line, in the option's type."""
+        """Convert a value typed on the command line to the option's type."""
         try:
             return self._parse(text)
         except ValueError:
@@ -85,7 +85,7 @@ class Option:
 
 @dataclasses.dataclass(frozen=True)
 class ActionMeta:
-    """A declared action; `schema` is the JSON schema of its parameters."""
+    """An action that a charm declares. `schema` is the JSON schema of its parameters."""
 
     name: str
     description: str
@@ -96,7 +96,7 @@ class ActionMeta:
 
 @dataclasses.dataclass(frozen=True)
 class Meta:
-    """What an unpacked charm says about itself."""
+    """The metadata, options and actions of an unpacked charm."""
 
     directory: pathlib.Path
     name: str
@@ -114,22 +114,27 @@ class Meta:
 
     @property
     def has_dispatch(self) -> bool:
-        """Whether everything runs through `dispatch`."""
+        """Whether the charm has a `dispatch` script, which then runs all hooks and actions."""
         return (self.directory / "dispatch").exists()
 
     def endpoint(self, name: str) -> EndpointMeta | None:
-        """An endpoint by name, the implicit `juju-info` too."""
+        """Return the endpoint with this name, including the implicit `juju-info`, or None."""
         implicit = EndpointMeta("juju-info", "provider", "juju-info")
         return self.endpoints.get(name) or (implicit if name == "juju-info" else None)
 
-    def settings(self, chosen: dict[str, Any], *, everything: bool = False) -> dict[str, Any]:
-        """Effective configuration: user values over defaults; options without value left out."""
+    def effective_config(
+        self, chosen: dict[str, Any], *, everything: bool = False
+    ) -> dict[str, Any]:
+        """Return the effective configuration: the user's values, or else the defaults.
+
+        Options with no value are omitted unless `everything` is true.
+        """
         values = {n: chosen.get(n, o.default) for n, o in sorted(self.options.items())}
         return {n: v for n, v in values.items() if everything or v is not None}
 
 
 def upload(source: pathlib.Path, target: pathlib.Path) -> Meta:
-    """Unpack a `.charm` file, or copy a charm directory, into `target` and check it."""
+    """Unpack a `.charm` file or copy a charm directory into `target`, and return its metadata."""
     if target.exists():
         shutil.rmtree(target)
     target.mkdir(parents=True)
@@ -165,7 +170,7 @@ def _unpack(archive: pathlib.Path, target: pathlib.Path) -> None:
             path.chmod(stat.S_IMODE(mode) or 0o644)
 
 
-def _yaml(path: pathlib.Path) -> dict[str, Any]:
+def _read_yaml(path: pathlib.Path) -> dict[str, Any]:
     if not path.exists():
         return {}
     try:
@@ -176,14 +181,18 @@ def _yaml(path: pathlib.Path) -> dict[str, Any]:
 
 @functools.lru_cache(maxsize=64)
 def load(directory: pathlib.Path) -> Meta:
-    """Read and check an unpacked charm; raises `errors.JujuError`."""
-    raw = _yaml(directory / "metadata.yaml")
+    """Read and validate an unpacked charm.
+
+    Raises:
+        errors.JujuError: the charm is invalid.
+    """
+    raw = _read_yaml(directory / "metadata.yaml")
     for key in ("name", "summary", "description"):
         if key not in raw:
             raise errors.JujuError(f"charm metadata without {key}")
     if not NAME.fullmatch(str(raw["name"])):
         raise errors.JujuError(f'invalid charm name "{raw["name"]}"')
-    endpoints = _endpoints(raw)
+    endpoints = _parse_endpoints(raw)
     subordinate = bool(raw.get("subordinate", False))
     if subordinate and not any(
         e.role == "requirer" and e.scope == "container" for e in endpoints.values()
@@ -191,7 +200,7 @@ def load(directory: pathlib.Path) -> Meta:
         raise errors.JujuError(
             f'subordinate charm "{raw["name"]}" lacks "requires" relation with container scope'
         )
-    manifest = _yaml(directory / "manifest.yaml")
+    manifest = _read_yaml(directory / "manifest.yaml")
     version = directory / "version"
     return Meta(
         directory=directory,
@@ -200,10 +209,10 @@ def load(directory: pathlib.Path) -> Meta:
         subordinate=subordinate,
         endpoints=endpoints,
         extra_bindings=list(raw.get("extra-bindings") or {}),
-        storage={n: _storage(n, s or {}) for n, s in (raw.get("storage") or {}).items()},
-        resources=_resources(raw),
-        options=_options(directory),
-        actions=_actions(directory),
+        storage={n: _parse_storage(n, s or {}) for n, s in (raw.get("storage") or {}).items()},
+        resources=_parse_resources(raw),
+        options=_read_options(directory),
+        actions=_read_actions(directory),
         bases=[f"{b['name']}@{b['channel'].split('/')[0]}" for b in manifest.get("bases") or []],
         version=version.read_text().strip() if version.exists() else "",
         raw=raw,
@@ -211,18 +220,20 @@ def load(directory: pathlib.Path) -> Meta:
 
 
 def check_assumes(raw: dict[str, Any], version: tuple[int, ...]) -> None:
-    """Refuse a charm whose `assumes` a machine model of this Juju version does not meet."""
+    """Raise `errors.JujuError` unless a machine model of this version meets `assumes`."""
     for wanted in raw.get("assumes") or []:
-        if not _holds(wanted, version):
+        if not _assumption_holds(wanted, version):
             raise errors.JujuError(
                 f'charm "{raw["name"]}" cannot be deployed because of unmet requirements: {wanted}'
             )
 
 
-def _holds(wanted: Any, version: tuple[int, ...]) -> bool:
+def _assumption_holds(wanted: Any, version: tuple[int, ...]) -> bool:
     if isinstance(wanted, dict):
         (kind, inner), *_ = wanted.items()
-        return (any if kind == "any-of" else all)(_holds(one, version) for one in inner)
+        return (any if kind == "any-of" else all)(
+            _assumption_holds(each, version) for each in inner
+        )
     match = re.fullmatch(r"juju\s*(>=|<)\s*([0-9]+(?:\.[0-9]+)*)", str(wanted).strip())
     if not match:
         return str(wanted).strip() == "juju"
@@ -230,7 +241,7 @@ def _holds(wanted: Any, version: tuple[int, ...]) -> bool:
     return version >= bound if match[1] == ">=" else version < bound
 
 
-def _endpoints(raw: dict[str, Any]) -> dict[str, EndpointMeta]:
+def _parse_endpoints(raw: dict[str, Any]) -> dict[str, EndpointMeta]:
     found: dict[str, EndpointMeta] = {}
     for section, role in ROLES.items():
         for name, spec in (raw.get(section) or {}).items():
@@ -251,7 +262,7 @@ def _endpoints(raw: dict[str, Any]) -> dict[str, EndpointMeta]:
     return found
 
 
-def _resources(raw: dict[str, Any]) -> dict[str, dict[str, str]]:
+def _parse_resources(raw: dict[str, Any]) -> dict[str, dict[str, str]]:
     found = raw.get("resources") or {}
     for name, spec in found.items():
         if spec.get("type") not in ("file", "oci-image"):
@@ -261,34 +272,34 @@ def _resources(raw: dict[str, Any]) -> dict[str, dict[str, str]]:
     return found
 
 
-def mebibytes(text: str) -> int:
-    """A size such as `1G`, `512M` or `2048` in MiB."""
+def parse_size(text: str) -> int:
+    """Convert a size such as `1G`, `512M` or `2048` to MiB."""
     match = re.fullmatch(r"([0-9.]+)([MGTP]?)(?:i?B)?", str(text))
     if not match:
         raise errors.JujuError(f'cannot parse size "{text}"')
     return int(float(match[1]) * 1024 ** "MGTP".index(match[2] or "M"))
 
 
-def _storage(name: str, spec: dict[str, Any]) -> StorageMeta:
+def _parse_storage(name: str, spec: dict[str, Any]) -> StorageMeta:
     if spec.get("type") not in ("filesystem", "block"):
         raise errors.JujuError(f'charm storage "{name}" type is required')
-    least, most, text = 1, 1, str((spec.get("multiple") or {}).get("range") or "")
+    min_count, max_count, text = 1, 1, str((spec.get("multiple") or {}).get("range") or "")
     if text:
         match = re.fullmatch(r"([0-9]+)(?:-([0-9]+)|([+-]))?", text)
         if not match:
             raise errors.JujuError(f'storage "{name}" has an invalid range "{text}"')
         low, high, open_end = match.groups()
-        least = int(low)
-        most = None if open_end else int(high or low)
-    size = mebibytes(spec["minimum-size"]) if spec.get("minimum-size") else 1024
+        min_count = int(low)
+        max_count = None if open_end else int(high or low)
+    size = parse_size(spec["minimum-size"]) if spec.get("minimum-size") else 1024
     location = str(spec.get("location") or "")
-    return StorageMeta(name, spec["type"], location, bool(text), least, most, size)
+    return StorageMeta(name, spec["type"], location, bool(text), min_count, max_count, size)
 
 
-def _options(directory: pathlib.Path) -> dict[str, Option]:
+def _read_options(directory: pathlib.Path) -> dict[str, Option]:
     if not (directory / "config.yaml").exists():
         return {}
-    raw = _yaml(directory / "config.yaml")
+    raw = _read_yaml(directory / "config.yaml")
     if "options" not in raw:
         raise errors.JujuError("invalid config: no options key")
     found: dict[str, Option] = {}
@@ -308,14 +319,14 @@ def _options(directory: pathlib.Path) -> dict[str, Option]:
     return found
 
 
-def _actions(directory: pathlib.Path) -> dict[str, ActionMeta]:
+def _read_actions(directory: pathlib.Path) -> dict[str, ActionMeta]:
     found: dict[str, ActionMeta] = {}
-    for name, spec in _yaml(directory / "actions.yaml").items():
+    for name, spec in _read_yaml(directory / "actions.yaml").items():
         spec = spec or {}
         if not ACTION.fullmatch(name) or name == "juju" or name.startswith("juju-"):
             raise errors.JujuError(f"bad action name {name}")
         for word in ("$schema", "$ref"):
-            if _mentions(spec, word):
+            if _contains_key(spec, word):
                 raise errors.JujuError(
                     f'schema key "{word}" not compatible with this version of juju'
                 )
@@ -339,15 +350,15 @@ def _actions(directory: pathlib.Path) -> dict[str, ActionMeta]:
     return found
 
 
-def _mentions(value: Any, key: str) -> bool:
-    """Whether a mapping anywhere in a value has a key."""
+def _contains_key(value: Any, key: str) -> bool:
+    """Return whether any mapping nested in `value` has this key."""
     if isinstance(value, dict):
-        return key in value or any(_mentions(item, key) for item in value.values())
-    return isinstance(value, list) and any(_mentions(item, key) for item in value)
+        return key in value or any(_contains_key(item, key) for item in value.values())
+    return isinstance(value, list) and any(_contains_key(item, key) for item in value)
 
 
-def _files(directory: pathlib.Path) -> list[str]:
-    """The manifest: every path of an unpacked charm, relative, directories last."""
+def _list_paths(directory: pathlib.Path) -> list[str]:
+    """Return all relative paths in a charm: files first, then directories, deepest first."""
     plain: list[str] = []
     folders: list[str] = []
     for root, names, leaves in os.walk(directory):
@@ -359,20 +370,19 @@ def _files(directory: pathlib.Path) -> list[str]:
     return sorted(plain) + sorted(folders, reverse=True)
 
 
-def deploy(charm: Meta, target: pathlib.Path, url: str, previous: Meta | None) -> None:
-    """Lay a charm's files over `target`.
+def install_files(charm: Meta, target: pathlib.Path, url: str, previous: Meta | None) -> None:
+    """Copy a charm's files into `target`, over the files of the `previous` revision.
 
-    Files of the `previous` revision that this one lacks are deleted; all else that lies there
-    (made at run time) stays.
+    Files that only the previous revision has are deleted. Files created at run time are kept.
     """
     source = charm.directory
-    manifest = _files(source)
+    manifest = _list_paths(source)
     target.mkdir(parents=True, exist_ok=True)
-    for name in manifest:  # a file may take the place of a directory, or the other way round
-        there = target / name
+    for name in manifest:  # A file may replace a directory, or the other way round.
+        path = target / name
         kind = (source / name).is_dir() and not (source / name).is_symlink()
-        if there.is_symlink() or (there.exists() and there.is_dir() != kind):
-            shutil.rmtree(there) if there.is_dir() and not there.is_symlink() else there.unlink()
+        if path.is_symlink() or (path.exists() and path.is_dir() != kind):
+            shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
     subprocess.run(
         [
             "cp",
@@ -386,13 +396,13 @@ def deploy(charm: Meta, target: pathlib.Path, url: str, previous: Meta | None) -
         timeout=300,
     )
     kept = set(manifest)
-    for name in _files(previous.directory) if previous else ():
+    for name in _list_paths(previous.directory) if previous else ():
         if name in kept:
             continue
-        there = target / name
-        if there.is_dir() and not there.is_symlink():
-            if not any(there.iterdir()):
-                there.rmdir()
+        path = target / name
+        if path.is_dir() and not path.is_symlink():
+            if not any(path.iterdir()):
+                path.rmdir()
         else:
-            there.unlink(missing_ok=True)
+            path.unlink(missing_ok=True)
     (target / ".juju-charm").write_text(url + "\n")

@@ -1,10 +1,10 @@
-"""The one error that reaches a user of the command line."""
+"""The exception for errors that are shown to the user."""
 
 from __future__ import annotations
 
 
 class JujuError(Exception):
-    """What `juju` prints as `ERROR <text>`, with its exit code."""
+    """An error that the command line prints as `ERROR <text>` before it exits with `code`."""
 
     def __init__(self, text: str, code: int = 1) -> None:
         super().__init__(text)

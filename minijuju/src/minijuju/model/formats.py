@@ -1,4 +1,4 @@
-"""What a person or a program gets to read: JSON, YAML, aligned columns."""
+"""Render output as JSON, YAML or tables."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ Row = list[str]
 
 
 class FormatError(Exception):
-    """The asked format does not exist for this verb; Juju exits with 2."""
+    """The command does not support the requested format. Juju exits with 2 in this case."""
 
 
 def dump(data: Any, form: str) -> str:
-    """Render *data* as ``json`` or ``yaml``, without a trailing newline."""
+    """Render `data` as `json` or `yaml`, without a trailing newline."""
     if form == "json":
         return json.dumps(data, ensure_ascii=False, separators=(",", ":"))
     if form == "yaml":
@@ -25,10 +25,11 @@ def dump(data: Any, form: str) -> str:
 
 @functools.cache
 def _dumper() -> Any:
-    """YAML as Go's library writes it: blocks for lines, double quotes where it must quote.
+    """Return a YAML dumper class that imitates Go's library.
 
-    The other rules (80 columns, single quotes where a plain word would be read otherwise) are the
-    same in Python's.
+    It writes multi-line strings as blocks, and uses double quotes for a string that would
+    otherwise be read as another type. PyYAML already matches Go in the other rules: it wraps at 80
+    columns, and uses single quotes where YAML's syntax needs quoting.
     """
     import yaml
 
@@ -48,7 +49,7 @@ def _dumper() -> Any:
 
 
 def yaml_text(data: Any) -> str:
-    """Render *data* as YAML, in the order that it has."""
+    """Render `data` as YAML, keeping the order of its keys."""
     import yaml
 
     text = yaml.dump(
@@ -57,14 +58,14 @@ def yaml_text(data: Any) -> str:
     return text.removesuffix("...\n")
 
 
-def ordered(data: Any) -> Any:
-    """The same data with the keys of all maps sorted, and numbers in them by their value."""
+def sort_keys(data: Any) -> Any:
+    """Return `data` with the keys of all maps in natural order, so `m9` precedes `m10`."""
     if isinstance(data, dict):
-        return {key: ordered(data[key]) for key in sorted(data, key=_natural)}
-    return [ordered(item) for item in data] if isinstance(data, list) else data
+        return {key: sort_keys(data[key]) for key in sorted(data, key=_natural_sort_key)}
+    return [sort_keys(item) for item in data] if isinstance(data, list) else data
 
 
-def _natural(key: Any) -> list[tuple[int, int | str]]:
+def _natural_sort_key(key: Any) -> list[tuple[int, int | str]]:
     parts = re.split(r"(\d+)", str(key))
     return [(0, int(part)) if part.isdigit() else (1, part) for part in parts if part]
 
@@ -92,29 +93,33 @@ def table(header: Row, rows: list[Row], right: tuple[int, ...] = ()) -> str:
     return "\n".join(rendered)
 
 
-def status(data: dict[str, Any], *, relations: bool = False, storage: bool = False) -> str:
-    """The table that ``juju status`` shows by default.
+def status_tables(data: dict[str, Any], *, relations: bool = False, storage: bool = False) -> str:
+    """Return the tables that `juju status` prints by default.
 
     Args:
-        data: the object that ``juju status --format json`` prints.
-        relations: whether to add the relations.
-        storage: whether to add the storage.
+        data: the object that `juju status --format json` prints.
+        relations: whether to include the relations.
+        storage: whether to include the storage.
     """
     applications: dict[str, Any] = data["applications"]
-    parts = [_model(data)]
+    parts = [_model_table(data)]
     if not applications and not data["machines"]:
         parts.append(f'Model "{data["model"]["name"]}" is empty.')
         return "\n\n".join(parts)
-    parts += [_applications(applications), _units(applications), machines(data["machines"])]
+    parts += [
+        _applications_table(applications),
+        _units_table(applications),
+        machines_table(data["machines"]),
+    ]
     if relations:
-        parts.append(_relations(applications))
+        parts.append(_relations_table(applications))
     if storage:
         parts.append(storage_table(data.get("storage", {})))
     return "\n\n".join(part for part in parts if part)
 
 
 def storage_table(data: dict[str, Any]) -> str:
-    """The table that ``juju storage`` shows by default; empty without storage."""
+    """Return the table that `juju storage` prints, or "" if there is no storage."""
     pools = {
         filesystem.get("storage", ""): (filesystem.get("pool", ""), filesystem.get("size", 0))
         for filesystem in data.get("filesystems", {}).values()
@@ -133,7 +138,7 @@ def storage_table(data: dict[str, Any]) -> str:
     return table(["Unit", "Storage ID", "Type", "Pool", "Size", "Status", "Message"], rows)
 
 
-def _model(data: dict[str, Any]) -> str:
+def _model_table(data: dict[str, Any]) -> str:
     model = data["model"]
     cloud = "/".join(part for part in (model["cloud"], model.get("region", "")) if part)
     stamp = data.get("controller", {}).get("timestamp", "")
@@ -146,13 +151,13 @@ def _model(data: dict[str, Any]) -> str:
     return table(header, [row])
 
 
-def _applications(applications: dict[str, Any]) -> str:
+def _applications_table(applications: dict[str, Any]) -> str:
     rows: list[Row] = []
     for name, app in sorted(applications.items()):
         state = app.get("application-status", {})
         units = app.get("units") or {}
         subordinate = bool(app.get("subordinate-to"))
-        count = len(list(_nested(applications, name))) if subordinate else len(units)
+        count = len(list(_subordinate_units(applications, name))) if subordinate else len(units)
         rows.append(
             [
                 name,
@@ -172,7 +177,7 @@ def _applications(applications: dict[str, Any]) -> str:
     return table(header, rows, right=(3, 6)) if rows else ""
 
 
-def _nested(applications: dict[str, Any], subordinate: str) -> list[str]:
+def _subordinate_units(applications: dict[str, Any], subordinate: str) -> list[str]:
     return [
         nested
         for app in applications.values()
@@ -182,28 +187,30 @@ def _nested(applications: dict[str, Any], subordinate: str) -> list[str]:
     ]
 
 
-def _number(name: str) -> tuple[str, int]:
+def _unit_sort_key(name: str) -> tuple[str, int]:
     app, _, number = name.rpartition("/")
     return app, int(number) if number.isdigit() else 0
 
 
-def _units(applications: dict[str, Any]) -> str:
+def _units_table(applications: dict[str, Any]) -> str:
     rows: list[Row] = []
     units = {
         name: unit
         for app in applications.values()
         for name, unit in (app.get("units") or {}).items()
     }
-    for name in sorted(units, key=_number):
+    for name in sorted(units, key=_unit_sort_key):
         unit = units[name]
-        rows.append(_unit(name, unit, unit.get("machine", "")))
+        rows.append(_unit_row(name, unit, unit.get("machine", "")))
         nested: dict[str, Any] = unit.get("subordinates") or {}
-        rows.extend(_unit(f"  {sub}", nested[sub], "") for sub in sorted(nested, key=_number))
+        rows.extend(
+            _unit_row(f"  {sub}", nested[sub], "") for sub in sorted(nested, key=_unit_sort_key)
+        )
     header = ["Unit", "Workload", "Agent", "Machine", "Public address", "Ports", "Message"]
     return table(header, rows) if rows else ""
 
 
-def _unit(name: str, unit: dict[str, Any], machine: str) -> Row:
+def _unit_row(name: str, unit: dict[str, Any], machine: str) -> Row:
     workload = unit.get("workload-status", {})
     agent = unit.get("juju-status", {})
     message = workload.get("message", "")
@@ -222,8 +229,8 @@ def _unit(name: str, unit: dict[str, Any], machine: str) -> Row:
     ]
 
 
-def machines(machines: dict[str, Any]) -> str:
-    """The machines of the status as a table; empty without any."""
+def machines_table(machines: dict[str, Any]) -> str:
+    """Return the machine table of `juju status`, or "" if there are no machines."""
     rows: list[Row] = []
     for name in sorted(machines, key=lambda number: (len(number), number)):
         machine = machines[name]
@@ -244,7 +251,7 @@ def machines(machines: dict[str, Any]) -> str:
     return table(header, rows) if rows else ""
 
 
-def _relations(applications: dict[str, Any]) -> str:
+def _relations_table(applications: dict[str, Any]) -> str:
     seen: set[tuple[str, ...]] = set()
     rows: list[Row] = []
     for name, app in sorted(applications.items()):
@@ -258,23 +265,23 @@ def _relations(applications: dict[str, Any]) -> str:
                 kind = "peer" if target == name else "regular"
                 if other.get("scope") == "container":
                     kind = "subordinate"
-                opposite = _opposite(applications, name, target, other["interface"])
+                opposite = _remote_endpoint(applications, name, target, other["interface"])
                 rows.append([f"{name}:{endpoint}", opposite, other["interface"], kind, ""])
     header = ["Integration provider", "Requirer", "Interface", "Type", "Message"]
     return table(header, rows) if rows else ""
 
 
-def _opposite(applications: dict[str, Any], name: str, target: str, interface: str) -> str:
-    """The other end of a relation, as ``application:endpoint`` where that can be known."""
+def _remote_endpoint(applications: dict[str, Any], name: str, target: str, interface: str) -> str:
+    """Return a relation's other end as `application:endpoint`, or just the application."""
     for endpoint, related in (applications.get(target, {}).get("relations") or {}).items():
-        for one in related:
-            if one["related-application"] == name and one["interface"] == interface:
+        for other in related:
+            if other["related-application"] == name and other["interface"] == interface:
                 return f"{target}:{endpoint}"
     return target
 
 
 def port_range(port: dict[str, Any]) -> str:
-    """A range of ports: `80/tcp`, `8000-8010/udp`, `icmp`."""
+    """Format a port range as `80/tcp`, `8000-8010/udp` or `icmp`."""
     if port["protocol"] == "icmp":
         return "icmp"
     first, last = port["from"], port["to"]

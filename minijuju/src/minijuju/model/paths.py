@@ -1,4 +1,4 @@
-"""Where a controller's things lie, and how its sockets are reached there."""
+"""Paths of the controller's home directory and of its sockets."""
 
 from __future__ import annotations
 
@@ -12,14 +12,17 @@ if TYPE_CHECKING:
 
 
 def home() -> pathlib.Path:
-    """The directory with everything that belongs to this controller."""
+    """Return the directory that holds all of the controller's state."""
     default = pathlib.Path.home() / ".local/share/minijuju"
     return pathlib.Path(os.environ.get("MINIJUJU_HOME") or default).absolute()
 
 
 @contextlib.contextmanager
-def address(directory: pathlib.Path, name: str) -> Iterator[str]:
-    """A path for a unix socket in `directory` that is short enough however deep that lies."""
+def socket_path(directory: pathlib.Path, name: str) -> Iterator[str]:
+    """Yield a short path for a Unix socket in `directory`.
+
+    Socket paths are limited to 107 bytes, so the path goes through a file descriptor.
+    """
     handle = os.open(directory, os.O_PATH | os.O_DIRECTORY)
     try:
         yield f"/proc/self/fd/{handle}/{name}"

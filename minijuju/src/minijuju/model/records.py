@@ -1,7 +1,7 @@
-"""What a controller knows: one dataclass for each kind of thing.
+"""The controller's records, with one dataclass for each kind of entity.
 
-Times are Unix seconds (float). Records are kept by `store.Store` and changed only in its
-transactions.
+`store.Store` saves them, and they may only be changed in its transactions. Field names are the
+keys of the stored JSON, so renaming a field loses its data. Times are Unix seconds.
 """
 
 from __future__ import annotations
@@ -31,25 +31,25 @@ class Status:
 
 @dataclasses.dataclass
 class Model:
-    """One model; `sequences` hands out numbers that are never used again."""
+    """A model. `sequences` holds the counters for unit, machine and other numbers."""
 
     name: str
     uuid: str
     index: int = 0
-    """Which machine network (0-based) belongs to the model."""
+    """The zero-based index of the model's machine network."""
     created: float = dataclasses.field(default_factory=time.time)
     life: str = ALIVE
     config: dict[str, Any] = dataclasses.field(default_factory=dict)
     constraints: dict[str, str] = dataclasses.field(default_factory=dict)
     spaces: dict[str, str] = dataclasses.field(default_factory=dict)
-    """Subnet to its space, for those that are not in `alpha`."""
+    """The space of each subnet that is not in `alpha`."""
     agent_version: str = ""
-    """Which Juju this is, by its name in `behaviour`."""
+    """The Juju version to imitate, as a key of `behaviour.BEHAVIOURS`."""
     ssh_keys: list[str] = dataclasses.field(default_factory=list)
     sequences: dict[str, int] = dataclasses.field(default_factory=dict)
 
     def next(self, sequence: str) -> int:
-        """The next number of a sequence, from 0; call it inside a transaction."""
+        """Return the next number of a sequence, starting at 0. Call this in a transaction."""
         number = self.sequences.get(sequence, 0)
         self.sequences[sequence] = number + 1
         return number
@@ -57,10 +57,10 @@ class Model:
 
 @dataclasses.dataclass
 class Charm:
-    """One uploaded charm revision; `directory` holds its unpacked files on the host."""
+    """An uploaded charm revision. `directory` holds its unpacked files on the host."""
 
     url: str
-    """`local:NAME-REVISION`."""
+    """The URL, in the form `local:NAME-REVISION`."""
     name: str
     revision: int
     directory: str
@@ -69,9 +69,9 @@ class Charm:
 
 @dataclasses.dataclass
 class Lease:
-    """Who leads an application.
+    """The leadership of an application.
 
-    A live holder renews silently; one whose machine cannot speak has an `expiry`.
+    `expiry` is only set while the holder's agent is disconnected.
     """
 
     holder: str = ""
@@ -81,37 +81,37 @@ class Lease:
 
 @dataclasses.dataclass
 class Application:
-    """One application."""
+    """An application."""
 
     name: str
     charm_url: str
     charm_modified_version: int = 0
-    """Grows with each refresh and resource upload; a unit that lags runs `upgrade-charm`."""
+    """Incremented by each refresh and resource upload, to make the units run `upgrade-charm`."""
     force_units: bool = False
     subordinate: bool = False
     life: str = ALIVE
     created: float = dataclasses.field(default_factory=time.time)
     config: dict[str, Any] = dataclasses.field(default_factory=dict)
-    """Values the user set, already of the option's type."""
+    """The values that the user set, converted to the options' types."""
     trust: bool = False
     exposed: bool = False
     base: str = "ubuntu@24.04"
     constraints: dict[str, str] = dataclasses.field(default_factory=dict)
     bindings: dict[str, str] = dataclasses.field(default_factory=dict)
     storage: dict[str, str] = dataclasses.field(default_factory=dict)
-    """Storage directives `[pool,][count,][size]` by storage name."""
+    """The directive `[pool,][count,][size]` for each storage name."""
     lease: Lease = dataclasses.field(default_factory=Lease)
     status: Status | None = None
-    """What the leader set with `status-set --application`, if it ever did."""
+    """The status that the leader set with `status-set --application`, if any."""
     destroy_storage: bool = False
 
 
 @dataclasses.dataclass
 class Hook:
-    """One hook with all that its environment needs."""
+    """A hook, with the details that its environment variables need."""
 
     name: str
-    """`install`, `db-relation-joined`, `data-storage-attached`, `secret-changed` ..."""
+    """The full name, such as `install`, `db-relation-joined` or `data-storage-attached`."""
     relation: int | None = None
     remote_unit: str = ""
     remote_app: str = ""
@@ -123,7 +123,7 @@ class Hook:
 
     @property
     def kind(self) -> str:
-        """The name without its subject: `relation-joined`, `storage-attached`, `install`."""
+        """The name without its endpoint or storage prefix, such as `relation-joined`."""
         for family in ("relation", "storage"):
             subject = self.relation if family == "relation" else self.storage
             if subject not in (None, ""):
@@ -133,24 +133,24 @@ class Hook:
 
 @dataclasses.dataclass
 class LocalRelation:
-    """What one unit's agent has processed of a relation."""
+    """The state of a relation that a unit's agent has already delivered as hooks."""
 
     members: dict[str, int] = dataclasses.field(default_factory=dict)
-    """Bag version seen, by remote unit that has joined."""
+    """The last delivered databag version of each remote unit that has joined."""
     app_version: int = 0
     changed_pending: str = ""
-    """A unit whose `joined` ran and whose `changed` must follow at once."""
+    """The remote unit whose `relation-changed` must run next, because it has just joined."""
 
 
 @dataclasses.dataclass
 class AgentState:
-    """What a unit's agent remembers across its own restarts."""
+    """The state of a unit's agent that survives a restart of the agent."""
 
     hook: Hook | None = None
     step: str = ""
-    """While `hook` is set: `queued` (not begun) or `pending` (failed, or the agent died in it)."""
+    """The state of `hook`: `queued` (not started) or `pending` (running, failed or killed)."""
     context_id: str = ""
-    """The last script's context: what still carries it after a restart is a stray."""
+    """The context ID of the last script. A restarted agent kills all processes that have it."""
     deployed: bool = False
     installed: bool = False
     started: bool = False
@@ -165,18 +165,18 @@ class AgentState:
     address_hash: str = ""
     relations: dict[int, LocalRelation] = dataclasses.field(default_factory=dict)
     storage: list[str] = dataclasses.field(default_factory=list)
-    """Storage ids whose `attached` hook is done."""
+    """The IDs of the storage instances whose `storage-attached` hook has finished."""
     secrets_seen: dict[str, int] = dataclasses.field(default_factory=dict)
-    """Latest revision for which `secret-changed` was run, by secret id."""
+    """The latest revision for which `secret-changed` has run, by secret ID."""
     secrets_obsolete: dict[str, list[int]] = dataclasses.field(default_factory=dict)
-    """Revisions for which `secret-remove` was run, by secret id."""
+    """The revisions for which `secret-remove` has run, by secret ID."""
     charm_state: dict[str, str] = dataclasses.field(default_factory=dict)
-    """`state-set` values."""
+    """The values that the charm stored with `state-set`."""
 
 
 @dataclasses.dataclass
 class Unit:
-    """One unit; `charm_url` is the revision it runs, which lags behind the application's."""
+    """A unit. `charm_url` is the revision that it runs, which can lag behind the application's."""
 
     name: str
     application: str
@@ -189,23 +189,23 @@ class Unit:
         default_factory=lambda: Status("waiting", "waiting for machine")
     )
     agent: Status = dataclasses.field(default_factory=lambda: Status("allocating"))
-    """allocating, executing, idle, error (shown as workload error), failed, rebooting."""
+    """allocating, executing, idle, failed, rebooting, or error (shown as a workload status)."""
     charm_url: str = ""
     charm_modified_version: int = -1
     workload_version: str = ""
     resolved: str = ""
-    """`retry` or `no-retry` after `juju resolved`, until the agent has acted on it."""
+    """Set to `retry` or `no-retry` by `juju resolved`, until the agent acts on it."""
     ports: list[dict[str, Any]] = dataclasses.field(default_factory=list)
-    """Opened ranges: {"endpoint": "" for all, "protocol", "from", "to"}."""
+    """Opened ranges, with the keys `protocol`, `from`, `to` and `endpoint` ("" means all)."""
     force_at: float | None = None
-    """When a forced removal stops waiting for the agent."""
+    """The time at which a forced removal stops waiting for the agent."""
     destroy_storage: bool = False
     state: AgentState = dataclasses.field(default_factory=AgentState)
 
 
 @dataclasses.dataclass
 class MachineRecord:
-    """One machine as the controller knows it; `machine.Machine` is the thing itself."""
+    """The controller's record of a machine. `machine.Machine` controls the actual container."""
 
     id: str
     hostname: str
@@ -213,18 +213,18 @@ class MachineRecord:
     address: str = ""
     gateway: str = ""
     mac: str = ""
-    """Of its interface, known once it is up."""
+    """The MAC address of the machine's interface, known once the machine is up."""
     base: str = "ubuntu@24.04"
     life: str = ALIVE
     created: float = dataclasses.field(default_factory=time.time)
     keep: bool = False
-    """Made by `add-machine`: may be empty before its first unit, and goes with its last."""
+    """Whether `add-machine` created it. It may be empty at first, and goes with its last unit."""
     wanted: str = "running"
-    """`running`, or `stopped` after it was killed or shut down and must not be started by us."""
+    """`running`, or `stopped` if it was killed or shut down and must not be started again."""
     status: Status = dataclasses.field(default_factory=lambda: Status("pending"))
-    """Instance status: pending, allocating, running, `provisioning error`."""
+    """The instance status: pending, allocating, running, stopped or `provisioning error`."""
     agent: Status = dataclasses.field(default_factory=lambda: Status("pending"))
-    """Agent status: pending, started, down, stopped."""
+    """The agent status: pending, started, down or stopped."""
     zone: str = ""
     """The availability zone, or "" if none was requested."""
     constraints: dict[str, str] = dataclasses.field(default_factory=dict)
@@ -238,13 +238,13 @@ class Endpoint:
     name: str
     interface: str
     role: str
-    """provider, requirer or peer."""
+    """`provider`, `requirer` or `peer`."""
     implicit: bool = False
 
 
 @dataclasses.dataclass
-class Bag:
-    """Relation data of one unit or one application; `version` grows with each real change."""
+class Databag:
+    """The relation data of a unit or an application. `version` increases when `data` changes."""
 
     data: dict[str, str] = dataclasses.field(default_factory=dict)
     version: int = 0
@@ -253,20 +253,20 @@ class Bag:
 
 @dataclasses.dataclass
 class Relation:
-    """One relation; a peer relation has one endpoint."""
+    """A relation. A peer relation has only one endpoint."""
 
     id: int
     endpoints: list[Endpoint]
     scope: str = "global"
-    """global or container."""
+    """`global` or `container`."""
     life: str = ALIVE
     created: float = dataclasses.field(default_factory=time.time)
-    units: dict[str, Bag] = dataclasses.field(default_factory=dict)
-    apps: dict[str, Bag] = dataclasses.field(default_factory=dict)
+    units: dict[str, Databag] = dataclasses.field(default_factory=dict)
+    apps: dict[str, Databag] = dataclasses.field(default_factory=dict)
 
     @property
     def key(self) -> str:
-        """`wordpress:db mysql:server`, or `etcd:cluster` for a peer relation."""
+        """The relation's key, such as `wordpress:db mysql:server` or `etcd:cluster`."""
         return " ".join(f"{end.application}:{end.name}" for end in self.endpoints)
 
     @property
@@ -275,25 +275,28 @@ class Relation:
         return len(self.endpoints) == 1
 
     def end(self, application: str) -> Endpoint:
-        """The endpoint of one application."""
+        """Return this application's endpoint."""
         return next(end for end in self.endpoints if end.application == application)
 
     def other(self, application: str) -> Endpoint:
-        """The endpoint opposite to an application; in a peer relation its own."""
+        """Return the endpoint opposite this application. A peer relation has only its own."""
         return next((e for e in self.endpoints if e.application != application), self.endpoints[0])
 
     def endpoint(self, application: str) -> Endpoint:
-        """The application's own endpoint."""
+        """Return this application's endpoint."""
         return next(end for end in self.endpoints if end.application == application)
 
     def involves(self, application: str) -> bool:
-        """Whether the application has an endpoint here."""
+        """Return whether this application has an endpoint in the relation."""
         return any(end.application == application for end in self.endpoints)
 
 
 @dataclasses.dataclass
 class Revision:
-    """One revision of a secret; `data` values are plain text."""
+    """A revision of a secret, with its values in plain text.
+
+    `expired_told` is the time at which `secret-expired` last ran for it, or 0.
+    """
 
     number: int
     data: dict[str, str]
@@ -305,7 +308,7 @@ class Revision:
 
 @dataclasses.dataclass
 class Consumer:
-    """One unit's view of a secret."""
+    """The revision of a secret that a unit tracks, and the unit's label for the secret."""
 
     revision: int
     label: str = ""
@@ -313,21 +316,24 @@ class Consumer:
 
 @dataclasses.dataclass
 class Grant:
-    """Leave to read: an application or a unit, within a relation (or None for a user secret)."""
+    """Permission to read a secret. It ends with `relation`, which is None for a user secret."""
 
     target: str
-    """Application name, or unit name."""
+    """The name of the application or unit that may read the secret."""
     relation: int | None = None
 
 
 @dataclasses.dataclass
 class Secret:
-    """A secret; `owner` is an application, a unit, or "" for the model (a user secret)."""
+    """A secret. `owner` is an application, a unit, or "" for a user secret.
+
+    `rotate_told` is the time at which `secret-rotate` last ran without causing a rotation, or 0.
+    """
 
     id: str
     owner: str
     label: str = ""
-    """The owner's label; for a user secret its name."""
+    """The owner's label, or the name of a user secret."""
     description: str = ""
     rotate: str = "never"
     next_rotate: float | None = None
@@ -343,36 +349,36 @@ class Secret:
 
 @dataclasses.dataclass
 class StorageInstance:
-    """One storage instance, such as `data/0`."""
+    """A storage instance, such as `data/0`."""
 
     id: str
     name: str
     pool: str
     size: int
-    """MiB."""
+    """The size in MiB."""
     number: int = 0
-    """The filesystem id's number."""
+    """The number in the filesystem's ID."""
     kind: str = "filesystem"
     owner: str = ""
-    """The unit it is attached to (or is being attached to or detached from); "" when detached."""
+    """The unit that it is attached to, also while attaching or detaching, or "" if detached."""
     machine: str = ""
     location: str = ""
     life: str = ALIVE
     attachment: str = ""
-    """"" (none), attaching (the host is preparing it), attached, detaching."""
+    """`attaching` (the host is preparing it), `attached`, `detaching`, or "" if detached."""
     remove_after_detach: bool = False
     directory: str = ""
-    """Host directory of a detachable instance; "" when the machine's own file system holds it."""
+    """The host directory of a detachable instance, or "" if it is on the machine's own disk."""
     since: float = dataclasses.field(default_factory=time.time)
 
     @property
     def detachable(self) -> bool:
-        """Whether it survives its unit."""
+        """Whether the instance outlives its unit."""
         return bool(self.directory)
 
 
 def sha384(path: pathlib.Path) -> str:
-    """The hash of a resource's file, in hexadecimal, as Juju keeps it."""
+    """Return the hexadecimal SHA-384 of a file, which is Juju's fingerprint of a resource."""
     digest = hashlib.sha384()
     with path.open("rb") as file:
         while block := file.read(1 << 20):
@@ -382,13 +388,13 @@ def sha384(path: pathlib.Path) -> str:
 
 @dataclasses.dataclass
 class Resource:
-    """The uploaded file of one application's resource; key `APP/NAME`."""
+    """The uploaded file of an application's resource. Its key in the table is `APP/NAME`."""
 
     application: str
     name: str
     revision: int
     path: str
-    """Host path of the stored copy."""
+    """The path of the stored copy on the host."""
     sha384: str
     size_bytes: int
     created: float = dataclasses.field(default_factory=time.time)
@@ -396,17 +402,17 @@ class Resource:
 
 @dataclasses.dataclass
 class Task:
-    """One action or exec on one unit or machine; tasks and operations share one sequence."""
+    """An action or command on one unit or machine. Tasks and operations share an ID counter."""
 
     id: str
     operation: str
     receiver: str
-    """Unit name, or machine id for `exec --machine`."""
+    """The unit's name, or the machine's ID for `exec --machine`."""
     name: str
-    """Action name, or `juju-exec`."""
+    """The action's name, or `juju-exec` for a command."""
     params: dict[str, Any] = dataclasses.field(default_factory=dict)
     status: str = "pending"
-    """pending, running, completed, failed, cancelled, aborting, aborted, error."""
+    """pending, running, completed, failed, cancelled, aborting, aborted or error."""
     message: str = ""
     results: dict[str, Any] = dataclasses.field(default_factory=dict)
     log: list[tuple[float, str]] = dataclasses.field(default_factory=list)
@@ -418,13 +424,13 @@ class Task:
 
     @property
     def done(self) -> bool:
-        """Whether nothing more will happen."""
+        """Whether the task has reached a final status."""
         return self.status in ("completed", "failed", "cancelled", "aborted", "error")
 
 
 @dataclasses.dataclass
 class Operation:
-    """A group of tasks made by one `juju run` or `juju exec`."""
+    """The tasks that one `juju run` or `juju exec` created."""
 
     id: str
     summary: str

@@ -1,9 +1,8 @@
-"""The controller's memory: tables of records, kept in SQLite, changed only in transactions.
+"""The controller's records: tables in memory that are saved to SQLite.
 
-Code reads records under `Store.lock`; code that changes them does so inside
-`with store.transaction():`, which writes what differs when the block ends and puts everything
-back when it raises. SQLite runs with a write-ahead log, so a controller killed at any moment
-finds its last finished transaction again.
+Hold `Store.lock` to read records. Change them inside `with store.transaction():`, which saves the
+changed records when the block ends, and restores them if it raises. SQLite uses a write-ahead log,
+so a controller that is killed restarts from its last committed transaction.
 """
 
 from __future__ import annotations
@@ -25,11 +24,11 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 Change = tuple[str, str, str, str | None]
-"""Scope, table and key of a row, and its body or None when it is removed."""
+"""A changed row: its scope (model UUID), table, key, and JSON body, or None if it was removed."""
 
 
 def decode(hint: Any, value: Any) -> Any:
-    """Rebuild a value of the hinted type from what JSON gave."""
+    """Convert a parsed JSON value to the type `hint`."""
     origin, arguments = typing.get_origin(hint), typing.get_args(hint)
     if origin in (types.UnionType, typing.Union):
         chosen = [argument for argument in arguments if argument is not type(None)]
@@ -57,12 +56,16 @@ def _hints(kind: type) -> dict[str, Any]:
 
 
 def encode(record: Any) -> str:
-    """A record as JSON text."""
+    """Return a record as JSON text."""
     return json.dumps(record, default=vars, separators=(",", ":"))
 
 
 class Table(Generic[T]):
-    """The records of one kind in one model, by key."""
+    """The records of one kind in one model, by key.
+
+    Records are changed in place. So the table notes each record that is accessed during a
+    transaction, and compares those with their saved JSON at the end.
+    """
 
     def __init__(self, kind: type[T], store: Store, scope: str, name: str) -> None:
         self._kind, self._store, self._scope, self._name = kind, store, scope, name
@@ -77,13 +80,13 @@ class Table(Generic[T]):
         return len(self._rows)
 
     def __iter__(self) -> Iterator[T]:
-        """All records, in the order in which they were made."""
+        """Iterate over all records in the order of their creation."""
         if self._store.writing:
             self._touched.update(self._rows)
         return iter(list(self._rows.values()))
 
     def names(self) -> list[str]:
-        """All keys."""
+        """Return all keys."""
         return list(self._rows)
 
     def __getitem__(self, key: object) -> T:
@@ -93,29 +96,29 @@ class Table(Generic[T]):
         return record
 
     def get(self, key: object) -> T | None:
-        """The record, or None."""
+        """Return the record with this key, or None."""
         return self[key] if str(key) in self._rows else None
 
     def add(self, key: object, record: T) -> T:
-        """Put in a new record (inside a transaction)."""
+        """Add or replace a record. Call this in a transaction."""
         self._store.require_writing()
         self._rows[str(key)] = record
         self._touched.add(str(key))
         return record
 
     def remove(self, key: object) -> None:
-        """Take a record out (inside a transaction); absent is fine."""
+        """Remove a record if it exists. Call this in a transaction."""
         self._store.require_writing()
         self._rows.pop(str(key), None)
         self._touched.add(str(key))
 
     def load(self, key: str, body: str) -> None:
-        """Fill in one stored row."""
+        """Load a row from the database into the table."""
         self._rows[key] = decode(self._kind, json.loads(body))
         self._saved[key] = body
 
-    def collect(self) -> list[Change]:
-        """Rows that differ from what is stored."""
+    def collect_changes(self) -> list[Change]:
+        """Return the rows that differ from their saved state."""
         changes: list[Change] = []
         for key in self._touched:
             body = encode(self._rows[key]) if key in self._rows else None
@@ -123,8 +126,8 @@ class Table(Generic[T]):
                 changes.append((self._scope, self._name, key, body))
         return changes
 
-    def settle(self, changes: list[Change]) -> None:
-        """Take what `collect` answered as stored."""
+    def mark_saved(self, changes: list[Change]) -> None:
+        """Record that the rows from `collect_changes` have been saved."""
         for _, _, key, body in changes:
             if body is None:
                 del self._saved[key]
@@ -133,7 +136,7 @@ class Table(Generic[T]):
         self._touched.clear()
 
     def rollback(self) -> None:
-        """Put touched records back as they are stored."""
+        """Restore the saved state of all records that the transaction accessed."""
         for key in self._touched:
             if key in self._saved:
                 self._rows[key] = decode(self._kind, json.loads(self._saved[key]))
@@ -172,8 +175,8 @@ class ModelState:
 
     @property
     def behaviour(self) -> behaviour.Behaviour:
-        """Which Juju the model is."""
-        return behaviour.of(self.model.agent_version)
+        """The behaviour of the Juju version that the model imitates."""
+        return behaviour.for_version(self.model.agent_version)
 
     @property
     def name(self) -> str:
@@ -181,43 +184,43 @@ class ModelState:
         return self.model.name
 
     def application(self, name: str) -> records.Application:
-        """An application's record; raises `errors.JujuError` when there is none."""
+        """Return an application's record, or raise `errors.JujuError`."""
         found = self.applications.get(name)
         if found is None:
             raise errors.JujuError(f'application "{name}" not found')
         return found
 
     def unit(self, name: str) -> records.Unit:
-        """A unit's record; raises `errors.JujuError` when there is none."""
+        """Return a unit's record, or raise `errors.JujuError`."""
         found = self.units.get(name)
         if found is None:
             raise errors.JujuError(f'unit "{name}" not found')
         return found
 
     def units_of(self, application: str) -> list[records.Unit]:
-        """Units of an application, by number."""
+        """Return the units of an application, sorted by number."""
         found = [unit for unit in self.units if unit.application == application]
         return sorted(found, key=lambda unit: unit.number)
 
     def units_on(self, machine: str) -> list[records.Unit]:
-        """Units on a machine, subordinates too."""
+        """Return the units on a machine, including subordinates."""
         return [unit for unit in self.units if unit.machine == machine]
 
     def subordinates_of(self, principal: str) -> list[records.Unit]:
-        """Subordinate units of a principal unit."""
+        """Return the subordinates of a principal unit."""
         return [unit for unit in self.units if unit.principal == principal]
 
     def relations_of(self, application: str) -> list[records.Relation]:
-        """Relations in which an application takes part."""
+        """Return the relations of an application."""
         return [relation for relation in self.relations if relation.involves(application)]
 
     def storage_of(self, unit: str) -> list[records.StorageInstance]:
-        """Storage instances attached to (or on their way to or from) a unit."""
+        """Return a unit's storage instances, including those that are attaching or detaching."""
         return [instance for instance in self.storage if instance.owner == unit]
 
 
 class Store:
-    """All models of one home. `path` None keeps everything in memory (tests)."""
+    """All models of one controller. If `path` is None, nothing is saved to disk."""
 
     def __init__(self, path: pathlib.Path | None = None) -> None:
         self.lock = threading.RLock()
@@ -267,19 +270,19 @@ class Store:
 
     @property
     def writing(self) -> bool:
-        """Whether this thread has a transaction open; others may read meanwhile."""
+        """Whether the current thread has a transaction open."""
         return bool(self._depth) and self._writer == threading.get_ident()
 
     def require_writing(self) -> None:
-        """Raise if no transaction is open."""
+        """Raise `RuntimeError` unless the current thread has a transaction open."""
         if not self.writing:
             raise RuntimeError("a record is changed outside a transaction")
 
     @contextlib.contextmanager
     def transaction(self, *, quiet: bool = False) -> Iterator[None]:
-        """Change records, all or nothing; may be nested.
+        """Change records atomically. Transactions can be nested.
 
-        `quiet`: no agent needs to look (a status, a version).
+        Set `quiet` if no agent needs to wake up for the change, as for a status or a version.
         """
         with self.lock:
             self._depth += 1
@@ -315,7 +318,8 @@ class Store:
         self._quiet = True
 
     def _commit(self) -> set[str]:
-        collected = {table: table.collect() for table in self._tables()}
+        """Save the changed records, and return the UUIDs of the models whose agents must wake."""
+        collected = {table: table.collect_changes() for table in self._tables()}
         changes = [change for each in collected.values() for change in each]
         if changes or self._history:
             self._database.execute("BEGIN IMMEDIATE")
@@ -330,7 +334,7 @@ class Store:
                 self._database.execute("ROLLBACK")
                 raise
         for table, each in collected.items():
-            table.settle(each)
+            table.mark_saved(each)
         self._history.clear()
         quiet, self._quiet = self._quiet, True
         return set() if quiet else {scope or key for scope, _, key, _ in changes}
@@ -349,13 +353,13 @@ class Store:
         )
 
     def new_model(self, model: records.Model) -> ModelState:
-        """Make a model (inside a transaction)."""
+        """Add a model. Call this in a transaction."""
         self.models.add(model.uuid, model)
         self.states[model.uuid] = ModelState(self, model.uuid)
         return self.states[model.uuid]
 
     def drop_model(self, uuid: str) -> None:
-        """Forget a model and all it holds (inside a transaction)."""
+        """Delete a model and all its records. Call this in a transaction."""
         for table in self.states[uuid].tables.values():
             for key in table.names():
                 table.remove(key)
@@ -364,9 +368,9 @@ class Store:
     def record_status(
         self, state: ModelState, entity: str, kind: str, status: records.Status
     ) -> None:
-        """Add to the status history (inside a transaction).
+        """Add an entry to the status history. Call this in a transaction.
 
-        `kind`: workload, juju-unit, application, machine, juju-machine.
+        `kind` is `workload`, `juju-unit`, `application`, `machine` or `juju-machine`.
         """
         self.require_writing()
         self._history.append(
@@ -374,7 +378,7 @@ class Store:
         )
 
     def history(self, state: ModelState, entity: str, limit: int = 20) -> list[dict[str, Any]]:
-        """The newest `limit` status changes of a unit, application or machine, oldest first."""
+        """Return the last `limit` statuses of a unit, application or machine, oldest first."""
         with self.lock:
             rows = self._database.execute(
                 "SELECT kind, at, status, message FROM history WHERE scope=? AND entity=?"
@@ -387,7 +391,7 @@ class Store:
         ]
 
     def setting(self, key: str, value: str | None = None) -> str:
-        """Read, or write and return, a setting of the home such as `current-model`."""
+        """Return a controller setting such as `current-model`, after setting it to any `value`."""
         with self.lock:
             if value is not None:
                 self._database.execute(

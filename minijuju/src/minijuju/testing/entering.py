@@ -1,4 +1,4 @@
-"""Let the tests into a model's machines: a new model of Juju 4 knows no ssh key."""
+"""Give tests SSH access to a model's machines. A new model in Juju 4 has no SSH keys."""
 
 from __future__ import annotations
 
@@ -9,19 +9,19 @@ import pathlib
 import jubilant
 
 ANY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIDvHn0r3lLfPHEv0K9k8q0l5p1m1UqfUeXyTn6c0RrTt tests"
-"""minijuju's machines are entered without keys; one must be known all the same."""
+"""A dummy key. minijuju never uses keys, but as Juju 4 it requires the model to have one."""
 
 
 def public_keys() -> list[str]:
-    """The keys that this user's ssh and juju offer."""
+    """Return the current user's public keys for ssh and for juju."""
     data = os.environ.get("JUJU_DATA", pathlib.Path.home() / ".local/share/juju")
     folders = [pathlib.Path(data) / "ssh", pathlib.Path.home() / ".ssh"]
     return [file.read_text().strip() for folder in folders for file in folder.glob("*.pub")]
 
 
 def admit(juju: jubilant.Juju, on_minijuju: bool) -> None:
-    """Add keys to a model where none are there by themselves."""
+    """Add SSH keys to a model on Juju 4 or later, where that does not happen automatically."""
     if int(juju.status().model.version.partition(".")[0]) >= 4:
         for key in [ANY] if on_minijuju else public_keys():
-            with contextlib.suppress(jubilant.CLIError):  # it is there already
+            with contextlib.suppress(jubilant.CLIError):  # The model already has this key.
                 juju.add_ssh_key(key)

@@ -1,8 +1,8 @@
-"""Fixtures for tests of charms: `from minijuju.testing.fixtures import *` in a conftest.py.
+"""Fixtures for charm tests. Put `from minijuju.testing.fixtures import *` in a conftest.py.
 
-The tests speak to Juju through jubilant only, and never know which Juju it is: minijuju, unless
-``--juju-binary`` or $JUJU_BINARY names another. The fixture ``juju`` (one new model per module) is
-pytest-jubilant's own; here we put the chosen binary on PATH under the name ``juju`` for it.
+Tests use Juju only through jubilant, so they run on any controller. They use minijuju unless
+`--juju-binary` or $JUJU_BINARY names another binary. The chosen binary is put on PATH as `juju`.
+The `juju` fixture comes from pytest-jubilant, and gives each module a new model.
 """
 
 from __future__ import annotations
@@ -24,18 +24,18 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
 LOG_LINES = 200
-"""How much of the debug-log a failing test shows."""
+"""The number of debug-log lines to show when a test fails."""
 PATIENCE = 3
-"""Tests name their limits for a quick machine: another one may take so many times as long."""
+"""The factor for all timeouts. Tests state theirs for a fast machine, and others are slower."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add the choice of Juju, once however many conftest.py bring it."""
+    """Add the options that select Juju, unless another conftest.py has already added them."""
     with contextlib.suppress(ValueError):
         parser.addoption(
             "--juju-binary",
             default=os.environ.get("JUJU_BINARY"),
-            help="the juju to test with; by default minijuju",
+            help="the juju binary to test with (default: minijuju)",
         )
         parser.addoption(
             "--agent-version",
@@ -45,8 +45,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Name our markers."""
-    config.addinivalue_line("markers", "timing: measures times, and may fail on a slow controller")
+    """Register the markers."""
+    config.addinivalue_line("markers", "timing: measures time, so a slow controller can fail it")
     config.addinivalue_line("markers", "minijuju: needs something that only minijuju can do")
 
 
@@ -54,13 +54,13 @@ def pytest_configure(config: pytest.Config) -> None:
 def juju_binary(
     pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[pathlib.Path]:
-    """Let ``juju`` on PATH be the Juju under test; gives its path."""
+    """Put the Juju under test on PATH as `juju`, and yield its path."""
     chosen = pytestconfig.getoption("--juju-binary")
     found = shutil.which(chosen) if chosen else shutil.which("minijuju", path=_scripts())
     if not found:
         pytest.exit(f"{chosen or 'minijuju'} is not installed", returncode=3)
     link = pathlib.Path(found).absolute()
-    if link.name != "juju":  # a snap's juju must keep its place, or it cannot be told from others
+    if link.name != "juju":  # Never link to a snap's juju: its path shows that it is a snap.
         link = tmp_path_factory.mktemp("bin") / "juju"
         link.symlink_to(pathlib.Path(found).absolute())
     before = os.environ["PATH"]
@@ -75,7 +75,7 @@ def _scripts() -> str:
 
 @pytest.fixture(scope="session", autouse=True)
 def patience() -> Iterator[None]:
-    """Let `Juju.wait` wait as long as a slow machine takes; what is ready ends it as before."""
+    """Multiply the timeouts of `Juju.wait` by `PATIENCE`. A successful wait takes no longer."""
     wait = jubilant.Juju.wait
 
     def patient(self: jubilant.Juju, ready: Any, *, timeout: float | None = None, **rest: Any):
@@ -88,7 +88,7 @@ def patience() -> Iterator[None]:
 
 @pytest.fixture(scope="session")
 def on_minijuju(juju_binary: pathlib.Path) -> bool:
-    """Whether the Juju under test is minijuju."""
+    """Return whether the Juju under test is minijuju."""
     return hurting.on_minijuju()
 
 
@@ -96,7 +96,7 @@ def on_minijuju(juju_binary: pathlib.Path) -> bool:
 def _agent_version(
     pytestconfig: pytest.Config, juju_binary: pathlib.Path, on_minijuju: bool
 ) -> None:
-    """Be the Juju that was asked for, in all models that are not told otherwise."""
+    """Make minijuju use the version from `--agent-version` as the default for new models."""
     version = pytestconfig.getoption("--agent-version")
     if version and on_minijuju:
         command = [juju_binary, "bootstrap", "--agent-version", version]
@@ -105,7 +105,7 @@ def _agent_version(
 
 @pytest.fixture(scope="module")
 def juju(juju: jubilant.Juju, on_minijuju: bool) -> jubilant.Juju:
-    """pytest-jubilant's model, into whose machines the tests may go."""
+    """Return pytest-jubilant's model, with SSH access to its machines."""
     entering.admit(juju, on_minijuju)
     return juju
 
@@ -118,7 +118,7 @@ def _skip_elsewhere(request: pytest.FixtureRequest, on_minijuju: bool) -> None:
 
 @pytest.fixture(scope="session")
 def pack_charm(tmp_path_factory: pytest.TempPathFactory) -> Callable[..., pathlib.Path]:
-    """Pack a charm that has no dependencies; takes what `packing.pack` takes after ``target``."""
+    """Return a function that calls `packing.pack` with a temporary `target` directory."""
 
     def pack(source: pathlib.Path, **changes: Any) -> pathlib.Path:
         return packing.pack(source, tmp_path_factory.mktemp("charm"), **changes)

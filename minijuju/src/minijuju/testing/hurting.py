@@ -1,4 +1,4 @@
-"""Hurt machines: by minijuju, or by the command of the cloud that a real controller has."""
+"""Inject faults into machines, with `minijuju chaos` or, on a real controller, with `lxc`."""
 
 from __future__ import annotations
 
@@ -17,19 +17,19 @@ LXC = {
     "resume": ("start",),
     "reboot": ("restart",),
 }
-"""What LXD has for minijuju's chaos; it can neither cut a machine off nor fill its disk."""
+"""The `lxc` arguments for each chaos action. LXD cannot cut a network or fill a disk."""
 
 
 @functools.cache
 def on_minijuju() -> bool:
-    """Whether the `juju` on PATH is minijuju."""
+    """Return whether the `juju` on PATH is minijuju."""
     command = ["juju", "version", "--all", "--format", "json"]
-    told = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60)
-    return json.loads(told.stdout).get("git-commit") == "minijuju"
+    result = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60)
+    return json.loads(result.stdout).get("git-commit") == "minijuju"
 
 
 def hurt(juju: jubilant.Juju, verb: str, *machines: str) -> None:
-    """Kill, start, pause, resume or reboot machines, given by their numbers."""
+    """Kill, start, pause, resume or reboot the machines with these IDs."""
     if on_minijuju():
         juju.cli("chaos", verb, *machines)
         return

@@ -1,4 +1,4 @@
-"""Make a ``.charm`` out of a directory of a charm that needs no packages."""
+"""Pack a charm directory into a `.charm` file, for charms that need no build step."""
 
 from __future__ import annotations
 
@@ -23,17 +23,17 @@ OPS = (
     *("ops", "pyyaml", "websocket-client", "opentelemetry-api", "importlib-metadata", "zipp"),
     "typing-extensions",
 )
-"""The ops library and all it imports; none of it needs compiling."""
+"""The `ops` package and its dependencies. None of them needs compiled code."""
 
 
 def vendored(names: Iterable[str] = OPS) -> dict[str, str]:
-    """The Python files of installed distributions, as a charm carries them in ``venv/``."""
+    """Return the Python files of installed distributions, keyed by their path under `venv/`."""
     found: dict[str, str] = {}
     for name in names:
         try:
             files = importlib.metadata.files(name) or []
         except importlib.metadata.PackageNotFoundError:
-            continue  # not needed by this version of Python
+            continue  # This version of Python does not need the package.
         for file in files:
             if file.suffix == ".py" or file.name in ("METADATA", "entry_points.txt"):
                 found[f"venv/{file}"] = file.read_text()
@@ -41,12 +41,12 @@ def vendored(names: Iterable[str] = OPS) -> dict[str, str]:
 
 
 def libraries(wanted: pathlib.Path, target: pathlib.Path, python: str) -> dict[str, bytes]:
-    """Packages from the package index, as a charm carries them.
+    """Install packages from the package index, and return their files by path under `venv/`.
 
     Args:
         wanted: a requirements file with hashes.
-        target: an empty directory to install them in.
-        python: the version of Python that the machines have.
+        target: an empty directory to install the packages in.
+        python: the Python version of the machines.
     """
     uv = [shutil.which("uv") or str(pathlib.Path("build/tools/bin/uv").absolute()), "--quiet"]
     fits = [
@@ -73,15 +73,15 @@ def pack(
     without: Iterable[str] = (),
     metadata: Mapping[str, Any] | None = None,
 ) -> pathlib.Path:
-    """Zip a charm directory and return the archive.
+    """Zip a charm directory, and return the path of the archive.
 
     Args:
-        source: the directory; it holds the YAML files that charmcraft would write.
-        target: where to put the archive.
-        name: another name for the charm.
-        files: more or other files, by path in the charm; ``dispatch`` and hooks are executable.
-        without: files to leave out.
-        metadata: changes at the top level of metadata.yaml; None takes a key away.
+        source: the charm directory. It must have the YAML files that charmcraft would write.
+        target: the directory to put the archive in.
+        name: a new name for the charm.
+        files: files to add or replace, by path. `dispatch`, hooks and actions are made executable.
+        without: the paths of files to leave out.
+        metadata: top-level keys to change in metadata.yaml. A value of None removes the key.
     """
     contents = {
         str(path.relative_to(source)): path.read_bytes()

@@ -1,4 +1,4 @@
-"""The hook tools themselves: each a function of a `toolkit.Call`, registered as it is defined."""
+"""The hook tools. Each is a function of a `toolkit.Call`, and is registered on import."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from minijuju.agent.hooktools import actions, network, relations, secrets, stora
 __all__ = ["actions", "call", "names", "network", "relations", "secrets", "storage", "unit"]
 
 call = toolkit.call
-"""Run a tool of this package; see `toolkit.call`."""
+"""Runs a hook tool. Importing it from here ensures that all tools are registered."""
 
 
 def names() -> list[str]:
-    """All tools."""
+    """Return the names of all hook tools."""
     return list(toolkit.TOOLS)

@@ -1,15 +1,12 @@
-"""The running action: its parameters, results and log."""
+"""Hook tools for the running action's parameters, results and log."""
 
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from minijuju.agent import toolkit
 from minijuju.model import errors
-
-if TYPE_CHECKING:
-    pass
 
 KEY = re.compile(r"[a-z0-9](?:[a-z0-9-]*[a-z0-9])?")
 RESERVED = ("stdout", "stderr", "stdout-encoding", "stderr-encoding", "return-code")
@@ -17,7 +14,7 @@ RESERVED = ("stdout", "stderr", "stdout-encoding", "stderr-encoding", "return-co
 
 @toolkit.tool("action-get", form="smart", needs_task=True)
 def action_get(call: toolkit.Call) -> Any:
-    """All parameters, or one by its dotted path."""
+    """Print all parameters, or the one with a dotted path."""
     assert call.context.task
     value: Any = call.context.task.params
     for key in call.word(0).split(".") if call.word(0) else ():
@@ -27,12 +24,12 @@ def action_get(call: toolkit.Call) -> Any:
 
 @toolkit.tool("action-set", needs_task=True)
 def action_set(call: toolkit.Call) -> None:
-    """Set results."""
+    """Set the action's results."""
     for word in call.words:
         path, given, value = word.partition("=")
         keys = path.split(".")
         if not given:
-            raise toolkit.Usage(f'argument "{word}" must be of the form key...=value')
+            raise toolkit.UsageError(f'argument "{word}" must be of the form key...=value')
         for key in keys:
             if not KEY.fullmatch(key):
                 raise errors.JujuError(
@@ -58,7 +55,7 @@ def action_fail(call: toolkit.Call) -> None:
 
 @toolkit.tool("action-log", needs_task=True)
 def action_log(call: toolkit.Call) -> None:
-    """A progress line, at once."""
+    """Record a progress message immediately."""
     with call.context.state.store.transaction(quiet=True):
         call.context.log_action(" ".join(call.words))
-    call.services.told()
+    call.services.notify_waiters()

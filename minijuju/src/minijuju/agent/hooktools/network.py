@@ -1,15 +1,12 @@
-"""Addresses and open ports."""
+"""Hook tools for addresses and ports."""
 
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from minijuju.agent import toolkit
 from minijuju.model import errors, formats
-
-if TYPE_CHECKING:
-    pass
 
 
 @toolkit.tool(
@@ -17,18 +14,18 @@ if TYPE_CHECKING:
     values="r relation",
     switches="bind-address ingress-address egress-subnets primary-address",
     form="smart",
-    free=True,
+    unlocked=True,
 )
 def network_get(call: toolkit.Call) -> Any:
-    """Addresses for a binding."""
+    """Print the addresses of a binding."""
     name = call.word(0)
     if not name:
-        raise toolkit.Usage("no arguments specified")
+        raise toolkit.UsageError("no arguments specified")
     if call.flag("r") or call.flag("relation"):
         call.relation()
     meta = call.context.meta
     if meta.endpoint(name) is None and name not in meta.extra_bindings:
-        raise errors.JujuError(call.context.state.behaviour.no_network.format(name))
+        raise errors.JujuError(call.context.state.behaviour.unknown_binding_error.format(name))
     form = call.flag("format") or "smart"
     info = call.services.network(call.context, name, legacy=form != "json")
     short = {
@@ -45,27 +42,27 @@ def network_get(call: toolkit.Call) -> Any:
 
 @toolkit.tool("unit-get", form="smart")
 def unit_get(call: toolkit.Call) -> str:
-    """The unit's address."""
+    """Print the unit's address."""
     if call.word(0) not in ("private-address", "public-address"):
-        raise toolkit.Usage(f'unknown setting "{call.word(0)}"')
+        raise toolkit.UsageError(f'unknown setting "{call.word(0)}"')
     return call.context.state.machines[call.context.unit.machine].address
 
 
 def _port(text: str, endpoint: str) -> dict[str, Any]:
     match = re.fullmatch(r"(?:([0-9]+)(?:-([0-9]+))?(?:/(tcp|udp))?|(icmp))", text.lower())
     if not match:
-        raise toolkit.Usage(f'invalid port or range "{text}"')
+        raise toolkit.UsageError(f'invalid port or range "{text}"')
     if match[4]:
         return {"endpoint": endpoint, "protocol": "icmp", "from": -1, "to": -1}
     first, last = int(match[1]), int(match[2] or match[1])
     if not 1 <= first <= last <= 65535:
-        raise toolkit.Usage(f"invalid port range {text}")
+        raise toolkit.UsageError(f"invalid port range {text}")
     return {"endpoint": endpoint, "protocol": match[3] or "tcp", "from": first, "to": last}
 
 
 @toolkit.tool("open-port", values="endpoints format")
 def open_port(call: toolkit.Call) -> None:
-    """Buffer the opening (or closing) of a range."""
+    """Open or close a port range when the hook succeeds."""
     names = [name for name in call.flag("endpoints").split(",") if name and name != "*"] or [""]
     for name in names:
         if name and call.context.meta.endpoint(name) is None:
@@ -79,7 +76,7 @@ toolkit.tool("close-port", values="endpoints format")(open_port)
 
 @toolkit.tool("opened-ports", switches="endpoints", form="smart")
 def opened_ports(call: toolkit.Call) -> list[str]:
-    """Ranges opened, buffered changes counted."""
+    """List the opened port ranges, including this hook's changes."""
     by_range: dict[str, set[str]] = {}
     order = sorted(
         call.context.ports(), key=lambda p: (p["protocol"] == "icmp", p["from"], p["protocol"])

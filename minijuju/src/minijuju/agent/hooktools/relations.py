@@ -1,43 +1,40 @@
-"""Relations: ids, units, bags, and what is planned for them."""
+"""Hook tools for relations, databags and the goal state."""
 
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from minijuju.agent import toolkit
 from minijuju.model import errors, records
 
-if TYPE_CHECKING:
-    pass
-
 
 @toolkit.tool("relation-ids", form="smart")
 def relation_ids(call: toolkit.Call) -> list[str]:
-    """Ids of an endpoint's relations; in a relation hook the endpoint may be left out."""
+    """List the IDs of an endpoint's relations. A relation hook can omit the endpoint."""
     name = call.word(0)
     hook = call.context.hook
     if not name and hook and hook.relation is not None:
         name = hook.name.rsplit("-relation-", 1)[0]
     if not name:
-        raise toolkit.Usage("no endpoint name specified")
+        raise toolkit.UsageError("no endpoint name specified")
     return call.context.relation_ids(name)
 
 
 @toolkit.tool("relation-list", values="r relation", switches="app", form="smart")
 def relation_list(call: toolkit.Call) -> Any:
-    """Units joined, or the remote application."""
-    identity = call.relation()
+    """List the remote units that have joined, or print the remote application."""
+    relation_id = call.relation()
     if call.flags.get("app"):
-        relation = call.context.relation(identity)
+        relation = call.context.relation(relation_id)
         return relation.other(call.context.unit.application).application
-    return call.context.members(identity)
+    return call.context.members(relation_id)
 
 
 @toolkit.tool("relation-get", values="r relation", switches="app", form="smart")
 def relation_get(call: toolkit.Call) -> Any:
-    """One key or all of a unit's or an application's bag."""
-    identity = call.relation()
+    """Print the databag of a unit or an application, or one key of it."""
+    relation_id = call.relation()
     key = call.word(0)
     target = call.word(1)
     hook = call.context.hook
@@ -47,40 +44,40 @@ def relation_get(call: toolkit.Call) -> Any:
         raise errors.JujuError("no unit id specified")
     if call.flags.get("app"):
         target = target.split("/", 1)[0]
-    data = call.context.bag(identity, target)
+    data = call.context.read_databag(relation_id, target)
     return data if key in ("", "-") else data.get(key)
 
 
 @toolkit.tool("relation-set", values="r relation file", switches="app")
 def relation_set(call: toolkit.Call) -> None:
-    """Buffer changes of the own bag."""
-    identity = call.relation()
-    changes = toolkit.settings(call, call.words)
-    call.context.set_bag(identity, changes, app=bool(call.flags.get("app")))
+    """Change the local databag when the hook succeeds."""
+    relation_id = call.relation()
+    changes = toolkit.parse_settings(call, call.words)
+    call.context.write_databag(relation_id, changes, app=bool(call.flags.get("app")))
 
 
 @toolkit.tool("relation-model-get", values="r relation", form="smart")
 def relation_model_get(call: toolkit.Call) -> dict[str, str]:
-    """The other side's model, which is always this one."""
+    """Print the remote application's model, which in minijuju is always this model."""
     call.relation()
     return {"uuid": call.context.state.uuid}
 
 
 @toolkit.tool("goal-state", form="yaml")
 def goal_state(call: toolkit.Call) -> dict[str, Any]:
-    """What is planned: the own units and, by endpoint, the others."""
+    """Print the expected units of this application and of related applications."""
     context, state = call.context, call.context.state
-    mine = context.unit.application
+    application = context.unit.application
     shown: dict[str, Any] = {}
-    for relation in state.relations_of(mine):
+    for relation in state.relations_of(application):
         if relation.peer:
             continue
-        other = relation.other(mine).application
-        here = shown.setdefault(relation.end(mine).name, {})
+        other = relation.other(application).application
+        here = shown.setdefault(relation.end(application).name, {})
         life = "joined" if relation.life == records.ALIVE else "dying"
         here[other] = {"status": life, "since": _since(relation.created)}
         here.update(_goal_units(state.units_of(other)))
-    return {"units": _goal_units(state.units_of(mine)), "relations": shown}
+    return {"units": _goal_units(state.units_of(application)), "relations": shown}
 
 
 def _goal_units(units: list[records.Unit]) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""Secrets that a charm owns, and those that it may read."""
+"""Hook tools for secrets."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Any
 import yaml
 
 from minijuju.agent import toolkit
-from minijuju.model import errors, leases, records, secrets
+from minijuju.model import errors, records
+from minijuju.model.rules import leases, secrets
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -17,23 +18,23 @@ CONTENT = "label description expire rotate owner file"
 
 
 @toolkit.tool("secret-add", values=CONTENT)
-def secret_add(call: toolkit.Call) -> toolkit.Plain:
-    """Make a secret; prints its URI."""
+def secret_add(call: toolkit.Call) -> toolkit.PlainOutput:
+    """Create a secret, and print its URI."""
     owner = call.flag("owner") or "application"
     data = _secret_content(call, call.words)
     if not data:
         raise errors.JujuError("missing secret value or filename")
-    identity = call.context.secrets.add(
+    secret_id = call.context.secrets.add(
         owner, data, _secret_options(call), leader=call.context.is_leader()
     )
-    return toolkit.Plain(f"secret:{identity}\n")
+    return toolkit.PlainOutput(f"secret:{secret_id}\n")
 
 
 @toolkit.tool("secret-set", values=CONTENT)
 def secret_set(call: toolkit.Call) -> None:
     """Change a secret."""
     if not call.words:
-        raise toolkit.Usage("missing secret URI")
+        raise toolkit.UsageError("missing secret URI")
     call.context.secrets.update(
         call.words[0],
         _secret_content(call, call.words[1:]),
@@ -49,11 +50,11 @@ def _secret_content(call: toolkit.Call, words: list[str]) -> dict[str, str]:
     for word in words:
         key, given, value = word.partition("=")
         if not given:
-            raise toolkit.Usage(f'invalid secret value "{word}"')
+            raise toolkit.UsageError(f'invalid secret value "{word}"')
         if key.endswith("#file"):
             key, value = key.removesuffix("#file"), call.read(value).decode()
         data[key] = value
-    return secrets.plain(data) if data else {}
+    return secrets.decode_content(data) if data else {}
 
 
 def _secret_options(call: toolkit.Call) -> Mapping[str, str]:
@@ -63,15 +64,15 @@ def _secret_options(call: toolkit.Call) -> Mapping[str, str]:
 
 @toolkit.tool("secret-get", values="label", switches="refresh peek", form="yaml")
 def secret_get(call: toolkit.Call) -> Any:
-    """A secret's content."""
+    """Print a secret's content."""
     refresh, peek = bool(call.flags.get("refresh")), bool(call.flags.get("peek"))
     if refresh and peek:
-        raise toolkit.Usage("specify one of --peek or --refresh but not both")
+        raise toolkit.UsageError("specify one of --peek or --refresh but not both")
     uri, key, label = call.word(0), call.word(1), call.flag("label")
     if label and uri and not secrets.is_uri(uri):
         uri, key = "", uri
     if not uri and not label:
-        raise toolkit.Usage("require either a secret URI or label")
+        raise toolkit.UsageError("require either a secret URI or label")
     data = call.context.secrets.read(
         uri, label, refresh=refresh, peek=peek, leader=call.context.is_leader()
     )
@@ -82,7 +83,7 @@ def secret_get(call: toolkit.Call) -> Any:
 
 @toolkit.tool("secret-info-get", values="label", form="yaml")
 def secret_info_get(call: toolkit.Call) -> Any:
-    """A secret's metadata, for its owner."""
+    """Print the metadata of a secret that this unit manages."""
     return call.context.secrets.info(
         call.word(0), call.flag("label"), leader=call.context.is_leader()
     )
@@ -90,45 +91,45 @@ def secret_info_get(call: toolkit.Call) -> Any:
 
 @toolkit.tool("secret-ids", form="smart")
 def secret_ids(call: toolkit.Call) -> list[str]:
-    """Ids of the secrets that this unit manages."""
-    return call.context.secrets.owned(leader=call.context.is_leader())
+    """List the IDs of the secrets that this unit manages."""
+    return call.context.secrets.owned_ids(leader=call.context.is_leader())
 
 
 @toolkit.tool("secret-grant", values="r relation unit")
 def secret_grant(call: toolkit.Call) -> None:
-    """Buffer a grant to a relation's other side."""
+    """Grant a secret to the other side of a relation when the hook succeeds."""
     _grant(call, revoke=False)
 
 
 @toolkit.tool("secret-revoke", values="r relation unit app")
 def secret_revoke(call: toolkit.Call) -> None:
-    """Buffer the end of a grant."""
+    """Revoke a grant when the hook succeeds."""
     _grant(call, revoke=True)
 
 
 def _grant(call: toolkit.Call, *, revoke: bool) -> None:
     if not call.words:
-        raise toolkit.Usage("missing secret URI")
-    identity: int | None = None
+        raise toolkit.UsageError("missing secret URI")
+    relation_id: int | None = None
     target = call.flag("unit") or call.flag("app")
     if call.flag("r") or call.flag("relation") or not revoke:
-        identity = call.relation()
-        relation = call.context.relation(identity)
+        relation_id = call.relation()
+        relation = call.context.relation(relation_id)
         target = target or relation.other(call.context.unit.application).application
         if not revoke and relation.life != records.ALIVE:
             raise errors.JujuError(f"relation {relation.key} is not alive")
     call.context.secrets.grant(
         call.words[0],
-        records.Grant(target, identity),
+        records.Grant(target, relation_id),
         revoke=revoke,
-        leader=leases.leads(call.context.state, call.context.unit),
+        leader=leases.is_leader(call.context.state, call.context.unit),
     )
 
 
 @toolkit.tool("secret-remove", values="revision")
 def secret_remove(call: toolkit.Call) -> None:
-    """Buffer the removal of a secret or a revision of it."""
+    """Remove a secret, or one revision, when the hook succeeds."""
     if not call.words:
-        raise toolkit.Usage("missing secret URI")
+        raise toolkit.UsageError("missing secret URI")
     revision = int(call.flag("revision")) if call.flag("revision") else None
     call.context.secrets.remove(call.words[0], revision, leader=call.context.is_leader())

@@ -1,21 +1,18 @@
-"""The unit: its options, lead, status, log and machine."""
+"""Hook tools for configuration, leadership, statuses, logging and reboots."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from minijuju.agent import toolkit
 from minijuju.model import errors, records
-
-if TYPE_CHECKING:
-    pass
 
 LEVELS = ("TRACE", "DEBUG", "INFO", "WARNING", "ERROR", "CRITICAL")
 
 
 @toolkit.tool("config-get", switches="all a", form="smart")
 def config_get(call: toolkit.Call) -> Any:
-    """One option or all."""
+    """Print one option, or all options."""
     if call.word(0):
         return call.context.config(everything=True).get(call.word(0))
     return call.context.config(everything=bool(call.flags.get("all") or call.flags.get("a")))
@@ -23,19 +20,19 @@ def config_get(call: toolkit.Call) -> Any:
 
 @toolkit.tool("is-leader", form="smart")
 def is_leader(call: toolkit.Call) -> bool:
-    """Whether this unit leads."""
+    """Print whether this unit is the leader."""
     return call.context.is_leader()
 
 
 @toolkit.tool("leader-get", form="smart")
 def leader_get(call: toolkit.Call) -> Any:
-    """Old leader settings: always empty."""
+    """Print the deprecated leader settings, which are always empty in minijuju."""
     return None if call.word(0) not in ("", "-") else {}
 
 
 @toolkit.tool("status-get", switches="include-data application", form="smart")
 def status_get(call: toolkit.Call) -> Any:
-    """The unit's or (leader) the application's status."""
+    """Print the unit's status. The leader can also get the application's status."""
     context = call.context
     whole = bool(call.flags.get("include-data"))
     if not call.flags.get("application"):
@@ -55,12 +52,12 @@ def _status(status: records.Status) -> dict[str, Any]:
 
 @toolkit.tool("status-set", switches="application")
 def status_set(call: toolkit.Call) -> None:
-    """Set a status, at once."""
+    """Set the status of the unit or its application immediately."""
     if not call.words:
-        raise toolkit.Usage("invalid args, require <status> [message]")
+        raise toolkit.UsageError("invalid args, require <status> [message]")
     current = call.words[0]
     if current not in ("active", "blocked", "maintenance", "waiting"):
-        raise toolkit.Usage(
+        raise toolkit.UsageError(
             f'invalid status "{current}", expected one of [maintenance blocked waiting active]'
         )
     message = " ".join(call.words[1:])
@@ -73,17 +70,17 @@ def status_set(call: toolkit.Call) -> None:
 
 @toolkit.tool("application-version-set")
 def application_version_set(call: toolkit.Call) -> None:
-    """Set the workload's version, at once."""
+    """Set the workload's version immediately."""
     with call.context.state.store.transaction(quiet=True):
         call.context.unit.workload_version = call.word(0)
 
 
-@toolkit.tool("juju-log", values="log-level l format", switches="debug", free=True)
+@toolkit.tool("juju-log", values="log-level l format", switches="debug", unlocked=True)
 def juju_log(call: toolkit.Call) -> None:
-    """A line in the unit's log."""
+    """Write a message to the unit's log."""
     level = (call.flag("log-level") or call.flag("l") or "INFO").upper()
     if level not in LEVELS:
-        raise toolkit.Usage(f'log level "{level}" not recognised')
+        raise toolkit.UsageError(f'log level "{level}" not recognised')
     message = " ".join(call.words)
     hook = call.context.hook
     if hook and hook.relation is not None:
@@ -91,9 +88,9 @@ def juju_log(call: toolkit.Call) -> None:
     call.services.log(level, f"unit.{call.context.unit_name}.juju-log", message)
 
 
-@toolkit.tool("juju-reboot", switches="now", free=True)
+@toolkit.tool("juju-reboot", switches="now", unlocked=True)
 def juju_reboot(call: toolkit.Call) -> None:
-    """Reboot the machine after this hook, or now."""
+    """Reboot the machine after this hook, or immediately with --now."""
     if call.context.task is not None:
         raise errors.JujuError("juju-reboot is not supported when running an action.")
     call.context.reboot = "now" if call.flags.get("now") else "after"
@@ -103,7 +100,7 @@ def juju_reboot(call: toolkit.Call) -> None:
 
 @toolkit.tool("credential-get", form="smart")
 def credential_get(call: toolkit.Call) -> Any:
-    """The cloud's credential, with trust."""
+    """Print the cloud credential, if the application is trusted."""
     if not call.context.application.trust:
         raise errors.JujuError("cannot access cloud credentials: permission denied")
     return {"type": "lxd", "name": "localhost", "credential": {"auth-type": "certificate"}}
@@ -114,5 +111,5 @@ def credential_get(call: toolkit.Call) -> Any:
 @toolkit.tool("payload-register")
 @toolkit.tool("payload-unregister")
 @toolkit.tool("payload-status-set")
-def nothing(call: toolkit.Call) -> None:
-    """Tools of Juju's past: taken, without effect."""
+def deprecated_tool(call: toolkit.Call) -> None:
+    """Do nothing. minijuju accepts this deprecated tool, but it has no effect."""

@@ -1,7 +1,7 @@
-"""What the command line shows, made from the stored records.
+"""Views build the output of commands from the stored records, and change nothing.
 
-Each view takes the `store.ModelState` (None for views of all models) and the controller, and
-answers with JSON-ready data in the shapes that ``juju`` prints. Views change nothing.
+Each view takes a `store.ModelState` and the controller, and returns the structure that `juju`
+prints as JSON. A view of all models gets the `store.Store` instead of a `store.ModelState`.
 """
 
 from __future__ import annotations
@@ -29,4 +29,4 @@ BY_NAME: dict[str, Callable[..., Any]] = {
     "storage": status.storage,
     "task": tasks.task,
 }
-"""What `controller.Controller.view` finds."""
+"""The views that `controller.Controller.view` can call."""

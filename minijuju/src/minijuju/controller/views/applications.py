@@ -1,4 +1,4 @@
-"""One application or unit: its relations, options, actions and resources."""
+"""Views of an application or a unit: its relations, options, actions and resources."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ if TYPE_CHECKING:
 def show_unit(
     state: store.ModelState, controller: Any = None, *, units: list[str], app: bool = False
 ) -> dict[str, Any]:
-    """``juju show-unit``: each unit with what it sees in its relations."""
-    return {name: _one_unit(state, state.unit(name), app) for name in units}
+    """Return the output of `juju show-unit`: each unit and the relation data that it sees."""
+    return {name: _unit_info(state, state.unit(name), app) for name in units}
 
 
-def _one_unit(state: store.ModelState, unit: records.Unit, app: bool) -> dict[str, Any]:
+def _unit_info(state: store.ModelState, unit: records.Unit, app: bool) -> dict[str, Any]:
     machine = state.machines.get(unit.machine)
     application = state.applications[unit.application]
     shown: dict[str, Any] = {
@@ -47,19 +47,19 @@ def _relation_info(
     state: store.ModelState, unit: records.Unit, relation: records.Relation, app: bool
 ) -> dict[str, Any]:
     own, other = relation.end(unit.application), relation.other(unit.application)
-    bag = relation.apps.get(other.application)
+    app_databag = relation.apps.get(other.application)
     shown: dict[str, Any] = {
         "relation-id": relation.id,
         "endpoint": own.name,
         "related-endpoint": other.name,
-        "application-data": dict(bag.data) if bag else {},
+        "application-data": dict(app_databag.data) if app_databag else {},
     }
     if app:
         return shown
-    mine = relation.units.get(unit.name)
+    own_databag = relation.units.get(unit.name)
     shown["local-unit"] = {
-        "in-scope": bool(mine and mine.in_scope),
-        "data": dict(mine.data) if mine else {},
+        "in-scope": bool(own_databag and own_databag.in_scope),
+        "data": dict(own_databag.data) if own_databag else {},
     }
     related = {
         name: {"in-scope": data.in_scope, "data": dict(data.data)}
@@ -84,7 +84,7 @@ def _together(state: store.ModelState, first: str, second: str) -> bool:
 def show_application(
     state: store.ModelState, controller: Any = None, *, applications: list[str]
 ) -> dict[str, Any]:
-    """``juju show-application``."""
+    """Return the output of `juju show-application`."""
     shown: dict[str, Any] = {}
     for name in applications:
         record = state.application(name)
@@ -100,14 +100,14 @@ def show_application(
             "life": record.life,
             "endpoint-bindings": charm_files.bindings(state, record, metadata),
             "units": {
-                unit.name: _one_unit(state, unit, app=True) for unit in state.units_of(name)
+                unit.name: _unit_info(state, unit, app=True) for unit in state.units_of(name)
             },
         }
     return shown
 
 
 def config(state: store.ModelState, controller: Any = None, *, application: str) -> dict[str, Any]:
-    """``juju config APP``: every option with its type, source, default and value."""
+    """Return the output of `juju config`: each option's type, source, default and value."""
     record = state.application(application)
     options = charm_files.document(state, record.charm_url, "config.yaml").get("options") or {}
     settings: dict[str, Any] = {}
@@ -147,7 +147,7 @@ def _type(name: str) -> str:
 def actions(
     state: store.ModelState, controller: Any = None, *, application: str
 ) -> dict[str, Any]:
-    """``juju actions``: the actions of an application's charm by name, with their schemas."""
+    """Return the output of `juju actions`: each action's description and schema."""
     record = state.application(application)
     return {
         name: {
@@ -166,12 +166,14 @@ def actions(
 def resources(
     state: store.ModelState, controller: Any = None, *, application: str
 ) -> dict[str, Any]:
-    """``juju resources``: what the charm declares and what was uploaded."""
+    """Return the output of `juju resources`: each declared resource, and its upload if any."""
     record = state.application(application)
     declared = (
         charm_files.document(state, record.charm_url, "metadata.yaml").get("resources") or {}
     )
-    uploaded = {one.name: one for one in state.resources if one.application == application}
+    uploaded = {
+        upload.name: upload for upload in state.resources if upload.application == application
+    }
     rows: list[dict[str, Any]] = []
     for name, resource in sorted(declared.items()):
         row: dict[str, Any] = {
@@ -185,12 +187,12 @@ def resources(
             "used": name in uploaded,
         }
         if name in uploaded:
-            one = uploaded[name]
+            upload = uploaded[name]
             row.update(
-                revision=str(one.revision),
-                fingerprint=one.sha384,
-                size=one.size_bytes,
-                timestamp=times.iso(one.created),
+                revision=str(upload.revision),
+                fingerprint=upload.sha384,
+                size=upload.size_bytes,
+                timestamp=times.format_iso(upload.created),
             )
         rows.append(row)
     return {"resources": rows}

@@ -1,4 +1,4 @@
-"""What the files of a charm say."""
+"""Read the files of an uploaded charm for the views."""
 
 from __future__ import annotations
 
@@ -21,12 +21,13 @@ def _read(path: str) -> dict[str, Any]:
 
 
 def document(state: store.ModelState, url: str, name: str) -> dict[str, Any]:
-    """One of a charm's YAML files such as ``metadata.yaml``, or {}."""
+    """Return a charm's parsed YAML file, such as `metadata.yaml`, or {} if it does not exist."""
     return _read(f"{state.charms[url].directory}/{name}")
 
 
 @functools.lru_cache(maxsize=256)
 def version(directory: str) -> str:
+    """Return the content of a charm's `version` file, or ""."""
     file = pathlib.Path(directory) / "version"
     return file.read_text().strip() if file.exists() else ""
 
@@ -34,6 +35,7 @@ def version(directory: str) -> str:
 def bindings(
     state: store.ModelState, application: records.Application, metadata: dict[str, Any]
 ) -> dict[str, str]:
+    """Return the space of each endpoint. The key "" holds the default space."""
     implicit = ["juju-info"] if state.behaviour.binds_juju_info else []
     names = implicit + [
         name

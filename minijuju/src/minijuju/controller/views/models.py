@@ -1,4 +1,4 @@
-"""The models of the controller."""
+"""Views of the controller's models."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ CONTROLLER_UUID = "6d696e69-6a75-4a75-8000-000000000000"
 
 
 def show_model(state: store.ModelState, controller: Any = None) -> dict[str, Any]:
-    """``juju show-model``."""
+    """Return the output of `juju show-model`."""
     model = state.model
     facts = {
         **_model(state),
         "type": "lxd",
         "status": {
             "current": "available" if model.life == records.ALIVE else "destroying",
-            "since": times.in_status(model.created),
+            "since": times.format_for_status(model.created),
         },
         "users": {
             "admin": {"display-name": "admin", "access": "admin", "last-connection": "just now"}
@@ -36,14 +36,14 @@ def show_model(state: store.ModelState, controller: Any = None) -> dict[str, Any
 
 
 def models(state: Any, controller: Any) -> dict[str, Any]:
-    """``juju models``; *state* is not used."""
+    """Return the output of `juju models`. `state` is not used."""
     store_ = controller.store
-    rows = [_model(one) for one in store_.states.values() if one.uuid in store_.models]
+    rows = [_model(each) for each in store_.states.values() if each.uuid in store_.models]
     return {"models": rows, "current-model": store_.setting("current-model")}
 
 
 def _model(state: store.ModelState) -> dict[str, Any]:
-    """What both lists say of a model."""
+    """Return the fields that `show-model` and `models` have in common."""
     model = state.model
     return {
         "name": f"admin/{model.name}",
@@ -57,7 +57,7 @@ def _model(state: store.ModelState) -> dict[str, Any]:
         "cloud": CLOUD,
         "region": REGION,
         "life": model.life,
-        "status": {"current": "available", "since": times.in_status(model.created)},
+        "status": {"current": "available", "since": times.format_for_status(model.created)},
         "machines": {machine.id: {"cores": os.cpu_count() or 1} for machine in state.machines},
         "agent-version": state.behaviour.version,
     }

@@ -1,4 +1,4 @@
-"""Secrets, of charms and of users."""
+"""Views of charm secrets and user secrets."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 def secrets(state: store.ModelState, controller: Any = None, *, owner: str = "") -> dict[str, Any]:
-    """``juju secrets``: each secret by its bare id."""
+    """Return the output of `juju secrets`: each secret by its ID."""
     wanted = owner.removeprefix("application-").removeprefix("unit-")
     return {
         secret.id: _secret(state, secret)
@@ -30,27 +30,27 @@ def _secret(state: store.ModelState, secret: records.Secret) -> dict[str, Any]:
     latest = secret.revisions.get(secret.latest)
     shown: dict[str, Any] = {"revision": secret.latest}
     if latest is not None and latest.expires:
-        shown["expires"] = times.iso(latest.expires)
+        shown["expires"] = times.format_iso(latest.expires)
     if secret.rotate not in ("", "never"):
         shown["rotation"] = secret.rotate
     if secret.next_rotate:
-        shown["rotates"] = times.iso(secret.next_rotate)
+        shown["rotates"] = times.format_iso(secret.next_rotate)
     shown["owner"] = _owner(state, secret)
     if secret.description:
         shown["description"] = secret.description
     if secret.label:
         shown["label" if secret.owner else "name"] = secret.label
-    shown["created"] = times.iso(secret.created)
-    shown["updated"] = times.iso(secret.updated)
+    shown["created"] = times.format_iso(secret.created)
+    shown["updated"] = times.format_iso(secret.updated)
     return shown
 
 
 def find_secret(state: store.ModelState, name: str) -> records.Secret:
-    """A secret by its URI, bare id, or (a user secret) name."""
+    """Return the secret with this URI or ID, or the user secret with this name."""
     bare = name.rpartition("/")[2] if name.startswith("secret:") else name
     bare = bare.removeprefix("secret:")
     found = state.secrets.get(bare) or next(
-        (one for one in state.secrets if not one.owner and one.label == name), None
+        (each for each in state.secrets if not each.owner and each.label == name), None
     )
     if found is None:
         raise errors.JujuError(f'secret "{name.removeprefix("secret:")}" not found')
@@ -66,7 +66,7 @@ def show_secret(
     revisions: bool = False,
     revision: int | None = None,
 ) -> dict[str, Any]:
-    """``juju show-secret``: one secret, with its content if asked."""
+    """Return the output of `juju show-secret`. `reveal` includes the content."""
     found = find_secret(state, secret)
     shown = _secret(state, found)
     chosen = found.revisions.get(revision or found.latest)
@@ -78,22 +78,22 @@ def show_secret(
         shown["checksum"] = chosen.checksum
         shown["content"] = {"Data": dict(chosen.data)}
     if revisions:
-        shown["revisions"] = [_revision(one) for _, one in sorted(found.revisions.items())]
+        shown["revisions"] = [_revision(each) for _, each in sorted(found.revisions.items())]
     access = _access(state, found.grants)
     if access:
         shown["access"] = access
     return {found.id: shown}
 
 
-def _revision(one: records.Revision) -> dict[str, Any]:
+def _revision(revision: records.Revision) -> dict[str, Any]:
     shown: dict[str, Any] = {
-        "revision": one.number,
+        "revision": revision.number,
         "backend": "internal",
-        "created": times.iso(one.created),
-        "updated": times.iso(one.created),
+        "created": times.format_iso(revision.created),
+        "updated": times.format_iso(revision.created),
     }
-    if one.expires:
-        shown["expires"] = times.iso(one.expires)
+    if revision.expires:
+        shown["expires"] = times.format_iso(revision.expires)
     return shown
 
 

@@ -1,4 +1,4 @@
-"""``juju status``: the model, its machines, applications and units, and its storage."""
+"""The view for `juju status`: the model, and its machines, applications, units and storage."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 from minijuju.controller.views import charm_files
 from minijuju.controller.views import models as model_views
-from minijuju.machines import network, system
+from minijuju.machines import system
+from minijuju.machines.container import network
 from minijuju.model import formats, records, times
 
 if TYPE_CHECKING:
@@ -19,7 +20,7 @@ _WORST_FIRST = ("error", "blocked", "maintenance", "waiting", "active", "termina
 
 
 def status(state: store.ModelState, controller: Any = None) -> dict[str, Any]:
-    """All of ``juju status --format json``."""
+    """Return the output of `juju status --format json`."""
     shown: dict[str, Any] = {
         "model": {
             "name": state.name,
@@ -30,7 +31,7 @@ def status(state: store.ModelState, controller: Any = None) -> dict[str, Any]:
             "version": state.behaviour.version,
             "model-status": {
                 "current": "available" if state.model.life == records.ALIVE else "destroying",
-                "since": times.in_status(state.model.created),
+                "since": times.format_for_status(state.model.created),
             },
             "sla": "unsupported",
         },
@@ -40,33 +41,36 @@ def status(state: store.ModelState, controller: Any = None) -> dict[str, Any]:
             for application in state.applications
         },
     }
-    for field in state.behaviour.status_lacks:
+    for field in state.behaviour.omitted_status_fields:
         shown["model"].pop(field, None)
     if len(state.storage):
         shown["storage"] = storage(state)
-    shown["controller"] = {"timestamp": times.in_status(time.time())[12:]}
+    shown["controller"] = {"timestamp": times.format_for_status(time.time())[12:]}
     return shown
 
 
 def machines(state: store.ModelState, controller: Any = None) -> dict[str, Any]:
-    """The ``machines`` of the status."""
+    """Return the `machines` section of the status."""
     return {machine.id: _machine_status(state, machine) for machine in state.machines}
 
 
 def _machine_status(state: store.ModelState, machine: records.MachineRecord) -> dict[str, Any]:
-    lacks = state.behaviour.status_lacks
+    lacks = state.behaviour.omitted_status_fields
     version = "" if "agent-version-of-machines" in lacks else state.behaviour.version
     addresses = [machine.address] if machine.address else []
     zone = f"availability-zone={machine.zone} " if machine.zone else ""
     shown: dict[str, Any] = {
-        "juju-status": _shown(machine.agent, version=version, life=_life(machine.life)),
+        "juju-status": _format_status(machine.agent, version=version, life=_life(machine.life)),
         "hostname": machine.hostname,
         "dns-name": machine.address,
         "ip-addresses": addresses,
         "instance-id": machine.instance_id,
         "display-name": machine.instance_id,
-        "machine-status": _shown(machine.status),
-        "modification-status": {"current": "idle", "since": times.in_status(machine.created)},
+        "machine-status": _format_status(machine.status),
+        "modification-status": {
+            "current": "idle",
+            "since": times.format_for_status(machine.created),
+        },
         "base": _base(machine.base),
         "network-interfaces": {
             network.INTERFACE: {
@@ -111,7 +115,7 @@ def _application_status(
         "charm-version": charm_files.version(charm.directory),
         "exposed": application.exposed,
         "life": application.life if state.behaviour.status_life else _life(application.life),
-        "application-status": _shown(application_state(state, application)),
+        "application-status": _format_status(effective_application_status(state, application)),
         "relations": _relations(state, application.name),
         "subordinate-to": _principals(state, application),
         "units": {}
@@ -154,14 +158,16 @@ def _principals(state: store.ModelState, application: records.Application) -> li
     )
 
 
-def application_state(state: store.ModelState, application: records.Application) -> records.Status:
-    """The application's status: what its leader set, or else the worst of its units."""
+def effective_application_status(
+    state: store.ModelState, application: records.Application
+) -> records.Status:
+    """Return the status that the leader set, or else the worst status among the units."""
     if application.status is not None:
         return application.status
-    found = [workload_state(state, unit) for unit in state.units_of(application.name)]
+    found = [effective_workload_status(state, unit) for unit in state.units_of(application.name)]
     if not found:
         return records.Status("unknown", "", application.created)
-    return min(found, key=lambda one: _rank(one.current))
+    return min(found, key=lambda each: _rank(each.current))
 
 
 def _rank(current: str) -> int:
@@ -172,8 +178,10 @@ def _unit_status(state: store.ModelState, unit: records.Unit) -> dict[str, Any]:
     application = state.applications[unit.application]
     machine = state.machines.get(unit.machine)
     shown: dict[str, Any] = {
-        "workload-status": _shown(workload_state(state, unit)),
-        "juju-status": _shown(_agent_state(state, unit), version=state.behaviour.version),
+        "workload-status": _format_status(effective_workload_status(state, unit)),
+        "juju-status": _format_status(
+            _effective_agent_status(state, unit), version=state.behaviour.version
+        ),
         "life": unit.life if state.behaviour.status_life else _life(unit.life),
         "leader": application.lease.holder == unit.name,
         "upgrading-from": unit.charm_url
@@ -189,24 +197,24 @@ def _unit_status(state: store.ModelState, unit: records.Unit) -> dict[str, Any]:
     return {key: value for key, value in shown.items() if value not in ("", [], {}, False)}
 
 
-def workload_state(state: store.ModelState, unit: records.Unit) -> records.Status:
-    """A unit's workload status as people see it: errors of its agent, and its loss, come first."""
+def effective_workload_status(state: store.ModelState, unit: records.Unit) -> records.Status:
+    """Return the workload status to show. A hook error or a lost agent overrides the charm's."""
     if unit.agent.current == "error":
-        return records.Status("error", _failure(state, unit), unit.agent.since)
-    if _lost(state, unit) and unit.workload.current not in ("error", "terminated"):
+        return records.Status("error", _hook_error_message(state, unit), unit.agent.since)
+    if _is_lost(state, unit) and unit.workload.current not in ("error", "terminated"):
         message = f"agent lost, see 'juju show-status-log {unit.name}'"
         return records.Status("unknown", message, unit.agent.since)
     return unit.workload
 
 
-def _lost(state: store.ModelState, unit: records.Unit) -> bool:
+def _is_lost(state: store.ModelState, unit: records.Unit) -> bool:
     machine = state.machines.get(unit.machine)
     down = machine is not None and machine.agent.current == "down"
     young = unit.agent.current == "allocating" or not unit.state.installed
     return unit.agent.current == "lost" or (down and not young)
 
 
-def _failure(state: store.ModelState, unit: records.Unit) -> str:
+def _hook_error_message(state: store.ModelState, unit: records.Unit) -> str:
     hook = unit.state.hook
     message = unit.agent.message or (f'hook failed: "{hook.name}"' if hook else "")
     relation = state.relations.get(hook.relation) if hook and hook.relation is not None else None
@@ -216,8 +224,8 @@ def _failure(state: store.ModelState, unit: records.Unit) -> str:
     return f"{message} for {other.application}:{other.name}"
 
 
-def _agent_state(state: store.ModelState, unit: records.Unit) -> records.Status:
-    if _lost(state, unit):
+def _effective_agent_status(state: store.ModelState, unit: records.Unit) -> records.Status:
+    if _is_lost(state, unit):
         text = "agent is not communicating with the server"
         return records.Status("lost", text, unit.agent.since)
     if unit.agent.current == "error":
@@ -225,11 +233,11 @@ def _agent_state(state: store.ModelState, unit: records.Unit) -> records.Status:
     return unit.agent
 
 
-def _shown(status: records.Status, **extra: str) -> dict[str, Any]:
+def _format_status(status: records.Status, **extra: str) -> dict[str, Any]:
     shown: dict[str, Any] = {"current": status.current}
     if status.message:
         shown["message"] = status.message
-    shown["since"] = times.in_status(status.since)
+    shown["since"] = times.format_for_status(status.since)
     shown.update({key: value for key, value in extra.items() if value})
     return shown
 
@@ -239,18 +247,18 @@ def _life(life: str) -> str:
 
 
 def open_ports(unit: records.Unit) -> list[str]:
-    """Opened ranges such as ``icmp``, ``80/tcp`` or ``80-90/udp``: each once, by protocol."""
+    """Return a unit's distinct port ranges, such as `80-90/udp`, sorted by protocol."""
     ranges = {(port["protocol"], port["from"], port["to"]): port for port in unit.ports}
     return [formats.port_range(ranges[key]) for key in sorted(ranges)]
 
 
 def storage(state: store.ModelState, controller: Any = None) -> dict[str, Any]:
-    """The ``storage`` of the status; {} when the model has none."""
+    """Return the `storage` section of the status, or {} if the model has no storage."""
     if not len(state.storage):
         return {}
     instances: dict[str, Any] = {}
     filesystems: dict[str, Any] = {}
-    for instance in sorted(state.storage, key=lambda one: one.id):
+    for instance in sorted(state.storage, key=lambda each: each.id):
         attached = {
             "machine": instance.machine,
             "location": instance.location,
@@ -263,8 +271,8 @@ def storage(state: store.ModelState, controller: Any = None) -> dict[str, Any]:
         instances[instance.id] = {
             "kind": instance.kind,
             "life": _life(instance.life) or records.ALIVE,
-            "status": {"current": current, "since": times.in_status(instance.since)},
-            "persistent": instance.detachable and state.behaviour.persistent,
+            "status": {"current": current, "since": times.format_for_status(instance.since)},
+            "persistent": instance.detachable and state.behaviour.persistent_storage,
         }
         filesystem: dict[str, Any] = {
             "provider-id": instance.id,
@@ -272,7 +280,7 @@ def storage(state: store.ModelState, controller: Any = None) -> dict[str, Any]:
             "pool": instance.pool,
             "size": instance.size,
             "life": _life(instance.life) or records.ALIVE,
-            "status": {"current": current, "since": times.in_status(instance.since)},
+            "status": {"current": current, "since": times.format_for_status(instance.since)},
         }
         if units:
             instances[instance.id]["attachments"] = {"units": units}

@@ -1,4 +1,4 @@
-"""Actions and commands that were run."""
+"""Views of tasks and operations."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ if TYPE_CHECKING:
 
 
 def task(state: store.ModelState, controller: Any = None, *, task: str) -> dict[str, Any]:
-    """``juju show-task``."""
+    """Return the output of `juju show-task`."""
     found = state.tasks.get(task)
     if found is None:
         raise errors.JujuError(f'task "{task}" not found')
-    return task_shown(vars(found))
+    return format_task(vars(found))
 
 
-def task_shown(record: dict[str, Any]) -> dict[str, Any]:
-    """A task's record as ``run``, ``exec`` and ``show-task`` print it."""
+def format_task(record: dict[str, Any]) -> dict[str, Any]:
+    """Convert a task's record to the form that `run`, `exec` and `show-task` print."""
     receiver = record["receiver"]
     where = "machine" if receiver.isdigit() else "unit"
     shown: dict[str, Any] = {
@@ -30,11 +30,11 @@ def task_shown(record: dict[str, Any]) -> dict[str, Any]:
     if record.get("message"):
         shown["message"] = record["message"]
     if record.get("results"):
-        shown["results"] = formats.ordered(record["results"])
+        shown["results"] = formats.sort_keys(record["results"])
     if record.get("log"):
-        shown["log"] = [f"{times.in_task(at)} {text}" for at, text in record["log"]]
+        shown["log"] = [f"{times.format_for_task(at)} {text}" for at, text in record["log"]]
     shown["timing"] = {
-        key: times.in_task(record[key])
+        key: times.format_for_task(record[key])
         for key in ("enqueued", "started", "completed")
         if record.get(key) is not None
     }
@@ -42,14 +42,14 @@ def task_shown(record: dict[str, Any]) -> dict[str, Any]:
 
 
 def operations(state: store.ModelState, controller: Any = None) -> dict[str, Any]:
-    """``juju operations``: all operations with their tasks."""
+    """Return the output of `juju operations`: all operations and their tasks."""
     return {
         operation.id: {
             "summary": operation.summary,
             "status": _operation_status(state, operation),
-            "timing": {"enqueued": times.in_task(operation.enqueued)},
+            "timing": {"enqueued": times.format_for_task(operation.enqueued)},
             "tasks": {
-                name: task_shown(vars(state.tasks[name]))
+                name: format_task(vars(state.tasks[name]))
                 for name in operation.tasks
                 if name in state.tasks
             },

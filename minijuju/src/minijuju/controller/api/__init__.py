@@ -1,0 +1,1 @@
+"""The controller's API methods, by subject. `controller.Controller` combines them."""

@@ -1,0 +1,1 @@
+"""One systemd-nspawn container, with its control group, disk and network."""

@@ -1,0 +1,156 @@
+"""A machine's disk: a sparse file of limited size that tests can fill up or slow down."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import pathlib
+from typing import TYPE_CHECKING
+
+from minijuju.machines import system
+
+if TYPE_CHECKING:
+    from minijuju.machines.container import control_group
+
+DEFAULT_SIZE = 20 * 1024**3
+"""The default size of a disk in bytes. The file on the host is sparse."""
+
+_BLKIO = pathlib.Path("/sys/fs/cgroup/blkio/blkio.throttle.write_iops_device")
+"""The cgroup v1 file that limits writes per device, for all processes in the root group."""
+
+
+class Disk:
+    """A sparse file with an ext4 file system, mounted on the host.
+
+    Args:
+        file: the file on the host.
+        mountpoint: the directory to mount it on.
+        size: the size in bytes, for `create`.
+    """
+
+    def __init__(self, file: pathlib.Path, mountpoint: pathlib.Path, size: int = DEFAULT_SIZE):
+        self.file = file
+        self.mountpoint = mountpoint
+        self.size = size
+
+    @property
+    def mounted(self) -> bool:
+        """Whether the disk is mounted."""
+        return os.path.ismount(self.mountpoint)
+
+    def create(self) -> None:
+        """Create the file and its file system, replacing any existing file."""
+        self.file.parent.mkdir(parents=True, exist_ok=True)
+        with self.file.open("wb") as handle:
+            handle.truncate(self.size)
+        system.run(
+            "mkfs.ext4", "-q", "-F", "-m", "0", "-E", "lazy_itable_init=1,nodiscard",
+            "-O", "^has_journal,^resize_inode", str(self.file),
+        )  # fmt: skip
+
+    def mount(self) -> None:
+        """Mount the disk unless it is mounted. First repair any damage from a host crash."""
+        if self.mounted:
+            return
+        self.mountpoint.mkdir(parents=True, exist_ok=True)
+        for how in ("-p", "-y"):
+            # Exit code 1 means that errors were found and corrected. See e2fsck(8).
+            with contextlib.suppress(system.CommandError):
+                system.run("e2fsck", how, str(self.file), timeout=300, accept=(0, 1))
+                break
+        _ensure_loop_devices()
+        options = "loop,noatime,discard"
+        system.run("mount", "-t", "ext4", "-o", options, str(self.file), str(self.mountpoint))
+
+    def mount_overlay(self, image: pathlib.Path, root: pathlib.Path) -> None:
+        """Mount an overlay of `image` at `root`, with this disk holding its writes."""
+        if os.path.ismount(root):
+            return
+        self.mount()
+        upper, work = self.mountpoint / "upper", self.mountpoint / "work"
+        for folder in (upper, work, root):
+            folder.mkdir(exist_ok=True)
+        upper.chmod(0o755)
+        layers = f"lowerdir={image},upperdir={upper},workdir={work}"
+        system.run("mount", "-t", "overlay", "minijuju", "-o", layers, str(root))
+
+    def unmount(self) -> None:
+        """Unmount the disk, which frees its loop device."""
+        unmount(self.mountpoint)
+
+    @property
+    def device(self) -> str:
+        """The major and minor number of the block device, such as "7:0". Valid while mounted."""
+        number = self.mountpoint.stat().st_dev
+        return f"{os.major(number)}:{os.minor(number)}"
+
+    def fill(self, leave: int = 0) -> None:
+        """Allocate all free space except `leave` bytes, until `free` is called."""
+        with (self.mountpoint / ".filler").open("ab") as handle:
+            offset = os.fstat(handle.fileno()).st_size
+            usage = os.statvfs(self.mountpoint)
+            wanted = usage.f_bavail * usage.f_frsize - leave
+            step = max(wanted, 0)
+            while step >= 4096 and wanted >= 4096:
+                try:
+                    os.posix_fallocate(handle.fileno(), offset, step)
+                except OSError as error:
+                    if error.errno != errno.ENOSPC:
+                        raise
+                    step //= 2
+                    continue
+                offset += step
+                usage = os.statvfs(self.mountpoint)
+                wanted = usage.f_bavail * usage.f_frsize - leave
+                step = min(step, wanted)
+
+    def free(self) -> None:
+        """Release the space that `fill` allocated."""
+        (self.mountpoint / ".filler").unlink(missing_ok=True)
+
+    def limit_iops(self, iops: int, group: control_group.ControlGroup) -> None:
+        """Limit the disk's rate of reads and writes.
+
+        Args:
+            iops: the limit per second, for reads and for writes separately. 0 removes the limit.
+            group: the processes to limit, if the host uses cgroup v2 for I/O limits.
+
+        Raises:
+            OSError: the host's kernel does not support I/O limits.
+        """
+        if _BLKIO.exists():
+            self._limit(iops)
+            return
+        limit = iops or "max"
+        group.limit("io", f"{self.device} riops={limit} wiops={limit}")
+
+    def clear_limit(self) -> None:
+        """Remove a cgroup v1 limit, so the next user of the loop device does not inherit it."""
+        if self.mounted and _BLKIO.exists():
+            self._limit(0)
+
+    def _limit(self, iops: int) -> None:
+        for way in ("read", "write"):
+            file = _BLKIO.with_name(f"blkio.throttle.{way}_iops_device")
+            file.write_text(f"{self.device} {iops}")
+
+
+def unmount(point: pathlib.Path) -> None:
+    """Unmount everything that is mounted at `point`, even if it is in use."""
+    while os.path.ismount(point):
+        with contextlib.suppress(system.CommandError):
+            system.run("umount", str(point))
+            continue
+        # A host process is using the mount. The kernel finishes the unmount when it is done.
+        system.run("umount", "--lazy", str(point))
+
+
+def _ensure_loop_devices() -> None:
+    """Create the node of the next free loop device, in case the kernel does not manage /dev."""
+    with contextlib.suppress(system.CommandError, ValueError, OSError):
+        # If the node is missing, losetup prints "/dev/loop8 (lost)".
+        device = pathlib.Path(system.run("losetup", "--find").split()[0])
+        if not device.exists():
+            number = int(device.name.removeprefix("loop"))
+            os.mknod(device, 0o660 | 0o060000, os.makedev(7, number))
