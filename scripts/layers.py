@@ -38,7 +38,12 @@ FORBIDDEN = {
     "machine": ("ops",),
     "values": ("ops", "subprocess", "socket", "os"),
 }
-MINIJUJU_LAYERS = {"": "testing > cli > controller > machines > agent > model"}
+MINIJUJU_LAYERS = {
+    "": "testing > cli > controller > machines > agent > model",
+    "machines": "manager > host > juju_files, logs > container > image > image_builder"
+    " > build_root > package_sources > image_recipe > system, inside",
+    "model": "rules > store, bundle > records, charm, behaviour, formats, paths, times > errors",
+}
 MINIJUJU_FORBIDDEN = {"model": ("socket", "signal", "jubilant", "pytest")}
 
 

@@ -56,10 +56,10 @@ def refused(command: str) -> str:
     """What is wrong with a command, "" when it can be typed."""
     verb, *words = shlex.split(command.rstrip(". ").replace(VALUE, "value"))[1:]
     verb = cli.ALIASES.get(verb, verb)
-    if verb not in cli.VERBS:
+    if verb not in cli.COMMANDS:
         return f"Juju has no {verb}"
     try:
-        flags = argv.parse(cli.VERBS[verb][1], words, mixed=verb not in cli._IN_ORDER)
+        flags = argv.parse(cli.COMMANDS[verb][1], words, mixed=verb not in cli._FLAGS_FIRST)
     except argv.UsageError as error:
         return str(error)
     if verb == "run" and len(flags.positionals) > 1:
