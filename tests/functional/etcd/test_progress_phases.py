@@ -1,0 +1,48 @@
+"""Operations on a real etcd report their phases, with the amounts done."""
+
+from __future__ import annotations
+
+import contextlib
+
+import pytest
+
+import progress
+from backup import verify
+from commands import operations
+from etcd.datadir.root import DataRoot
+from hook.backups import restore
+
+
+@pytest.fixture
+def finished(monkeypatch) -> dict[str, progress.Report]:
+    """The last report of each phase. A report is taken at its end, however short it was."""
+    found: dict[str, progress.Report] = {}
+
+    @contextlib.contextmanager
+    def relay(source):
+        yield
+        report = source()
+        found[report.phase] = report
+
+    monkeypatch.setattr(progress, "relay", relay)
+    return found
+
+
+@pytest.mark.slow
+def test_snapshot_verify_and_diff_report_progress(cluster, finished, tmp_path):
+    client = cluster.found(1).client()
+    for number in range(100):
+        client.put(f"/app/{number}", b"x" * 20_000)
+    client.put("/other", "v")
+    root = DataRoot(tmp_path / "root")
+    saved = restore.save_snapshot(cluster.client, root, str(tmp_path / "saved"))
+    assert finished["Saving the snapshot"].total > 0 and "Checking every page" in finished
+
+    verify.verify_snapshot(saved.path, tmp_path / "verified")
+    assert finished["Restoring into a temporary etcd"].fraction > 0.95
+    assert {"Starting the temporary etcd", "Comparing hashes"} <= finished.keys()
+
+    operations.file_diff(cluster.client, tmp_path / "work", str(saved.path), "/app/", 1, "")
+    assert finished["Copying the snapshot"].done == saved.size
+    assert finished["Comparing keys"].total == 100
+    assert finished["Comparing keys"].fraction > 0.95
