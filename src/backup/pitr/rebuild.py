@@ -8,6 +8,7 @@ import shutil
 from typing import TYPE_CHECKING
 
 import errors
+import progress
 from backup.catalog.manifest import Manifest
 from backup.catalog.signing import Keys
 from backup.pitr import archive, recovery_points
@@ -52,18 +53,22 @@ def rebuild(
     try:
         if revision < base.revision:
             known = functools.partial(_archived_ttls, recorded, keys, base.cluster_id, downloads)
-            replay.truncate(path, revision, leases=known)
+            with progress.phase("Removing later revisions"):
+                replay.truncate(path, revision, leases=known)
         elif revision > base.revision:
             every = recorded.list_segments(base.cluster_id)
             found = _planned_segments(every, keys, base.revision, revision, digest)
             _check_space(path.parent, sum(each.size for each in found))  # etcd shares this disk
             downloads.mkdir(mode=0o700, exist_ok=True)
-            files = recorded.download(found, downloads)
+            total, written = sum(each.size for each in found), functools.partial(_size, downloads)
+            with progress.phase("Downloading the archive", total, measure=written):
+                files = recorded.download(found, downloads)
             headers = _headers(files)
             _check_space(path.parent, sum(header.size for header in headers))
-            replay.roll_forward(
-                path, files, revision, base.cluster_id, leases=lambda _: _ttls(headers)
-            )
+            with progress.phase("Replaying the archived changes"):
+                replay.roll_forward(
+                    path, files, revision, base.cluster_id, leases=lambda _: _ttls(headers)
+                )
             _check_hash(
                 path, base, revision, [hashed for each in headers for hashed in each.hashes]
             )
@@ -73,6 +78,10 @@ def rebuild(
         raise RemoteError(error_map.Kind.CORRUPT, str(error)) from error
     finally:
         shutil.rmtree(downloads, ignore_errors=True)
+
+
+def _size(folder: pathlib.Path) -> int:
+    return sum(each.lstat().st_size for each in folder.iterdir())
 
 
 def _enable_auth(path: pathlib.Path) -> None:
