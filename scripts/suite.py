@@ -57,7 +57,7 @@ def _charm_tests(*names: str) -> list[str]:
 
 
 def _fault_tests() -> list[str]:
-    longest = ("upgrade", "restore_killed", "minors", "scheduled_backups", "changeovers")
+    longest = ("upgrade", "restore_killed", "minor_versions", "scheduled_backups", "ca_changes")
     first = [f"tests/faults/test_{name}.py" for name in longest]
     found = {str(file.relative_to(ROOT)) for file in ROOT.glob("tests/faults/test_*.py")}
     return first + sorted(found - set(first))

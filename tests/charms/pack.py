@@ -1,6 +1,6 @@
 """Zip a charm that needs no build: `python tests/charms/pack.py tests/charms/easyrsa OUT`.
 
-OUT is a directory, or the `.charm` file to write. The archive is the same for the same sources.
+OUT is a directory, or the `.charm` file to write. The same sources give the same archive.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ _EPOCH = (1980, 1, 1, 0, 0, 0)
 
 
 def pack(source: pathlib.Path, out: pathlib.Path) -> pathlib.Path:
-    """Write the archive and answer where it is.
+    """Write the archive, and return its path.
 
     Raises:
         ValueError: `source` is not a charm.

@@ -35,15 +35,15 @@ MINIJUJU_HOME={home} JUJU_MODEL={model} exec {minijuju} "$@"
 HEALTHY_SECONDS = 600
 RESTORE_SECONDS = 600
 QUIET_SECONDS = 10
-"""How long the demo says nothing while it waits."""
+"""Seconds without output after which the demo reports that it is still waiting."""
 
 
 class DemoError(Exception):
-    """A step did not end as it should; the text is the reason."""
+    """A step failed. The message says why."""
 
 
 class Demo:
-    """One run: numbered steps, a log of every command, and the time each took."""
+    """One run of the demo, with numbered steps and a log of every command."""
 
     def __init__(self) -> None:
         self.begun = time.monotonic()
@@ -51,7 +51,7 @@ class Demo:
         self._count = 0
 
     def tell(self, text: str) -> None:
-        """Say something, with the seconds since the beginning before it."""
+        """Print a message with the elapsed time, and log it."""
         line = f"[{time.monotonic() - self.begun:4.0f} s] {text}"
         print(line, flush=True)
         self.note(line)
@@ -63,17 +63,17 @@ class Demo:
 
     @contextlib.contextmanager
     def doing(self, text: str) -> Iterator[None]:
-        """Name the step that the block is."""
+        """Announce a numbered step, which the block then performs."""
         self._count += 1
         self.step = text
         self.tell(f"{self._count:2}. {text}")
         yield
 
     def shell(self, *argv: str, timeout: float = 60, cwd: pathlib.Path = ROOT) -> str:
-        """Run a command on this machine and return what it printed.
+        """Run a command on this machine, and return its stdout.
 
         Raises:
-            DemoError: it failed or took too long.
+            DemoError: the command failed or timed out.
         """
         shown = shlex.join(argv)
         self.note(f"$ {shown}")
@@ -84,7 +84,7 @@ class Demo:
                 check=False, stdin=subprocess.DEVNULL,
             )  # fmt: skip
         except subprocess.TimeoutExpired:
-            raise DemoError(f"`{shown}` took over {timeout:g} s") from None
+            raise DemoError(f"`{shown}` timed out after {timeout:g} s") from None
         self.note(done.stdout + done.stderr)
         if done.returncode:
             lines = (done.stderr or done.stdout).strip().splitlines()
@@ -107,22 +107,22 @@ class Demo:
             self.tell(f"    {line.rstrip()}")
             if time.monotonic() > deadline:
                 process.kill()
-                raise DemoError(f"`{shlex.join(argv)}` took over {timeout:g} s")
+                raise DemoError(f"`{shlex.join(argv)}` timed out after {timeout:g} s")
         output = process.stdout.read()
         if process.wait(timeout=60):
             raise DemoError(last.removeprefix("ERROR "))
         return output
 
     def juju(self, *argv: str, timeout: float = 120) -> str:
-        """Run the demo's Juju."""
+        """Run a `juju` command against the demo's controller."""
         return self.shell(str(JUJU), *argv, timeout=timeout)
 
     def status(self) -> dict[str, Any]:
-        """`juju status` as a dictionary."""
+        """Return the parsed output of `juju status`."""
         return json.loads(self.juju("status", "--format", "json"))
 
     def units(self) -> dict[str, Any]:
-        """The etcd units of `juju status`."""
+        """Return the status of each etcd unit."""
         return self.status()["applications"].get("etcd", {}).get("units", {})
 
     def action(self, unit: str, name: str, *params: str) -> dict[str, Any]:
@@ -139,8 +139,8 @@ class Demo:
         return task.get("results", {})
 
     def etcdctl(self, *argv: str) -> str:
-        """Run etcdctl on this machine with nothing but what the tar holds."""
-        # Ubuntu 24.04 has 3.4 alone.
+        """Run etcdctl on this machine, using only the issued credentials."""
+        # Ubuntu 24.04 only has etcd 3.4.
         folders = [os.environ["PATH"], ROOT / "build/etcd-3.5", ROOT / "build/etcd-3.4"]
         binary = shutil.which("etcdctl", path=os.pathsep.join(map(str, folders)))
         if binary is None:
@@ -149,14 +149,14 @@ class Demo:
         return self.shell("bash", "-c", '. ./env && exec "$0" "$@"', *words, cwd=CLIENT)
 
     def until(self, wanted: Callable[[], bool], seconds: float, what: str) -> None:
-        """Wait for something, telling each change of a unit's status meanwhile.
+        """Wait until `wanted()` is true, and print each change of a unit's status meanwhile.
 
         Raises:
-            DemoError: it did not come in time.
+            DemoError: the wait timed out, or a unit is in error.
         """
         deadline = time.monotonic() + seconds
         seen: dict[str, str] = {}
-        told = time.monotonic()
+        last_output = time.monotonic()
         while True:
             busy: list[str] = []
             for name, unit in sorted(self.units().items()):
@@ -165,14 +165,14 @@ class Demo:
                 if seen.get(name) != now:
                     self.tell(f"    {name} {now}")
                     seen[name] = now
-                    told = time.monotonic()
+                    last_output = time.monotonic()
                 if workload["current"] == "error":
                     raise DemoError(f"{name}: {workload.get('message')}")
                 if agent["current"] == "executing":
                     busy.append(f"{name} {agent.get('message', '')}")
-            if time.monotonic() - told > QUIET_SECONDS:
+            if time.monotonic() - last_output > QUIET_SECONDS:
                 self.tell(f"    still waiting: {', '.join(busy) or 'no hook is running'}")
-                told = time.monotonic()
+                last_output = time.monotonic()
             if wanted():
                 return
             if time.monotonic() > deadline:
@@ -181,7 +181,7 @@ class Demo:
             time.sleep(1)
 
     def healthy(self) -> bool:
-        """Whether every unit says that the cluster is whole, and rests."""
+        """Return whether every unit is idle and reports a healthy cluster."""
         units = self.units().values()
         return len(units) == UNITS and all(
             unit["workload-status"]["current"] == "active"
@@ -192,7 +192,7 @@ class Demo:
 
 
 def up(demo: Demo) -> None:
-    """The whole demo."""
+    """Run all steps of the demo."""
     if HOME.exists():
         with demo.doing("Removing the previous demo"):
             take_down(demo)
@@ -215,8 +215,8 @@ def up(demo: Demo) -> None:
         demo.until(demo.healthy, HEALTHY_SECONDS, "a healthy cluster")
     credentials(demo)
     put_and_get(demo)
-    back_in_time(demo)
-    farewell(demo)
+    snapshot_and_restore(demo)
+    print_summary(demo)
 
 
 def _shim() -> None:
@@ -228,7 +228,7 @@ def _shim() -> None:
 
 
 def credentials(demo: Demo) -> None:
-    """Get a client certificate out of the cluster, the way that its action says."""
+    """Issue a client certificate, and fetch it with the command that the action suggests."""
     with demo.doing("Issuing a client certificate with generate-client-certificates"):
         command = demo.action("etcd/0", "generate-client-certificates")["copy"]["cmd"]
     with demo.doing(f"Copying the credentials to this machine: {command}"):
@@ -255,12 +255,12 @@ def put_and_get(demo: Demo) -> None:
 
 
 def read(demo: Demo, key: str = "greeting") -> str:
-    """A key's value as this machine sees it."""
+    """Return a key's value, read from this machine."""
     return demo.etcdctl("get", "--print-value-only", key).strip()
 
 
-def back_in_time(demo: Demo) -> None:
-    """Snapshot, write more, restore, and look."""
+def snapshot_and_restore(demo: Demo) -> None:
+    """Take a snapshot, change some keys, restore the snapshot, and check the result."""
     leader = next(name for name, unit in demo.units().items() if unit.get("leader"))
     with demo.doing(f"Taking a snapshot on {leader}"):
         taken = demo.action(leader, "snapshot")["snapshot"]
@@ -292,7 +292,7 @@ def back_in_time(demo: Demo) -> None:
 
 
 def restored(demo: Demo, old_cluster: int) -> bool:
-    """Whether this machine sees another cluster ID than before: the new generation serves."""
+    """Return whether the restored cluster is serving, which shows as a new cluster ID."""
     try:
         return members(demo)["cluster"] != old_cluster
     except DemoError:
@@ -300,14 +300,14 @@ def restored(demo: Demo, old_cluster: int) -> bool:
 
 
 def members(demo: Demo) -> dict[str, Any]:
-    """The voting members' names ("" before the first start) and the cluster ID."""
+    """Return the cluster ID and the voters' names. A member that never started has the name ""."""
     found = json.loads(demo.etcdctl("member", "list", "-w", "json"))
     voters = [one.get("name", "") for one in found["members"] if not one.get("isLearner")]
     return {"names": sorted(voters), "cluster": found["header"]["cluster_id"]}
 
 
-def farewell(demo: Demo) -> None:
-    """The status table, and what to try."""
+def print_summary(demo: Demo) -> None:
+    """Print the status, and some commands to try next."""
     demo.step = "showing the status"
     print(f"\n{demo.juju('status').rstrip()}\n")
     juju = JUJU.relative_to(ROOT)
@@ -330,7 +330,7 @@ def take_down(demo: Demo) -> None:
 
 
 def failed(demo: Demo, reason: str) -> None:
-    """Say which step failed and why, keep the logs, and leave nothing in the way."""
+    """Report the failed step, save the logs, and remove the demo unless DEMO_KEEP is set."""
     print(f"\nERROR The demo failed at: {demo.step}\n      {reason}", file=sys.stderr)
     if HOME.exists():
         for name, words in (("status", ["status"]), ("debug-log", ["debug-log", "--limit", "0"])):
@@ -365,7 +365,7 @@ def main() -> int:
 
 
 def bring_down() -> int:
-    """`demo down`; returns the exit code."""
+    """Run `demo down`, and return the exit code."""
     if not HOME.exists():
         print("The demo is not running.")
         return 0
@@ -380,7 +380,7 @@ def bring_down() -> int:
 
 
 def bring_up() -> int:
-    """`demo up`; returns the exit code."""
+    """Run `demo up`, and return the exit code."""
     DEMO.mkdir(parents=True, exist_ok=True)
     LOG.write_text("")
     demo = Demo()

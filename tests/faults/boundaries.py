@@ -1,8 +1,9 @@
-"""Stops the charm's process at step boundaries; a `.pth` in a unit's venv imports it there.
+"""Kill or pause the charm before or after a step. A `.pth` file in a unit's venv imports this.
 
-`/run/etcd-boundaries` holds one order a line: `kill before Adopt`, `hold after Commit confirmed`.
-A process that comes to that boundary dies of it once, or writes it to `/run/etcd-held` and stays
-for as long as the line does.
+`/run/etcd-boundaries` has one order per line, such as `kill before Adopt` or `hold after Commit
+confirmed`. A `kill` order kills the first process that reaches that boundary, and is then deleted.
+A `hold` order makes the process write the boundary to `/run/etcd-held`, and wait until the line is
+removed.
 """
 
 import importlib.machinery
@@ -25,7 +26,7 @@ def _orders() -> list[str]:
 
 
 def _boundary(moment: str, step) -> None:
-    """`hook.reconcile.driver.boundary`, which comes before and after each step."""
+    """Replace `hook.reconcile.driver.boundary`, which runs before and after each step."""
     confirmed = getattr(getattr(step, "generation", None), "confirmed", False)
     kind = type(step).__name__
     name = f"{moment} {kind} confirmed" if kind == "Commit" and confirmed else f"{moment} {kind}"
@@ -39,7 +40,7 @@ def _boundary(moment: str, step) -> None:
 
 
 class _Seam:
-    """Puts the boundary in place as soon as the loop is imported, if it is in this process."""
+    """An import hook that installs `_boundary` when the process imports the driver module."""
 
     @staticmethod
     def find_spec(name, path=None, target=None):

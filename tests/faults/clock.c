@@ -1,4 +1,4 @@
-/* Moves the real time that a program is told by $CLOCK_OFFSET seconds; preloaded. */
+/* A preloaded library that shifts the real-time clock of a program by $CLOCK_OFFSET seconds. */
 #define _GNU_SOURCE
 #include <stdlib.h>
 #include <sys/syscall.h>

@@ -1,4 +1,4 @@
-"""The integration tests' fixtures, for tests that kill hooks and take long."""
+"""Reuse the integration tests' fixtures for the fault tests."""
 
 from __future__ import annotations
 

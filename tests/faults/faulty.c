@@ -1,5 +1,5 @@
-/* An etcd that runs anywhere but as the service of a unit: there it ends, as one does that panics
-   on its data. All else is done by the etcd of the machine's distribution. */
+/* A fake etcd that exits when it runs as a unit's service, like a release that panics on its data.
+   In every other case, it runs the etcd of the machine's distribution. */
 #include <stdio.h>
 #include <string.h>
 #include <unistd.h>

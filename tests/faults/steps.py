@@ -1,4 +1,4 @@
-"""Orders to a unit's hooks to die or to stay at the boundaries of a plan's steps."""
+"""Make a unit's hooks die or pause before or after a step. See `boundaries`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _ORDERS, _HELD = "/run/etcd-boundaries", "/run/etcd-held"
 
 
 def order(cluster: Cluster, unit: str, orders: Iterable[str]) -> None:
-    """Give a unit these orders instead of all before: `kill after Start`, `hold before Commit`."""
+    """Replace a unit's orders, which look like `kill after Start` or `hold before Commit`."""
     cluster.juju.scp(str(_SCRIPT), f"{unit}:/tmp/boundaries.py")
     lines = shlex.quote("\n".join(orders))
     cluster.shell(
@@ -27,7 +27,7 @@ def order(cluster: Cluster, unit: str, orders: Iterable[str]) -> None:
 
 
 def installed(cluster: Cluster, unit: str) -> bool:
-    """Whether the charm is on the unit's machine, to be given orders."""
+    """Return whether the charm is on the unit's machine yet, so that it can be given orders."""
     return "ops" in cluster.shell(unit, f"ls {_packages(unit)}", ok=False).split()
 
 
@@ -38,15 +38,15 @@ def _packages(unit: str) -> str:
 
 
 def left(cluster: Cluster, unit: str) -> str:
-    """The orders that have killed nobody yet, and those that still hold."""
+    """Return the unit's remaining orders: unused `kill` orders, and all `hold` orders."""
     return cluster.shell(unit, f"cat {_ORDERS} 2>/dev/null || true")
 
 
 def is_held(cluster: Cluster, unit: str, boundary: str) -> bool:
-    """Whether a hook of the unit stays at this boundary."""
+    """Return whether a hook of the unit is paused at this boundary."""
     return boundary in cluster.shell(unit, f"cat {_HELD} 2>/dev/null || true")
 
 
 def release(cluster: Cluster, unit: str) -> None:
-    """Let the unit's hooks go on."""
+    """Delete a unit's orders, which lets its hooks continue."""
     cluster.shell(unit, f"rm -f {_ORDERS}")

@@ -1,4 +1,4 @@
-"""The archive of changes while machines die: what it promised to have, a restore has."""
+"""Machines fail while changes are archived. A restore must have all that was reported archived."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ def store(juju) -> str:
 
 @pytest.fixture(scope="module")
 def cluster(juju, etcd_charm, store) -> Cluster:
-    """Three units that archive every change once a second."""
+    """Three units that archive their changes every second."""
     config = {"archive": "true", "archive-interval": "1s", "recover-total-loss": "true"}
     juju.deploy(etcd_charm, "etcd", num_units=UNITS, config=config)
     bucket.use(juju, juju.status().machines[store].dns_name)
     return Cluster(juju).wait_healthy(UNITS)
 
 
-def test_given_holders_and_a_remote_that_fail_when_all_machines_die_then_only_the_lag_is_lost(
+def test_total_loss_loses_only_the_archive_lag(
     cluster: Cluster, store: str, tmp_path: pathlib.Path
 ):
     with cluster.writing(tmp_path, rate=5.0) as load:

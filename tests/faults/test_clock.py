@@ -1,8 +1,8 @@
-"""The clock of one machine is far off, for the hooks and the keeper of its unit.
+"""The clock is far off for the hooks and the keeper of one unit.
 
-Machines share the kernel's clock, so a preloaded library moves the time that programs are told.
-Etcd is written in Go and asks the kernel itself: its clock stays right here, and what is shown is
-what the charm makes of certificates.
+All machines share the kernel's clock, so a preloaded library shifts the time that programs see.
+etcd is written in Go and bypasses that library, so its clock stays correct. These tests therefore
+only show how the charm treats certificates under clock skew.
 """
 
 from __future__ import annotations
@@ -28,17 +28,17 @@ WAKE = "JUJU_DISPATCH_PATH=hooks/update-status ./dispatch"
 
 
 @pytest.fixture
-def hurt(cluster: Cluster, tmp_path: pathlib.Path) -> Iterator[str]:
-    """A unit whose clock can be set, and is right again at the end."""
+def skewed(cluster: Cluster, tmp_path: pathlib.Path) -> Iterator[str]:
+    """A unit whose clock can be shifted. The clock is reset afterwards."""
     unit = next(unit for unit in cluster.units() if unit != cluster.leader())
     if not prepare(cluster, unit, tmp_path):
         pytest.skip("needs a C compiler")
     yield unit
-    mend(cluster, unit)
+    reset_clock(cluster, unit)
 
 
 def prepare(cluster: Cluster, unit: str, folder: pathlib.Path) -> bool:
-    """Put the library on the unit's machine; False where there is no compiler to make it."""
+    """Build the library and install it on the unit. Return False if there is no C compiler."""
     compiler = shutil.which("cc")
     if compiler is None:
         return False
@@ -62,8 +62,8 @@ def shift(cluster: Cluster, unit: str, days: int) -> None:
     )
 
 
-def mend(cluster: Cluster, unit: str) -> None:
-    """Set the clock right."""
+def reset_clock(cluster: Cluster, unit: str) -> None:
+    """Reset the unit's clock."""
     dispatch = CHARM.format(unit.replace("/", "-")) + "/dispatch"
     cluster.shell(
         unit,
@@ -72,34 +72,34 @@ def mend(cluster: Cluster, unit: str) -> None:
     )
 
 
-def look(cluster: Cluster, *units: str) -> None:
-    """Run a hook on these units."""
+def run_update_status(cluster: Cluster, *units: str) -> None:
+    """Run the `update-status` hook on these units."""
     for unit in units:
         cluster.juju.cli("exec", "--unit", unit, "--", WAKE)
 
 
 @pytest.mark.parametrize("days", [400, -30], ids=["ahead", "behind"])
-def test_given_a_clock_that_is_far_off_when_it_is_right_again_then_all_is_as_it_was(
-    cluster: Cluster, hurt: str, tmp_path: pathlib.Path, days: int
+def test_cluster_recovers_from_clock_skew(
+    cluster: Cluster, skewed: str, tmp_path: pathlib.Path, days: int
 ):
     before = {member["ID"] for member in cluster.members(cluster.leader())["members"]}
-    others = [unit for unit in cluster.units() if unit != hurt]
+    others = [unit for unit in cluster.units() if unit != skewed]
     with cluster.writing(tmp_path) as load:
-        shift(cluster, hurt, days)
-        look(cluster, hurt)
-        words = cluster.says(hurt, "not valid at this machine's time")
+        shift(cluster, skewed, days)
+        run_update_status(cluster, skewed)
+        words = cluster.says(skewed, "not valid at this machine's time")
         print(words)
         written = len(load.writes)
         eventually(lambda: len(load.writes) > written + 100)
         assert all(cluster.serves(unit) for unit in others)
-        mend(cluster, hurt)
-        look(cluster, hurt)
+        reset_clock(cluster, skewed)
+        run_update_status(cluster, skewed)
         cluster.wait_healthy(3, timeout=300)
     cluster.check(3, load)
     assert {member["ID"] for member in cluster.members(cluster.leader())["members"]} == before
-    assert joins(cluster, hurt) == "[]"
+    assert joins(cluster, skewed) == "[]"
 
 
 def joins(cluster: Cluster, unit: str) -> str:
-    """When the unit was made anew."""
+    """Return the times at which the unit has rejoined, as JSON text."""
     return cluster.shell(unit, "cat /run/etcd-charm/joins.json 2>/dev/null || echo []").strip()

@@ -1,4 +1,4 @@
-"""The hook process is killed at every step boundary; every time the cluster ends healthy."""
+"""The hook process is killed before and after every step, and the cluster still ends healthy."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ pytestmark = [pytest.mark.minijuju, pytest.mark.timeout(1800)]
 
 
 def arm(cluster: Cluster, units: Iterable[str], names: Iterable[str]) -> None:
-    """Let the units' hooks die once before and once after each of these steps."""
+    """Make the units' hooks die once before and once after each of these steps."""
     orders = [f"kill {when} {name}" for name in names for when in ("before", "after")]
     for unit in units:
         steps.order(cluster, unit, orders)
 
 
-def test_given_hooks_that_die_at_every_step_when_restored_then_it_ends_healthy(cluster: Cluster):
+def test_restore_survives_killed_hooks(cluster: Cluster):
     cluster.put("kept", "before")
     leader = cluster.leader()
     taken = cluster.run("snapshot", leader).results["snapshot"]
@@ -49,9 +49,7 @@ def test_given_hooks_that_die_at_every_step_when_restored_then_it_ends_healthy(c
         assert "Adopt" not in steps.left(cluster, unit)
 
 
-def test_given_hooks_that_die_at_every_step_when_an_authority_is_replaced_then_none_is_lost(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
+def test_ca_rotation_survives_killed_hooks(cluster: Cluster, tmp_path: pathlib.Path):
     with cluster.writing(tmp_path) as load:
         cluster.run("rotate-ca", domain="peer", confirm=True)
         arm(cluster, cluster.units(), ("Rotate", "Grant", "MoveLeader", "Restart", "ReleaseLock"))
@@ -62,13 +60,13 @@ def test_given_hooks_that_die_at_every_step_when_an_authority_is_replaced_then_n
         assert "Restart" not in steps.left(cluster, unit)
 
 
-def test_given_hooks_that_die_at_every_step_when_it_grows_then_it_ends_healthy(cluster: Cluster):
+def test_scale_up_survives_killed_hooks(cluster: Cluster):
     before = set(cluster.units())
     cluster.juju.add_unit("etcd", num_units=2)
     new = eventually(lambda: set(cluster.units()) - before)
     eventually(lambda: all(steps.installed(cluster, unit) for unit in new), every=0.3)
     arm(cluster, new, ("AddLearner", "Join", "CatchUp", "Promote"))
-    for unit in new:  # a hook that began before, and waits for the packages, has no orders
+    for unit in new:  # A hook that is already installing packages has not loaded the orders.
         cluster.shell(unit, "pkill -KILL -f '[s]rc/charm.py'", ok=False)
     cluster.wait_healthy(5, timeout=900)
     assert len(cluster.hashes()) == 1
@@ -76,7 +74,7 @@ def test_given_hooks_that_die_at_every_step_when_it_grows_then_it_ends_healthy(c
         assert "Join" not in steps.left(cluster, unit)
 
 
-def test_given_hooks_that_die_at_every_step_when_it_shrinks_then_it_ends_healthy(
+def test_scale_down_survives_killed_hooks(
     cluster: Cluster,
 ):
     leaving = sorted(cluster.units(), key=lambda name: int(name.split("/")[1]))[:2]
@@ -86,7 +84,7 @@ def test_given_hooks_that_die_at_every_step_when_it_shrinks_then_it_ends_healthy
     assert len(cluster.hashes()) == 1
 
 
-def test_given_hooks_that_die_at_every_step_when_it_recovers_then_it_ends_healthy(
+def test_recovery_survives_killed_hooks(
     cluster: Cluster,
 ):
     cluster.put("survives", "yes")

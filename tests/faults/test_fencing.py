@@ -1,4 +1,4 @@
-"""Machines that stay when their unit is removed by force: the etcd that is left behind stops."""
+"""An etcd that is left on its machine after a forced removal stops by itself."""
 
 from __future__ import annotations
 
@@ -25,15 +25,15 @@ pytestmark = pytest.mark.minijuju
 
 UNITS = 4
 GAP = 10
-"""Seconds at most without a write where a quorum stands, on a busy machine."""
+"""The longest allowed pause in writes while there is quorum, in seconds on a busy machine."""
 DOWN = ("inactive", "failed")
 BOUND = 15
-"""Seconds until an etcd that is left behind has stopped, once it can know."""
+"""Seconds within which a leftover etcd must stop, once it can detect that it was removed."""
 
 
 @pytest.fixture(scope="module")
 def cluster(juju, etcd_charm, pack_charm: Callable[..., pathlib.Path], charms) -> Cluster:
-    """Units on machines that another application's units keep."""
+    """Units on machines that outlive them, because another application has units there."""
     juju.deploy(pack_charm(charms / "probe"), "companion", num_units=UNITS)
     juju.wait(lambda status: len(kept_machines(status)) == UNITS, timeout=120)
     machines = sorted(kept_machines(juju.status()), key=int)
@@ -42,12 +42,12 @@ def cluster(juju, etcd_charm, pack_charm: Callable[..., pathlib.Path], charms) -
 
 
 def kept_machines(status: jubilant.Status) -> list[str]:
-    """Machines with a unit of the companion."""
+    """Return the machines that have a unit of the companion application."""
     return [unit.machine for unit in status.apps["companion"].units.values() if unit.machine]
 
 
 class Pinned:
-    """A client that writes to one member alone, and remembers when that acknowledged."""
+    """A client that writes to a single member, and records when each write was acknowledged."""
 
     def __init__(self, address: str, folder: pathlib.Path) -> None:
         where = next(folder.rglob("ca.crt")).parent
@@ -86,44 +86,43 @@ def pinned(cluster: Cluster, tmp_path: pathlib.Path) -> Iterator[Callable[[str],
         one.end()
 
 
-def on(cluster: Cluster, machine: str, command: str) -> str:
-    """What a command prints as root on a machine, whatever units it has."""
+def run_on(cluster: Cluster, machine: str, command: str) -> str:
+    """Run a command as root on a machine, and return its output."""
     return cluster.juju.ssh(machine, f"sudo sh -c '{command} || true'")
 
 
 def has_unit(cluster: Cluster, machine: str) -> bool:
-    """Whether Juju has the directory of a unit of etcd on a machine."""
-    return bool(on(cluster, machine, "ls -d /var/lib/juju/agents/unit-etcd-*"))
+    """Return whether a machine still has Juju's directory for an etcd unit."""
+    return bool(run_on(cluster, machine, "ls -d /var/lib/juju/agents/unit-etcd-*"))
 
 
-def stands_still(cluster: Cluster, machine: str) -> bool:
-    """Whether etcd is down on a machine."""
-    return on(cluster, machine, "systemctl is-active etcd").strip() in DOWN
+def is_stopped(cluster: Cluster, machine: str) -> bool:
+    """Return whether etcd is stopped on a machine."""
+    return run_on(cluster, machine, "systemctl is-active etcd").strip() in DOWN
 
 
 def never_starts(cluster: Cluster, machine: str) -> None:
-    """Neither by hand nor at boot."""
-    on(cluster, machine, "timeout 20 systemctl start etcd")
-    assert stands_still(cluster, machine)
+    """Assert that etcd starts neither by hand nor at boot."""
+    run_on(cluster, machine, "timeout 20 systemctl start etcd")
+    assert is_stopped(cluster, machine)
     cluster.juju.cli("chaos", "reboot", machine)
     eventually(
         lambda: (
-            on(cluster, machine, "systemctl is-system-running").strip() in ("running", "degraded")
+            run_on(cluster, machine, "systemctl is-system-running").strip()
+            in ("running", "degraded")
         ),
         timeout=60,
     )
-    assert stands_still(cluster, machine)
-    assert on(cluster, machine, "pgrep -x etcd") == ""
+    assert is_stopped(cluster, machine)
+    assert run_on(cluster, machine, "pgrep -x etcd") == ""
 
 
 def longest_gap(times: list[float]) -> float:
-    """Seconds at most between two acknowledged writes."""
+    """Return the most seconds between two acknowledged writes."""
     return max((after - before for before, after in itertools.pairwise(times)), default=0)
 
 
-def test_given_a_unit_removed_by_force_when_its_machine_stays_then_its_etcd_stops(
-    cluster: Cluster, pinned: Callable[[str], Pinned]
-):
+def test_force_removed_unit_stops_its_etcd(cluster: Cluster, pinned: Callable[[str], Pinned]):
     known, kept = cluster.units(), {cluster.leader(), cluster.raft_leader()}
     gone = next(unit for unit in known if unit not in kept)
     machine, other = known[gone].machine, known[next(iter(kept))]
@@ -134,33 +133,31 @@ def test_given_a_unit_removed_by_force_when_its_machine_stays_then_its_etcd_stop
     eventually(lambda: not has_unit(cluster, machine), timeout=BOUND, every=0.5)
     since = time.monotonic()
     print(f"Juju took the unit off its machine {since - forgotten:.1f} s after it forgot it")
-    eventually(lambda: stands_still(cluster, machine), timeout=BOUND, every=0.5)
+    eventually(lambda: is_stopped(cluster, machine), timeout=BOUND, every=0.5)
     print(f"stopped {time.monotonic() - since:.1f} s after that")
     cluster.wait_healthy(UNITS - 1)
     assert here.times[-1] < since + BOUND
     assert longest_gap(rest.times) < GAP
-    eventually(lambda: on(cluster, machine, "systemctl is-active etcd-keeper").strip() in DOWN)
+    eventually(lambda: run_on(cluster, machine, "systemctl is-active etcd-keeper").strip() in DOWN)
     never_starts(cluster, machine)
 
 
-def test_given_an_old_majority_left_behind_when_it_meets_the_recovered_cluster_then_it_stops(
-    cluster: Cluster, pinned: Callable[[str], Pinned]
-):
+def test_old_majority_is_fenced_after_recovery(cluster: Cluster, pinned: Callable[[str], Pinned]):
     known, survivor = cluster.units(), cluster.leader()
     old = {unit: known[unit] for unit in known if unit != survivor}
     machines = [unit.machine for unit in old.values()]
     before = [pinned(unit.public_address) for unit in old.values()]
     after = pinned(known[survivor].public_address)
-    for machine in machines:  # neither the controller nor the survivor reaches them
-        on(cluster, machine, f"systemctl stop jujud-machine-{machine}")
+    for machine in machines:  # Neither the controller nor the survivor can reach these.
+        run_on(cluster, machine, f"systemctl stop jujud-machine-{machine}")
     with chaos(cluster.juju, "cut", known[survivor].machine, undo="heal"):
         eventually(lambda: not cluster.serves(survivor))
         cluster.remove_dead(*old)
-        told = cluster.run("recover").results
+        results = cluster.run("recover").results
         for name, unit in old.items():
-            assert f"{name} at {unit.public_address}:2380" in told["message"]
-            assert "cannot be reached" in told["members"][name.replace("/", "-")]
-        assert "cannot reach" in told["message"]
+            assert f"{name} at {unit.public_address}:2380" in results["message"]
+            assert "cannot be reached" in results["members"][name.replace("/", "-")]
+        assert "cannot reach" in results["message"]
         cluster.recover()
         cluster.wait_healthy(1, timeout=400)
         since = time.monotonic()
@@ -169,13 +166,13 @@ def test_given_an_old_majority_left_behind_when_it_meets_the_recovered_cluster_t
     healed = time.monotonic()
     for machine in machines:
         left = BOUND - (time.monotonic() - healed)
-        eventually(lambda m=machine: stands_still(cluster, m), timeout=left, every=0.5)
+        eventually(lambda m=machine: is_stopped(cluster, m), timeout=left, every=0.5)
     print(f"stopped {time.monotonic() - healed:.1f} s after they could reach the new cluster")
-    time.sleep(3)  # whoever still took writes would be seen
+    time.sleep(3)  # Leave time to notice a member that still accepts writes.
     assert max(one.times[-1] for one in before) < healed + BOUND
     print(f"last write of the old: {max(o.times[-1] for o in before) - healed:.1f} s")
     for machine in machines:
-        marked = json.loads(on(cluster, machine, "cat /var/lib/etcd/current/fenced"))
+        marked = json.loads(run_on(cluster, machine, "cat /var/lib/etcd/current/fenced"))
         assert marked["number"] == 2
         assert known[survivor].public_address in marked["where"]
         assert has_unit(cluster, machine)

@@ -1,4 +1,4 @@
-"""Every reader of bytes from outside for minutes, each in a process with bounds; no machine."""
+"""Fuzz each parser of untrusted input in a process with resource limits. This needs no machine."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ import pytest
 from fuzzing import targets
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-SECONDS = int(os.environ.get("FUZZ_SECONDS", "20"))  # for each target
+SECONDS = int(os.environ.get("FUZZ_SECONDS", "20"))  # The time for each target.
 SEED = int(os.environ.get("FUZZ_SEED", "1"))
 
 
 @pytest.mark.parametrize("name", targets.TARGETS)
-def test_given_hostile_inputs_when_read_then_only_our_errors_within_bounds(name: str):
+def test_parser_survives_fuzzing(name: str):
     done = subprocess.run(
         [sys.executable, "-m", "fuzzing.run", name, str(SEED), str(SECONDS), "1000000000"],
         capture_output=True,
@@ -25,7 +25,7 @@ def test_given_hostile_inputs_when_read_then_only_our_errors_within_bounds(name:
         check=False,
         timeout=SECONDS * 3 + 120,
         cwd=ROOT,
-        start_new_session=True,  # that of the tests is favoured, for their clients
+        start_new_session=True,  # The tests' own session has a raised priority for its clients.
         env={**os.environ, "PYTHONPATH": "src:tests:lib"},
     )
     assert done.returncode == 0, done.stderr[-4000:]

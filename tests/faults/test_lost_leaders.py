@@ -1,4 +1,4 @@
-"""The machines of leaders die in the middle of a change of the membership."""
+"""The machine of the raft leader or the Juju leader dies during a membership change."""
 
 from __future__ import annotations
 
@@ -13,9 +13,7 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.minijuju
 
 
-def test_given_growth_when_the_raft_leader_dies_then_it_is_replaced_and_nothing_is_lost(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
+def test_scale_up_survives_raft_leader_loss(cluster: Cluster, tmp_path: pathlib.Path):
     witness = cluster.leader()
     with cluster.writing(tmp_path) as load:
         cluster.juju.add_unit("etcd", num_units=2)
@@ -28,9 +26,7 @@ def test_given_growth_when_the_raft_leader_dies_then_it_is_replaced_and_nothing_
     cluster.check(5, load)
 
 
-def test_given_a_shrink_when_the_juju_leader_dies_then_the_others_finish_it(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
+def test_scale_down_survives_juju_leader_loss(cluster: Cluster, tmp_path: pathlib.Path):
     dead = cluster.leader()
     leaving = [unit for unit in cluster.units() if unit != dead][:2]
     with cluster.writing(tmp_path) as load:

@@ -1,4 +1,4 @@
-"""A majority is gone: who may found anew, from what, and who never does."""
+"""Automatic recovery from quorum loss: which units may recover, and from which data."""
 
 from __future__ import annotations
 
@@ -14,29 +14,27 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.minijuju
 
 LONG = 150
-"""Seconds of silence: twice what the policy waits before it takes silence for an answer."""
+"""Twice the seconds after which the charm treats an unreachable member as lost."""
 
 
 @pytest.fixture(scope="module")
 def cluster(juju, etcd_charm) -> Cluster:
-    """Five units that recover by themselves."""
+    """Five units with automatic recovery from quorum loss."""
     config = {"recover-quorum-loss": True}
     juju.deploy(etcd_charm, "etcd", num_units=5, config=config)
     return Cluster(juju).wait_healthy(5, timeout=600)
 
 
-def records(cluster: Cluster) -> set[str]:
-    """What the committed record and the data of every unit say of their cluster."""
+def read_stamps(cluster: Cluster) -> set[str]:
+    """Return the distinct stamps of the units' data, which identify their generation."""
     return {
         cluster.shell(unit, "cat /var/lib/etcd/current/stamp.json") for unit in cluster.units()
     }
 
 
-def test_given_a_partition_when_the_minority_holds_the_juju_leader_then_it_never_recovers(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
+def test_partitioned_minority_never_recovers(cluster: Cluster, tmp_path: pathlib.Path):
     before = cluster.members(cluster.leader())
-    stamps = records(cluster)
+    stamps = read_stamps(cluster)
     minority = [cluster.leader()]
     minority += [unit for unit in cluster.units() if unit not in minority][:1]
     known = cluster.units()
@@ -46,10 +44,10 @@ def test_given_a_partition_when_the_minority_holds_the_juju_leader_then_it_never
         for unit in minority:
             cluster.juju.cli("chaos", "cut", known[unit].machine, "--from", away)
         try:
-            told = [cluster.says(unit, "No quorum") for unit in minority]
+            messages = [cluster.says(unit, "No quorum") for unit in minority]
             time.sleep(LONG)
             since = time.monotonic()
-            assert records(cluster) == stamps
+            assert read_stamps(cluster) == stamps
             eventually(lambda: any(at > since for at in load.times), timeout=30)
         finally:
             for unit in minority:
@@ -59,14 +57,12 @@ def test_given_a_partition_when_the_minority_holds_the_juju_leader_then_it_never
     after = cluster.members(cluster.leader())
     assert after["header"]["cluster_id"] == before["header"]["cluster_id"]
     assert {m["ID"] for m in after["members"]} == {m["ID"] for m in before["members"]}
-    assert all("Start the machines of" in words for words in told)
+    assert all("Start the machines of" in words for words in messages)
 
 
-def test_given_three_of_five_lost_and_a_survivor_cut_off_when_it_heals_then_it_joins_the_other(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
+def test_isolated_survivor_joins_recovered_cluster(cluster: Cluster, tmp_path: pathlib.Path):
     known = cluster.units()
-    alone = cluster.leader()  # the record is in the hands of a unit that sees no other
+    alone = cluster.leader()  # The Juju leader, which writes the record, reaches no other unit.
     with cluster.writing(tmp_path) as load:
         with chaos(cluster.juju, "cut", known[alone].machine, undo="heal"):
             eventually(lambda: not cluster.serves(alone))
@@ -77,15 +73,13 @@ def test_given_three_of_five_lost_and_a_survivor_cut_off_when_it_heals_then_it_j
             load.stop()
             eventually(lambda: cluster.serves(other), timeout=600)
         cluster.wait_healthy(2, timeout=600)
-    # A raft leader holds everything that was acknowledged.
+    # The raft leader has every acknowledged write, so nothing may be lost.
     cluster.check(2, load)
     kept = cluster.shell(alone, "cat /var/lib/etcd/kept/*/kept.json")
     assert "replaced by generation" in kept
 
 
-def test_given_two_units_when_one_is_lost_then_the_other_goes_on_by_itself(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
+def test_survivor_of_two_units_recovers(cluster: Cluster, tmp_path: pathlib.Path):
     survivor = cluster.raft_leader()
     with cluster.writing(tmp_path) as load:
         cluster.lose_all_but(survivor)
@@ -98,9 +92,7 @@ def test_given_two_units_when_one_is_lost_then_the_other_goes_on_by_itself(
     cluster.check(3, load)
 
 
-def test_given_a_survivor_without_room_when_it_has_some_again_then_it_recovers_by_itself(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
+def test_recovery_retries_after_full_disk(cluster: Cluster, tmp_path: pathlib.Path):
     survivor = cluster.raft_leader()
     machine = cluster.units()[survivor].machine
     with cluster.writing(tmp_path) as load:

@@ -1,4 +1,4 @@
-"""The disks of a cluster that is gone, attached to the units of a new deployment."""
+"""Storage from removed or dead units is attached to new units."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ if TYPE_CHECKING:
 
 
 def held(juju: jubilant.Juju) -> dict[str, Any]:
-    """The storage instances of the model, each with what Juju says of it."""
+    """Return Juju's details of each storage instance in the model."""
     return json.loads(juju.cli("storage", "--format", "json"))["storage"]
 
 
 def disks(juju: jubilant.Juju) -> list[str]:
-    """The storage instances of the model."""
+    """Return the IDs of the model's storage instances."""
     return sorted(held(juju))
 
 
@@ -34,9 +34,7 @@ def cluster(juju_model, etcd_charm) -> Iterator[Cluster]:
         yield deployed
 
 
-def test_given_the_disks_of_a_removed_application_when_attached_to_new_units_then_it_is_back(
-    cluster: Cluster, etcd_charm, tmp_path: pathlib.Path
-):
+def test_reattached_disks_bring_cluster_back(cluster: Cluster, etcd_charm, tmp_path: pathlib.Path):
     with cluster.writing(tmp_path) as load:
         eventually(lambda: len(load.writes) > 500)
     load.stop()
@@ -57,9 +55,7 @@ def test_given_the_disks_of_a_removed_application_when_attached_to_new_units_the
     assert load.missing(cluster.endpoints()) == []
 
 
-def test_given_a_disk_of_another_cluster_when_its_new_unit_joins_then_it_is_kept_aside(
-    juju_model, etcd_charm
-):
+def test_disk_of_another_cluster_is_moved_aside(juju_model, etcd_charm):
     with juju_model() as juju:
         cluster = Cluster(juju)
         juju.deploy(etcd_charm, "etcd", storage={"data": "lxd,1G"})
@@ -81,9 +77,7 @@ def test_given_a_disk_of_another_cluster_when_its_new_unit_joins_then_it_is_kept
 
 
 @pytest.mark.minijuju
-def test_given_a_majority_dead_when_its_disks_are_on_new_units_then_nothing_is_lost(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
+def test_dead_majority_returns_on_its_disks(cluster: Cluster, tmp_path: pathlib.Path):
     survivor = cluster.leader()
     before = cluster.members(survivor)["header"]["cluster_id"]
     with cluster.writing(tmp_path) as load:

@@ -1,4 +1,4 @@
-"""A machine is powered off in each phase of a restore: all units end old, or all end new."""
+"""A machine loses power in each phase of a restore. All units must end with the same data."""
 
 from __future__ import annotations
 
@@ -25,21 +25,24 @@ PHASES = {
     "confirmed": ("leader", "after Commit confirmed"),
     "finish": ("victim", "before Finish"),
 }
-"""Phase to who is held at which step's boundary when the victim's machine goes off."""
+"""For each phase, the unit that is paused when the victim loses power, and the boundary."""
 
 CASES = [
     *((3, phase, who) for phase in PHASES for who in ("leader", "follower")),
     *((1, phase, "leader") for phase in ("prepare", "adopt", "confirmed")),
     *((5, phase, who) for phase, who in (("commit", "leader"), ("started", "follower"))),
 ]
-"""Units, phase and whose machine: all phases of three, those that matter of one and five."""
+"""The cluster size, phase and victim: all phases for three units, and some for one and five."""
 
 pytestmark = [pytest.mark.minijuju, pytest.mark.timeout(1200)]
 
 
 @pytest.fixture(scope="module")
 def deployed(juju_binary, etcd_charm) -> Iterator[Callable[[int], Cluster]]:
-    """So many units with one backup that holds `kept` as `before`; one model at a time."""
+    """Yield a function that returns a cluster of a given size, with one model at a time.
+
+    The cluster has one backup, in which the key `kept` has the value `before`.
+    """
     made: dict[int, Cluster] = {}
     with contextlib.ExitStack() as stack:
 
@@ -56,7 +59,7 @@ def deployed(juju_binary, etcd_charm) -> Iterator[Callable[[int], Cluster]]:
 
 @pytest.fixture
 def cluster(deployed: Callable[[int], Cluster], size: int) -> Cluster:
-    """The units of one case."""
+    """The cluster for one case."""
     return deployed(size)
 
 
@@ -73,7 +76,7 @@ def _deploy(juju: jubilant.Juju, charm: pathlib.Path, size: int) -> Cluster:
 
 
 def records(cluster: Cluster) -> tuple[dict, str]:
-    """The committed record, and the proposal's text."""
+    """Return the committed generation record, and the text of the proposal."""
     unit = next(iter(cluster.units()))
     shown = json.loads(cluster.juju.cli("show-unit", unit, "--format", "json"))[unit]
     (peers,) = [r for r in shown["relation-info"] if r["endpoint"] == "cluster"]
@@ -82,7 +85,7 @@ def records(cluster: Cluster) -> tuple[dict, str]:
 
 
 def ended(cluster: Cluster, before: int) -> bool:
-    """The restore came to be, was given up, or was undone."""
+    """Return whether the restore has succeeded, was aborted, or was rolled back."""
     record, proposal = records(cluster)
     if proposal or not record["confirmed"]:
         return False
@@ -92,9 +95,7 @@ def ended(cluster: Cluster, before: int) -> bool:
 
 
 @pytest.mark.parametrize(("size", "phase", "who"), CASES)
-def test_given_a_restore_when_a_machine_is_off_in_a_phase_then_all_end_old_or_all_new(
-    cluster: Cluster, phase: str, who: str
-):
+def test_restore_is_atomic_under_power_loss(cluster: Cluster, phase: str, who: str):
     units = cluster.units()
     cluster.put("kept", "after")
     leader = cluster.leader()

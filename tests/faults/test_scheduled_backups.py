@@ -1,4 +1,4 @@
-"""Backups every 30 s while holders die, and which of 200 older ones stay."""
+"""Scheduled backups while the elected backup unit dies, and the pruning of 200 old backups."""
 
 from __future__ import annotations
 
@@ -49,15 +49,15 @@ def seconds(stamp: str) -> float:
 
 
 def holder(cluster: Cluster) -> str:
-    """The unit whose keeper takes the backups, "" while nobody does."""
+    """Return the elected backup unit, or "" if there is none."""
     for unit in cluster.units():
-        told = cluster.shell(unit, "cat /var/lib/etcd-keeper/status.json", ok=False)
-        if '"role": "holder"' in told:
+        output = cluster.shell(unit, "cat /var/lib/etcd-keeper/status.json", ok=False)
+        if '"role": "holder"' in output:
             return unit
     return ""
 
 
-def test_given_a_holder_that_dies_twice_when_writes_go_on_then_backups_have_no_gap(
+def test_backups_continue_when_backup_unit_dies(
     cluster: Cluster, machine: str, tmp_path: pathlib.Path
 ):
     folder = cluster.credentials(tmp_path)
@@ -81,11 +81,11 @@ def test_given_a_holder_that_dies_twice_when_writes_go_on_then_backups_have_no_g
     late = lateness(taken)
     print(f"holders {killed}, took {[each.duration for each in taken]}, late {late}")
     assert len({each.taken_by for each in taken}) > 1
-    assert max(late) <= 60  # the lease of a dead holder, and what a loaded machine takes to notice
+    assert max(late) <= 60  # The dead unit's lease, plus the time that a busy machine needs.
 
 
 def in_bucket(cluster: Cluster, machine: str) -> list[Manifest]:
-    """The manifests of the backups that are listed, as the store has them; the oldest first."""
+    """Read the manifests of the listed backups from the bucket, and return them oldest first."""
     files = (f"{bucket.FOLDER}/*/etcd/snapshots/{each['id']}.json" for each in listed(cluster))
     texts = cluster.juju.ssh(machine, f"cat {' '.join(files)}")
     found = map(Manifest.from_json, re.findall(r"(?ms)^\{.*?^\}", texts))
@@ -93,10 +93,11 @@ def in_bucket(cluster: Cluster, machine: str) -> list[Manifest]:
 
 
 def lateness(taken: list[Manifest]) -> list[float]:
-    """Seconds by which each backup but the first began after it was due.
+    """Return how many seconds late each backup started, except the first.
 
-    One gives way to all else on the host, so it may outlast the interval: the next is due at its
-    end then. A holder that dies may take one with it that was nearly stored.
+    Backups run at low priority, so one may take longer than the interval. The next is then due
+    when it ends. If the backup unit changed, allow for one nearly complete backup that was lost
+    with it.
     """
     longest = max(each.duration for each in taken)
     late = []
@@ -107,7 +108,7 @@ def lateness(taken: list[Manifest]) -> list[float]:
 
 
 def alive(cluster: Cluster) -> list[dict]:
-    """The listing, asked of a unit that runs."""
+    """Return the list of backups from a unit whose machine is running."""
     status = cluster.juju.status().apps["etcd"].units
     unit = next(name for name, u in status.items() if u.juju_status.current != "lost")
     task = cluster.juju.run(unit, "list-backups", {"format": "json"}, wait=120)
@@ -115,7 +116,7 @@ def alive(cluster: Cluster) -> list[dict]:
 
 
 def fakes(now: float, cluster_id: int) -> list[Manifest]:
-    """A backup each hour of the last 200, of before anything was written; one was ever proven."""
+    """Return a manifest for each of the last 200 hours, from before any write. One is verified."""
     made = []
     for hours in range(1, 201):
         taken_at = now - hours * 3600
@@ -128,7 +129,7 @@ def fakes(now: float, cluster_id: int) -> list[Manifest]:
 
 
 def stored(manifests: list[Manifest], target: pathlib.Path) -> None:
-    """A tar of these backups' files and manifests."""
+    """Write a tar archive with the files and manifests of these backups."""
     with tarfile.open(target, "w") as tar:
         for manifest in manifests:
             for name, content in (
@@ -142,7 +143,10 @@ def stored(manifests: list[Manifest], target: pathlib.Path) -> None:
 
 
 def kept(taken: dict[str, float], now: float) -> set[str]:
-    """What `last=3 hourly=12 daily=5 weekly=2 age=7d` keeps, counted by hand."""
+    """Return the backups that `last=3 hourly=12 daily=5 weekly=2 age=7d` keeps.
+
+    This is computed independently of the charm's code.
+    """
     newest_first = sorted(taken, key=lambda name: taken[name], reverse=True)
     keep = set(newest_first[:3])
     for form, count in (("%Y-%m-%d %H", 12), ("%Y-%m-%d", 5), ("%G-%V", 2)):
@@ -154,7 +158,7 @@ def kept(taken: dict[str, float], now: float) -> set[str]:
     return {name for name in keep if now - taken[name] <= 7 * 86400}
 
 
-def test_given_200_older_backups_when_thinned_then_the_rules_and_the_newest_proven_stay(
+def test_pruning_keeps_rules_and_newest_verified(
     cluster: Cluster, machine: str, tmp_path: pathlib.Path
 ):
     cluster.juju.config("etcd", {"backup-interval": "0", "cluster-name": "old"})
@@ -174,14 +178,14 @@ def test_given_200_older_backups_when_thinned_then_the_rules_and_the_newest_prov
     cluster.juju.config("etcd", {"backup-interval": f"{INTERVAL}s", "backup-retention": retention})
     taken = {manifest.id: manifest.taken_at for manifest in manifests}
 
-    def is_thinned() -> bool:
+    def is_pruned() -> bool:
         there = listed(cluster)
         left = {each["id"]: seconds(each["taken-at"]) for each in there}
-        proven = [each["id"] for each in there if each["proven-at"]]  # the newest comes first
+        proven = [each["id"] for each in there if each["proven-at"]]  # Newest first.
         wanted = kept(taken | left, time.time()) | {*proven[:1]}
         return bool(proven) and left.keys() == wanted and not wanted <= taken.keys()
 
-    eventually(is_thinned, timeout=600, every=2)
+    eventually(is_pruned, timeout=600, every=2)
     cluster.juju.config("etcd", {"backup-interval": "0"})
     cluster.wait_healthy(UNITS)
     files = set(cluster.juju.ssh(machine, f"ls {folder}").split()) - {"owner.json"}

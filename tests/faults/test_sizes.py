@@ -1,4 +1,4 @@
-"""Any number of units: asked for at once, grown to and shrunk from, under load."""
+"""Large clusters: deploying many units at once, and scaling up and down under load."""
 
 from __future__ import annotations
 
@@ -12,9 +12,7 @@ if TYPE_CHECKING:
 
 
 @pytest.mark.parametrize("count", [7, 9])
-def test_given_many_units_when_deployed_at_once_then_they_found_one_cluster(
-    juju_model, etcd_charm, count
-):
+def test_many_units_bootstrap_one_cluster(juju_model, etcd_charm, count):
     with juju_model() as juju:
         juju.deploy(etcd_charm, "etcd", num_units=count)
         cluster = Cluster(juju)
@@ -22,9 +20,7 @@ def test_given_many_units_when_deployed_at_once_then_they_found_one_cluster(
         assert cluster.failed_hooks() == []
 
 
-def test_given_one_unit_when_it_grows_to_nine_and_back_to_none_then_nothing_is_lost(
-    juju_model, etcd_charm, tmp_path: pathlib.Path
-):
+def test_scaling_to_nine_and_back_loses_nothing(juju_model, etcd_charm, tmp_path: pathlib.Path):
     with juju_model() as juju:
         juju.deploy(etcd_charm, "etcd")
         cluster = Cluster(juju)
@@ -39,7 +35,7 @@ def test_given_one_unit_when_it_grows_to_nine_and_back_to_none_then_nothing_is_l
 
 
 def _resize(cluster: Cluster, size: int) -> None:
-    """In one command: add the units, or remove as many, the two leaders first."""
+    """Add or remove units with one command. The raft and Juju leaders are removed first."""
     units = cluster.units()
     if size > len(units):
         cluster.juju.add_unit("etcd", num_units=size - len(units))

@@ -1,4 +1,4 @@
-"""A learner that cannot catch up is taken out again, and comes back when it can."""
+"""A learner that cannot catch up is removed, and is added again when it is reachable."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.minijuju
 
 DEADLINE = 45
-"""Seconds here that a learner may stand still: the policy's quarter of an hour is a long test."""
+"""The learner deadline in these tests, in seconds. The real 15 minutes would take too long."""
 
 
-def hasten(cluster: Cluster, unit: str) -> None:
-    """Let the policy of this unit's charm wait less."""
+def shorten_deadline(cluster: Cluster, unit: str) -> None:
+    """Patch the charm on a unit to use the shorter deadline."""
     view = f"/var/lib/juju/agents/unit-{unit.replace('/', '-')}/charm/src/cluster/model/view.py"
     cluster.shell(
         unit,
@@ -31,14 +31,14 @@ def hasten(cluster: Cluster, unit: str) -> None:
 
 @pytest.fixture(scope="module")
 def cluster(cluster: Cluster) -> Cluster:
-    """Three units that soon give up a learner."""
+    """Three units with the shorter learner deadline."""
     for unit in cluster.units():
-        hasten(cluster, unit)
+        shorten_deadline(cluster, unit)
     return cluster
 
 
 @pytest.mark.parametrize(("hurt", "undo"), [("cut", "heal"), ("kill", "start")])
-def test_given_a_learner_that_is_gone_when_its_deadline_has_passed_then_it_is_added_again(
+def test_stuck_learner_is_removed_and_readded(
     cluster: Cluster, tmp_path: pathlib.Path, hurt: str, undo: str
 ):
     before = set(cluster.units())

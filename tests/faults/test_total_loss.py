@@ -1,4 +1,4 @@
-"""Every disk is gone, or the application is a new one: who founds from a backup, and who never."""
+"""When a cluster may bootstrap from a backup: after losing all disks, or as a new application."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ pytestmark = [pytest.mark.minijuju, pytest.mark.timeout(1200)]
 
 @pytest.fixture(scope="module")
 def address(juju) -> str:
-    """A bucket that outlives every cluster here."""
+    """The address of a bucket that outlives all clusters in this module."""
     return bucket.serve(juju)[1]
 
 
 @pytest.fixture(scope="module")
 def cluster(juju, etcd_charm, address) -> Cluster:
-    """Three units that may recover by themselves, and one proven backup."""
+    """Three units with automatic recovery, a verified backup, and a later unverified backup."""
     config = {"backup-interval": "0", "recover-total-loss": True, "cluster-name": "first"}
     juju.deploy(etcd_charm, "etcd", num_units=UNITS, config=config)
     bucket.use(juju, address)
@@ -37,9 +37,9 @@ def cluster(juju, etcd_charm, address) -> Cluster:
 
 @pytest.fixture
 def deploy(juju, etcd_charm, address) -> Iterator[Callable[..., Cluster]]:
-    """Deploy an application of the test's own without a remote; removed at the end.
+    """Yield a function that deploys an application without a remote. All are removed afterwards.
 
-    `cluster-name` is what tells clusters on a remote apart, wherever they run.
+    `cluster-name` identifies a cluster on a remote, wherever that cluster runs.
     """
     made: list[str] = []
 
@@ -54,8 +54,8 @@ def deploy(juju, etcd_charm, address) -> Iterator[Callable[..., Cluster]]:
     eventually(lambda: not set(made) & set(juju.status().apps), timeout=240)
 
 
-def says(cluster: Cluster, words: str, current: str = "") -> None:
-    """Wait until a unit says these words, in this status when one is named."""
+def wait_for_message(cluster: Cluster, words: str, current: str = "") -> None:
+    """Wait until any unit's message contains `words`, with the status `current` if given."""
     eventually(
         lambda: [
             unit
@@ -67,13 +67,13 @@ def says(cluster: Cluster, words: str, current: str = "") -> None:
     )
 
 
-def test_given_a_new_application_told_the_name_when_related_then_it_asks_before_it_believes(
+def test_foreign_backup_needs_explicit_restore(
     cluster: Cluster, deploy: Callable[..., Cluster], address: str
 ):
     new = deploy("new", UNITS, cluster_name="first", recover_total_loss=True)
-    says(new, "Not bootstrapped")
+    wait_for_message(new, "Not bootstrapped")
     bucket.use(new.juju, address, new.app)
-    says(new, "none verified", "blocked")
+    wait_for_message(new, "none verified", "blocked")
     answer = new.run("restore", backup_id="proven").results["message"]
     assert "was not signed by this application" in answer
     new.wait_healthy(UNITS)
@@ -82,18 +82,18 @@ def test_given_a_new_application_told_the_name_when_related_then_it_asks_before_
     assert len(ids) == 2
 
 
-def test_given_a_new_application_not_allowed_when_related_then_the_action_it_names_founds_it(
+def test_suggested_restore_bootstraps_application(
     cluster: Cluster, deploy: Callable[..., Cluster], address: str
 ):
     new = deploy("held", 1, cluster_name="first")
     bucket.use(new.juju, address, new.app)
-    says(new, "juju run held/leader restore backup-id=latest", "blocked")
+    wait_for_message(new, "juju run held/leader restore backup-id=latest", "blocked")
     new.run("restore", backup_id="latest")
     new.wait_healthy(1)
     assert new.get("kept") == "later"
 
 
-def test_given_a_running_cluster_when_given_anothers_backup_by_id_then_it_holds_that(
+def test_running_cluster_restores_foreign_backup(
     cluster: Cluster, deploy: Callable[..., Cluster], address: str
 ):
     new = deploy("other", 1)
@@ -109,7 +109,7 @@ def test_given_a_running_cluster_when_given_anothers_backup_by_id_then_it_holds_
     new.wait_healthy(1)
 
 
-def test_given_one_disk_lost_and_the_others_off_when_a_backup_is_there_then_nobody_founds(
+def test_one_lost_disk_does_not_trigger_restore(
     cluster: Cluster,
 ):
     leader = cluster.leader()
@@ -127,7 +127,7 @@ def test_given_one_disk_lost_and_the_others_off_when_a_backup_is_there_then_nobo
     assert cluster.get("kept") == "later"
 
 
-def test_given_every_machine_lost_when_units_are_added_then_it_founds_itself(cluster: Cluster):
+def test_total_loss_restores_verified_backup(cluster: Cluster):
     cluster.lose_every_machine()
     cluster.wait_healthy(UNITS, timeout=420)
     assert cluster.get("kept") == "proven"

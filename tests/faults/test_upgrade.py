@@ -1,4 +1,4 @@
-"""Releases of etcd take over under load, whatever dies meanwhile, and go when they fail."""
+"""etcd upgrades under load survive dying machines, and a faulty release is rolled back."""
 
 from __future__ import annotations
 
@@ -20,32 +20,30 @@ pytestmark = [pytest.mark.minijuju, pytest.mark.timeout(3000)]
 BETWEEN = "between stop and start"
 
 
-def test_given_a_release_that_dies_on_the_data_when_attached_then_it_is_taken_back(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
-    taken_back(cluster, tmp_path, b"")
+def test_faulty_release_is_rolled_back(cluster: Cluster, tmp_path: pathlib.Path):
+    check_rollback(cluster, tmp_path, b"")
 
 
-def taken_back(cluster: Cluster, folder: pathlib.Path, mark: bytes) -> None:
-    """Attach a release that runs and cannot read the data; all go on with the one before."""
+def check_rollback(cluster: Cluster, folder: pathlib.Path, mark: bytes) -> None:
+    """Attach a release that starts but cannot read the data, and assert that it is rolled back."""
     compiler = shutil.which("cc")
     if compiler is None:
         pytest.skip("needs a C compiler")
-    releases.rebuilt(cluster, folder)  # fetches etcdctl and etcdutl
+    releases.rebuilt(cluster, folder)  # This fetches etcdctl and etcdutl.
     source = pathlib.Path(__file__).with_name("faulty.c")
     program = folder / "etcd"
     subprocess.run([compiler, "-static", "-o", program, source], check=True, timeout=60)
-    program.write_bytes(program.read_bytes() + mark)  # what failed once is not tried again
+    program.write_bytes(program.read_bytes() + mark)  # A release that failed is never retried.
     before = releases.running(cluster)
     (folder / "client").mkdir()
     with cluster.writing(folder / "client") as load:
         releases.attach(cluster, releases.packed(folder / "faulty.tar.gz", folder))
-        told = cluster.says(cluster.leader(), "was rolled back", timeout=600)
-        assert "cannot read the data" in told
+        output = cluster.says(cluster.leader(), "was rolled back", timeout=600)
+        assert "cannot read the data" in output
         assert releases.running(cluster) == before
     cluster.check(len(before), load)
     assert load.longest_gap() < 5
-    nothing = folder / "none.tar.gz"  # as the operator does then
+    nothing = folder / "none.tar.gz"  # Clear the resource, as an operator would.
     nothing.touch()
     releases.attach(cluster, nothing)
     eventually(
@@ -54,21 +52,17 @@ def taken_back(cluster: Cluster, folder: pathlib.Path, mark: bytes) -> None:
     )
 
 
-def test_given_five_members_when_a_release_dies_on_the_data_then_it_is_taken_back(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
+def test_faulty_release_is_rolled_back_on_five(cluster: Cluster, tmp_path: pathlib.Path):
     before = set(cluster.units())
     cluster.juju.add_unit("etcd", num_units=2)
     cluster.wait_healthy(5)
-    taken_back(cluster, tmp_path, b"again")
+    check_rollback(cluster, tmp_path, b"again")
     cluster.juju.remove_unit(*(set(cluster.units()) - before))
     cluster.wait_healthy(3)
 
 
-def test_given_a_machine_that_dies_in_its_turn_when_it_is_back_then_the_upgrade_goes_on(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
-    """Nobody else switches meanwhile, and none starts another release than it was given."""
+def test_upgrade_waits_for_dead_machine(cluster: Cluster, tmp_path: pathlib.Path):
+    """No other unit switches while the machine is down."""
     before = releases.running(cluster)
     assert len(set(before.values())) == 1
     (old,) = {linked(cluster, unit) for unit in before}
@@ -80,7 +74,7 @@ def test_given_a_machine_that_dies_in_its_turn_when_it_is_back_then_the_upgrade_
     (victim,) = eventually(switched, 300, every=0.2)
     cluster.kill(victim)
     others = [unit for unit in before if unit != victim]
-    time.sleep(45)  # two looks of units that wait for something
+    time.sleep(45)  # Long enough for the waiting units to reconcile twice.
     assert {linked(cluster, unit) for unit in others} == {old}
     cluster.start(victim)
     eventually(lambda: len(switched()) == 3, 600)
@@ -88,10 +82,7 @@ def test_given_a_machine_that_dies_in_its_turn_when_it_is_back_then_the_upgrade_
     assert not set(releases.running(cluster).values()) & set(before.values())
 
 
-def test_given_another_build_when_attached_under_load_then_units_switch_in_turns(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
-    """A machine that loses its power meanwhile starts what it ran, or what its turn gave it."""
+def test_new_build_rolls_out_under_load(cluster: Cluster, tmp_path: pathlib.Path):
     before = releases.running(cluster)
     assert len(set(before.values())) == 1
     attached = releases.rebuilt(cluster, tmp_path)
@@ -103,19 +94,19 @@ def test_given_another_build_when_attached_under_load_then_units_switch_in_turns
     cluster.check(3, load)
     assert len(set(releases.running(cluster).values())) == 1
     assert load.longest_gap() < 5
-    told = cluster.run("upgrade").results
-    assert "no new release is staged" in told["gates"]
+    output = cluster.run("upgrade").results
+    assert "no new release is staged" in output["gates"]
 
 
 def linked(cluster: Cluster, unit: str) -> str:
-    """The folder of the release that etcd's next start runs, "" where the machine is down."""
+    """Return the release folder that etcd will start from next, or "" if the machine is down."""
     found = cluster.shell(unit, "readlink /usr/local/lib/etcd", ok=False).strip()
     return found if found.startswith("/usr/local/lib/etcd-") else ""
 
 
 @contextlib.contextmanager
-def by_order(cluster: Cluster, folder: pathlib.Path) -> Iterator[None]:
-    """Stage another build, and write until all run it: whoever enters gives the order."""
+def manual_upgrade(cluster: Cluster, folder: pathlib.Path) -> Iterator[None]:
+    """Stage another build, and write until all units run it. The block must start the upgrade."""
     cluster.juju.config("etcd", {"upgrade-policy": "none"})
     cluster.wait_healthy(3)
     before = set(releases.running(cluster).values())
@@ -131,7 +122,7 @@ def by_order(cluster: Cluster, folder: pathlib.Path) -> Iterator[None]:
 
 
 def hold(cluster: Cluster, unit: str, moment: str) -> None:
-    """Have a unit stay at a moment until its machine boots."""
+    """Make a unit pause at this point of its restart until its machine reboots."""
     if moment != BETWEEN:
         steps.order(cluster, unit, [f"hold {moment}"])
         return
@@ -142,7 +133,7 @@ def hold(cluster: Cluster, unit: str, moment: str) -> None:
 
 
 def power_cut(cluster: Cluster, units: set[str], moment: str) -> str:
-    """Cut the power of the first unit that comes to a moment, and give it back; answers which."""
+    """Power-cycle the first unit that pauses at this point, and return its name."""
     (victim,) = eventually(lambda: [u for u in units if steps.is_held(cluster, u, moment)], 600)
     given = linked(cluster, victim)
     cluster.kill(victim)
@@ -155,10 +146,10 @@ def power_cut(cluster: Cluster, units: set[str], moment: str) -> str:
 
 
 @pytest.mark.parametrize("moment", ["before Restart", BETWEEN, "after Restart"])
-def test_given_each_machine_when_it_dies_at_its_turn_then_the_upgrade_comes_to_its_end(
+def test_upgrade_survives_power_cut_at_each_restart(
     cluster: Cluster, tmp_path: pathlib.Path, moment: str
 ):
-    with by_order(cluster, tmp_path):
+    with manual_upgrade(cluster, tmp_path):
         left = set(cluster.units())
         for unit in left:
             hold(cluster, unit, moment)
@@ -167,19 +158,17 @@ def test_given_each_machine_when_it_dies_at_its_turn_then_the_upgrade_comes_to_i
             left.remove(power_cut(cluster, left, moment))
 
 
-def to_the_middle(cluster: Cluster) -> None:
-    """Begin the upgrade, and wait until the first unit has switched."""
+def upgrade_first_unit(cluster: Cluster) -> None:
+    """Start the upgrade, and wait until the first unit has switched."""
     units = list(cluster.units())
     cluster.run("upgrade", confirm=True)
     eventually(lambda: len({linked(cluster, unit) for unit in units}) == 2, 300)
 
 
 @pytest.mark.parametrize("whose", ["leader", "raft_leader"])
-def test_given_a_leader_that_dies_in_the_middle_when_another_leads_then_the_upgrade_goes_on(
-    cluster: Cluster, tmp_path: pathlib.Path, whose: str
-):
-    with by_order(cluster, tmp_path):
-        to_the_middle(cluster)
+def test_upgrade_survives_leader_loss(cluster: Cluster, tmp_path: pathlib.Path, whose: str):
+    with manual_upgrade(cluster, tmp_path):
+        upgrade_first_unit(cluster)
         eventually(lambda: all(map(cluster.serves, cluster.units())))
         victim = getattr(cluster, whose)()
         cluster.kill(victim)
@@ -189,19 +178,19 @@ def test_given_a_leader_that_dies_in_the_middle_when_another_leads_then_the_upgr
         eventually(lambda: cluster.serves(victim))
 
 
-def test_given_a_paused_upgrade_when_the_charm_is_refreshed_then_it_goes_on_once_resumed(
+def test_paused_upgrade_survives_charm_refresh(
     cluster: Cluster, tmp_path: pathlib.Path, etcd_charm: pathlib.Path
 ):
     other = pathlib.Path(shutil.copy(etcd_charm, tmp_path))
     with zipfile.ZipFile(other, "a") as packed:
         packed.writestr("refreshed", "yes")
-    with by_order(cluster, tmp_path):
-        to_the_middle(cluster)
+    with manual_upgrade(cluster, tmp_path):
+        upgrade_first_unit(cluster)
         cluster.run("pause-upgrade")
         cluster.says(cluster.leader(), "paused until resume-upgrade")
         cluster.juju.refresh("etcd", path=other)
         there = "cat /var/lib/juju/agents/*/charm/refreshed || true"
         eventually(lambda: set(cluster.everywhere(there).values()) == {"yes"}, 300)
-        time.sleep(30)  # three times what is between two turns
+        time.sleep(30)  # Three times the pause between two restarts.
         assert len(set(releases.running(cluster).values())) == 2
         cluster.run("resume-upgrade")

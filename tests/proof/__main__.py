@@ -1,9 +1,17 @@
-"""The proof suite: traffic x action x fault x moment, judged; run by `make proof`.
+"""The proof suite: run an action and a fault under client traffic, and judge the history.
 
-`PROOF` may hold, in any order: `seed N` (pairs drawn by that seed instead of the fixed set),
-`pairs N` (how many), `action NAME` and `fault NAME` (pairs of these only; may be repeated),
-`case NAME` (that case only; likewise), `cases` (all cases, no pairs), `lanes N` (how many runs at
-the same time), `list`, and `--charm FILE`.
+`make proof` runs the scripted cases and a fixed set of pairs. A pair combines an action with a
+fault at one point of that action. To run something else, set `PROOF` to these, in any order:
+
+    seed N        draw pairs with this seed instead of running the fixed set
+    pairs N       draw this many pairs
+    action NAME   draw only pairs with this action (repeatable)
+    fault NAME    draw only pairs with this fault (repeatable)
+    case NAME     run only this case (repeatable)
+    cases         run all cases and no pairs
+    lanes N       do this many runs at the same time
+    list          list the cases and the fixed set
+    --charm FILE  test this charm file
 """
 
 from __future__ import annotations
@@ -20,14 +28,14 @@ from proof import cases, matrix, page, runner
 
 @dataclasses.dataclass
 class Wish:
-    """What is to be run.
+    """The runs that the command line selects.
 
     Attributes:
-        cases: names of cases.
-        pairs: of the matrix.
-        whole: it is the fixed set, whose table becomes the page.
+        cases: the names of the cases.
+        pairs: the pairs from the matrix.
+        whole: whether this is the full fixed set, whose results are written to the docs.
         charm: the charm under test.
-        lanes: runs at the same time.
+        lanes: the number of concurrent runs.
     """
 
     cases: list[str]
@@ -38,7 +46,7 @@ class Wish:
 
 
 def wish(words: list[str]) -> Wish:
-    """Read what stands after `PROOF=`."""
+    """Parse the words of `PROOF`."""
     parser = argparse.ArgumentParser(prog="make proof", description=__doc__)
     parser.add_argument("--charm", type=pathlib.Path)
     options, rest = parser.parse_known_args(words)
@@ -83,14 +91,14 @@ def _list() -> None:
 
 
 def _place(wanted: Wish, row: page.Row) -> int:
-    """Where a row stands: cases first, pairs as they were drawn."""
+    """Return the sort position of a row: cases first, then pairs in the order they were drawn."""
     shown = [page.Label(name, "", "") for name in wanted.cases]
     shown += [page.Label(pair.action, pair.fault, pair.moment) for pair in wanted.pairs]
     return shown.index(row.label)
 
 
 def main() -> int:
-    """Run from the command line; 1 when anything was found."""
+    """Run the suite, and return 1 if there is any finding."""
     runner.environment()
     wanted = wish(sys.argv[1:])
     print(f"the charm under test is {wanted.charm}", flush=True)

@@ -35,7 +35,7 @@ def auth_survives(lab: labs.Lab) -> None:
         lambda: "recorded" in lab.cluster.shell(lab.cluster.leader(), recorded),
         120,
     )
-    lab.pass_time(10)  # Juju commits the record when the hook ends
+    lab.pass_time(10)  # Juju commits the record when the hook ends.
     with lab.acting("lose every machine"):
         lab.cluster.lose_every_machine()
     if not lab.settle(3, 420):
@@ -77,7 +77,7 @@ def last_writes(lab: labs.Lab) -> None:
     taken = lab.run("snapshot")["snapshot"]
     lab.pass_time(20)
     began = time.monotonic()
-    lab.restore(path=taken["path"], skip_backup=True)  # the old data is deleted afterwards
+    lab.restore(path=taken["path"], skip_backup=True)  # The old data is deleted afterwards.
     lab.settle(3)
     answers = [
         (record.answered or 0.0, record.header)

@@ -1,4 +1,4 @@
-"""A case of its own for each way in which a cluster's history once broke."""
+"""Scripted cases, each for one way in which a cluster's history can break."""
 
 from __future__ import annotations
 
@@ -15,19 +15,19 @@ if TYPE_CHECKING:
     from proof import lab as labs
 
 SERVED = 30.0
-"""Seconds in which a generation that serves clients before it is confirmed is seen to do so."""
+"""Seconds that are enough to notice an unconfirmed generation serving clients."""
 QUORUM_PAUSE = 30.0
-"""Seconds without an acknowledged write that a planned change may cost at most."""
+"""The longest pause in writes that a planned change may cause, in seconds."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Case:
-    """One way to break it.
+    """A scripted case.
 
     Attributes:
-        name: as `make proof PROOF="case NAME"` calls it.
-        promise: what must hold.
-        run: does it, from the deployment to the last wait.
+        name: the name for `make proof PROOF="case NAME"`.
+        promise: the property that must hold.
+        run: the script, from the deployment to the last wait.
     """
 
     name: str
@@ -36,7 +36,7 @@ class Case:
 
 
 def split_brain(lab: labs.Lab, hurt: str, undo: str) -> None:
-    """The machines of units that were removed by force come back with their majority."""
+    """Force-remove a majority of the units, recover, and then bring their machines back."""
     lab.deploy(3)
     lab.share_machine(*lab.units())
     lab.begin()
@@ -55,7 +55,7 @@ def split_brain(lab: labs.Lab, hurt: str, undo: str) -> None:
 
 
 def same_revisions(lab: labs.Lab) -> None:
-    """One snapshot is restored twice, the second time while no etcd runs."""
+    """Restore one snapshot twice, the second time while no etcd is running."""
     lab.deploy(3)
     lab.begin()
     lab.pass_time(3)
@@ -85,7 +85,7 @@ def same_revisions(lab: labs.Lab) -> None:
 
 
 def total_loss_twice(lab: labs.Lab) -> None:
-    """Every machine is lost twice, and there is one backup."""
+    """Lose every machine twice, with only one backup to recover from."""
     address = lab.serve_backups()
     lab.deploy(3, backup_interval="0", recover_total_loss=True)
     lab.use_backups(address)
@@ -103,7 +103,7 @@ def total_loss_twice(lab: labs.Lab) -> None:
 
 
 def leaving_takes_quorum(lab: labs.Lab) -> None:
-    """Two units are replaced by new ones while the third machine is down."""
+    """Replace two units with new ones while the third machine is down."""
     lab.deploy(3)
     lab.begin()
     third = lab.others(lab.cluster.leader())[0]
@@ -122,7 +122,7 @@ def leaving_takes_quorum(lab: labs.Lab) -> None:
 
 
 def leaving_healthy(lab: labs.Lab) -> None:
-    """One of three machines is down, and a healthy unit is removed."""
+    """Remove a healthy unit while one of the three machines is down."""
     lab.deploy(3)
     lab.begin()
     third = lab.others(lab.cluster.leader())[0]
@@ -145,7 +145,7 @@ def _demand_writes(lab: labs.Lab, since: float) -> None:
 
 
 def unconfirmed(lab: labs.Lab) -> None:
-    """A restore serves from two founders, the third one fails, and all is rolled back."""
+    """Let two members start on restored data and the third fail, which forces a rollback."""
     lab.deploy(3)
     lab.begin()
     lab.pass_time(3)
@@ -176,11 +176,11 @@ def unconfirmed(lab: labs.Lab) -> None:
 
 
 def undecided(lab: labs.Lab) -> None:
-    """A founder stands still after the commit, another is cut off while the new data serves."""
+    """Pause one member after a restore is committed, and cut off another once it has started."""
     lab.deploy(3)
     lab.begin()
     for unit in lab.units():
-        _decide_soon(lab, unit)
+        _shorten_confirm_deadline(lab, unit)
     lab.pass_time(3)
     before = lab.record()["number"]
     leader = lab.cluster.leader()
@@ -191,13 +191,13 @@ def undecided(lab: labs.Lab) -> None:
     if not lab.await_held(still, "before Adopt", 180):
         lab.complain("no founder adopted the restored data within 180 s")
     lab.chaos("pause", still)
-    # No client reaches an unconfirmed cluster; systemd hears when a member has found a quorum.
+    # Clients cannot reach an unconfirmed cluster, so ask systemd, which knows when it has quorum.
     stamped = f"grep -q {lab.record()['token']} /var/lib/etcd/current/stamp.json"
     ready = f"{stamped} && systemctl is-active --quiet etcd && echo ready"
     lab.expect(
         "no quorum of founders", lambda: "ready" in lab.cluster.shell(cut, ready, ok=False), 60
     )
-    lab.pass_time(10)  # the one that is going to be cut off publishes what it sees
+    lab.pass_time(10)  # Let the unit publish its view before it is cut off.
     away = ",".join(lab.machines(leader, still))
     with lab.acting("cut", cut, f"from {leader}, {still}"):
         lab.juju.cli("chaos", "cut", *lab.machines(cut), "--from", away)
@@ -215,10 +215,10 @@ def undecided(lab: labs.Lab) -> None:
 
 
 CONFIRM = 60
-"""Seconds here that a committed restore may take: the policy's five minutes are a long test."""
+"""The seconds allowed for confirming a restore here. The real five minutes would take too long."""
 
 
-def _decide_soon(lab: labs.Lab, unit: str) -> None:
+def _shorten_confirm_deadline(lab: labs.Lab, unit: str) -> None:
     view = f"/var/lib/juju/agents/unit-{unit.replace('/', '-')}/charm/src/cluster/model/view.py"
     word = "confirm_deadline: float = "
     lab.cluster.shell(
@@ -229,7 +229,7 @@ def _decide_soon(lab: labs.Lab, unit: str) -> None:
 
 
 def no_data_left(lab: labs.Lab) -> None:
-    """The survivor stands still in the middle of its recovery, and new units look meanwhile."""
+    """Pause the survivor in the middle of its recovery, while new units run hooks."""
     lab.deploy(3)
     lab.begin()
     survivor = lab.cluster.leader()
@@ -253,39 +253,40 @@ def no_data_left(lab: labs.Lab) -> None:
     words = "no status advises recover to the survivor of a lost majority"
     lab.expect(words, lambda: lab.cluster.says(survivor, "recover", 5), 180)
     for unit in lab.units():
-        _decide_soon(lab, unit)
+        _shorten_confirm_deadline(lab, unit)
     lab.hold(survivor, "before Adopt")
     if not lab.recover(survivor):
         lab.complain("recover is refused beside new units")
     if not lab.await_held(survivor, "before Adopt", 120):
         lab.complain("the survivor did not come to adopt its data within 120 s")
     new = lab.others(survivor)
-    _look(lab, new)  # from here on they count how long the generation takes
+    _run_update_status(lab, new)  # This starts the new units' timers for the generation.
     lab.pass_time(CONFIRM + 5)
-    _look(lab, new)
+    _run_update_status(lab, new)
     for unit in new:
         said = lab.cluster.units()[unit].workload_status.message
         if "no unit has" in said.lower():
             lab.complain(f"{unit} says while the survivor recovers: {said}")
     lab.release(survivor)
-    # It stood still for longer than the bound: the leader may have taken the generation back.
+    # The pause was longer than the deadline, so the leader may have withdrawn the generation.
     if lab.within(150, lambda: lab.cluster.says(survivor, "recover", 5)):
         lab.recover(survivor)
     lab.settle(3, 240)
     lab.pass_time(5)
 
 
-def _look(lab: labs.Lab, units: list[str]) -> None:
-    """Run a hook on these units, as Juju's tick would."""
+def _run_update_status(lab: labs.Lab, units: list[str]) -> None:
+    """Run the `update-status` hook on these units."""
     look = "JUJU_DISPATCH_PATH=hooks/update-status ./dispatch"
     for unit in units:
         lab.juju.cli("exec", "--unit", unit, "--", look)
 
 
 def late_hook(lab: labs.Lab) -> None:
-    """A hook that stood still in its loop goes on, with an old goal state, when a member has come.
+    """Resume a paused hook, which has an outdated goal state, after a new member has joined.
 
-    It stands still after it removed a dead member: etcd adds none while one is down.
+    The hook is paused after it removed a dead member, because etcd adds no member while one is
+    down.
     """
     lab.deploy(3)
     lab.begin()

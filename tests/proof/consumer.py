@@ -1,4 +1,4 @@
-"""An application on `db`, which connects anew for each write with what one unit's databag says."""
+"""A test application on `db`. For each write, it connects with the settings of one unit."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ COUNTS = "cat /var/lib/consumer/counts.json 2>/dev/null || echo {}"
 
 
 def relate(lab: labs.Lab) -> None:
-    """Have it write from now on; at once where it does already."""
+    """Deploy and relate the application unless it exists, and wait until it writes."""
     if NAME in lab.juju.status().apps:
         return
     with tempfile.TemporaryDirectory() as folder:
@@ -31,20 +31,20 @@ def relate(lab: labs.Lab) -> None:
 
 
 def counts(lab: labs.Lab) -> dict[str, int]:
-    """How many writes were done, and how often a member and it did not believe each other."""
-    told = _told(lab)
-    return {key: told.get(key, 0) for key in ("written", "refused")}
+    """Return the numbers of successful writes and of rejected TLS handshakes."""
+    stored = _read_counts(lab)
+    return {key: stored.get(key, 0) for key in ("written", "refused")}
 
 
-def _told(lab: labs.Lab) -> dict[str, Any]:
+def _read_counts(lab: labs.Lab) -> dict[str, Any]:
     return json.loads(lab.cluster.shell(f"{NAME}/0", COUNTS))
 
 
 def check(lab: labs.Lab, before: dict[str, int]) -> None:
-    """Complain where anybody refused it since `before`, or where it does not write any more."""
+    """Report a finding if a handshake was rejected since `before`, or if writes have stopped."""
     words = f"{NAME} does not write any more"
     lab.expect(words, lambda: counts(lab)["written"] > before["written"] + 50, 60)
     refused = counts(lab)["refused"] - before["refused"]
     if refused:
-        last = _told(lab)["refusal"]
+        last = _read_counts(lab)["refusal"]
         lab.complain(f"{NAME} was refused {refused} times while an authority was replaced: {last}")

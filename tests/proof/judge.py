@@ -1,7 +1,8 @@
-"""The judge: whether a recorded history kept every promise, and what its users felt.
+"""Check a recorded history against every guarantee, and measure its effect on clients.
 
-Pure, in O(n log n): etcd's revisions say in which order everything happened, so nothing is
-searched. What is only possible is no finding; each one is proven by the records it names.
+The judge is a pure function and takes O(n log n) time. etcd's revisions give the order of all
+writes, so there is no search for a valid order. It only reports violations that the records prove,
+never those that are merely possible.
 """
 
 from __future__ import annotations
@@ -27,17 +28,16 @@ __all__ = ["Bounds", "Figures", "Finding", "Judgement", "Verdict", "judge"]
 
 @dataclasses.dataclass(frozen=True)
 class Figures:
-    """What the clients with all endpoints felt, and how long it lasted.
+    """The effect of a run on the clients that use all endpoints. Times are in seconds.
 
     Attributes:
-        requests: of these clients.
-        failed: of those, without the answer that was asked for.
-        longest_gap: between two acknowledged requests of any of them, or the ends of the traffic,
-            seconds.
-        longest_write_gap: the same of acknowledged writes.
-        healthy_after: from the first fault or command to the last unit's becoming active for
-            good, seconds; infinite when one is not active at the end, None when the traffic began
-            after all that was done.
+        requests: the number of requests from these clients.
+        failed: the number of these requests that got an error or no response.
+        longest_gap: the longest time without an acknowledged request from any of them.
+        longest_write_gap: the longest time without an acknowledged write.
+        healthy_after: the time from the first fault or command until all units were active and
+            stayed so. It is infinite if a unit is not active at the end, and None if no fault or
+            command was recorded during the traffic.
     """
 
     requests: int
@@ -49,11 +49,11 @@ class Figures:
 
 @dataclasses.dataclass(frozen=True)
 class Judgement:
-    """All that the judge says of a history.
+    """The result of judging a history.
 
     Attributes:
-        findings: broken promises by their time; none is a pass.
-        figures: what it cost.
+        findings: the violated guarantees in order of time. The run passes if there are none.
+        figures: the effect on clients.
     """
 
     findings: tuple[Finding, ...]
@@ -85,7 +85,7 @@ def judge(history: records.History, bounds: Bounds | None = None) -> Judgement:
 def _contents(
     facts: Facts, streams: list[judge_watches.Stream], undone: dict[int, Cluster]
 ) -> list[Finding]:
-    """Replay each cluster, the oldest first: a later one begins with a state of an older."""
+    """Replay each cluster, oldest first, because a later one starts from an older one's state."""
     found: list[Finding] = []
     unseen = judge_contents.Unseen(facts)
     spans: dict[int, judge_contents.Spans] = {}
@@ -103,7 +103,7 @@ def _contents(
 
 
 def _real_time(facts: Facts) -> list[Finding]:
-    """Linearizable answers whose revision is below one that was known before they were asked."""
+    """Find linearizable responses with a lower revision than was known before their request."""
     found: list[Finding] = []
     asked: dict[int, list[records.Operation]] = {c.id: [] for c in facts.clusters}
     for o in facts.history.operations:
@@ -132,7 +132,7 @@ def _real_time(facts: Facts) -> list[Finding]:
 
 
 def figures(history: records.History) -> Figures:
-    """What the clients with all endpoints felt."""
+    """Measure the effect of a run on the clients that use all endpoints."""
     watchers = {r.watcher for r in history.responses}
     its = [o for o in history.operations if not o.pinned and o.client not in watchers]
     done = [o for o in its if o.outcome is records.Outcome.OK]

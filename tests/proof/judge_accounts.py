@@ -1,8 +1,8 @@
-"""Users, roles and leases: there from their acknowledgement until they are removed, or lost with
-what was announced.
+"""Check that users, roles and leases exist from their creation until their removal.
 
-Users and roles are listed through raft, so that real time orders them. Leases are listed by one
-member as it knows them: only its revision says what it has to know.
+They may also disappear in a data loss that was announced. Lists of users and roles go through
+raft, so real time orders them. A list of leases comes from one member's local state, so only its
+revision shows which leases it must contain.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _SORTS = (
 
 
 class _Effect(enum.Enum):
-    """What is known of an operation's effect on a list."""
+    """Whether an operation must show in a list (SURE), cannot (NONE), or may (OPEN)."""
 
     SURE = enum.auto()
     NONE = enum.auto()
@@ -42,7 +42,7 @@ class _Effect(enum.Enum):
 
 
 def accounts(facts: Facts) -> list[Finding]:
-    """Names that are missing from a list or there against all that was acknowledged."""
+    """Find names whose presence or absence in a list contradicts the acknowledged operations."""
     found: list[Finding] = []
     for sort in _SORTS:
         changes: dict[str, list[records.Operation]] = collections.defaultdict(list)
@@ -61,7 +61,7 @@ def accounts(facts: Facts) -> list[Finding]:
 
 
 class _Names:
-    """Judges all lists of one sort."""
+    """Checks all lists of one kind: users, roles or leases."""
 
     def __init__(
         self, facts: Facts, sort: _Sort, changes: dict[str, list[records.Operation]]
@@ -83,7 +83,7 @@ class _Names:
         return [*self._missing.values(), *self._back.values()]
 
     def look(self, listed: records.Operation) -> None:
-        """Judge one list; lists come in the order in which they were sent."""
+        """Check one list. Lists must be passed in the order in which they were requested."""
         assert listed.header is not None
         names = set(listed.names)
         cluster = self.clusters[listed.header.cluster_id]
@@ -107,7 +107,7 @@ class _Names:
         self._say(listed, cluster, missing, back)
 
     def _forgive(self, names: set[str], cluster: Cluster) -> None:
-        """A list of leases that lacks or still has one was only old if a later one differs."""
+        """Withdraw findings about leases that this later list shows to have been merely stale."""
         if self.sort.verdict is Verdict.LEASE:
             for name in names:
                 self._missing.pop((cluster.id, name), None)
@@ -130,7 +130,7 @@ class _Names:
             self._back.setdefault(name, Finding(self.sort.verdict, sentence, at, (source,)))
 
     def _settled(self, changes: list[records.Operation], listed: records.Operation) -> bool:
-        """Whether all later lists of this cluster have to show the same of a name."""
+        """Return whether all later lists of a cluster must agree about a name."""
         lease = self.sort.verdict is Verdict.LEASE
         return all(
             o.outcome is not records.Outcome.UNKNOWN
@@ -143,7 +143,7 @@ class _Names:
     def _wanted(
         self, changes: list[records.Operation], listed: records.Operation, cluster: Cluster
     ) -> bool | None:
-        """Whether the name has to be there, must not be there, or either may be."""
+        """Return True if the name must be listed, False if it must not be, or else None."""
         effects = [(o, self._effect(o, listed, cluster)) for o in changes]
         adds = [(o, e) for o, e in effects if o.kind is self.sort.add and e is not _Effect.NONE]
         removes = [
@@ -159,14 +159,14 @@ class _Names:
         return None
 
     def _expires(self, add: records.Operation, listed: records.Operation) -> bool:
-        """Whether a lease may have run out by itself: it lives for its time, at least."""
+        """Return whether a lease may have expired, because its TTL has passed."""
         at = listed.answered or listed.invoked
         return self.sort.add is _Kind.LEASE_GRANT and at > add.invoked + add.ttl
 
     def _effect(
         self, o: records.Operation, listed: records.Operation, cluster: Cluster
     ) -> _Effect:
-        """Whether the list has to show what `o` did."""
+        """Return whether the list must show the effect of the operation `o`."""
         if o.outcome is records.Outcome.REFUSED or o.invoked > (listed.answered or 0):
             return _Effect.NONE
         if o.outcome is not records.Outcome.OK or o.header is None:
@@ -182,7 +182,7 @@ class _Names:
         return effect
 
     def _inherited(self, o: records.Operation, cluster: Cluster) -> _Effect:
-        """What an older cluster acknowledged is here if it was before the cut."""
+        """Return the effect of an older cluster's operation, which survives if before the cut."""
         assert o.header is not None
         effect = _Effect.SURE
         while cluster.parent is not None:
@@ -199,12 +199,12 @@ class _Names:
 
 
 def _may_follow(remove: records.Operation, add: records.Operation) -> bool:
-    """Whether a removal may have come after the addition."""
+    """Return whether a removal may have happened after an addition."""
     over = remove.outcome is records.Outcome.OK and remove.answered is not None
     return not (over and (remove.answered or 0) < add.invoked)
 
 
 def _follows(remove: records.Operation, add: records.Operation) -> bool:
-    """Whether a removal surely came after the addition."""
+    """Return whether a removal certainly happened after an addition."""
     over = add.outcome is records.Outcome.OK and add.answered is not None
     return over and (add.answered or 0) < remove.invoked

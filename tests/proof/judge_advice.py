@@ -10,7 +10,7 @@ from proof.judge_verdicts import Bounds, Finding, Verdict
 
 _DESTRUCTIVE = re.compile(
     r"juju run \S+ (recover|restore)\b|remove-unit\b[^`.;]*--force"
-    r"|no unit has the cluster's data|no unit has data left",  # the last is from older revisions
+    r"|no unit has the cluster's data|no unit has data left",  # Older revisions use the last one.
     re.IGNORECASE,
 )
 

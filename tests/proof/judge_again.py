@@ -1,4 +1,4 @@
-"""Judge recorded histories once more: `PYTHONPATH=tests python -m proof.judge_again FILE...`."""
+"""Judge saved histories again: `PYTHONPATH=tests python -m proof.judge_again FILE...`."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from proof import judge, records
 
 
 def main() -> int:
-    """Judge each file; 1 when anything was found."""
+    """Judge each file, and return 1 if there is any finding."""
     found = 0
     for name in sys.argv[1:]:
         with pathlib.Path(name).open() as lines:

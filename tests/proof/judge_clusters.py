@@ -1,7 +1,7 @@
-"""What a history proves of each cluster: who answered when, and which writes there were.
+"""Extract from a history what it proves about each cluster: its responses and its writes.
 
-A write counts when it was acknowledged, or when its unique value was seen anywhere: in a read, in
-an event or in a `prev_kv`. A write without an answer that nobody saw is never asked for.
+A write counts if it was acknowledged, or if its unique value was seen in a read, a watch event or
+a `prev_kv`. A write that got no response and was never seen is not required to exist.
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ READS = (records.Kind.GET, records.Kind.LIST)
 
 
 class View(typing.NamedTuple):
-    """What one answer shows of keys at one revision.
+    """The keys that one response shows at one revision.
 
     Attributes:
-        revision: of the store.
-        before: shown is the state right before that revision.
-        at: when it was seen, seconds.
-        items: key and what was there; None for nothing.
-        full: all keys are shown that there are.
-        verdict: what it is when the state says otherwise.
-        source: who saw it.
+        revision: the store's revision.
+        before: whether it shows the state just before that revision.
+        at: the time of the response, in seconds.
+        items: pairs of a key and its content, which is None if the key does not exist.
+        full: whether it shows all existing keys.
+        verdict: the kind of finding to report if it contradicts the replayed state.
+        source: a description of the request, for the evidence.
     """
 
     revision: int
@@ -43,13 +43,13 @@ class View(typing.NamedTuple):
 
 @dataclasses.dataclass
 class Write:
-    """What is proven to have happened at one revision.
+    """A write that is proven to have happened at one revision.
 
     Attributes:
-        revision: etcd's.
-        changes: key to what it became, None for a deletion; version 0 where it was not seen.
-        operation: who did it; None for keys that went with their lease.
-        at: when it was known first, seconds.
+        revision: the revision of the write.
+        changes: the new content of each key, or None for a deletion. The version is 0 if unknown.
+        operation: the operation that caused it, or None for keys that were deleted with a lease.
+        at: the time when it first became known, in seconds.
     """
 
     revision: int
@@ -59,29 +59,29 @@ class Write:
 
     @property
     def acknowledged(self) -> bool:
-        """Whether the client was told."""
+        """Whether etcd acknowledged the write to its client."""
         operation = self.operation
         return operation is not None and operation.outcome is records.Outcome.OK
 
 
 @dataclasses.dataclass
 class Cluster:
-    """All that is known of one cluster ID.
+    """Everything that is known about one cluster ID.
 
     Attributes:
         id: etcd's cluster ID.
-        place: among all clusters, by their first answer, from 0.
-        answers: time and revision of each answer, by time; of a probe, the time of asking.
+        place: the cluster's index, in the order of the clusters' first responses.
+        answers: the time and revision of each response, sorted. A probe has its request's time.
         known: the same without probes.
-        acks: acknowledged writes, by the time of the answer.
-        writes: revision to write.
-        views: in any order.
-        floor: revisions up to this one are an older cluster's.
-        announcement: what the charm said of it before, None for nothing or until it is known.
-        versions: key to its revisions and what was there from each on, made by `judge_contents`.
-        base: key to what was there at the beginning.
-        parent: cluster that it continues, None for the first or an unknown one.
-        cut: revision of `parent` that it begins with.
+        acks: the acknowledged writes, sorted by the time of the response.
+        writes: the write at each revision.
+        views: the views, in any order.
+        floor: the highest revision that was inherited from an older cluster.
+        announcement: the charm's announcement of this cluster, or None if none is matched yet.
+        versions: the revisions and contents of each key. `judge_contents` fills this in.
+        base: the content of each key when the cluster started.
+        parent: the cluster whose data it started with, or None if it is the first or unknown.
+        cut: the revision of `parent` that it started with.
     """
 
     id: int
@@ -105,27 +105,29 @@ class Cluster:
 
     @property
     def first(self) -> float:
-        """When it answered first, seconds."""
+        """The time of the cluster's first response, in seconds."""
         return self.answers[0][0]
 
     @property
     def last(self) -> float:
-        """When it answered last, seconds."""
+        """The time of the cluster's last response, in seconds."""
         return self.answers[-1][0]
 
     @property
     def lowest(self) -> int:
-        """The lowest revision that anybody saw of a store that was filled: a new member's is at 1
-        until it has the data, and etcd tells 0 where it cancels a watch."""
+        """The lowest revision above 1 that a client saw.
+
+        A new member reports 1 until it has the data, and etcd reports 0 when it cancels a watch.
+        """
         return min((revision for _, revision in self.answers if revision > 1), default=1)
 
     @property
     def highest(self) -> int:
-        """The highest revision that anybody saw."""
+        """The highest revision that a client saw."""
         return max(revision for _, revision in self.answers)
 
     def state_at(self, revision: int) -> dict[str, records.KV | None]:
-        """Key to what was there at `revision`, None for nothing any more."""
+        """Return the content of each key at `revision`, with None for a deleted key."""
         state = dict(self.base)
         for key, (revisions, kvs) in self.versions.items():
             place = bisect.bisect_right(revisions, revision)
@@ -136,14 +138,14 @@ class Cluster:
 
 @dataclasses.dataclass
 class Facts:
-    """What was read out of a history.
+    """Everything that was extracted from a history.
 
     Attributes:
-        history: all of it.
-        clusters: by their first answer.
-        by_value: value to the operation that wrote it, or wanted to.
-        found: values of writes without an answer that were seen.
-        findings: what cannot be, whatever the state was.
+        history: the history itself.
+        clusters: the clusters, in the order of their first responses.
+        by_value: the operation that wrote or tried to write each value.
+        found: the values that were seen although their write got no response.
+        findings: the violations that are evident without a replay.
     """
 
     history: records.History
@@ -153,17 +155,17 @@ class Facts:
     findings: list[Finding] = dataclasses.field(default_factory=list)
 
     def cluster(self, id_: int) -> Cluster:
-        """The cluster of an ID that answered."""
+        """Return the cluster with this ID, which must have responded."""
         return next(c for c in self.clusters if c.id == id_)
 
     def parent_of(self, place: int, revision: int) -> Cluster:
-        """The cluster before the one at `place` that `revision` was most likely of."""
+        """Return the cluster before index `place` that `revision` most likely belongs to."""
         earlier = self.clusters[:place]
         return next((c for c in reversed(earlier) if c.lowest <= revision), earlier[0])
 
 
 def wrote(operation: records.Operation) -> bool:
-    """Whether it is an acknowledged write of a key."""
+    """Return whether an operation is an acknowledged write of a key."""
     return (
         operation.kind in WRITES
         and operation.outcome is records.Outcome.OK
@@ -173,7 +175,7 @@ def wrote(operation: records.Operation) -> bool:
 
 
 def gather(history: records.History) -> Facts:
-    """Read out of a history what it proves."""
+    """Extract the facts from a history."""
     by_value = {o.value: o for o in history.operations if o.kind in WRITES}
     facts = Facts(history, _clusters(history), by_value)
     _announce(facts)
@@ -189,7 +191,7 @@ def gather(history: records.History) -> Facts:
         cluster.acks.sort(key=lambda o: o.answered or 0)
         _acknowledged(facts, cluster)
     _Finder(facts).run()
-    _deleted_by_nobody(facts, places)
+    _add_unrequested_deletions(facts, places)
     return facts
 
 
@@ -211,7 +213,7 @@ def _clusters(history: records.History) -> list[Cluster]:
 
 
 def _answers(history: records.History) -> collections.abc.Iterator[tuple[float, int, int]]:
-    """Time, cluster ID and revision of all that operations and watchers got from etcd."""
+    """Yield the time, cluster ID and revision of each response to an operation or a watch."""
     for o in history.operations:
         if o.header is not None and o.answered is not None:
             yield o.answered, o.header.cluster_id, o.header.revision
@@ -221,7 +223,7 @@ def _answers(history: records.History) -> collections.abc.Iterator[tuple[float, 
 
 
 def _announce(facts: Facts) -> None:
-    """Give each later cluster its floor, by what had been announced before it answered."""
+    """Set the `floor` of each later cluster, from the announcements before its first response."""
     for cluster in facts.clusters[1:]:
         said = [a.revision for a in announced(facts, cluster.first)]
         if any(said):
@@ -233,7 +235,7 @@ def _announce(facts: Facts) -> None:
 
 
 def announced(facts: Facts, before: float) -> list[records.Announcement]:
-    """What was said of clusters to come, and no older cluster was known to be meant by."""
+    """Return the announcements of new clusters before `before` that are not matched yet."""
     used = [c.announcement for c in facts.clusters]
     return sorted(
         (
@@ -249,7 +251,7 @@ def announced(facts: Facts, before: float) -> list[records.Announcement]:
 
 
 def _view_operation(cluster: Cluster, o: records.Operation, prefix: str) -> None:
-    """Take in what an acknowledged operation shows of keys."""
+    """Add the keys that an acknowledged operation shows to the cluster's views."""
     assert o.header is not None
     at = o.answered or o.invoked
     revision = o.header.revision
@@ -268,7 +270,7 @@ def _view_operation(cluster: Cluster, o: records.Operation, prefix: str) -> None
 
 
 def _branch(facts: Facts, o: records.Operation) -> None:
-    """Whether a transaction that took its "else" had to."""
+    """Report a transaction that took its "else" branch although its comparison was true."""
     if o.succeeded or o.kind not in (records.Kind.CAS, records.Kind.DELETE):
         return
     there = o.kvs[0].mod_revision if o.kvs else 0
@@ -301,7 +303,7 @@ def _acknowledged(facts: Facts, cluster: Cluster) -> None:
 
 
 def _changes(o: records.Operation, revision: int) -> dict[str, records.KV | None]:
-    """What a write makes of keys; version 0 says that only the state can tell the rest."""
+    """Return the keys that a write changes. Version 0 means that the replay must fill it in."""
     if o.kind is records.Kind.DELETE:
         return {o.key: None, o.marker: records.KV(o.marker, o.value, 0, revision, 0)}
     return {o.key: records.KV(o.key, o.value, 0, revision, 0, o.lease)}
@@ -331,7 +333,7 @@ def _add(
 
 
 class _Finder:
-    """Finds writes by their values, in what each cluster showed, the oldest cluster first."""
+    """Finds unacknowledged writes by their values in the views, oldest cluster first."""
 
     def __init__(self, facts: Facts) -> None:
         self.facts = facts
@@ -361,7 +363,7 @@ class _Finder:
     def _find(
         self, cluster: Cluster, kv: records.KV, operation: records.Operation, view: View
     ) -> None:
-        """A write without an answer took effect: let it take part."""
+        """Add a write that got no response but took effect."""
         revision = kv.mod_revision
         if cluster.place and revision <= cluster.floor:
             cluster = self.facts.parent_of(cluster.place, revision)
@@ -371,7 +373,7 @@ class _Finder:
 
 
 def _impossible(operation: records.Operation | None, kv: records.KV) -> tuple[Verdict, str] | None:
-    """Why no such value can be there, whatever happened."""
+    """Return the verdict and the reason if this value cannot exist in any valid history."""
     if operation is None:
         return Verdict.INVENTED, "was written by nobody"
     deletes = operation.kind is records.Kind.DELETE
@@ -385,7 +387,7 @@ def _impossible(operation: records.Operation | None, kv: records.KV) -> tuple[Ve
 
 
 def _complete(home: Cluster, kv: records.KV) -> None:
-    """Note create revision, version and lease of a write, when they are seen first."""
+    """Record a write's create revision, version and lease when they are first seen."""
     write = home.writes.get(kv.mod_revision)
     if write is None or not kv.version:
         return
@@ -394,10 +396,10 @@ def _complete(home: Cluster, kv: records.KV) -> None:
         write.changes[kv.key] = kv
 
 
-def _deleted_by_nobody(facts: Facts, places: dict[int, Cluster]) -> None:
-    """Deletions that no client asked for: keys that went with their lease, as events tell.
+def _add_unrequested_deletions(facts: Facts, places: dict[int, Cluster]) -> None:
+    """Add the deletions in watch events that no client requested.
 
-    Whether there was a lease, the replay knows.
+    These are valid if the keys had a lease, which the replay checks later.
     """
     gone: dict[tuple[int, int], dict[str, float]] = collections.defaultdict(dict)
     for response in facts.history.responses:

@@ -1,9 +1,9 @@
-"""The replay of one cluster: every read, `prev_kv` and compare against the state at its revision.
+"""Replay one cluster, and check each read, `prev_kv` and comparison against the replayed state.
 
-etcd's revisions are the order, so one pass over writes and views, sorted by revision, is enough.
-A write without an answer that nobody saw may explain that a key is gone or that its version is
-higher than the writes that are known. It explains only where there is a revision left for it: one
-that no known write has, and that no watcher was told all about.
+etcd's revisions give the order, so one pass over the writes and views, sorted by revision, is
+enough. An unseen write is one that got no response and whose value was never read. It can explain
+why a key is missing, or why its version is too high. But it needs a free revision: one that no
+known write has, and that no watcher received in full.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from proof.judge_verdicts import Finding, Verdict
 
 
 class Spans:
-    """Revisions of which everything is known, and how many others lie between two of them.
+    """Counts the free revisions, which unseen writes may have used.
 
     Args:
-        covered: first and last revision of what watchers were told all about, in any order.
-        known: revisions of known writes.
+        covered: the first and last revision of each range that a watcher received in full.
+        known: the revisions of the known writes.
     """
 
     def __init__(
@@ -51,7 +51,7 @@ class Spans:
         return bool(place) and revision <= self._ends[place - 1]
 
     def _covered(self, revision: int) -> int:
-        """How many covered revisions there are up to this one."""
+        """Return the number of covered revisions up to and including this one."""
         place = bisect.bisect_right(self._starts, revision)
         if not place:
             return 0
@@ -59,7 +59,7 @@ class Spans:
         return self._before[place - 1] + inside
 
     def free(self, after: int, upto: int) -> int:
-        """How many revisions in (after, upto] may be those of writes that nobody saw."""
+        """Return the number of free revisions in the range (after, upto]."""
         if upto <= after:
             return 0
         covered = self._covered(upto) - self._covered(after)
@@ -68,7 +68,7 @@ class Spans:
 
 
 class Unseen:
-    """Writes without an answer that nobody saw, by key, and how many of them explained a thing."""
+    """The unseen writes of each key. Each can be used once to explain a difference."""
 
     def __init__(self, facts: Facts) -> None:
         self._times: dict[tuple[str, bool], list[float]] = collections.defaultdict(list)
@@ -80,11 +80,11 @@ class Unseen:
         self._used: dict[tuple[str, bool], int] = collections.Counter()
 
     def deletes(self, key: str, at: float) -> bool:
-        """Use up one deletion of `key` that was sent before `at`; False when there is none."""
+        """Use one unseen deletion of `key` sent before `at`. Return False if there is none."""
         return self._use(key, True, 1, at)
 
     def puts(self, key: str, number: int, at: float) -> bool:
-        """Use up `number` puts to `key` sent before `at`; False when there are less."""
+        """Use `number` unseen puts to `key` sent before `at`. Return False if there are fewer."""
         return self._use(key, False, number, at)
 
     def _use(self, key: str, delete: bool, number: int, at: float) -> bool:
@@ -96,7 +96,7 @@ class Unseen:
 
 
 class Replay:
-    """Plays the writes of one cluster, and says where a view differs."""
+    """Applies the writes of one cluster in order, and reports each view that differs."""
 
     def __init__(self, facts: Facts, cluster: Cluster, spans: Spans, unseen: Unseen) -> None:
         self.cluster = cluster
@@ -104,11 +104,11 @@ class Replay:
         self.unseen = unseen
         self.state: dict[str, records.KV | None] = dict(cluster.base)
         self.findings: list[Finding] = []
-        self._said: set[tuple[object, ...]] = set()
+        self._reported: set[tuple[object, ...]] = set()
         self._compacts = any("compact" in fault.name for fault in facts.history.faults)
 
     def run(self) -> list[Finding]:
-        """Play all; afterwards the cluster knows its versions."""
+        """Replay everything, fill in the cluster's `versions`, and return the findings."""
         steps: list[tuple[int, int, float, View | Write]] = [
             (w.revision, 1, w.at, w) for w in self.cluster.writes.values()
         ]
@@ -127,11 +127,11 @@ class Replay:
         revisions.append(revision)
         kvs.append(kv)
 
-    def _say(
+    def _report(
         self, verdict: Verdict, sentence: str, at: float, once: tuple[object, ...], *evidence: str
     ) -> None:
-        if once not in self._said:
-            self._said.add(once)
+        if once not in self._reported:
+            self._reported.add(once)
             self.findings.append(Finding(verdict, sentence, at, evidence))
 
     def _write(self, write: Write) -> None:
@@ -141,13 +141,13 @@ class Replay:
                 self._compare(write, key, kv)
             elif had is None or not had.lease:
                 sentence = f"{key} was deleted at revision {write.revision}, and by nobody"
-                self._say(Verdict.INVENTED, sentence, write.at, (key, write.revision))
+                self._report(Verdict.INVENTED, sentence, write.at, (key, write.revision))
             if kv is not None:
                 kv = self._follow(write, kv, had)
             self._set(key, write.revision, kv)
 
     def _compare(self, write: Write, key: str, kv: records.KV | None) -> None:
-        """Whether the compare of an acknowledged transaction held."""
+        """Report an acknowledged transaction that succeeded although its comparison was false."""
         o = write.operation
         assert o is not None
         if not write.acknowledged or key != o.key:
@@ -161,7 +161,7 @@ class Replay:
             wanted = "a key that is there"
         else:
             return
-        self._say(
+        self._report(
             Verdict.COMPARE,
             f"{o.kind.value} of {key} at revision {write.revision} succeeded without {wanted}",
             write.at,
@@ -170,7 +170,7 @@ class Replay:
         )
 
     def _follow(self, write: Write, kv: records.KV, had: records.KV | None) -> records.KV:
-        """A put's KV after what was there; checked where its version was seen."""
+        """Return the content that a put creates after `had`. Check its version if it was seen."""
         if had is None:
             create, version = write.revision, 1
         else:
@@ -181,7 +181,7 @@ class Replay:
             return expected
         if kv == expected or self._explains(kv, expected, had, write.at):
             return kv
-        self._say(
+        self._report(
             Verdict.CONTENT,
             f"{kv.key} has version {kv.version} since revision {kv.create_revision} at revision "
             f"{write.revision}, and should have version {version} since {create}",
@@ -193,7 +193,7 @@ class Replay:
     def _explains(
         self, kv: records.KV, expected: records.KV, had: records.KV | None, at: float
     ) -> bool:
-        """Whether unseen writes before `kv` make its version and create revision what they are."""
+        """Return whether unseen writes can explain the version and create revision of `kv`."""
         after = had.mod_revision if had else self.cluster.floor
         free = self.spans.free(after, kv.mod_revision)
         missing = kv.version - expected.version
@@ -222,27 +222,27 @@ class Replay:
             return
         upto = view.revision - 1 if view.before else view.revision
         gone = kv is None and had is not None
-        if gone and (self._untold(view) or self._gone(key, had, upto, view.at)):
+        if gone and (self._may_be_compacted(view) or self._gone(key, had, upto, view.at)):
             return
         verdict = view.verdict
         if verdict is Verdict.CONTENT and self._lost(kv, had):
             verdict = Verdict.LOST
         once = (verdict, key, had and had.mod_revision, kv and kv.mod_revision)
-        self._say(
+        self._report(
             verdict,
-            f"at revision {upto} of cluster {self.cluster}, {key} is {_told(kv)} instead of "
-            f"{_told(had)}",
+            f"at revision {upto} of cluster {self.cluster}, {key} is {_describe(kv)} instead of "
+            f"{_describe(had)}",
             view.at,
             once,
             view.source,
         )
 
-    def _untold(self, view: View) -> bool:
-        """Whether the answer has no prev_kv because history was compacted."""
+    def _may_be_compacted(self, view: View) -> bool:
+        """Return whether a watch event may lack its `prev_kv` because of a compaction."""
         return view.verdict is Verdict.WATCH_PREVIOUS and self._compacts
 
     def _gone(self, key: str, had: records.KV | None, upto: int, at: float) -> bool:
-        """Whether a deletion that nobody saw took `key` away; then it is gone from here on."""
+        """Return whether an unseen deletion can have removed `key`. If so, apply it."""
         if had is None or not self.spans.free(had.mod_revision, upto):
             return False
         if not had.lease and not self.unseen.deletes(key, at):
@@ -251,14 +251,14 @@ class Replay:
         return True
 
     def _lost(self, kv: records.KV | None, had: records.KV | None) -> bool:
-        """Whether what is shown lacks an acknowledged write."""
+        """Return whether the content that was read lacks an acknowledged write."""
         if had is None or (kv is not None and kv.mod_revision >= had.mod_revision):
             return False
         write = self.cluster.writes.get(had.mod_revision)
         return write is None or write.acknowledged
 
 
-def _told(kv: records.KV | None) -> str:
+def _describe(kv: records.KV | None) -> str:
     if kv is None:
         return "nothing"
     words = f"{kv.value} (mod {kv.mod_revision}, created {kv.create_revision}, "

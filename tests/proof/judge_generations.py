@@ -1,7 +1,8 @@
-"""Across clusters: one at a time, each beginning with what was announced, none rolled back in use.
+"""Checks across clusters: one serves at a time, and each starts with the announced data.
 
-Clusters are ordered by their first answer. One is *rolled back* when an older one goes on
-acknowledging after it did so last, and it is not the one that serves at the end.
+No client may get a response from a cluster that is later rolled back. Clusters are ordered by
+their first response. A cluster counts as rolled back if an older one acknowledges a request after
+its own last one, and it is not the cluster that serves at the end.
 """
 
 from __future__ import annotations
@@ -23,12 +24,14 @@ CHANGES = frozenset(records.Kind) - {
     records.Kind.USER_LIST,
     records.Kind.ROLE_LIST,
 }
-"""Operations that change something."""
+"""The kinds of operation that change data."""
 
 
 def final(facts: Facts) -> int:
-    """The cluster ID that serves at the end, 0 for none: what most machines run, else the last
-    that acknowledged anything."""
+    """Return the ID of the cluster that serves at the end, or 0 if there is none.
+
+    That is the cluster that most machines run, or else the last one that acknowledged a request.
+    """
     runs = [
         m.cluster_id
         for m in facts.history.machines
@@ -51,7 +54,7 @@ def _acknowledged(o: records.Operation) -> bool:
 
 
 def rolled_back(facts: Facts) -> dict[int, Cluster]:
-    """Place of each rolled back cluster, and the older one that went on."""
+    """Map the index of each rolled-back cluster to the older cluster that continued."""
     last = final(facts)
     latest: dict[int, float] = {}
     for o in facts.history.operations:
@@ -68,7 +71,7 @@ def rolled_back(facts: Facts) -> dict[int, Cluster]:
 
 
 def unconfirmed(facts: Facts, undone: dict[int, Cluster]) -> list[Finding]:
-    """Whatever a client got from a cluster that was rolled back."""
+    """Report the responses that clients got from a cluster that was rolled back."""
     found: list[Finding] = []
     for place, older in undone.items():
         cluster = facts.clusters[place]
@@ -94,7 +97,7 @@ def unconfirmed(facts: Facts, undone: dict[int, Cluster]) -> list[Finding]:
 def _got(
     history: records.History, cluster: Cluster
 ) -> collections.abc.Iterator[tuple[float, str]]:
-    """Time and words of each answer of a cluster."""
+    """Yield the time and a description of each response from a cluster."""
     for o in history.operations:
         if o.header is not None and o.header.cluster_id == cluster.id:
             at = o.answered or o.invoked
@@ -108,7 +111,7 @@ def _got(
 
 
 def split(facts: Facts, undone: dict[int, Cluster], bounds: Bounds) -> list[Finding]:
-    """Acknowledgements of two clusters that overlap in time."""
+    """Report clusters that acknowledged requests during overlapping periods."""
     found: list[Finding] = []
     back = bounds.fencing(facts.history)
     with_acks = [c for c in facts.clusters if c.acks]
@@ -120,20 +123,20 @@ def split(facts: Facts, undone: dict[int, Cluster], bounds: Bounds) -> list[Find
     return found
 
 
-def _granted(at: float, back: Windows) -> bool:
-    """Whether machines of an older generation had just come within reach again."""
+def _in_grace_period(at: float, back: Windows) -> bool:
+    """Return whether `at` is in the grace period after old machines became reachable again."""
     return any(begin <= at <= end for begin, end in back)
 
 
 def _overlap(one: Cluster, other: Cluster, undone: bool, back: Windows) -> list[Finding]:
     answered = (o.answered or 0 for o in one.acks)
-    times = [at for at in answered if not _granted(at, back)]
+    times = [at for at in answered if not _in_grace_period(at, back)]
     begin, end = other.acks[0].answered or 0, other.acks[-1].answered or 0
     if not times or times[-1] < begin or end < times[0]:
         return []
     between = bisect.bisect_right(times, end) - bisect.bisect_left(times, begin)
     if not between and undone:
-        return []  # it came and went between two of the other's: that is a rollback
+        return []  # It ran entirely between two writes of the older cluster, which is a rollback.
     sentence = f"clusters {one} and {other} acknowledged writes at the same time"
     evidence = (
         f"{one}: {len(times)} writes from {times[0]:.3f} to {times[-1]:.3f}",
@@ -145,7 +148,7 @@ def _overlap(one: Cluster, other: Cluster, undone: bool, back: Windows) -> list[
 def _late_reads(
     facts: Facts, cluster: Cluster, undone: dict[int, Cluster], back: Windows
 ) -> list[Finding]:
-    """Linearizable reads that an older cluster answered after `cluster` acknowledged a write."""
+    """Report linearizable reads from an older cluster after `cluster` acknowledged a write."""
     if not cluster.acks or cluster.place in undone:
         return []
     begin = cluster.acks[0].answered or 0
@@ -155,7 +158,7 @@ def _late_reads(
         reads = o.kind in (records.Kind.GET, records.Kind.LIST)
         if not reads or not _acknowledged(o) or o.header is None:
             continue
-        granted = _granted(o.answered or 0, back)
+        granted = _in_grace_period(o.answered or 0, back)
         if o.invoked > begin and o.header.cluster_id in older and not granted:
             late[o.header.cluster_id].append(o)
     return [
@@ -171,7 +174,7 @@ def _late_reads(
 
 
 def revisions(facts: Facts) -> list[Finding]:
-    """New clusters whose revisions clients know from an older one, or will."""
+    """Report new clusters that reuse revisions which clients saw in an older cluster."""
     found: list[Finding] = []
     for cluster in facts.clusters[1:]:
         older = max(facts.clusters[: cluster.place], key=lambda c: c.highest)
@@ -185,14 +188,14 @@ def revisions(facts: Facts) -> list[Finding]:
 
 
 class Basis:
-    """What a later cluster begins with, and whether that is what was announced."""
+    """Finds the data that a later cluster started with, and checks it against the announcement."""
 
     def __init__(self, facts: Facts, cluster: Cluster, unseen: Unseen, spans: dict[int, Spans]):
         self.facts = facts
         self.cluster = cluster
         self.unseen = unseen
         self.spans = spans
-        self.own: dict[str, int] = {}  # key to the first revision that this cluster gave it
+        self.own: dict[str, int] = {}  # The revision of this cluster's first write to each key.
         for revision in sorted(cluster.writes):
             for key in cluster.writes[revision].changes:
                 self.own.setdefault(key, revision)
@@ -201,7 +204,7 @@ class Basis:
         self._reconstruct()
 
     def _reconstruct(self) -> None:
-        """Undo this cluster's own writes in what it showed."""
+        """Collect each key's initial content from the views before this cluster wrote to it."""
         views = [(v.revision - v.before, v) for v in self.cluster.views]
         for revision, view in sorted(views, key=lambda pair: pair[0]):
             for key, kv in view.items:
@@ -214,7 +217,7 @@ class Basis:
         return self.own.get(key, revision + 1) > revision
 
     def judge(self, undone: collections.abc.Container[int]) -> list[Finding]:
-        """Settle base, parent and cut of the cluster; say what differs from the announcement."""
+        """Set the cluster's `base`, `parent` and `cut`, and report unannounced differences."""
         cluster = self.cluster
         found: list[Finding] = []
         said = announced(self.facts, cluster.first)
@@ -224,7 +227,7 @@ class Basis:
         tries = [(a, *each) for a in said or [None] for each in self._tries(a)]
         judged = [(*each, self._difference(*each[1:])) for each in tries]
         match = next((each for each in judged if not each[3]), None)
-        if match is None:  # the latest announcement is the likeliest
+        if match is None:  # The latest announcement is the most likely one.
             match = next(each for each in judged if each[0] is judged[-1][0])
         cluster.announcement, parent, cut, differs = match
         if differs:
@@ -242,18 +245,18 @@ class Basis:
         return found if cluster.place in undone else found + self._lost(undone)
 
     def _tries(self, said: records.Announcement | None) -> list[tuple[Cluster, int]]:
-        """Older clusters and their revisions that this one may begin with, the likeliest first."""
+        """Return the possible parents and cuts of this cluster, the most likely first."""
         earlier = self.facts.clusters[: self.cluster.place]
         cut = said.revision if said is not None else 0
         kept = [kv.mod_revision for kv in self.shown.values() if kv is not None]
         newest = max((r for r in kept if r <= max(c.highest for c in earlier)), default=0)
         cuts = [cut] if cut else []
         if not cut or (said is not None and said.action.startswith("recover") and newest > cut):
-            cuts.append(newest)  # a survivor may hold more than it said
+            cuts.append(newest)  # A survivor may hold more than it announced.
         likely = self.facts.parent_of(self.cluster.place, cuts[0])
         order = [likely, *(c for c in reversed(earlier) if c is not likely)]
         tries = [(parent, each) for each in cuts for parent in order]
-        if not cut:  # keys that went with their lease since then leave no other trace
+        if not cut:  # Later revisions may only have deleted leased keys, which leaves no trace.
             after = sorted(r for r in likely.writes if r > newest)[:50]
             tries += [(likely, r) for r in after if likely.writes[r].operation is None]
         return tries
@@ -270,13 +273,13 @@ class Basis:
                 continue
             was = state.get(key)
             if was != shown and not self._deleted_unseen(parent, cut, was, shown):
-                differs.append(f"{key} is {_told(shown)}, and was {_told(was)}")
+                differs.append(f"{key} is {_describe(shown)}, and was {_describe(was)}")
         return differs
 
     def _deleted_unseen(
         self, parent: Cluster, cut: int, was: records.KV | None, shown: records.KV | None
     ) -> bool:
-        """Whether a deletion that nobody saw took the key away before the cut."""
+        """Return whether an unseen deletion can have removed the key before the cut."""
         if shown is not None or was is None:
             return False
         if not self.spans[parent.place].free(was.mod_revision, cut):
@@ -284,7 +287,7 @@ class Basis:
         return bool(was.lease) or self.unseen.deletes(was.key, self.cluster.first)
 
     def _lost(self, undone: collections.abc.Container[int]) -> list[Finding]:
-        """Acknowledged writes that are gone, and were not announced as lost."""
+        """Report acknowledged writes that are missing although their loss was not announced."""
         cluster, said = self.cluster, self.cluster.announcement
         parent = cluster.parent
         assert parent is not None
@@ -292,10 +295,10 @@ class Basis:
         before = next(
             c for c in reversed(self.facts.clusters[: cluster.place]) if c.place not in undone
         )
-        kept = {c.id: upto for c, upto in [(parent, cluster.cut), *_alive(parent)[1:]]}
+        kept = {c.id: upto for c, upto in [(parent, cluster.cut), *_lineage(parent)[1:]]}
         lost = [
             f"revision {revision} of {older}: {o.kind.value} {o.key}"
-            for older, upto in _alive(before)
+            for older, upto in _lineage(before)
             for o, revision in ((o, o.header.revision) for o in older.acks if o.header)
             if kept.get(older.id, 0) < revision <= (upto if told is None else min(upto, told))
         ]
@@ -308,8 +311,8 @@ class Basis:
         return [Finding(Verdict.LOST, sentence, cluster.first, shorten(lost))]
 
 
-def _alive(cluster: Cluster) -> list[tuple[Cluster, float]]:
-    """Clusters with the revision up to which their writes are in this one, itself first."""
+def _lineage(cluster: Cluster) -> list[tuple[Cluster, float]]:
+    """Return this cluster and its ancestors, each with the last revision that was inherited."""
     found: list[tuple[Cluster, float]] = [(cluster, math.inf)]
     while cluster.parent is not None:
         found.append((cluster.parent, cluster.cut))
@@ -317,12 +320,12 @@ def _alive(cluster: Cluster) -> list[tuple[Cluster, float]]:
     return found
 
 
-def _told(kv: records.KV | None) -> str:
+def _describe(kv: records.KV | None) -> str:
     return f"{kv.value} (mod {kv.mod_revision})" if kv is not None else "nothing"
 
 
 def machines(facts: Facts, bounds: Bounds) -> list[Finding]:
-    """Records and data on the machines at the end, and that one cluster answers."""
+    """Check the machines' final records and data, and that only one cluster still responds."""
     history = facts.history
     found: list[Finding] = []
     there = [m for m in history.machines if m.reachable]
@@ -345,7 +348,7 @@ def machines(facts: Facts, bounds: Bounds) -> list[Finding]:
 
 
 def _wrong(machine: records.Machine, newest: records.Machine) -> list[str]:
-    """What is wrong on one machine, compared with the newest record that any machine knows."""
+    """Return the problems of one machine, compared with the newest record on any machine."""
     told: list[str] = []
     if machine.etcd_running and machine.data_token and machine.data_token != newest.token:
         told.append(

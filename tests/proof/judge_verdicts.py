@@ -1,4 +1,4 @@
-"""What the judge may find, and the bounds it judges by."""
+"""The kinds of finding that the judge reports, and the time limits that it applies."""
 
 from __future__ import annotations
 
@@ -9,46 +9,46 @@ import enum
 from proof import records
 
 Windows = collections.abc.Sequence[tuple[float, float]]
-"""From when and until when, seconds."""
+"""Periods, each as its start and end time in seconds."""
 
 
 class Verdict(enum.Enum):
-    """A broken promise, by its kind."""
+    """The kind of guarantee that was violated."""
 
-    STALE = "stale"  # an answer older than what was acknowledged before it was asked for
-    CONTENT = "content"  # a read shows what the state at its revision is not
-    LOST = "lost"  # an acknowledged write or key is not there, and nobody said so
-    INVENTED = "invented"  # a value or a deletion that no client asked for, or that was refused
-    COMPARE = "compare"  # a transaction took the wrong branch
-    SAME_REVISION = "same-revision"  # two writes at one revision
-    PREVIOUS = "previous"  # prev_kv of a write is not what was there
-    WATCH_ORDER = "watch-order"  # events out of order, or from before the revision asked for
-    WATCH_UNIQUE = "watch-unique"  # one event twice
-    WATCH_LOST = "watch-lost"  # an event is missing
-    WATCH_TORN = "watch-torn"  # one revision's events apart from each other
-    WATCH_PREVIOUS = "watch-previous"  # prev_kv of an event is not what was there
-    WATCH_BOOKMARK = "watch-bookmark"  # an event at or below a revision promised to be complete
-    DEAF = "deaf"  # connected, and never told of the last write
-    FOOLED = "fooled"  # led over to another cluster without a word
-    SPLIT = "split"  # two clusters at once
-    BASIS = "basis"  # a new cluster begins with something else than was announced
-    REVISIONS = "revisions"  # revisions of a new cluster that clients know from an older one
-    UNCONFIRMED = "unconfirmed"  # clients were answered by a cluster that was rolled back
-    ACCOUNT = "account"  # a user or role is missing, or there again
-    LEASE = "lease"  # a lease is missing, or there again
-    RECORDS = "records"  # a machine runs old data or knows an old record
-    ADVICE = "advice"  # data would be lost by what a status or a refusal says, for nothing
+    STALE = "stale"  # A response is older than a write acknowledged before the request.
+    CONTENT = "content"  # A read differs from the state at its revision.
+    LOST = "lost"  # An acknowledged write is missing, and its loss was not announced.
+    INVENTED = "invented"  # No client requested this value or deletion, or etcd rejected it.
+    COMPARE = "compare"  # A transaction took the wrong branch.
+    SAME_REVISION = "same-revision"  # Two writes have the same revision.
+    PREVIOUS = "previous"  # A write's prev_kv is wrong.
+    WATCH_ORDER = "watch-order"  # Events are out of order, or precede the start revision.
+    WATCH_UNIQUE = "watch-unique"  # An event was delivered twice.
+    WATCH_LOST = "watch-lost"  # An event is missing.
+    WATCH_TORN = "watch-torn"  # The events of one revision were not delivered together.
+    WATCH_PREVIOUS = "watch-previous"  # An event's prev_kv is wrong.
+    WATCH_BOOKMARK = "watch-bookmark"  # An event came after a progress report that covered it.
+    DEAF = "deaf"  # A connected watcher never received the last write.
+    FOOLED = "fooled"  # A watch continued on another cluster without an error.
+    SPLIT = "split"  # Two clusters served at the same time.
+    BASIS = "basis"  # A new cluster started with other data than was announced.
+    REVISIONS = "revisions"  # A new cluster reused revisions that clients saw in an older one.
+    UNCONFIRMED = "unconfirmed"  # Clients got responses from a cluster that was rolled back.
+    ACCOUNT = "account"  # A user or role is missing, or is back after its removal.
+    LEASE = "lease"  # A lease is missing, or is back after its removal.
+    RECORDS = "records"  # A machine runs old data, or has an old generation record.
+    ADVICE = "advice"  # A status or an error suggested a command that would lose data needlessly.
 
 
 @dataclasses.dataclass(frozen=True)
 class Finding:
-    """One broken promise.
+    """One violated guarantee.
 
     Attributes:
         verdict: its kind.
-        sentence: what is wrong, for a reader of the table.
-        at: when it could be seen first, seconds of the history's clock.
-        evidence: what shows it, a line each.
+        sentence: a description for the results table.
+        at: the time when it first became visible, in seconds on the history's clock.
+        evidence: lines that describe the records that prove it.
     """
 
     verdict: Verdict
@@ -59,20 +59,19 @@ class Finding:
 
 @dataclasses.dataclass(frozen=True)
 class Bounds:
-    """Seconds that the judge grants.
+    """The time limits of the judge, in seconds.
 
     Attributes:
-        deaf: between a member's proof that it has a write and the watcher's event.
-        accepted: that a resumed watch lives before it counts as accepted.
-        before: without a pause in acknowledged writes before a status, for the cluster to be
-            healthy; longer than a hook acts on what it saw.
-        after: the same after a status.
-        pause: between two acknowledged writes of a healthy cluster.
-        advice: that a destructive advice from a worse time may still stand.
-        quiet: before the end, in which every member that answers is of one cluster.
-        fence: from when machines of an older generation can be reached again until they must have
-            stopped: no machine can know of the newer one before it has asked
-            (docs/explanation/generations.md).
+        deaf: how long a watcher may wait for an event after its member is known to have the write.
+        accepted: how long a resumed watch must last to count as accepted.
+        before: how long writes must have succeeded before a status for the cluster to count as
+            healthy. It is longer than the time for which a hook acts on one observation.
+        after: the same, after a status.
+        pause: the longest gap between two acknowledged writes of a healthy cluster.
+        advice: how long destructive advice may stay in a status after the cluster has recovered.
+        quiet: the final period in which all responding members must belong to one cluster.
+        fence: how long machines of an older generation may keep serving once they are reachable
+            again. They must first ask to learn of the newer one (docs/explanation/generations.md).
     """
 
     deaf: float = 10.0
@@ -85,17 +84,17 @@ class Bounds:
     fence: float = 15.0
 
     def fencing(self, history: records.History) -> Windows:
-        """The times in which machines of an older generation may still answer."""
+        """Return the periods in which machines of an older generation may still respond."""
         back = (a.at for a in history.announcements if a.action == records.BACK)
         return [(at, at + self.fence) for at in back]
 
 
 MOST_EVIDENCE = 8
-"""Lines of evidence that a finding carries at most; what is left out is counted."""
+"""The maximum number of evidence lines in a finding. Further lines are only counted."""
 
 
 def shorten(lines: collections.abc.Sequence[str]) -> tuple[str, ...]:
-    """The first lines of evidence, and how many more there are."""
+    """Return the first lines of evidence, and a line with the number of omitted ones."""
     if len(lines) <= MOST_EVIDENCE:
         return tuple(lines)
     return (*lines[:MOST_EVIDENCE], f"and {len(lines) - MOST_EVIDENCE} more")

@@ -1,7 +1,8 @@
-"""Watches: ordered, unique, reliable, atomic, with the right bookmarks; never deaf, never fooled.
+"""Check that watches deliver every event once, in order, and with whole revisions together.
 
-A stream is followed from the revision that it asked for. What it delivered up to its last event
-or progress notification is its span: every known write in there has to be among its events.
+Also check that no connected watcher misses the last write (`deaf`), and that no watch silently
+continues on another cluster (`fooled`). A stream's span runs from its start revision to its last
+event or progress notification. Every known write in that span must be among its events.
 """
 
 from __future__ import annotations
@@ -20,22 +21,22 @@ class Stream:
     """One connection of a watcher.
 
     Attributes:
-        watcher: its name.
-        pinned: unit it is pinned to.
-        endpoint: where it is connected.
-        prefix: what it watches.
-        asked: start revision asked for, 0 for none.
-        home: cluster ID that the asked revision was learnt from, None for none.
-        cluster_id: that accepted it, None for none.
-        opened: when it was accepted, seconds.
-        closed: when it ended, seconds.
-        first: first revision that it has to deliver.
-        next: first revision that it has not delivered.
-        highest: revision of its latest event, in their right order.
-        bookmark: the highest revision promised to be complete.
-        keys: revision to the keys of its events.
-        heard: times and revisions of what came after `created`.
-        fenced: it waited in vain at an older generation, which was stopped in time.
+        watcher: the watcher's name.
+        pinned: the unit that the watcher is pinned to, or "".
+        endpoint: the endpoint that it is connected to.
+        prefix: the watched prefix.
+        asked: the requested start revision, or 0 for none.
+        home: the ID of the cluster that the start revision came from, or None.
+        cluster_id: the ID of the cluster that accepted the watch, or None.
+        opened: the time when it was accepted, in seconds.
+        closed: the time when it ended, in seconds.
+        first: the first revision that it must deliver.
+        next: the first revision that it has not delivered yet.
+        highest: the highest revision among its events.
+        bookmark: the highest revision that a progress notification declared complete.
+        keys: the keys of its events, by revision.
+        heard: the time and revision of each message after `created`.
+        fenced: whether it waited on an older generation that was then stopped in time.
     """
 
     watcher: str
@@ -57,17 +58,17 @@ class Stream:
 
     @property
     def span(self) -> tuple[int, int]:
-        """First and last revision delivered in full; the last is below the first for none."""
+        """The first and last revision delivered in full. If there is none, last is below first."""
         return self.first, self.next - 1
 
     def waited_within(self, windows: Windows) -> bool:
-        """Whether all of it fell into one window, at a store that never came to what it asked."""
+        """Return whether it lay within one window, and the store never reached its start."""
         ahead = not self.keys and all(revision < self.asked for _, revision in self.heard)
         return ahead and any(begin <= self.opened and self.closed <= end for begin, end in windows)
 
 
 class _Watcher:
-    """Follows one watcher through its connections."""
+    """Follows one watcher across its connections."""
 
     def __init__(self, name: str, lists: list[records.Operation], facts: Facts, back: Windows):
         self.name = name
@@ -79,7 +80,7 @@ class _Watcher:
         self.findings: list[Finding] = []
         self._now: Stream | None = None
         self._number = 0
-        self._partial = 0  # revision whose events go on in the next fragment
+        self._partial = 0  # The revision whose events continue in the next fragment.
 
     def run(self, responses: list[records.WatchResponse]) -> None:
         for response in responses:
@@ -100,7 +101,7 @@ class _Watcher:
         self._close(self.facts.history.ended)
 
     def _listed(self, at: float) -> None:
-        """What the watcher listed until `at` is what it goes on from."""
+        """Make the cluster of the watcher's last list before `at` the origin of its revision."""
         while self.lists and (self.lists[0].answered or 0) <= at:
             listed = self.lists.pop(0)
             assert listed.header is not None
@@ -159,7 +160,7 @@ class _Watcher:
         stream.highest = max(stream.highest, revision)
 
     def _before(self, revision: int) -> set[str]:
-        """Keys that an earlier stream got at a revision that this one did not ask for again."""
+        """Return the keys that earlier streams got at `revision`, if this one starts later."""
         now = self._now
         if now is None or revision >= now.first:
             return set()
@@ -181,7 +182,7 @@ class _Watcher:
             self._now = None
 
     def _went_back(self, stream: Stream) -> bool:
-        """Whether an older cluster accepted it than the one that its revision is of."""
+        """Return whether the accepting cluster is older than the start revision's cluster."""
         if stream.home is None or stream.cluster_id is None:
             return False
         return self.facts.cluster(stream.cluster_id).place < self.facts.cluster(stream.home).place
@@ -192,7 +193,7 @@ class _Watcher:
 
 
 def follow(facts: Facts, bounds: Bounds) -> tuple[list[Stream], list[Finding]]:
-    """All streams of all watchers, and what is wrong with them by themselves."""
+    """Return the streams of all watchers, and the violations within each stream."""
     history, back = facts.history, bounds.fencing(facts.history)
     responses: dict[str, list[records.WatchResponse]] = collections.defaultdict(list)
     for response in history.responses:
@@ -214,7 +215,7 @@ def follow(facts: Facts, bounds: Bounds) -> tuple[list[Stream], list[Finding]]:
 
 
 def missing(streams: list[Stream], facts: Facts) -> list[Finding]:
-    """Known writes in a stream's span that are not among its events."""
+    """Report known writes in a stream's span that are not among its events."""
     found: list[Finding] = []
     writes = {c.id: (c, sorted(c.writes)) for c in facts.clusters}
     for stream in streams:
@@ -247,7 +248,7 @@ def missing(streams: list[Stream], facts: Facts) -> list[Finding]:
 
 
 def fooled(streams: list[Stream], facts: Facts, bounds: Bounds) -> list[Finding]:
-    """Streams that another cluster than the revision's own accepted, and goes on with."""
+    """Report streams that a different cluster than their start revision's accepted and served."""
     found: list[Finding] = []
     for stream in streams:
         if stream.home is None or stream.cluster_id in (None, stream.home) or stream.fenced:
@@ -274,7 +275,7 @@ def fooled(streams: list[Stream], facts: Facts, bounds: Bounds) -> list[Finding]
 
 
 def _missed(stream: Stream, cluster: Cluster, bounds: Bounds) -> list[records.Operation]:
-    """Acknowledged writes that a fooled stream stood for, and passed over without an event."""
+    """Return the acknowledged writes that a fooled stream passed without delivering them."""
     passed = max((revision for _, revision in stream.heard), default=0)
     return [
         o
@@ -289,7 +290,7 @@ def _missed(stream: Stream, cluster: Cluster, bounds: Bounds) -> list[records.Op
 
 
 def deaf(streams: list[Stream], facts: Facts, bounds: Bounds) -> list[Finding]:
-    """Streams without the last acknowledged write, although their member has it and answers."""
+    """Report streams that lack the last acknowledged write although their member has it."""
     found: list[Finding] = []
     units = _units(facts.history)
     for cluster in facts.clusters:
@@ -320,13 +321,13 @@ def deaf(streams: list[Stream], facts: Facts, bounds: Bounds) -> list[Finding]:
 
 
 def _has(stream: Stream, revision: int) -> bool:
-    """Whether a stream delivered a revision, or began after it in the same cluster."""
+    """Return whether a stream delivered a revision, or started after it in the same cluster."""
     passed = stream.home == stream.cluster_id and stream.next > revision
     return passed or revision in stream.keys
 
 
 def _units(history: records.History) -> dict[str, str]:
-    """Endpoint to the unit behind it, by what is pinned."""
+    """Map each endpoint to its unit, using the records of pinned clients."""
     pairs = [(o.endpoint, o.pinned) for o in history.operations]
     pairs += [(r.endpoint, r.pinned) for r in history.responses]
     return {endpoint: pinned for endpoint, pinned in pairs if endpoint and pinned}
@@ -339,7 +340,7 @@ def _member(pinned: str, endpoint: str, units: dict[str, str]) -> str:
 def _proofs(
     history: records.History, cluster: Cluster, revision: int, units: dict[str, str]
 ) -> dict[str, list[float]]:
-    """Unit to the times at which its member answered, and had `revision`."""
+    """Return, for each unit, the times when its member responded with `revision` or later."""
     times: dict[str, list[float]] = collections.defaultdict(list)
     for probe in history.probes:
         if probe.cluster_id == cluster.id and probe.revision >= revision:

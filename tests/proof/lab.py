@@ -1,4 +1,4 @@
-"""A deployed cluster under traffic: what is done to it, and all that is recorded meanwhile."""
+"""A deployed cluster under traffic, with methods that act on it and record what happens."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
 STATUS_EVERY = 1.5
-"""Seconds between two looks at `juju status`."""
+"""Seconds between two polls of `juju status`."""
 READ_MACHINE = r"""
 cd /var/lib/etcd 2>/dev/null || cd /
 printf '{"running": %s, "stamp": %s, "kept": [' \
@@ -52,11 +52,11 @@ printf ']}\n'
 
 @dataclasses.dataclass(frozen=True)
 class Place:
-    """Where a unit is or was.
+    """The location of a current or removed unit.
 
     Attributes:
-        machine: Juju's number of it.
-        address: of its etcd.
+        machine: the machine's ID.
+        address: the address of its etcd.
     """
 
     machine: str
@@ -64,23 +64,23 @@ class Place:
 
 
 class Lab:
-    """One application in a model of its own, and the traffic on it.
+    """One application in its own model, and the traffic on it.
 
     Attributes:
-        complaints: what was to happen and did not, a sentence each: findings of the run itself.
-        places: where each unit is, that ever was.
-        refused: whether the last action was refused, or not answered.
+        complaints: a message for each expectation of the script that was not met.
+        places: the location of every unit, including removed ones.
+        refused: whether the last action failed or timed out.
     """
 
     def __init__(
         self, juju: jubilant.Juju, charm: pathlib.Path, say: Callable[[str], None]
     ) -> None:
-        """Get ready; nothing is deployed yet.
+        """Prepare the lab without deploying anything.
 
         Args:
             juju: the model.
             charm: the charm under test.
-            say: tells the reader what is done.
+            say: called with each progress message.
         """
         self.juju = juju
         self.charm = charm
@@ -93,26 +93,26 @@ class Lab:
         self._credentials: wire.Credentials | None = None
         self._watching = threading.Event()
         self._watcher: threading.Thread | None = None
-        self._told: dict[str, str] = {}
+        self._last_statuses: dict[str, str] = {}
         self._undo: list[Callable[[], None]] = []
         self._begun = time.monotonic()
 
-    # -- getting ready
+    # -- Starting and ending
 
     def deploy(self, units: int = 3, **config: Any) -> None:
-        """Deploy so many units and wait until they are healthy.
+        """Deploy the application, and wait until it is healthy.
 
         Args:
-            units: how many.
-            config: of the application; underscores are dashes.
+            units: the number of units.
+            config: the application's options. Underscores become dashes.
         """
         named = {key.replace("_", "-"): value for key, value in config.items()}
         self.juju.deploy(self.charm, "etcd", num_units=units, config=named)
         self.cluster.wait_healthy(units, timeout=420)
-        self._look()
+        self._poll_status()
 
     def begin(self) -> None:
-        """Let the traffic begin."""
+        """Start the traffic."""
         self.complaints = []
         self.refused = False
         if self._credentials is None:
@@ -120,15 +120,15 @@ class Lab:
                 self.cluster.credentials(pathlib.Path(folder), "proof")
                 self._credentials = wire.Credentials.read(pathlib.Path(folder))
         self._traffic = run.Traffic(self._credentials)
-        self._told.clear()
-        self._look()
+        self._last_statuses.clear()
+        self._poll_status()
         self._traffic.start(self._peers())
         self._watching.clear()
         self._watcher = threading.Thread(target=self._watch, daemon=True)
         self._watcher.start()
 
     def end(self) -> records.History:
-        """Undo what still hurts, let the traffic end, and hand over what was recorded."""
+        """Undo the remaining faults, stop the traffic, and return the recorded history."""
         self.heal()
         assert self._traffic is not None
         assert self._watcher is not None
@@ -136,47 +136,47 @@ class Lab:
         self._watching.set()
         self._watcher.join(60)
         with contextlib.suppress(jubilant.CLIError, OSError):
-            self._look()
+            self._poll_status()
         for unit, place in self.places.items():
             self._traffic.record(self._machine(unit, place))
         return self._traffic.history(history.ended)
 
-    # -- what is there
+    # -- Queries
 
     @property
     def began(self) -> bool:
-        """Whether there is traffic to be ended."""
+        """Whether the traffic has started and has not been stopped."""
         return self._watcher is not None and not self._watching.is_set()
 
     def charm_is_on(self, unit: str) -> bool:
-        """Whether the charm's packages are on a unit's machine, so that its hooks can be held."""
+        """Return whether the charm is on a unit's machine yet, so that its hooks can be paused."""
         return steps.installed(self.cluster, unit)
 
     def place(self, unit: str) -> None:
-        """Learn where a new unit is, before it is asked anything."""
+        """Record the location of a new unit."""
         machine = self.cluster.units()[unit].machine
         self.places.setdefault(unit, Place(machine, self.cluster.address(unit)))
 
     @property
     def traffic(self) -> run.Traffic:
-        """What asks the cluster."""
+        """The running traffic."""
         assert self._traffic is not None
         return self._traffic
 
     def units(self) -> list[str]:
-        """Juju's units, by number."""
+        """Return the names of the units, sorted by number."""
         return sorted(self.cluster.units(), key=lambda name: int(name.split("/")[1]))
 
     def others(self, *units: str) -> list[str]:
-        """All units but these."""
+        """Return all units except these."""
         return [unit for unit in self.units() if unit not in units]
 
     def machines(self, *units: str) -> list[str]:
-        """Juju's numbers of the machines of units, also of those that are gone."""
+        """Return the machine IDs of these units, which may have been removed."""
         return [self.places[unit].machine for unit in units]
 
     def record(self) -> dict[str, Any]:
-        """The committed record, as Juju holds it; empty without one."""
+        """Return the committed generation record from the peer databag, or {}."""
         return json.loads(self._bag().get("generation") or "{}")
 
     def _bag(self) -> dict[str, str]:
@@ -185,15 +185,15 @@ class Lab:
         (peers,) = [r for r in shown["relation-info"] if r["endpoint"] == "cluster"]
         return peers.get("application-data", {})
 
-    # -- what is done
+    # -- Faults, actions and waits
 
     def say(self, text: str) -> None:
-        """Tell the reader."""
+        """Print a progress message with the elapsed time."""
         self._say(f"[{time.monotonic() - self._begun:4.0f} s] {text}")
 
     @contextlib.contextmanager
     def acting(self, name: str, target: str = "", text: str = "") -> Iterator[None]:
-        """Record an act of the run: a fault, its end or an operator's command."""
+        """Record the block in the history as a fault, the end of a fault, or a command."""
         self.say(f"{name} {target} {text}".rstrip())
         at = time.monotonic()
         try:
@@ -204,7 +204,7 @@ class Lab:
                 self._traffic.record(fault)
 
     def chaos(self, verb: str, *units: str, undo: str = "", **options: str) -> None:
-        """Hurt the machines of units; `undo` is done at the end, or by `heal`."""
+        """Inject a fault into the units' machines. `heal` later runs the chaos action `undo`."""
         words = [word for key, value in options.items() for word in (f"--{key}", value)]
         with self.acting(verb, ",".join(units), " ".join(words)):
             self.juju.cli("chaos", verb, *self.machines(*units), *words)
@@ -213,11 +213,11 @@ class Lab:
             self._undo.append(lambda: self.juju.cli("chaos", undo, *on))
 
     def after(self, undo: Callable[[], object]) -> None:
-        """Do this when all faults end."""
+        """Register a function for `heal` to call."""
         self._undo.append(lambda: undo() and None)
 
     def heal(self) -> None:
-        """Undo all faults, the last one first."""
+        """Undo all faults in reverse order."""
         while self._undo:
             undo = self._undo.pop()
             try:
@@ -226,22 +226,22 @@ class Lab:
                 self.say(f"could not undo a fault: {error}")
 
     def come_back(self) -> None:
-        """Undo all faults of machines whose units were removed: the judge counts from here."""
+        """Undo all faults, and start the grace period for the machines of removed units."""
         self.traffic.record(records.Announcement(time.monotonic(), records.BACK))
         self.heal()
 
     def hold(self, unit: str, boundary: str) -> None:
-        """Let the next hook of a unit that comes to a step's boundary stay there."""
+        """Pause the next hook of a unit that reaches this step boundary."""
         with self.acting("hold", unit, boundary):
-            steps.sort_key(self.cluster, unit, [f"hold {boundary}"])
+            steps.order(self.cluster, unit, [f"hold {boundary}"])
         self.after(lambda: steps.release(self.cluster, unit))
 
     def await_held(self, unit: str, boundary: str, timeout: float = 120) -> bool:
-        """Whether a hook of the unit came to the boundary within so many seconds."""
+        """Return whether a hook of the unit reaches the boundary within `timeout` seconds."""
         return self.within(timeout, lambda: steps.is_held(self.cluster, unit, boundary), 0.5)
 
     def release_later(self, unit: str) -> None:
-        """Let the unit's hooks go on as soon as its machine can be told to."""
+        """Release a unit's paused hook in the background, because its machine may not respond."""
 
         def tell() -> None:
             with contextlib.suppress(AssertionError, jubilant.CLIError):
@@ -250,18 +250,18 @@ class Lab:
         threading.Thread(target=tell, daemon=True).start()
 
     def release(self, unit: str) -> None:
-        """Let the unit's hooks go on."""
+        """Release a unit's paused hook."""
         with self.acting("release", unit):
             steps.release(self.cluster, unit)
 
     def run(self, action: str, where: str = "", *, lost: bool = False, **params: Any) -> Any:
-        """Run an action, and record what it announced; None when it refused.
+        """Run an action and return its results. If it fails, record that and return None.
 
         Args:
-            action: its name.
-            where: the unit; by default the leader.
-            lost: what is younger than the revision that it names is lost.
-            params: of the action; underscores are dashes.
+            action: the action's name.
+            where: the unit. The default is the leader.
+            lost: whether to record that writes after the revision in the results will be lost.
+            params: the action's parameters. Underscores become dashes.
         """
         unit = where or self.cluster.leader()
         named = {key.replace("_", "-"): value for key, value in params.items()}
@@ -295,7 +295,7 @@ class Lab:
     def announce(
         self, action: str, unit: str, revision: int, text: str, at: float = 0, number: int = 0
     ) -> None:
-        """Record that a generation is to begin with this revision, and lose what is younger."""
+        """Record that a new generation will start at this revision, and lose later writes."""
         said = records.Announcement(
             at or time.monotonic(),
             action,
@@ -308,13 +308,13 @@ class Lab:
         self.traffic.record(said)
 
     def recover(self, unit: str) -> bool:
-        """Run `recover` on this unit's disk, first as a question; whether it was accepted."""
+        """Preview and confirm `recover` from this unit, and return whether both succeeded."""
         if self.run("recover", unit) is None:
             return False
         return self.run("recover", unit, lost=True, unit=unit, confirm=True) is not None
 
     def restore(self, timeout: float = 240, **source: str) -> bool:
-        """Run `restore`, and wait until the record tells a newer, confirmed generation."""
+        """Run `restore`, and wait until a newer generation is confirmed."""
         before = self.record()["number"]
         if self.run("restore", lost=True, **source) is None:
             return False
@@ -325,12 +325,12 @@ class Lab:
         )
 
     def remove_by_force(self, *units: str) -> None:
-        """Let Juju forget units at once, whatever their machines do."""
+        """Remove units at once, whatever the state of their machines."""
         with self.acting("remove-unit --force", ",".join(units)):
             self.cluster.remove_dead(*units)
 
     def healthy(self, count: int, timeout: float) -> bool:
-        """Whether so many units become healthy in time."""
+        """Return whether `count` units become healthy within `timeout` seconds."""
         self.say(f"waiting until {count} units are healthy")
         try:
             self.cluster.wait_healthy(count, timeout)
@@ -339,7 +339,7 @@ class Lab:
         return True
 
     def settle(self, count: int, timeout: float = 240) -> bool:
-        """Wait until so many units are healthy; a complaint when they are not."""
+        """Wait until `count` units are healthy, and record a complaint if they are not."""
         if not self.healthy(count, timeout):
             told = {name: u.workload_status.message for name, u in self.cluster.units().items()}
             self.complain(f"{count} units are not healthy within {timeout:g} s: {told}")
@@ -347,19 +347,19 @@ class Lab:
         return True
 
     def expect(self, words: str, check: Callable[[], Any], timeout: float) -> bool:
-        """Wait until something is so; these words are a complaint when it is not."""
+        """Wait until `check()` is true, and record `words` as a complaint on a timeout."""
         if self.within(timeout, check):
             return True
         self.complain(words)
         return False
 
     def complain(self, words: str) -> None:
-        """Something did not happen that was to happen."""
+        """Record that an expectation was not met."""
         self.say(f"FINDING {words}")
         self.complaints.append(words)
 
     def within(self, timeout: float, check: Callable[[], Any], every: float = 1.0) -> bool:
-        """Whether something became so within so many seconds."""
+        """Return whether `check()` becomes true within `timeout` seconds."""
         until = time.monotonic() + timeout
         while True:
             with contextlib.suppress(jubilant.CLIError, AssertionError, KeyError, ValueError):
@@ -370,12 +370,12 @@ class Lab:
             time.sleep(every)
 
     def pass_time(self, seconds: float) -> None:
-        """Let the traffic go on."""
+        """Let the traffic run for a while."""
         self.say(f"{seconds:g} s of traffic")
         time.sleep(seconds)
 
     def clusters_seen(self, since: float = 0.0) -> set[int]:
-        """Cluster IDs that answered clients after `since`, monotonic seconds."""
+        """Return the IDs of the clusters that responded after the monotonic time `since`."""
         return {
             record.header.cluster_id
             for record in list(self.traffic.records)
@@ -383,7 +383,7 @@ class Lab:
         }
 
     def write_gap(self, since: float) -> float:
-        """Longest time without an acknowledged write since then, seconds."""
+        """Return the most seconds without an acknowledged write after the time `since`."""
         times = [
             record.answered or 0.0
             for record in list(self.traffic.records)
@@ -392,23 +392,23 @@ class Lab:
         times = [since, *sorted(at for at in times if at > since), time.monotonic()]
         return max(b - a for a, b in itertools.pairwise(times))
 
-    # -- what is seen
+    # -- Observing the units
 
     def _watch(self) -> None:
         while not self._watching.wait(STATUS_EVERY):
             with contextlib.suppress(jubilant.CLIError, OSError, KeyError):
-                self._look()
+                self._poll_status()
 
-    def _look(self) -> None:
+    def _poll_status(self) -> None:
         at = time.monotonic()
         units = self.cluster.units()
         for name, unit in units.items():
             if unit.public_address:
                 self.places[name] = Place(unit.machine, unit.public_address)
             told = f"{unit.workload_status.current}: {unit.workload_status.message}"
-            if self._traffic is None or self._told.get(name) == told:
+            if self._traffic is None or self._last_statuses.get(name) == told:
                 continue
-            self._told[name] = told
+            self._last_statuses[name] = told
             words = unit.workload_status
             self._traffic.record(records.Status(at, name, words.current, words.message))
         if self._traffic is not None:
@@ -445,20 +445,20 @@ class Lab:
         )
 
     def _answers(self, unit: str) -> int:
-        """The cluster ID that the member there told last, 0 when it has fallen silent."""
+        """Return the cluster ID from the unit's last probe, or 0 if that got no response."""
         probes = [
             r for r in self.traffic.records if isinstance(r, records.Probe) and r.unit == unit
         ]
         return probes[-1].cluster_id if probes else 0
 
-    # -- what some runs need
+    # -- Optional setup
 
     def serve_backups(self) -> str:
-        """Let a machine of its own serve a bucket, before anything else is deployed."""
+        """Serve a bucket from a new machine, and return its address. Call this before `deploy`."""
         return bucket.serve(self.juju)[1]
 
     def use_backups(self, address: str) -> None:
-        """Let the application's backups go there."""
+        """Send the application's backups to the bucket at this address."""
         bucket.use(self.juju, address)
 
         def takes() -> bool:
@@ -468,28 +468,28 @@ class Lab:
         cluster_under_test.eventually(takes)
 
     def share_machine(self, *units: str) -> None:
-        """Let a small charm share the machines of units, so that they stay when etcd goes."""
+        """Put a small charm on the units' machines, so that the machines outlive etcd's units."""
         self.juju.deploy(companion(), "beside", num_units=len(units), to=self.machines(*units))
         self.juju.wait(lambda s: jubilant.all_agents_idle(s, "beside"), timeout=300)
 
     def shift_clock(self, unit: str) -> None:
-        """Let the clock of a unit's hooks and keeper be an hour ahead, given a compiler."""
+        """Set the clock of a unit's hooks and keeper an hour ahead, if there is a C compiler."""
         with tempfile.TemporaryDirectory() as folder:
             if not test_clock.prepare(self.cluster, unit, pathlib.Path(folder)):
                 self.say("there is no C compiler here: the clock stays right")
                 return
         with self.acting("clock off by an hour", unit):
             test_clock.shift(self.cluster, unit, 1 / 24)
-        self.after(lambda: test_clock.remedy(self.cluster, unit))
+        self.after(lambda: test_clock.reset_clock(self.cluster, unit))
 
     def learn(self) -> None:
-        """Learn where the units are, while nothing is recorded yet."""
-        self._look()
+        """Record the units' locations before the traffic starts."""
+        self._poll_status()
 
 
 @functools.cache
 def companion() -> pathlib.Path:
-    """A small charm whose unit can share the machine with etcd's."""
+    """Pack a small charm that can share a machine with etcd, and return its path."""
     charms = TESTS / "charms"
     target = pathlib.Path(tempfile.mkdtemp()) / "easyrsa.charm"
     argv = [sys.executable, str(charms / "pack.py"), str(charms / "easyrsa"), str(target)]

@@ -1,4 +1,4 @@
-"""Traffic x action x fault x moment, as data; pairs drawn by a seed, and the fixed set."""
+"""The matrix of actions, faults and moments, and the drawing and playing of pairs from it."""
 
 from __future__ import annotations
 
@@ -17,28 +17,28 @@ if TYPE_CHECKING:
 
 UNITS = 3
 DRAWN = 12
-"""Pairs that a seed draws unless told."""
+"""The default number of pairs to draw."""
 FIXED_SEED = 1
 FIXED = 15
-"""Pairs of the fixed set: with the cases it takes less than an hour on two cores."""
+"""The number of pairs in the fixed set. With the cases, it takes under an hour on two cores."""
 BEFORE = "before"
 SETTLES = 420.0
-"""Seconds until all is healthy after the last fault."""
+"""Seconds to wait for the cluster to be healthy after the last fault."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Action:
-    """What an operator does.
+    """An operation that an operator performs.
 
     Attributes:
-        name: in the table.
-        steps: boundaries at which a hook may be stopped, in order, each with whose hook it is:
-            `leader`, `other`, or `new` for a unit that comes.
-        do: begins it.
-        units: how many there are afterwards, more or less than before.
-        fresh: it begins with an empty model, and its traffic when it has ended.
-        first: what has to be there before it, and before the fault.
-        over: waits until it has ended, where all are healthy in the middle of it.
+        name: its name in the results table.
+        steps: the steps after which a hook can be paused, in order. Each has the unit that runs
+            it: `leader`, `other`, or `new` for an added unit.
+        do: starts the operation.
+        units: the change in the number of units.
+        fresh: whether it starts with an empty model. The traffic then starts afterwards.
+        first: the setup that runs before the operation and the fault.
+        over: waits until the operation has finished, if the units are healthy before that.
     """
 
     name: str
@@ -52,13 +52,13 @@ class Action:
 
 @dataclasses.dataclass(frozen=True)
 class Fault:
-    """What happens to a machine.
+    """A fault on one machine.
 
     Attributes:
-        name: in the table.
-        do: hurts a unit's machine; `heal` ends it.
-        seconds: that it lasts, drawn between these.
-        units: how many there are afterwards, more or less than before.
+        name: its name in the results table.
+        do: injects the fault. `Lab.heal` ends it.
+        seconds: the range from which its duration is drawn.
+        units: the change in the number of units.
     """
 
     name: str
@@ -69,13 +69,13 @@ class Fault:
 
 @dataclasses.dataclass(frozen=True)
 class Pair:
-    """One run.
+    """One run that combines an action and a fault.
 
     Attributes:
-        action: its name.
-        fault: its name.
+        action: the action's name.
+        fault: the fault's name.
         moment: "before" the action, or "after" one of its steps.
-        seed: draws whom it hits and how long it lasts.
+        seed: determines the affected unit and the fault's duration.
     """
 
     action: str
@@ -84,25 +84,26 @@ class Pair:
     seed: int
 
     def __str__(self) -> str:
-        """As it is printed when it is drawn."""
+        """Return the description that is printed when the pair is drawn."""
         return f"{self.action} x {self.fault} x {self.moment} (seed {self.seed})"
 
 
 class Round:
-    """A pair while it is played: who is hit, and what the action needs.
+    """The state of a pair while it is played.
 
     Attributes:
         lab: the cluster.
-        chance: decides what the pair leaves open.
-        leader: Juju's leader at the beginning.
-        hit: the unit whose machine the fault hurts.
+        chance: the source of the pair's random choices.
+        leader: the Juju leader at the start.
+        hit: the unit whose machine gets the fault.
     """
 
     def __init__(self, lab: labs.Lab, pair: Pair) -> None:
         self.lab = lab
         self.chance = random.Random(pair.seed)
         self.leader = lab.cluster.leader()
-        asked = pair.moment == BEFORE and pair.action.startswith("restore")  # who is to answer
+        # The leader must be spared if it still has to accept the restore action.
+        asked = pair.moment == BEFORE and pair.action.startswith("restore")
         self.hit = self.chance.choice(lab.others(self.leader) if asked else lab.units())
         self.snapshot: dict[str, str] = {}
         self.backup: dict[str, str] = {}
@@ -111,7 +112,7 @@ class Round:
 
     @property
     def spared(self) -> str:
-        """A unit that the fault does not hurt, and that does not lead if there is another."""
+        """A unit that does not get the fault, and that is not the leader if possible."""
         left = [unit for unit in self.lab.units() if unit != self.hit]
         return next((unit for unit in left if unit != self.leader), left[0])
 
@@ -202,7 +203,7 @@ def _await_peers(it: Round) -> None:
 
 
 def _await_overlap(it: Round) -> None:
-    """The traffic's certificates are of the old authority, which stays believed for a day."""
+    """Wait until both client CAs are trusted. The traffic's old CA stays trusted for a day."""
     words = f"members do not believe the new authority of clients within {SETTLES:g} s"
     it.lab.expect(words, lambda: _says(it, "finish-rotation"), SETTLES)
     consumer.check(it.lab, it.counts)
@@ -302,7 +303,7 @@ ACTIONS = {
         Action("create-backup", (), _create_backup),
     )
 }
-"""All actions."""
+"""All actions, by name."""
 HELD = "hook held"
 COMES_BACK = "removed machine comes back"
 FAULTS = {
@@ -322,17 +323,17 @@ FAULTS = {
     )
 }
 _NOT_TOGETHER = {
-    ("deploy", COMES_BACK),  # nothing to come back to
-    ("deploy", "clock off by an hour"),  # its hooks are already under way
-    ("recover", COMES_BACK),  # no unit is left
-    ("remove-unit", COMES_BACK),  # one of three is left, and the operator lost the quorum himself
+    ("deploy", COMES_BACK),  # There is no cluster to come back to.
+    ("deploy", "clock off by an hour"),  # The hooks are already running.
+    ("recover", COMES_BACK),  # No unit would be left.
+    ("remove-unit", COMES_BACK),  # The operator would remove two of three units, and lose quorum.
     ("remove-unit --force", COMES_BACK),
 }
 _BACKUPS = ("restore backup", "create-backup")
 
 
 def everything() -> list[tuple[str, str, str]]:
-    """All that can be drawn: action, fault, moment."""
+    """Return every valid combination of action, fault and moment."""
     return [
         (action.name, fault, moment)
         for action in ACTIONS.values()
@@ -345,13 +346,13 @@ def everything() -> list[tuple[str, str, str]]:
 def draw(
     seed: int, count: int = DRAWN, actions: Sequence[str] = (), faults: Sequence[str] = ()
 ) -> list[Pair]:
-    """Pairs by a seed, none twice, every action and every fault as evenly as it goes.
+    """Draw distinct pairs, covering the actions and faults as evenly as possible.
 
     Args:
-        seed: draws them, and what happens in them.
-        count: how many at most.
-        actions: names of those that may be drawn, all by default.
-        faults: likewise.
+        seed: determines the pairs and the random choices within them.
+        count: the maximum number of pairs.
+        actions: the names of the actions to draw from. The default is all.
+        faults: the names of the faults to draw from. The default is all.
     """
     chance = random.Random(seed)
     left = [
@@ -372,12 +373,12 @@ def draw(
 
 
 def fixed() -> list[Pair]:
-    """The set that `make proof` runs."""
+    """Return the pairs that `make proof` runs by default."""
     return draw(FIXED_SEED, FIXED)
 
 
 def deploy(lab: labs.Lab, pairs: list[Pair]) -> None:
-    """What these pairs begin with."""
+    """Deploy the cluster that these pairs start with."""
     if ACTIONS[pairs[0].action].fresh:
         return
     if any(pair.action in _BACKUPS for pair in pairs):
@@ -389,10 +390,10 @@ def deploy(lab: labs.Lab, pairs: list[Pair]) -> None:
 
 
 def play(lab: labs.Lab, pair: Pair) -> None:
-    """Play one pair: the action, the fault at its moment, the end of the fault, all healthy."""
+    """Run the action, inject the fault at its moment, undo it, and wait until all is healthy."""
     action, fault = ACTIONS[pair.action], FAULTS[pair.fault]
     if action.fresh:
-        _found(lab, pair)
+        _play_bootstrap(lab, pair)
         return
     lab.begin()
     it = Round(lab, pair)
@@ -410,15 +411,15 @@ def play(lab: labs.Lab, pair: Pair) -> None:
         _in_the_middle(it, action, fault, pair.moment.removeprefix("after "))
     lab.pass_time(it.chance.randint(*fault.seconds))
     lab.heal()
-    if lab.refused:  # as an operator would, once the fault is over
+    if lab.refused:  # Retry after the fault is over, as an operator would.
         action.do(it)
     lab.settle(count, SETTLES)
     action.over(it)
     lab.pass_time(3)
 
 
-def _found(lab: labs.Lab, pair: Pair) -> None:
-    """A fault while the first cluster is founded: the traffic comes after it."""
+def _play_bootstrap(lab: labs.Lab, pair: Pair) -> None:
+    """Inject a fault while the cluster bootstraps. The traffic starts afterwards."""
     action, fault = ACTIONS[pair.action], FAULTS[pair.fault]
     lab.say("deploy")
     lab.juju.deploy(lab.charm, "etcd", num_units=UNITS)
@@ -444,13 +445,13 @@ def _found(lab: labs.Lab, pair: Pair) -> None:
 
 
 def _in_the_middle(it: Round, action: Action, fault: Fault, step: str) -> None:
-    """Stop a hook after a step of the action, and hurt its machine there."""
+    """Pause a hook after a step of the action, and inject the fault into its machine."""
     lab = it.lab
     whose = next(who for who, name in action.steps if name == step)
     boundary = f"after {step}"
     if whose == "new":
         action.do(it)
-        unit = _the_new_one(it)
+        unit = _hold_new_unit(it)
     else:
         unit = it.leader if whose == "leader" else lab.others(it.leader)[0]
         lab.hold(unit, boundary)
@@ -466,8 +467,8 @@ def _in_the_middle(it: Round, action: Action, fault: Fault, step: str) -> None:
         fault.do(it)
 
 
-def _the_new_one(it: Round) -> str:
-    """The unit that the action adds, held as soon as its charm is there."""
+def _hold_new_unit(it: Round) -> str:
+    """Return the unit that the action adds, after ordering its hook to pause."""
     lab = it.lab
     lab.within(60, lambda: set(lab.units()) - it.known, 0.3)
     (unit,) = set(lab.units()) - it.known
@@ -478,7 +479,7 @@ def _the_new_one(it: Round) -> str:
 
 
 def ready_again(lab: labs.Lab, pair: Pair) -> bool:
-    """Whether the cluster can take another pair: as many units as at first, healthy."""
+    """Restore the number of units, and return whether the cluster can take another pair."""
     if ACTIONS[pair.action].fresh or FAULTS[pair.fault].name == COMES_BACK:
         return False
     have = lab.units()

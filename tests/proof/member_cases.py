@@ -25,7 +25,7 @@ for number in range(count):
     connection.request("POST", "/v3/kv/put", json.dumps({"key": key, "lease": lease}))
     connection.getresponse().read()
 """
-_MISSING_LEASE = 1  # etcd logs a put with an unknown lease, key included, while it applies it
+_MISSING_LEASE = 1  # etcd logs a put with an unknown lease, including its key, while applying it.
 
 
 def diverged_member(lab: labs.Lab) -> None:

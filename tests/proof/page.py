@@ -1,4 +1,4 @@
-"""The table of a run, for a terminal and as a page with one plot."""
+"""Render the results as a table for the terminal, and as a documentation page with a plot."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
 NOTHING = Figures(0, 0, 0.0, 0.0, None)
-"""Of a run that ended before its traffic began."""
+"""The figures of a run that ended before its traffic started."""
 HEAD = ("action", "fault", "moment", "verdict", "healthy after", "failed requests", "longest gap")
 
 
 @dataclasses.dataclass(frozen=True)
 class Label:
-    """What was run: a pair of the matrix, or a case, which has neither fault nor moment."""
+    """Identifies a run: a pair, or a case, which has no fault and no moment."""
 
     action: str
     fault: str
@@ -30,20 +30,20 @@ class Label:
 
     @property
     def slug(self) -> str:
-        """As the name of a file."""
+        """The label in a form that can be used as a file name."""
         text = "-".join(part for part in (self.action, self.fault, self.moment) if part)
         return re.sub(r"[^a-z0-9]+", "-", text.lower()).strip("-")
 
 
 @dataclasses.dataclass(frozen=True)
 class Row:
-    """One line of the table.
+    """One row of the results table.
 
     Attributes:
-        label: what was run.
-        findings: sentences, each after its verdict and a colon; none is a pass.
-        figures: what the clients with all endpoints felt.
-        seconds: that it took.
+        label: identifies the run.
+        findings: each finding as `verdict: description`. The run passes if there are none.
+        figures: the effect on the clients that use all endpoints.
+        seconds: the duration of the run.
     """
 
     label: Label
@@ -53,13 +53,13 @@ class Row:
 
     @property
     def verdict(self) -> str:
-        """The verdicts of all findings, or that all is clear."""
+        """The verdicts of all findings, or `clear` if there are none."""
         found = dict.fromkeys(finding.partition(":")[0] for finding in self.findings)
         return ", ".join(found) or "clear"
 
     @property
     def cells(self) -> tuple[str, ...]:
-        """What stands under `HEAD`."""
+        """The row's cells, in the order of `HEAD`."""
         figures = self.figures
         healthy = figures.healthy_after
         return (
@@ -74,14 +74,14 @@ class Row:
 
     @property
     def words(self) -> str:
-        """The figures in a sentence."""
+        """The figures as one line of text."""
         _, _, _, _, healthy, failed, gap = self.cells
         begun = f"healthy after {healthy}, " if healthy else ""
         return f"{begun}{failed} requests failed, longest gap {gap}, took {self.seconds:.0f} s"
 
 
 def table(rows: Iterable[Row]) -> str:
-    """For a terminal."""
+    """Return the results as aligned text."""
     lines = [HEAD, *(row.cells for row in rows)]
     widths = [max(len(line[column]) for line in lines) for column in range(len(HEAD))]
     return "\n".join(
@@ -91,7 +91,7 @@ def table(rows: Iterable[Row]) -> str:
 
 
 def markdown(rows: Iterable[Row]) -> str:
-    """The same as a table of Markdown."""
+    """Return the results as a Markdown table."""
     lines = [HEAD, ("---",) * len(HEAD), *(row.cells for row in rows)]
     return "".join(f"| {' | '.join(line)} |\n" for line in lines)
 
@@ -117,7 +117,7 @@ def write(docs: pathlib.Path, rows: Sequence[Row]) -> None:
 
 
 def plot(rows: Iterable[Row]) -> str:
-    """A dot for the longest gap of each run, a line for each action."""
+    """Return an SVG with a row for each action, and a dot for the longest gap of each run."""
     gaps: dict[str, list[Row]] = collections.defaultdict(list)
     for row in rows:
         gaps[row.label.action].append(row)

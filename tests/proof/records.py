@@ -1,8 +1,8 @@
-"""What a run of the proof suite records, and the file that holds it.
+"""The records of a proof run, and their file format. `judge` checks them.
 
-One process records everything with one clock: `at`, `invoked` and `answered` are seconds of that
-process's `time.monotonic()`. Revisions, terms and IDs are etcd's own, 0 where etcd did not tell.
-Units are Juju's (`etcd/0`). Nothing here judges: see `judge`.
+One process records everything, so all times (`at`, `invoked` and `answered`) are seconds of the
+same `time.monotonic()` clock. Revisions, terms and IDs are etcd's, and are 0 if etcd did not
+report them. Units have their Juju names, such as `etcd/0`.
 """
 
 from __future__ import annotations
@@ -16,45 +16,45 @@ import typing
 
 
 class Kind(enum.Enum):
-    """What an operation asks etcd for.
+    """The kind of request.
 
-    Every transaction's branch that is not taken reads its key, so that a refusal to compare can
-    be judged like a get.
+    The "else" branch of every transaction reads its key, so that a failed comparison can be
+    checked like a get.
     """
 
-    GET = "get"  # range of `key`
-    LIST = "list"  # range of all keys under the prefix `key`, without a limit
-    PUT = "put"  # put `key` = `value`, with prev_kv
-    CAS = "cas"  # if mod_revision(key) == expected then put `value` with prev_kv, else get key
-    DELETE = "delete"  # if version(key) > 0 then delete key with prev_kv and put marker, else get
-    LEASE_GRANT = "lease-grant"  # `key` is the lease's ID in decimal, `ttl` its time to live
-    LEASE_REVOKE = "lease-revoke"  # `key` is the lease's ID in decimal
-    LEASE_LIST = "lease-list"  # `names` are the IDs of all leases, in decimal
-    USER_ADD = "user-add"  # `key` is the user's name
+    GET = "get"  # Read `key`.
+    LIST = "list"  # Read all keys with the prefix `key`, without a limit.
+    PUT = "put"  # Put `key` = `value`, with prev_kv.
+    CAS = "cas"  # If mod_revision(key) == expected, put `value` with prev_kv, else get `key`.
+    DELETE = "delete"  # If `key` exists, delete it with prev_kv and put `marker`, else get it.
+    LEASE_GRANT = "lease-grant"  # `key` is the lease's ID in decimal, and `ttl` its time to live.
+    LEASE_REVOKE = "lease-revoke"  # `key` is the lease's ID in decimal.
+    LEASE_LIST = "lease-list"  # `names` holds the IDs of all leases, in decimal.
+    USER_ADD = "user-add"  # `key` is the user's name.
     USER_DELETE = "user-delete"
-    USER_LIST = "user-list"  # `names` are all users
+    USER_LIST = "user-list"  # `names` holds all users.
     ROLE_ADD = "role-add"
     ROLE_DELETE = "role-delete"
     ROLE_LIST = "role-list"
 
 
 class Outcome(enum.Enum):
-    """What the client knows of an operation's effect."""
+    """What the client knows about the effect of an operation."""
 
-    OK = "ok"  # acknowledged; of a transaction, see `succeeded`
-    REFUSED = "refused"  # etcd's answer, or no connection at all, proves that nothing was applied
-    UNKNOWN = "unknown"  # no answer, or one that proves nothing, such as a timeout
+    OK = "ok"  # It was acknowledged. For a transaction, also see `succeeded`.
+    REFUSED = "refused"  # etcd's error, or a failure to connect, proves that it had no effect.
+    UNKNOWN = "unknown"  # There was no response, or an inconclusive error such as a timeout.
 
 
 @dataclasses.dataclass(frozen=True)
 class Header:
-    """The header of an answer of etcd.
+    """The header of an etcd response.
 
     Attributes:
-        cluster_id: which cluster answered.
-        member_id: which of its members.
-        revision: of the store, at the answer.
-        raft_term: of the member.
+        cluster_id: the cluster that responded.
+        member_id: the member that responded.
+        revision: the store's revision at the time of the response.
+        raft_term: the member's raft term.
     """
 
     cluster_id: int
@@ -65,7 +65,7 @@ class Header:
 
 @dataclasses.dataclass(frozen=True)
 class KV:
-    """One version of a key, as etcd's `KeyValue`; of a delete event, `key` and `mod_revision`."""
+    """One version of a key, like etcd's `KeyValue`. A delete event has only key and revision."""
 
     key: str
     value: str
@@ -77,29 +77,30 @@ class KV:
 
 @dataclasses.dataclass(frozen=True)
 class Operation:
-    """One request of a client and what became of it.
+    """One request of a client, and its result.
 
     Attributes:
-        client: its name; a client has at most one operation at a time.
-        kind: what it asked for.
-        invoked: when it was sent, seconds.
-        key: key, prefix (LIST), user, role or lease.
-        value: unique in the run: what PUT and CAS write, what DELETE writes to its marker.
-        marker: key that DELETE puts `value` to, under the same prefix as `key`.
-        expected: mod revision that CAS compares with; 0 is "there is no such key".
-        lease: lease that a PUT attaches `key` to, 0 for none.
-        ttl: of LEASE_GRANT, seconds.
-        linearizable: False for a serializable read, which may be old.
-        pinned: the unit whose member alone the client talks to, "" for all endpoints.
-        endpoint: `host:port` that the request went to.
-        answered: when the answer or the error came, seconds; None for never.
-        outcome: what that proves.
-        error: text of the error, "" for none.
-        header: of the answer, None without one.
-        succeeded: whether the compare of CAS and DELETE held.
-        prev: what a PUT, CAS or DELETE replaced, None for no key.
-        kvs: what GET, LIST and the "else" of CAS and DELETE read.
-        names: what USER_LIST, ROLE_LIST and LEASE_LIST read.
+        client: the client's name. A client runs one operation at a time.
+        kind: the kind of request.
+        invoked: the time when it was sent, in seconds.
+        key: the key, the prefix of a LIST, or the user, role or lease.
+        value: a value that is unique in the run. PUT and CAS write it, and DELETE puts it in
+            `marker`.
+        marker: the key that DELETE writes `value` to. It has the same prefix as `key`.
+        expected: the mod revision that CAS compares with. 0 means that the key must not exist.
+        lease: the lease that a PUT attaches to `key`, or 0.
+        ttl: the time to live of a LEASE_GRANT, in seconds.
+        linearizable: False for a serializable read, which may be stale.
+        pinned: the only unit that this client talks to, or "" if it uses all endpoints.
+        endpoint: the `host:port` that the request was sent to.
+        answered: the time of the response or error in seconds, or None if there was neither.
+        outcome: what is known about its effect.
+        error: the error's text, or "".
+        header: the response's header, or None.
+        succeeded: whether the comparison of a CAS or DELETE was true.
+        prev: the content that a PUT, CAS or DELETE replaced, or None if the key did not exist.
+        kvs: the result of a GET, a LIST, or the "else" branch of a CAS or DELETE.
+        names: the result of a USER_LIST, ROLE_LIST or LEASE_LIST.
     """
 
     client: str
@@ -129,9 +130,9 @@ class Event:
     """One event of a watch.
 
     Attributes:
-        kv: what was put; for a deletion its key and the deletion's `mod_revision`.
+        kv: the new content. For a deletion, it has only the key and the `mod_revision`.
         deleted: whether it is a deletion.
-        prev: what was there before, None for no key or when etcd did not tell (compacted).
+        prev: the previous content, or None if there was none or it was compacted.
     """
 
     kv: KV
@@ -141,31 +142,30 @@ class Event:
 
 @dataclasses.dataclass(frozen=True)
 class WatchResponse:
-    """One message of a watch stream, or its end.
+    """One message of a watch stream, or the end of the stream.
 
-    A stream begins with `created`. After `broken` or `canceled` the watcher connects again, with
-    the next `connection`, from the revision after the last event or progress that it got, as
-    clientv3 does; after a compaction it lists (an `Operation` of kind LIST whose client is the
-    watcher's name) and goes on after the revision of that list.
+    A stream starts with `created`. After `broken` or `canceled`, the watcher reconnects with the
+    next `connection` number. Like clientv3, it resumes after its last event or progress
+    notification. After a compaction, it lists the prefix and resumes after the revision of that
+    list. The list is recorded as an `Operation` whose client is the watcher's name.
 
     Attributes:
-        watcher: its name.
-        prefix: what is watched, always with prev_kv.
-        connection: counts the watcher's streams, from 1.
-        asked: start revision asked for on this stream, 0 for "from now".
-        at: when it came, seconds.
-        pinned: the unit whose member alone the watcher talks to, "" for all endpoints.
-        endpoint: `host:port` of the stream.
-        header: None where the stream broke.
-        created: etcd accepted the watch.
-        canceled: etcd ended the watch.
-        compact_revision: with `canceled`: the oldest revision that can be watched, 0 for any
-            other reason.
-        reason: with `canceled` or `broken`: what was said.
-        progress: a progress notification: all events up to the header's revision were sent.
-        fragment: more of this response's events follow in the next one.
-        broken: the connection is gone, or could not be made; nothing came from etcd.
-        events: in the order they came.
+        watcher: the watcher's name.
+        prefix: the watched prefix. Watches always request prev_kv.
+        connection: the number of this stream among the watcher's streams, starting at 1.
+        asked: the start revision of this stream, or 0 for "from now".
+        at: the time when the message arrived, in seconds.
+        pinned: the only unit that this watcher talks to, or "" if it uses all endpoints.
+        endpoint: the `host:port` of the stream.
+        header: the message's header, or None if the stream broke.
+        created: whether etcd accepted the watch.
+        canceled: whether etcd ended the watch.
+        compact_revision: the oldest watchable revision if a compaction canceled it, or else 0.
+        reason: the error message of a canceled or broken stream.
+        progress: whether it says that all events up to the header's revision have been sent.
+        fragment: whether more events of this response follow in the next message.
+        broken: whether the connection failed or was lost. Such a record is not from etcd.
+        events: the events, in the order in which they arrived.
     """
 
     watcher: str
@@ -188,17 +188,17 @@ class WatchResponse:
 
 @dataclasses.dataclass(frozen=True)
 class Probe:
-    """What one member said of itself (etcd's `Status`), whether it is still one or not.
+    """The result of a `Status` request to one member, which may have left the cluster.
 
     Attributes:
-        at: when it was asked, seconds.
-        unit: whose machine was asked.
-        answered: whether anything came.
-        cluster_id: 0 when it did not answer, as all that follows.
-        member_id: the member itself.
-        revision: of its store.
-        raft_term: its term.
-        leader: member ID that it takes for the leader, 0 for none.
+        at: the time of the request, in seconds.
+        unit: the unit whose machine was asked.
+        answered: whether there was a response. If not, all of the following are 0.
+        cluster_id: the member's cluster ID.
+        member_id: the member's ID.
+        revision: the revision of its store.
+        raft_term: its raft term.
+        leader: the ID of the member that it considers the leader, or 0.
     """
 
     at: float
@@ -212,23 +212,22 @@ class Probe:
 
 
 BACK = "back"
-"""`Announcement.action`: from here on machines of removed units can be reached again."""
+"""The `Announcement.action` that marks when removed units' machines become reachable again."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Announcement:
-    """What the charm said of a generation or refused: the answer of an action or of a command.
+    """The result of an action or command that announces a new generation, or that failed.
 
     Attributes:
-        at: when it was said, seconds.
-        action: `restore`, `recover`, `rollback`, `remove-unit`, ...
-        unit: who said it.
-        failed: the action refused; only `text` counts then.
-        generation: number of the generation that is to come, 0 when not told.
-        revision: what it starts from: the snapshot's or the survivor's revision, 0 when not told.
-        lost: revision above which it says that acknowledged writes are lost; None when it says
-            that none are.
-        text: all that was said.
+        at: the time of the announcement, in seconds.
+        action: the action or command, such as `restore`, `recover`, `rollback` or `remove-unit`.
+        unit: the unit that ran it.
+        failed: whether the action failed. If so, only `text` is meaningful.
+        generation: the number of the new generation, or 0 if it was not stated.
+        revision: the revision of the snapshot or survivor that it starts from, or 0 if not stated.
+        lost: the revision above which acknowledged writes will be lost, or None if none will be.
+        text: the full output.
     """
 
     at: float
@@ -243,13 +242,13 @@ class Announcement:
 
 @dataclasses.dataclass(frozen=True)
 class Status:
-    """A workload status as `juju status` showed it; recorded when it changes.
+    """A workload status from `juju status`. It is recorded whenever it changes.
 
     Attributes:
-        at: when it was seen first, seconds.
-        unit: whose it is, or the application's name.
-        status: `active`, `blocked`, `waiting`, ...
-        message: beside it.
+        at: the time when it was first seen, in seconds.
+        unit: the name of the unit or the application.
+        status: the status, such as `active`, `blocked` or `waiting`.
+        message: the status message.
     """
 
     at: float
@@ -260,11 +259,11 @@ class Status:
 
 @dataclasses.dataclass(frozen=True)
 class Kept:
-    """Data that a machine set aside.
+    """Data that a unit has moved aside.
 
     Attributes:
-        token: of the generation it belongs to, "" when unreadable.
-        generation: that one's number.
+        token: the token of the data's generation, or "" if it is unreadable.
+        generation: the number of that generation.
     """
 
     token: str
@@ -273,20 +272,20 @@ class Kept:
 
 @dataclasses.dataclass(frozen=True)
 class Machine:
-    """What lies and runs on a unit's machine at the end of a run.
+    """The state of a unit's machine at the end of a run.
 
     Attributes:
-        unit: whose machine it is or was.
-        removed: Juju has no such unit any more.
-        reachable: False for a machine that is down: nothing else is known.
-        etcd_running: etcd's process is there.
-        number: of the newest generation record that the unit knows, 0 for none.
-        token: of that record.
-        confirmed: whether that record is.
-        data_token: of the stamp of the current data, "" for none.
-        data_generation: of that stamp.
-        cluster_id: of the member that runs there, 0 for none.
-        kept: what was set aside.
+        unit: the unit that is or was on the machine.
+        removed: whether Juju has removed the unit.
+        reachable: False if the machine is down. Nothing else is known then.
+        etcd_running: whether an etcd process is running.
+        number: the number of the newest generation record that the unit knows, or 0.
+        token: the token of that record.
+        confirmed: whether that record is confirmed.
+        data_token: the token in the stamp of the current data, or "".
+        data_generation: the generation number in that stamp.
+        cluster_id: the cluster ID of the running member, or 0.
+        kept: the data that was moved aside.
     """
 
     unit: str
@@ -304,14 +303,14 @@ class Machine:
 
 @dataclasses.dataclass(frozen=True)
 class Fault:
-    """An act of the run: a fault, its end or an operator's command. Told for reading, not judged.
+    """A fault, the end of a fault, or an operator's command. It is informative, and not judged.
 
     Attributes:
-        at: when it began, seconds.
-        name: `kill`, `pause`, `restore`, `heal`, ...
-        target: unit or machine, "" for none.
-        until: when it was over, None while it lasts to the end.
-        text: what a reader wants to know besides.
+        at: the time when it started, in seconds.
+        name: its name, such as `kill`, `pause`, `restore` or `heal`.
+        target: the unit or machine, or "".
+        until: the time when it ended, or None if it lasted to the end of the run.
+        text: further details.
     """
 
     at: float
@@ -326,19 +325,19 @@ Record = Operation | WatchResponse | Probe | Announcement | Status | Machine | F
 
 @dataclasses.dataclass(frozen=True)
 class History:
-    """All that was recorded in one run.
+    """Everything that was recorded in one run.
 
     Attributes:
-        prefix: what the traffic's keys begin with; nobody else writes there.
-        began: when the traffic began, seconds.
-        ended: when it ended, seconds; faults were over before that.
-        operations: in any order.
-        responses: in the order they came to each watcher.
-        probes: in any order.
-        announcements: in any order.
-        statuses: in any order.
-        machines: one for each unit that ever was.
-        faults: in any order.
+        prefix: the prefix of the traffic's keys. No other client writes there.
+        began: the time when the traffic started, in seconds.
+        ended: the time when it stopped, in seconds. All faults ended before that.
+        operations: the operations, in any order.
+        responses: the watch messages, in the order in which each watcher received them.
+        probes: the probes, in any order.
+        announcements: the announcements, in any order.
+        statuses: the statuses, in any order.
+        machines: a record for each unit, including removed ones.
+        faults: the faults and commands, in any order.
     """
 
     prefix: str
@@ -356,32 +355,32 @@ class History:
     def of(
         cls, prefix: str, began: float, ended: float, records: collections.abc.Iterable[Record]
     ) -> History:
-        """The history of `records`, whose order within each type is kept."""
+        """Build a history from records, keeping their order within each type."""
         sorted_: dict[str, list[typing.Any]] = {name: [] for name in _TYPES}
         for record in records:
             sorted_[_NAMES[type(record)]].append(record)
         return cls(prefix, began, ended, **{name: tuple(all_) for name, all_ in sorted_.items()})
 
     def records(self) -> collections.abc.Iterator[Record]:
-        """All records, one type after the other."""
+        """Yield all records, grouped by type."""
         for name in _TYPES:
             yield from getattr(self, name)
 
     def lines(self) -> collections.abc.Iterator[str]:
-        """The history as JSON lines, each with its newline; the first is the head."""
+        """Yield the history as JSON lines with newlines. The first line is the header."""
         yield _json({"prefix": self.prefix, "began": self.began, "ended": self.ended})
         for record in self.records():
             yield line(record)
 
     @classmethod
     def read(cls, lines: collections.abc.Iterable[str]) -> History:
-        """The history that `lines` wrote.
+        """Parse the output of `lines`.
 
-        A head that comes later counts instead of an earlier one: a recorder may write a first
-        one, records as they come, and the head with the true end last.
+        If there are several headers, the last one counts. So a recorder can write a provisional
+        header, then the records as they occur, and finally a header with the real end time.
 
         Raises:
-            ValueError: there is no head, or a line is none of ours.
+            ValueError: there is no header, or a line is not a valid record.
         """
         head: dict[str, typing.Any] = {}
         records: list[Record] = []
@@ -413,7 +412,7 @@ _NAMES = {type_: name for name, type_ in _TYPES.items()}
 
 
 def line(record: Record) -> str:
-    """One record as a JSON line with its newline; what is as by default is left out."""
+    """Return a record as a JSON line with a newline, omitting fields that have their default."""
     return _json({"type": _NAMES[type(record)], **_raw(record)})
 
 
@@ -436,7 +435,7 @@ _hints: dict[type[typing.Any], dict[str, typing.Any]] = {}
 
 
 def _read(kind: typing.Any, raw: typing.Any) -> typing.Any:
-    """`raw` as a `kind`: a type of this module, a tuple or union of such, or a plain one."""
+    """Convert parsed JSON to `kind`: a type of this module, a tuple, a union or a plain type."""
     origin = typing.get_origin(kind)
     if origin is tuple:
         item = typing.get_args(kind)[0]

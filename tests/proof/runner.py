@@ -1,4 +1,4 @@
-"""Runs cases and pairs, each in a model of its own or several on one, and judges them."""
+"""Run cases and pairs in temporary models, and judge their histories."""
 
 from __future__ import annotations
 
@@ -24,33 +24,33 @@ if TYPE_CHECKING:
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 HOME = ROOT / "build" / "home"
-"""The controller that the other suites use, too; nothing of it is left afterwards."""
+"""The home of the controller, which the other suites also use. It is removed afterwards."""
 OUT = ROOT / "build" / "proof"
 LANES = 2
-"""Runs that are under way at the same time: most of each is waiting."""
+"""The default number of concurrent runs. Each run spends most of its time waiting."""
 GROUP = 5
-"""Pairs that may share one cluster."""
+"""The maximum number of pairs that share one cluster."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Job:
-    """What one lane runs: a case, or pairs that may share a cluster.
+    """The work of one process: a case, or a group of pairs that can share a cluster.
 
     Attributes:
-        case: its name, "" for pairs.
-        pairs: of the matrix.
+        case: the case's name, or "" for pairs.
+        pairs: the pairs from the matrix.
     """
 
     case: str = ""
     pairs: tuple[matrix.Pair, ...] = ()
 
     def __str__(self) -> str:
-        """As its lines begin."""
+        """Return the prefix of the job's output lines."""
         return self.case or "pairs"
 
 
 def jobs(named: Sequence[str], pairs: Sequence[matrix.Pair]) -> list[Job]:
-    """Cases one by one, and pairs in groups; those that found a cluster have one of their own."""
+    """Return a job for each case and each group of pairs. A `deploy` pair gets its own job."""
     fresh = [pair for pair in pairs if matrix.ACTIONS[pair.action].fresh]
     shared = [pair for pair in pairs if pair not in fresh]
     groups = [shared[at : at + GROUP] for at in range(0, len(shared), GROUP)]
@@ -59,7 +59,7 @@ def jobs(named: Sequence[str], pairs: Sequence[matrix.Pair]) -> list[Job]:
 
 
 def run(all_: Sequence[Job], charm: pathlib.Path, lanes: int = LANES) -> Iterator[page.Row]:
-    """Run all jobs, so many at a time; their rows, as they end."""
+    """Run the jobs, `lanes` at a time, and yield their rows as they finish."""
     context = multiprocessing.get_context("spawn")
     with concurrent.futures.ProcessPoolExecutor(lanes, mp_context=context) as pool:
         begun = [pool.submit(work, job, charm) for job in all_]
@@ -80,7 +80,7 @@ def work(job: Job, charm: pathlib.Path) -> list[page.Row]:
 
 
 def environment() -> None:
-    """Let `juju` be minijuju, with the home that the other suites have."""
+    """Put minijuju on PATH as `juju`, with the same home as in the other suites."""
     os.environ.setdefault("MINIJUJU_HOME", str(HOME))
     found = (str(ROOT / "build/bin"), str(pathlib.Path(sys.executable).parent))
     os.environ["PATH"] = ":".join([*found, os.environ["PATH"]])
@@ -97,7 +97,7 @@ def _case(case: cases.Case, charm: pathlib.Path, say: Callable[[str], None]) -> 
 def _pairs(
     pairs: Sequence[matrix.Pair], charm: pathlib.Path, say: Callable[[str], None]
 ) -> Iterator[page.Row]:
-    """Several on one cluster while all of them are clear."""
+    """Play pairs on the same cluster until one has a finding, and then deploy a new cluster."""
     left = list(pairs)
     while left:
         with _model() as juju:
@@ -130,11 +130,11 @@ def _playing(one: lab.Lab, pair: matrix.Pair) -> Callable[[], None]:
 def _judged(
     one: lab.Lab, label: page.Label, act: Callable[[], None], say: Callable[[str], None]
 ) -> page.Row:
-    """Do it, end the traffic, judge what was recorded and keep it."""
+    """Call `act`, stop the traffic, save the history and judge it."""
     begun = time.monotonic()
     try:
         act()
-    except Exception as error:  # a finding of its own: the rest is judged all the same
+    except Exception as error:  # Report this as a finding, and still judge the history.
         traceback.print_exc()
         one.complain(f"the run broke off: {type(error).__name__}: {error}"[:500])
     if not one.began:
@@ -157,7 +157,7 @@ def _judged(
 
 @contextlib.contextmanager
 def _model() -> Iterator[jubilant.Juju]:
-    """A model of its own; destroyed at the end."""
+    """Yield a temporary model."""
     with jubilant.temp_model() as juju:
         juju.wait_timeout = 300
         yield juju

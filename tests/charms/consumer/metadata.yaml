@@ -1,8 +1,8 @@
 name: consumer
 summary: An application that writes to etcd, for tests
 description: |
-  Connects anew for each request, by what an arbitrary unit of etcd tells it, and counts who refuses
-  it.
+  Opens a new connection for each request, with the details from one random etcd unit, and counts
+  the rejected TLS handshakes.
 requires:
   db:
     interface: etcd

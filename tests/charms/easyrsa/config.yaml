@@ -3,9 +3,9 @@ options:
     type: string
     default: ""
     description: >-
-      How to answer wrongly: `wrong-name` (a certificate for somebody else), `wrong-key` (a key that
-      does not match), `wrong-ca` (signed by another authority than the one sent), `garbage` (no
-      certificate at all). Empty for right answers.
+      The fault in the certificates: `wrong-name` (issued for another name), `wrong-key` (the key
+      does not match), `wrong-ca` (not signed by the published CA), or `garbage` (not a
+      certificate). Leave it empty for valid certificates.
   validity-days:
     type: int
     default: 3650

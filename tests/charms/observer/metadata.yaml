@@ -1,7 +1,7 @@
 name: observer
 summary: An observability agent for tests
 description: |
-  A subordinate that keeps what the unit beside it says on cos-agent, and can scrape as it was told.
+  A subordinate that stores its principal's cos-agent data, and can scrape the jobs listed there.
 subordinate: true
 requires:
   cos-agent:

@@ -3,8 +3,8 @@ options:
     type: int
     default: 1
     description: >-
-      Version of the interface's schema: 0 puts the credentials into the relation's data, 1 into a
-      secret. For relations made from then on.
+      The schema version for new relations: 0 puts the credentials in the databag, and 1 puts them
+      in a secret.
   bucket:
     type: string
     default: backups
@@ -17,12 +17,12 @@ options:
     type: string
     default: path
     description: >-
-      Where requests name the bucket: in the `path`, or in the `host` as `bucket.s3.internal`, which
-      must be resolved to this unit wherever it is used.
+      Where requests name the bucket: in the `path`, or in the `host` as `bucket.s3.internal`. That
+      host name must resolve to this unit on every client.
   fault:
     type: string
     default: ""
     description: >-
-      How to be of no use: `down` (nothing listens), `read-only` (objects cannot be written),
-      `wrong-credentials` (keys that the server does not know), `wrong-ca` (the certificate of
-      another authority), `silent` (relations are told nothing new). Empty for a bucket that works.
+      The fault to simulate: `down` (nothing listens), `read-only` (writes fail),
+      `wrong-credentials` (publish invalid keys), `wrong-ca` (publish an unrelated CA), or `silent`
+      (stop updating relations). Leave it empty for a working bucket.

@@ -1,4 +1,4 @@
-"""What the units tell of the archive of changes, while it is written."""
+"""Read the archiver's status from the units while it runs."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from cluster_under_test import Cluster, eventually
 from backup import archiver_status
 
 LAG = 30.0
-"""Seconds of changes that may be lost at an interval of one second, on a loaded machine."""
+"""The seconds of changes that may be lost with a one-second interval on a busy machine."""
 
 
 def writers(cluster: Cluster) -> dict[str, archiver_status.Status]:
-    """The units that archive now, and what they tell; two for a moment where one was cut off."""
+    """Return the status of each unit that is archiving. After a partition, two briefly are."""
     found: dict[str, archiver_status.Status] = {}
     for unit in cluster.units():
         told = cluster.shell(unit, "cat /var/lib/etcd-keeper/archive.json; date +%s", ok=False)
@@ -27,7 +27,7 @@ def writers(cluster: Cluster) -> dict[str, archiver_status.Status]:
 
 
 def goes_on(cluster: Cluster, without: str = "") -> str:
-    """Wait until the archive has the newest changes; answers which unit archives."""
+    """Wait until a unit other than `without` has archived the newest changes, and return it."""
     began = time.time()
 
     def stored() -> str:

@@ -1,4 +1,4 @@
-"""A machine of the model that serves a bucket, and an application that is told of it."""
+"""Serve an S3 bucket from a machine in the model, and send an application's backups to it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from cluster_under_test import eventually
 ROOT = "/srv/s3"
 PORT = 9000
 FOLDER = f"{ROOT}/backups"
-"""Where the bucket's objects lie on the machine, as files."""
+"""The directory on that machine that holds the bucket's objects as files."""
 CONFIG = """\
 [vault]
 type = s3
@@ -24,9 +24,9 @@ endpoint = http://{address}:{port}
 
 
 def serve(juju: jubilant.Juju) -> tuple[str, str]:
-    """Add a machine that serves the bucket `backups`; answers with its number and address.
+    """Add a machine that serves the bucket `backups`, and return its ID and address.
 
-    It stands for a service elsewhere: here, etcd goes first.
+    The server stands in for an external service, so it runs at a lower priority than etcd.
     """
     juju.cli("add-machine")
     (machine,) = eventually(
@@ -46,7 +46,7 @@ def serve(juju: jubilant.Juju) -> tuple[str, str]:
 
 
 def use(juju: jubilant.Juju, address: str, app: str = "etcd", port: int = PORT) -> None:
-    """Tell an application that its backups go to the bucket at this address."""
+    """Configure an application to store its backups in the bucket at this address."""
     config = CONFIG.format(address=address, port=port)
     secret = juju.add_secret(f"rclone-{app}-{port}", {"rclone-conf": config})
     juju.grant_secret(secret, app)

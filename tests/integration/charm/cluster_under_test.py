@@ -1,4 +1,4 @@
-"""A deployed etcd application, as a test looks at it: through Juju and through etcdctl."""
+"""Inspect and control a deployed etcd application through Juju and etcdctl."""
 
 from __future__ import annotations
 
@@ -33,21 +33,21 @@ class Cluster:
     app: str = "etcd"
 
     def units(self) -> dict[str, Any]:
-        """Unit name to its status."""
+        """Return the status of each unit, by name."""
         status = self.juju.status()
         return dict(status.apps[self.app].units) if self.app in status.apps else {}
 
     def leader(self) -> str:
-        """The unit that is Juju's leader."""
+        """Return the Juju leader unit."""
         return next(name for name, unit in self.units().items() if unit.leader)
 
     def run(self, action: str, unit: str = "", wait: float = 120, **params: Any) -> Any:
-        """Run an action that succeeds; underscores in parameter names are dashes."""
+        """Run an action that must succeed. Underscores in parameter names become dashes."""
         named = {key.replace("_", "-"): value for key, value in params.items()}
         return self.juju.run(unit or self.leader(), action, named, wait=wait)
 
     def refusal(self, action: str, unit: str = "", **params: Any) -> str:
-        """Run an action that fails; answers with its sentence."""
+        """Run an action that must fail, and return its error message."""
         named = {key.replace("_", "-"): value for key, value in params.items()}
         try:
             task = self.juju.run(unit or self.leader(), action, named, wait=120)
@@ -57,9 +57,9 @@ class Cluster:
         raise AssertionError(f"{action} was not refused: {task.results}")
 
     def wait_healthy(self, count: int, timeout: float = 300) -> Cluster:
-        """Until as many units say so as there should be, and etcd agrees; answers with itself.
+        """Wait until `count` units report healthy and etcd confirms it. Return this cluster.
 
-        A status is as old as the unit's last hook, so it alone is no proof.
+        The status alone is not enough, because it is only as recent as the unit's last hook.
         """
         message = f"Healthy with {count} known peers"
         until = time.monotonic() + PATIENCE * timeout
@@ -85,7 +85,7 @@ class Cluster:
                 return self
 
     def agree(self, count: int) -> None:
-        """One cluster, the units its only voters, no alarms, as each unit sees it."""
+        """Assert that all units see one cluster, with exactly the units as voters and no alarm."""
         seen = [self.members(unit) for unit in self.units()]
         own = {self.status(unit)["header"]["member_id"] for unit in self.units()}
         assert len({found["header"]["cluster_id"] for found in seen}) == 1, seen
@@ -98,13 +98,13 @@ class Cluster:
     def check(
         self, count: int, load: load_.Load, timeout: float = 300, least: int | None = None
     ) -> None:
-        """What must hold after everything: as many healthy units, one cluster, nothing lost.
+        """Stop a load, and assert that the cluster is healthy and has lost no write.
 
         Args:
-            count: units, all of them voters.
-            load: it has ended.
-            timeout: seconds until the units are healthy.
-            least: the revision that was announced to be kept, where a loss was announced.
+            count: the expected number of units, all of them voters.
+            load: the load whose writes to check.
+            timeout: seconds to wait until the units are healthy.
+            least: if data loss was announced, the revision up to which all writes must survive.
         """
         load.stop()
         self.wait_healthy(count, timeout)
@@ -113,27 +113,27 @@ class Cluster:
             assert load.missing(self.endpoints()) == []
         else:
             kept = load.survived(least, self.endpoints())
-            assert kept, f"what is there does not reach to revision {least}, or has gaps"
+            assert kept, f"the surviving data has gaps, or ends before revision {least}"
             lost = load.lost(kept)
         assert len(self.hashes()) == 1
-        told = f"{len(load.writes)} writes, {load.unanswered} without an answer"
-        print(f"{told}, longest gap {load.longest_gap():.2f} s, lost {lost}")
+        output = f"{len(load.writes)} writes, {load.unanswered} without a response"
+        print(f"{output}, longest gap {load.longest_gap():.2f} s, lost {lost}")
 
     @contextlib.contextmanager
     def writing(self, directory: pathlib.Path, **options: float) -> Iterator[load_.Load]:
-        """A load on this cluster, with a certificate that is kept in `directory`."""
+        """Run a write load during the block. Its client certificate is stored in `directory`."""
         folder = self.credentials(directory)
         with load_.running([self.address(unit) for unit in self.units()], folder, **options) as it:
-            eventually(lambda: len(it.writes) > 100)  # so that there is something to lose
+            eventually(lambda: len(it.writes) > 100)  # Make sure that there is data to lose.
             yield it
 
     def etcdctl(self, unit: str, command: str, *, endpoints: str = "", ok: bool = True) -> str:
-        """What etcdctl prints on a unit, as the administrator."""
+        """Run etcdctl on a unit with the charm's client certificate, and return its output."""
         where = endpoints or "https://127.0.0.1:2379"
         return self.shell(unit, f"{ETCDCTL} --endpoints={where} {command}", ok=ok)
 
     def shell(self, unit: str, command: str, *, ok: bool = True) -> str:
-        """What a command prints as root on a unit."""
+        """Run a command as root on a unit, and return its output. With `ok`, it must succeed."""
         try:
             return self.juju.ssh(unit, f"sudo sh -c {shlex.quote(command)}")
         except jubilant.CLIError as error:
@@ -142,7 +142,7 @@ class Cluster:
             return f"{error.stdout}{error.stderr}"
 
     def everywhere(self, command: str) -> dict[str, str]:
-        """What a command prints as root on each unit."""
+        """Run a command as root on each unit in turn, and return the output by unit."""
         return {unit: self.shell(unit, command).strip() for unit in self.units()}
 
     def exec_all(self, command: str) -> None:
@@ -150,38 +150,38 @@ class Cluster:
         self.juju.cli("exec", "--application", self.app, "--", command)
 
     def serves(self, unit: str) -> bool:
-        """Whether the unit's etcd has a quorum behind it."""
+        """Return whether the unit's etcd is healthy, which requires quorum."""
         return "is healthy" in self.etcdctl(unit, "endpoint health 2>&1", ok=False)
 
     def members(self, unit: str) -> dict[str, Any]:
-        """`etcdctl member list` as JSON."""
+        """Return the parsed output of `etcdctl member list`."""
         return json.loads(self.etcdctl(unit, "member list -w json"))
 
     def status(self, unit: str) -> dict[str, Any]:
-        """`etcdctl endpoint status` of the unit's own etcd as JSON."""
+        """Return the parsed output of `etcdctl endpoint status` for the unit's own etcd."""
         (found,) = json.loads(self.etcdctl(unit, "endpoint status -w json"))
         return found["Status"]
 
     def raft_leader(self) -> str:
-        """The unit whose etcd is raft's leader."""
+        """Return the unit whose etcd is the raft leader."""
         return eventually(self._raft_leader)
 
     def _raft_leader(self) -> str:
         for unit in self.units():
-            told = self.etcdctl(unit, "endpoint status -w json 2>/dev/null", ok=False)
-            for found in json.loads(told) if told.startswith("[") else []:
+            output = self.etcdctl(unit, "endpoint status -w json 2>/dev/null", ok=False)
+            for found in json.loads(output) if output.startswith("[") else []:
                 if found["Status"].get("leader") == found["Status"]["header"]["member_id"]:
                     return unit
         return ""
 
     def statuses(self, unit: str = "") -> list[dict[str, Any]]:
-        """`etcdctl endpoint status --cluster` as JSON."""
+        """Return the parsed output of `etcdctl endpoint status --cluster`."""
         return json.loads(self.etcdctl(unit or self.leader(), "endpoint status --cluster -w json"))
 
     def hashes(self) -> set[int]:
-        """HashKV of every member at one revision."""
+        """Return the distinct HashKV values of the members at one revision."""
         revisions = {each["Status"]["header"]["revision"] for each in self.statuses()}
-        at = min(revisions) if len(revisions) > 1 else 0  # 3.4 hashes no revision it compacted
+        at = min(revisions) if len(revisions) > 1 else 0  # 3.4 cannot hash a compacted revision.
         answer = self.etcdctl(self.leader(), f"endpoint hashkv --cluster --rev={at} -w json")
         return {each["HashKV"]["hash"] for each in json.loads(answer)}
 
@@ -190,14 +190,14 @@ class Cluster:
         self.etcdctl(self.leader(), f"put {shlex.quote(key)} {shlex.quote(value)}")
 
     def get(self, key: str, unit: str = "") -> str:
-        """A key's value, "" without one; linearizable."""
+        """Return a key's value from a linearizable read, or "" if the key does not exist."""
         found = self.etcdctl(unit or self.leader(), f"get --print-value-only {shlex.quote(key)}")
         return found.rstrip("\n")
 
     def credentials(
         self, directory: pathlib.Path, common_name: str = "client", **params: object
     ) -> pathlib.Path:
-        """Fetch what generate-client-certificates hands out, by the command that it names."""
+        """Issue a client certificate, and copy it to `directory` as the action suggests."""
         task = self.run("generate-client-certificates", common_name=common_name, **params)
         words = shlex.split(task.results["copy"]["cmd"])
         assert words[:2] == ["juju", "scp"], words
@@ -207,11 +207,11 @@ class Cluster:
         return directory
 
     def address(self, unit: str) -> str:
-        """A unit's address."""
+        """Return a unit's address."""
         return self.units()[unit].public_address
 
     def endpoints(self, *units: str) -> list[str]:
-        """Client URLs of these units, by default of all."""
+        """Return the client URLs of these units, or of all units."""
         known = self.units()
         return [f"https://{known[unit].public_address}:2379" for unit in units or known]
 
@@ -220,7 +220,7 @@ class Cluster:
         self._chaos("kill", *units)
 
     def start(self, *units: str) -> None:
-        """Give the units' machines their power back."""
+        """Boot the units' machines again."""
         self._chaos("start", *units)
 
     def _chaos(self, verb: str, *units: str) -> None:
@@ -228,19 +228,19 @@ class Cluster:
         hurting.hurt(self.juju, verb, *(known[unit].machine for unit in units))
 
     def remove_dead(self, *units: str) -> None:
-        """Tell Juju that the machines of these units do not come back, and wait until it knows."""
+        """Force the removal of units whose machines are dead, and wait until they are gone."""
         self.juju.cli("remove-unit", "--force", "--no-wait", "--no-prompt", *units)
         eventually(lambda: not set(units) & set(self.units()), timeout=240)
 
     def lose_all_but(self, *survivors: str) -> list[str]:
-        """Kill the machines of all other units for good; answers which."""
+        """Kill and remove all units except `survivors`, and return their names."""
         dead = [unit for unit in self.units() if unit not in survivors]
         self.kill(*dead)
         self.remove_dead(*dead)
         return dead
 
     def lose_every_machine(self) -> None:
-        """Kill the machines of all units for good, and add as many units with empty disks."""
+        """Kill and remove all units, and add the same number of units with empty disks."""
         dead = self.units()
         self.kill(*dead)
         self.juju.cli("remove-unit", "--force", "--no-wait", "--no-prompt", *dead)
@@ -248,7 +248,7 @@ class Cluster:
         eventually(lambda: not set(dead) & set(self.units()), timeout=300)
 
     def says(self, unit: str, words: str, timeout: float = 240) -> str:
-        """Wait until `juju status` says these words of a unit; answers the whole sentence."""
+        """Wait until a unit's status message contains `words`, and return the message."""
         found = ""
 
         def said() -> bool:
@@ -263,7 +263,7 @@ class Cluster:
         return found
 
     def await_rotation(self, domain: str, timeout: float = 600) -> None:
-        """Until an authority is replaced: the action would begin anew."""
+        """Wait until a CA rotation has finished, which is when `rotate-ca` offers a new one."""
 
         def over() -> bool:
             try:
@@ -275,23 +275,23 @@ class Cluster:
         eventually(over, timeout, every=5)
 
     def recover(self) -> int:
-        """Run `recover` twice, as it says itself; answers the revision it announced to keep."""
-        told = self.run("recover").results
-        *command, of, confirm = shlex.split(told["run"])
+        """Preview and then confirm `recover`. Return the revision that it promised to keep."""
+        output = self.run("recover").results
+        *command, of, confirm = shlex.split(output["run"])
         assert (command[:2], command[3], confirm) == (["juju", "run"], "recover", "confirm=true")
         unit = of.removeprefix("unit=")
         self.juju.run(command[2], "recover", {"unit": unit, "confirm": True}, wait=120)
-        return int(told["disks"][unit.replace("/", "-")].split(",")[0].removeprefix("revision "))
+        return int(output["disks"][unit.replace("/", "-")].split(",")[0].removeprefix("revision "))
 
     def failed_hooks(self) -> list[str]:
-        """Lines of Juju's log that tell of a hook of this application that failed."""
+        """Return the lines of Juju's log that report a failed hook of this application."""
         lines = self.juju.debug_log().splitlines()
         name = f"unit-{self.app}-"
         return [line for line in lines if name in line and 'hook "' in line and "failed" in line]
 
 
 def eventually(check: Callable[[], Any], timeout: float = 120, every: float = 1.0) -> Any:
-    """The first true answer, within `timeout` seconds on a quick machine."""
+    """Poll `check` and return its first true result. `timeout` is in seconds on a fast machine."""
     until = time.monotonic() + PATIENCE * timeout
     while True:
         found = check()
@@ -304,7 +304,7 @@ def eventually(check: Callable[[], Any], timeout: float = 120, every: float = 1.
 
 @contextlib.contextmanager
 def chaos(juju: jubilant.Juju, verb: str, *machines: str, undo: str = "") -> Iterator[None]:
-    """Hurt machines (minijuju only), and undo it at the end."""
+    """Inject a fault during the block, then run the chaos action `undo` (minijuju only)."""
     juju.cli("chaos", verb, *machines)
     try:
         yield
@@ -314,5 +314,5 @@ def chaos(juju: jubilant.Juju, verb: str, *machines: str, undo: str = "") -> Ite
 
 
 def run_on_host(*argv: str, timeout: float = 30) -> subprocess.CompletedProcess[str]:
-    """A command on the host, as a client outside the model would run it."""
+    """Run a command on the host, like a client outside the model."""
     return subprocess.run(argv, capture_output=True, text=True, timeout=timeout, check=False)

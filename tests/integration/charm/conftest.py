@@ -24,7 +24,7 @@ ROOT = pathlib.Path(__file__).parents[3]
 
 @pytest.fixture(scope="session")
 def etcd_charm() -> pathlib.Path:
-    """The charm that `make pack` made, or the one that $ETCD_CHARM names."""
+    """The charm from `make pack`, or the file that $ETCD_CHARM names."""
     named = os.environ.get("ETCD_CHARM")
     found = [pathlib.Path(named)] if named else sorted(ROOT.glob("etcd_*.charm"))
     if not found or not found[0].exists():
@@ -34,7 +34,7 @@ def etcd_charm() -> pathlib.Path:
 
 @pytest.fixture(scope="module")
 def cluster(juju: jubilant.Juju, etcd_charm: pathlib.Path) -> Cluster:
-    """Three healthy units, for all tests of a module."""
+    """Three healthy units, shared by all tests of a module."""
     from cluster_under_test import Cluster
 
     juju.deploy(etcd_charm, "etcd", num_units=3)
@@ -43,7 +43,7 @@ def cluster(juju: jubilant.Juju, etcd_charm: pathlib.Path) -> Cluster:
 
 @pytest.fixture(scope="session")
 def easyrsa_charm(tmp_path_factory: pytest.TempPathFactory) -> pathlib.Path:
-    """The test charm that speaks for an authority of Debian's easy-rsa."""
+    """The test charm that provides certificates from Debian's easy-rsa."""
     charms = ROOT / "tests" / "charms"
     target = tmp_path_factory.mktemp("easyrsa") / "easyrsa.charm"
     argv = [sys.executable, str(charms / "pack.py"), str(charms / "easyrsa"), str(target)]
@@ -53,7 +53,7 @@ def easyrsa_charm(tmp_path_factory: pytest.TempPathFactory) -> pathlib.Path:
 
 @pytest.fixture
 def juju_model(on_minijuju: bool) -> Callable[[], contextlib.AbstractContextManager]:
-    """A model of a test's own: `with juju_model() as juju`; destroyed at the end."""
+    """Return a context manager that creates a model for one test, and then destroys it."""
 
     @contextlib.contextmanager
     def model() -> Iterator[jubilant.Juju]:

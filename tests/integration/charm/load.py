@@ -1,4 +1,4 @@
-"""Clients that write all the time and remember every write that etcd acknowledged."""
+"""Clients that write continuously, and record every write that etcd acknowledged."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ if TYPE_CHECKING:
     from cluster.model.view import Member
 
 KEYS = 200
-"""Keys of one client at a time: it comes back to each of them with another kind of write."""
+"""The number of keys per client. It cycles through them with different kinds of write."""
 SYNC = 2.0
-"""Seconds between two looks at the member list, as etcd's own clients take them."""
+"""Seconds between two reads of the member list, like the auto-sync of etcd's own clients."""
 RATE = 10.0
-"""Writes a second of each client. All machines share the host's processors with their hooks."""
-ANSWER = 3.0
-"""Seconds that a client waits for an answer."""
+"""Writes per second of each client. It is low because all machines share the host's CPUs."""
+REQUEST_TIMEOUT = 3.0
+"""A client's request timeout in seconds."""
 
 
 @dataclasses.dataclass(frozen=True, order=True)
@@ -35,10 +35,10 @@ class Write:
     """A write that etcd acknowledged.
 
     Attributes:
-        revision: the store's revision that it made.
-        key: what was written.
-        value: what it became, None when it was deleted.
-        at: when it was acknowledged, monotonic seconds.
+        revision: the revision that the write created.
+        key: the key.
+        value: the new value, or None for a deletion.
+        at: the monotonic time of the acknowledgement, in seconds.
     """
 
     revision: int
@@ -48,12 +48,12 @@ class Write:
 
 
 class Load:
-    """Several clients that write to keys of their own until they are stopped.
+    """Several clients that write to their own keys until they are stopped.
 
-    They put and delete, and do both in transactions that compare the key's revision with the one
-    that they left there. Each speaks to one endpoint at a time, so that no write is sent twice,
-    turns to the next when that one does not answer, and follows the member list. A key whose
-    write got no answer is not used again: the write may still be on its way.
+    They put and delete keys, both directly and in transactions that check the key's last revision.
+    Each client uses one endpoint at a time, so that no write is sent twice. It moves to the next
+    endpoint after an error, and follows changes to the member list. If a write gets no response,
+    its key is never used again, because the write may still take effect later.
     """
 
     def __init__(
@@ -64,14 +64,14 @@ class Load:
         rate: float = RATE,
         limit: int = 40_000,
     ) -> None:
-        """Get ready to write.
+        """Prepare the clients without starting them.
 
         Args:
-            endpoints: client URLs to begin with.
+            endpoints: the initial client URLs.
             tls: a client certificate.
-            clients: how many clients.
-            rate: writes per second of each client at most.
-            limit: writes of each client at most, so that it stops by itself.
+            clients: the number of clients.
+            rate: the maximum number of writes per second for each client.
+            limit: the number of writes after which a client stops by itself.
         """
         self.endpoints = tuple(endpoints)
         self.prefix = f"load-{secrets.token_hex(3)}/"
@@ -87,12 +87,12 @@ class Load:
         ]
 
     def start(self) -> None:
-        """Begin to write."""
+        """Start writing."""
         for thread in self._threads:
             thread.start()
 
     def stop(self) -> None:
-        """Write no more; what was sent is answered first."""
+        """Stop writing, and wait for the outstanding requests."""
         self._stop.set()
         for thread in self._threads:
             thread.join(30)
@@ -106,36 +106,36 @@ class Load:
 
     @property
     def times(self) -> list[float]:
-        """When writes were acknowledged, monotonic seconds."""
+        """The monotonic times of the acknowledged writes, in seconds."""
         return [write.at for write in self.writes]
 
     @property
     def unanswered(self) -> int:
-        """How many writes got no answer: a client that wants them done sends them again."""
+        """The number of writes that got no response. A real client would have to retry them."""
         return len(self._doubtful)
 
     def longest_gap(self, since: float = 0.0) -> float:
-        """Longest time between two acknowledged writes, seconds (monotonic times)."""
+        """Return the most seconds between two acknowledged writes after the time `since`."""
         times = sorted(at for at in self.times if at >= since)
         return max((b - a for a, b in itertools.pairwise(times)), default=0.0)
 
     def lost(self, revision: int) -> int:
-        """How many acknowledged writes are younger than `revision`."""
+        """Return the number of acknowledged writes after `revision`."""
         return sum(write.revision > revision for write in self.writes)
 
     def missing(self, endpoints: Sequence[str] = ()) -> list[str]:
-        """What the cluster does not hold as it was acknowledged, in words.
+        """Return a message for each acknowledged write that the cluster has lost.
 
         Args:
-            endpoints: where to ask; by default the members that were seen last.
+            endpoints: the endpoints to read from. The default is the last known members.
         """
         return [*self.refused, *self._differences(self._held(endpoints), None)]
 
     def survived(self, least: int, endpoints: Sequence[str] = ()) -> int:
-        """The revision up to which everything is there, and nothing younger.
+        """Return the revision whose state the cluster holds, or 0 if it is none from `least` on.
 
-        A survivor announces what its store holds; its log may hold more. Answers 0 where what is
-        there is no beginning of what was acknowledged that reaches to `least`.
+        A recovery announces the revision of the survivor's database, but its log may hold more. So
+        the result can be higher than `least`.
         """
         held = self._held(endpoints)
         younger = sorted(write.revision for write in self.writes if write.revision > least)
@@ -149,7 +149,7 @@ class Load:
             return {kv.key.decode(): kv.value.decode() for kv in online.get_prefix(self.prefix)}
 
     def _differences(self, held: dict[str, str], revision: int | None) -> list[str]:
-        """Where `held` is not what was acknowledged up to `revision`, None for all, in words."""
+        """Describe how `held` differs from the writes up to `revision`, or from all if None."""
         expected: dict[str, str | None] = {}
         for write in sorted(self.writes):
             if revision is None or write.revision <= revision:
@@ -164,21 +164,21 @@ class Load:
         return wrong
 
     def acknowledge(self, write: Write) -> None:
-        """Etcd answered: it has this write."""
+        """Record a write that etcd acknowledged."""
         self.writes.append(write)
 
     def doubt(self, key: str, value: str | None) -> None:
-        """Etcd did not answer: `key` may have become `value`, or may yet."""
+        """Record a write that got no response. It may have taken effect, or may do so later."""
         self._doubtful[key] = value
 
     def follow(self, members: Iterable[Member]) -> None:
-        """Take the endpoints from the member list."""
+        """Replace the endpoints with those of the voting members."""
         urls = [url for m in members if not m.learner for url in m.client_urls]
         self.endpoints = tuple(urls) or self.endpoints
 
 
 class _Writer:
-    """One client of a load, with keys of its own."""
+    """One client of a load, with its own keys."""
 
     def __init__(self, load: Load, number: int, rate: float, limit: int) -> None:
         self._load = load
@@ -190,16 +190,18 @@ class _Writer:
         self._revisions: dict[str, int] = {}
 
     def run(self, tls: pem_files.TLSFiles, stop: threading.Event) -> None:
-        """Write through one endpoint after the other until told to stop."""
+        """Write until stopped, moving to the next endpoint whenever one fails."""
         turn = self._number
         while self._count < self._limit and not stop.is_set():
             endpoints = self._load.endpoints
-            with Client([endpoints[turn % len(endpoints)]], tls, timeout=ANSWER) as online:
+            with Client(
+                [endpoints[turn % len(endpoints)]], tls, timeout=REQUEST_TIMEOUT
+            ) as online:
                 self._use(online, stop)
             turn += 1
 
     def _use(self, online: Client, stop: threading.Event) -> None:
-        """Write through this endpoint until it does not answer, or is a voter's no more."""
+        """Write through one endpoint until a request fails or its member is no longer a voter."""
         synced = time.monotonic()
         while self._count < self._limit and not stop.wait(self._pause):
             self._count += 1
@@ -218,11 +220,11 @@ class _Writer:
         return online.endpoints[0] in self._load.endpoints
 
     def _write(self, online: Client) -> bool:
-        """One write; whether it was answered."""
+        """Send one write, and return whether it got a response."""
         slot, value = self._count % KEYS, f"{self._count}"
         key = self._keys.setdefault(slot, f"{self._load.prefix}{self._number}/{slot}")
         last = self._revisions.get(key, 0)
-        kind = (self._count + self._count // KEYS * 5) % 6  # a key meets each kind in turn
+        kind = (self._count + self._count // KEYS * 5) % 6  # Each key gets every kind in turn.
         becomes = None if last and kind in (2, 5) else value
         try:
             revision = _send(online, kind, key, becomes, last)
@@ -241,14 +243,14 @@ class _Writer:
 
 
 def _send(online: Client, kind: int, key: str, value: str | None, last: int) -> int:
-    """A put, a transaction or a deletion; answers its revision, 0 when etcd held something else.
+    """Send a put or a delete. Return its revision, or 0 if the key was not in the expected state.
 
     Args:
-        online: how to reach etcd.
-        kind: even for a plain write, odd for one that compares.
-        key: what to write.
-        value: what it becomes, None to delete it.
-        last: the revision that wrote the key last, 0 when there is no such key.
+        online: the etcd client.
+        kind: even for a plain write, or odd for a transaction that compares the revision.
+        key: the key.
+        value: the new value, or None to delete the key.
+        last: the revision of the key's last write, or 0 if the key does not exist.
     """
     if value is None:
         return online.delete_if_unchanged(key, last) if kind % 2 else online.delete(key)
@@ -259,7 +261,7 @@ def _send(online: Client, kind: int, key: str, value: str | None, last: int) -> 
 def running(
     addresses: Iterable[str], folder: pathlib.Path, port: int = 2379, **options: float
 ) -> Iterator[Load]:
-    """A load on these addresses with the credentials in `folder`."""
+    """Run a load on these addresses during the block, with the credentials in `folder`."""
     where = next(folder.rglob("ca.crt")).parent
     tls = pem_files.TLSFiles(where / "ca.crt", where / "client.crt", where / "client.key")
     load = Load([f"https://{address}:{port}" for address in addresses], tls, **options)

@@ -1,4 +1,4 @@
-"""Releases of etcd as they are attached: made of programs that are at hand."""
+"""Build etcd release tarballs from local binaries, and attach them as a resource."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ if TYPE_CHECKING:
 
 BUILT = pathlib.Path(__file__).parents[3] / "build" / "etcd-releases"
 PACKAGED = BUILT.with_name("etcd-3.5")
-"""The programs of the machines' distribution, where that has 3.5."""
+"""The etcd binaries of the machines' distribution, if it has version 3.5."""
 PROGRAMS = ("etcd", "etcdctl", "etcdutl")
 
 
 def built(minor: str) -> pathlib.Path:
-    """Where `scripts/releases.py` has put its release of a minor version.
+    """Return the folder in which `scripts/releases.py` built a minor version.
 
     Raises:
-        FileNotFoundError: it has built none.
+        FileNotFoundError: that version has not been built.
     """
     found = sorted(BUILT.glob(f"{minor}*"))
     if not found:
@@ -33,7 +33,7 @@ def built(minor: str) -> pathlib.Path:
 
 
 def archive(path: pathlib.Path, members: Mapping[str, bytes], mode: int = 0o755) -> pathlib.Path:
-    """A tarball of these files."""
+    """Write a tarball with these files, and return its path."""
     with tarfile.open(path, "w:gz", compresslevel=1) as tar:
         for name, content in members.items():
             entry = tarfile.TarInfo(name)
@@ -43,13 +43,13 @@ def archive(path: pathlib.Path, members: Mapping[str, bytes], mode: int = 0o755)
 
 
 def packed(path: pathlib.Path, folder: pathlib.Path) -> pathlib.Path:
-    """A release of the programs in a folder."""
+    """Write a release tarball with the binaries in `folder`, and return its path."""
     there = [folder / name for name in PROGRAMS if (folder / name).exists()]
     return archive(path, {f"etcd/{each.name}": each.read_bytes() for each in there})
 
 
 def rebuilt(cluster: Cluster, folder: pathlib.Path, mark: bytes = b"rebuilt") -> pathlib.Path:
-    """Another build of the etcd that a unit runs: the same programs, and something behind them."""
+    """Return a release with a unit's current binaries, made different by appending `mark`."""
     unit = next(iter(cluster.units()))
     for name in PROGRAMS:
         cluster.shell(unit, f"install -m 755 /usr/local/lib/etcd/{name} /home/ubuntu/{name}")
@@ -59,18 +59,18 @@ def rebuilt(cluster: Cluster, folder: pathlib.Path, mark: bytes = b"rebuilt") ->
 
 
 def attach(cluster: Cluster, release: pathlib.Path) -> None:
-    """Attach a release."""
+    """Attach a release as the `etcd` resource."""
     cluster.juju.cli("attach-resource", cluster.app, f"etcd={release}")
 
 
 def running(cluster: Cluster) -> dict[str, str]:
-    """The folder of the etcd that each unit runs."""
+    """Return the folder of the etcd binary that each unit runs."""
     exe = "readlink /proc/$(systemctl show etcd -p MainPID --value)/exe || true"
     return {unit: found.rpartition("/")[0] for unit, found in cluster.everywhere(exe).items()}
 
 
 def versions(cluster: Cluster) -> set[str]:
-    """What the units' etcd runs, "" for one that is between two releases."""
+    """Return the etcd versions that the units run, with "" for a unit whose etcd is stopped."""
     told = cluster.everywhere(
         "$(readlink -f /proc/$(systemctl show etcd -p MainPID --value)/exe) --version "
         "| sed -n 's/^etcd Version: //p'"
@@ -79,7 +79,7 @@ def versions(cluster: Cluster) -> set[str]:
 
 
 def renamed(path: pathlib.Path, folder: pathlib.Path, version: str) -> pathlib.Path:
-    """A release of the programs in a folder, which call themselves a version of as many digits."""
+    """Write a release whose binaries are patched to report another version of equal length."""
     own = version_of(folder)
     assert len(own) == len(version)
     there = [folder / name for name in PROGRAMS if (folder / name).exists()]
@@ -88,11 +88,11 @@ def renamed(path: pathlib.Path, folder: pathlib.Path, version: str) -> pathlib.P
 
 
 def version_of(folder: pathlib.Path) -> str:
-    """What the etcd in a folder calls itself, `3.5.16`."""
+    """Return the version that the etcd binary in `folder` reports, such as `3.5.16`."""
     return ".".join(map(str, service.version(folder / "etcd")))
 
 
 def stage(cluster: Cluster, release: pathlib.Path, version: str = "") -> None:
-    """Attach a release that does not take over by itself, and wait until all units have it."""
+    """Attach a release that needs a manual upgrade, and wait until all units have staged it."""
     attach(cluster, release)
     cluster.says(cluster.leader(), f"{version} is staged", timeout=300)

@@ -1,4 +1,4 @@
-"""Machines get new addresses, under a load that remembers every acknowledged write."""
+"""Address changes, IPv6 and network spaces, with clients that record acknowledged writes."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.minijuju
 
 @pytest.fixture(scope="module")
 def cluster(juju, etcd_charm, pack_charm, charms) -> Cluster:
-    """Three units, and an application that uses them."""
+    """Three units, and an application that is related on `db`."""
     juju.deploy(etcd_charm, "etcd", num_units=3)
     requires = {"requires": {"db": {"interface": "etcd"}}}
     juju.deploy(pack_charm(charms / "probe", metadata=requires), "user")
@@ -28,14 +28,14 @@ def cluster(juju, etcd_charm, pack_charm, charms) -> Cluster:
 
 
 def readdress(cluster: Cluster, unit: str) -> str:
-    """Give the unit's machine another address; answers with the new one."""
+    """Give a unit's machine a new address, and return it."""
     before = cluster.address(unit)
     cluster.juju.cli("chaos", "readdress", cluster.units()[unit].machine)
     return eventually(lambda: a if (a := cluster.address(unit)) != before else "")
 
 
-def told(cluster: Cluster) -> set[str]:
-    """The connection strings that the user of the cluster is told, by any unit."""
+def connection_strings(cluster: Cluster) -> set[str]:
+    """Return the connection strings that the units publish to the related application."""
     shown = json.loads(cluster.juju.cli("show-unit", "user/0", "--format", "json"))
     relation = next(r for r in shown["user/0"]["relation-info"] if r["endpoint"] == "db")
     return {
@@ -44,7 +44,7 @@ def told(cluster: Cluster) -> set[str]:
 
 
 def advertised(cluster: Cluster, asked: str = "") -> dict[str, list[str]]:
-    """Member name to its peer and client URLs, {} while the unit asked has no quorum."""
+    """Return each member's peer and client URLs, or {} if the queried unit has no quorum."""
     answer = cluster.etcdctl(asked or cluster.leader(), "member list -w json", ok=False)
     try:
         members = json.loads(answer)["members"]
@@ -54,9 +54,7 @@ def advertised(cluster: Cluster, asked: str = "") -> dict[str, list[str]]:
 
 
 @pytest.mark.parametrize("leads", [False, True], ids=["follower", "leader"])
-def test_given_a_new_address_when_config_changed_runs_then_the_same_member_is_there(
-    cluster: Cluster, tmp_path: pathlib.Path, leads: bool
-):
+def test_member_survives_address_change(cluster: Cluster, tmp_path: pathlib.Path, leads: bool):
     cluster.credentials(tmp_path)
     identities = {m["name"]: m["ID"] for m in cluster.members(cluster.leader())["members"]}
     unit = next(name for name, unit in cluster.units().items() if bool(unit.leader) is leads)
@@ -71,18 +69,18 @@ def test_given_a_new_address_when_config_changed_runs_then_the_same_member_is_th
     assert load.missing(urls[1:]) == []
     assert len(cluster.hashes()) == 1
     everywhere = ",".join(sorted(urls[1] for urls in advertised(cluster).values()))
-    eventually(lambda: told(cluster) == {everywhere})
+    eventually(lambda: connection_strings(cluster) == {everywhere})
     print(f"{len(load.times)} writes, longest gap {load.longest_gap():.2f} s")
 
 
 def ipv6_space(juju: jubilant.Juju) -> str:
-    """A space of the model's IPv6 subnet; `alpha` has IPv4 alone from then on."""
+    """Move the IPv6 subnet to a new space, and return its name. `alpha` keeps only IPv4."""
     subnets = json.loads(juju.cli("subnets", "--format", "json"))["subnets"]
     juju.cli("add-space", "six", next(subnet for subnet in subnets if ":" in subnet))
     return "six"
 
 
-def test_given_only_ipv6_when_deployed_then_it_founds_grows_and_restarts(juju_model, etcd_charm):
+def test_ipv6_only_cluster_scales_and_restarts(juju_model, etcd_charm):
     with juju_model() as juju:
         juju.deploy(etcd_charm, "etcd", num_units=2, bind=ipv6_space(juju))
         cluster = Cluster(juju)
@@ -97,13 +95,11 @@ def test_given_only_ipv6_when_deployed_then_it_founds_grows_and_restarts(juju_mo
         for peer, client in advertised(cluster).values():
             assert peer.startswith("https://[fd")
             assert client.startswith("https://[fd")
-            # From any unit, by address: the certificate names it.
+            # The certificate includes the address, so this works from any unit.
             cluster.etcdctl(cluster.leader(), "endpoint health", endpoints=client)
 
 
-def test_given_a_space_for_peers_when_deployed_then_clients_are_on_another_network(
-    juju_model, etcd_charm
-):
+def test_peer_space_separates_peers_from_clients(juju_model, etcd_charm):
     with juju_model() as juju:
         space = ipv6_space(juju)
         juju.deploy(etcd_charm, "etcd", num_units=3, bind={"cluster": space})

@@ -1,4 +1,4 @@
-"""Backups that leave the machine: a real S3 server in the model, a schedule, proofs, restores."""
+"""Scheduled backups to a real S3 server in the model, and their verification and restore."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def listed(cluster: Cluster) -> list[dict]:
     return json.loads(cluster.run("list-backups", format="json").results["backups"])
 
 
-def test_given_a_remote_when_a_backup_is_created_then_it_is_listed(cluster: Cluster):
+def test_created_backup_is_listed(cluster: Cluster):
     cluster.put("kept", "before")
     made = cluster.run("create-backup", wait=180).results["backup"]
     (found,) = [each for each in listed(cluster) if each["id"] == made["id"]]
@@ -38,22 +38,22 @@ def test_given_a_remote_when_a_backup_is_created_then_it_is_listed(cluster: Clus
     assert made["id"] in table
 
 
-def test_given_a_schedule_when_time_passes_then_backups_are_taken_and_proven(cluster: Cluster):
+def test_scheduled_backups_are_taken_and_verified(cluster: Cluster):
     before = len(listed(cluster))
     cluster.put("something", "changed")
     eventually(lambda: len(listed(cluster)) > before, timeout=180, every=3)
     eventually(lambda: any(each["proven-at"] for each in listed(cluster)), timeout=180, every=3)
-    # A keeper that does not hold the key looks at the remote once a minute.
+    # A keeper that is not the elected backup unit checks the remote only once a minute.
     eventually(lambda: "Newest backup" in cluster.run("health").results["backups"], every=3)
 
 
-def test_given_a_backup_when_verified_then_its_hash_is_the_clusters(cluster: Cluster):
+def test_verified_backup_matches_cluster_hash(cluster: Cluster):
     made = cluster.run("create-backup", wait=180).results["backup"]
     proof = cluster.run("verify-backup", wait=180, backup_id=made["id"]).results["proof"]
     assert proof["hash"] == "equal to the cluster's"
 
 
-def test_given_a_backup_when_restored_then_the_scaled_cluster_is_as_it_was(cluster: Cluster):
+def test_restore_returns_to_the_backup(cluster: Cluster):
     cluster.put("kept", "in the backup")
     made = cluster.run("create-backup", wait=180).results["backup"]
     cluster.put("kept", "after it")
@@ -67,26 +67,24 @@ def test_given_a_backup_when_restored_then_the_scaled_cluster_is_as_it_was(clust
 
 
 @pytest.mark.parametrize("action", ["restore", "verify-backup", "delete-backup"])
-def test_given_an_id_that_does_not_exist_when_used_then_one_sentence_says_so(
-    cluster: Cluster, action: str
-):
-    sentence = cluster.refusal(action, backup_id="nonsense")
-    assert "nonsense" in sentence
-    assert "\n" not in sentence
+def test_unknown_backup_id_rejected(cluster: Cluster, action: str):
+    message = cluster.refusal(action, backup_id="nonsense")
+    assert "nonsense" in message
+    assert "\n" not in message
     cluster.agree(UNITS)
 
 
-def test_given_a_folder_that_can_be_none_when_listed_or_restored_then_one_sentence_says_so(
+def test_invalid_cluster_name_rejected(
     cluster: Cluster,
 ):
     for action in ("list-backups", "restore"):
         named = {"backup_id": "latest"} if action == "restore" else {}
-        sentence = cluster.refusal(action, cluster_name="../else where", **named)
-        assert "'../else where' has more than" in sentence and "\n" not in sentence
+        message = cluster.refusal(action, cluster_name="../else where", **named)
+        assert "'../else where' has more than" in message and "\n" not in message
 
 
 def blocked(cluster: Cluster, words: str) -> None:
-    """Until all units are blocked with these words; the cluster is as it was."""
+    """Wait until all units are blocked with these words, and assert that the cluster is intact."""
     cluster.juju.wait(
         lambda status: all(
             unit.workload_status.current == "blocked" and words in unit.workload_status.message
@@ -97,7 +95,7 @@ def blocked(cluster: Cluster, words: str) -> None:
     cluster.agree(UNITS)
 
 
-def test_given_a_remote_without_a_section_when_configured_then_blocked_and_undisturbed(
+def test_remote_without_section_blocks_units(
     cluster: Cluster,
 ):
     cluster.juju.config("etcd", {"backup-remote": "nowhere:backups"})
@@ -108,16 +106,14 @@ def test_given_a_remote_without_a_section_when_configured_then_blocked_and_undis
     cluster.wait_healthy(UNITS)
 
 
-def test_given_a_changed_remote_that_does_not_answer_when_checked_then_the_one_before_is_used(
-    cluster: Cluster, store: str
-):
+def test_unreachable_remote_keeps_previous_one(cluster: Cluster, store: str):
     before = cluster.juju.config("etcd")["rclone-config"]
     bucket.use(cluster.juju, store, port=9)
     try:
         blocked(cluster, "Backups still go to the previous remote")
         for unit in cluster.units():
-            told = cluster.shell(unit, "cat /etc/etcd/remote.json")
-            assert f"{store}:{bucket.PORT}" in told
+            output = cluster.shell(unit, "cat /etc/etcd/remote.json")
+            assert f"{store}:{bucket.PORT}" in output
         action = cluster.refusal("list-backups")
         assert "vault:backups" in action and "cannot be reached" in action
         assert admin(cluster, "backup list 2>&1", ok=False).strip() == f"etcd-admin: {action}"
@@ -129,7 +125,7 @@ def test_given_a_changed_remote_that_does_not_answer_when_checked_then_the_one_b
 
 
 def ids(backups: list[dict]) -> set[str]:
-    """Which they are: the keeper may take one, or prove one, between two looks."""
+    """Return the backups' IDs. Other fields can change between two listings."""
     return {each["id"] for each in backups}
 
 
@@ -137,7 +133,7 @@ def admin(cluster: Cluster, words: str, unit: str = "", ok: bool = True) -> str:
     return cluster.shell(unit or cluster.leader(), f"etcd-admin {words}", ok=ok)
 
 
-def test_given_a_person_on_a_unit_when_backing_up_then_etcd_admin_answers_as_the_actions_do(
+def test_etcd_admin_backup_matches_actions(
     cluster: Cluster,
 ):
     follower = next(unit for unit in cluster.units() if unit != cluster.leader())
@@ -151,8 +147,8 @@ def test_given_a_person_on_a_unit_when_backing_up_then_etcd_admin_answers_as_the
     assert spare in admin(cluster, f"backup delete {spare}")
     assert spare not in ids(listed(cluster))
     for verb in ("backup verify", "backup delete", "restore"):
-        told = admin(cluster, f"{verb} nonsense", ok=False).strip()
-        assert "nonsense" in told and len(told.splitlines()) == 1, told
+        output = admin(cluster, f"{verb} nonsense", ok=False).strip()
+        assert "nonsense" in output and len(output.splitlines()) == 1, output
     assert "juju run etcd/leader" in admin(cluster, f"restore {made['id']}", follower, ok=False)
 
     cluster.put("kept", "after it")
@@ -163,7 +159,7 @@ def test_given_a_person_on_a_unit_when_backing_up_then_etcd_admin_answers_as_the
     assert len(cluster.hashes()) == 1
 
 
-def test_given_every_machine_lost_when_told_to_recover_then_it_founds_itself_from_the_backup(
+def test_total_loss_recovers_from_backup(
     cluster: Cluster,
 ):
     cluster.juju.config("etcd", {"recover-total-loss": True})

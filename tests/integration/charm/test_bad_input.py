@@ -1,4 +1,4 @@
-"""Authorities and resources that are not what they should be: one sentence, nothing changed."""
+"""Invalid certificates and resources block the unit with a short message, and change nothing."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from cluster_under_test import Cluster, eventually
 
 @pytest.fixture(scope="module")
 def cluster(juju, etcd_charm, easyrsa_charm) -> Cluster:
-    """One unit whose authority answers with a certificate for another name."""
+    """One unit whose CA issues a certificate for the wrong name."""
     juju.deploy(easyrsa_charm, "easyrsa", config={"fault": "wrong-name"})
     juju.deploy(etcd_charm, "etcd")
     juju.integrate("etcd:certificates", "easyrsa:client")
@@ -35,9 +35,7 @@ def until_blocked(cluster: Cluster, words: str) -> str:
 
 
 @pytest.mark.parametrize("fault", ["wrong-name", "wrong-key", "garbage"])
-def test_given_an_authority_that_answers_wrongly_when_related_then_blocked_and_not_started(
-    cluster: Cluster, fault: str
-):
+def test_invalid_certificate_blocks_the_unit(cluster: Cluster, fault: str):
     cluster.juju.config("easyrsa", {"fault": fault})
     sentence = until_blocked(cluster, "easyrsa")
     assert "remove-relation" in sentence
@@ -45,7 +43,7 @@ def test_given_an_authority_that_answers_wrongly_when_related_then_blocked_and_n
     assert "inactive" in cluster.shell(unit, "systemctl is-active etcd || true")
 
 
-def test_given_the_authority_mended_when_it_answers_then_the_cluster_founds(cluster: Cluster):
+def test_cluster_bootstraps_once_ca_is_fixed(cluster: Cluster):
     cluster.juju.config("easyrsa", reset="fault")
     cluster.wait_healthy(1)
 
@@ -61,7 +59,7 @@ def test_given_the_authority_mended_when_it_answers_then_the_cluster_founds(clus
         ("escape", {"../../../../etc/escaped": b"x"}),
     ],
 )
-def test_given_a_resource_that_is_no_etcd_when_attached_then_blocked_and_etcd_stays(
+def test_invalid_resource_leaves_etcd_running(
     cluster: Cluster, tmp_path: pathlib.Path, name: str, members: dict[str, bytes]
 ):
     (unit,) = cluster.units()
@@ -75,9 +73,7 @@ def test_given_a_resource_that_is_no_etcd_when_attached_then_blocked_and_etcd_st
     assert "true" in cluster.etcdctl(unit, "endpoint health 2>&1 | grep -c healthy && echo true")
 
 
-def test_given_a_release_when_attached_then_etcd_runs_from_it(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
+def test_attached_release_is_used(cluster: Cluster, tmp_path: pathlib.Path):
     cluster.put("before", "the release")
     before = releases.running(cluster)
     releases.attach(cluster, releases.rebuilt(cluster, tmp_path))

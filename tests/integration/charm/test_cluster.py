@@ -1,4 +1,4 @@
-"""Three units and an authority: what a user of the cluster does, on one deployed model."""
+"""Everyday operations on one deployment of three units and EasyRSA."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def cluster(juju, etcd_charm, easyrsa_charm) -> Cluster:
     return Cluster(juju).wait_healthy(UNITS)
 
 
-def test_given_three_units_when_deployed_then_all_vote_in_one_cluster(cluster: Cluster):
+def test_all_units_vote_in_one_cluster(cluster: Cluster):
     statuses = cluster.statuses()
     assert len(statuses) == UNITS
     assert len({each["Status"]["header"]["cluster_id"] for each in statuses}) == 1
@@ -31,7 +31,7 @@ def test_given_three_units_when_deployed_then_all_vote_in_one_cluster(cluster: C
     assert len(cluster.hashes()) == 1
 
 
-def test_given_a_cluster_when_looked_at_in_status_then_version_and_port_are_there(
+def test_status_shows_version_and_port(
     cluster: Cluster,
 ):
     status = cluster.juju.status().apps["etcd"]
@@ -40,7 +40,7 @@ def test_given_a_cluster_when_looked_at_in_status_then_version_and_port_are_ther
 
 
 @pytest.mark.parametrize("port", [2379, 2380])
-def test_given_a_port_when_asked_in_plaintext_then_it_refuses(cluster: Cluster, port: int):
+def test_plaintext_requests_rejected(cluster: Cluster, port: int):
     for unit in cluster.units():
         url = f"http://{cluster.address(unit)}:{port}/version"
         answer = cluster.shell(
@@ -52,7 +52,7 @@ def test_given_a_port_when_asked_in_plaintext_then_it_refuses(cluster: Cluster, 
         assert not answer.startswith("200"), answer
 
 
-def test_given_a_client_of_another_authority_when_it_asks_then_it_is_refused(cluster: Cluster):
+def test_client_of_another_ca_rejected(cluster: Cluster):
     unit = cluster.leader()
     make = (
         "cd $(mktemp -d) && openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=root -days 1 "
@@ -63,7 +63,7 @@ def test_given_a_client_of_another_authority_when_it_asks_then_it_is_refused(clu
     assert cluster.shell(unit, make).rstrip().endswith("refused")
 
 
-def test_given_a_client_certificate_when_used_as_a_peer_then_it_is_refused(cluster: Cluster):
+def test_client_certificate_rejected_as_peer(cluster: Cluster):
     unit = cluster.leader()
     ask = (
         f"echo | openssl s_client -connect 127.0.0.1:2380 -cert {TLS}/cert.pem -key {TLS}/key.pem "
@@ -84,16 +84,14 @@ def test_given_a_client_certificate_when_used_as_a_peer_then_it_is_refused(clust
     assert "answered" not in cluster.shell(unit, ask)
 
 
-def test_given_a_cluster_when_health_is_asked_then_words_and_keys_agree(cluster: Cluster):
+def test_health_reports_members_and_summary(cluster: Cluster):
     results = cluster.run("health").results
     assert results["members"] == str(UNITS) or len(results["members"]) == UNITS
     assert "summary" in results
     print(json.dumps(results, indent=1))
 
 
-def test_given_credentials_when_used_on_the_host_then_keys_are_put_and_got(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
+def test_credentials_work_from_the_host(cluster: Cluster, tmp_path: pathlib.Path):
     folder = cluster.credentials(tmp_path)
     found = sorted(path.name for path in folder.rglob("*") if path.is_file())
     assert {"ca.crt", "client.crt", "client.key"} <= set(found)
@@ -115,7 +113,7 @@ def test_given_credentials_when_used_on_the_host_then_keys_are_put_and_got(
 
 
 def serves(cluster: Cluster, folder: pathlib.Path) -> list[bool]:
-    """Whether each member answers a client with what is in a folder."""
+    """Return, for each member, whether it accepts the client certificate in `folder`."""
     where = next(folder.rglob("ca.crt")).parent
     tls = [f"--cacert={where}/ca.crt", f"--cert={where}/client.crt", f"--key={where}/client.key"]
     order = ["env", "ETCDCTL_API=3", "etcdctl", "--command-timeout=5s", *tls]
@@ -125,9 +123,7 @@ def serves(cluster: Cluster, folder: pathlib.Path) -> list[bool]:
     ]
 
 
-def test_given_a_client_certificate_when_revoked_then_every_member_refuses_it_and_no_other(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
+def test_revocation_affects_only_that_certificate(cluster: Cluster, tmp_path: pathlib.Path):
     for name in ("stays", "leaver"):
         (tmp_path / name).mkdir()
         cluster.credentials(tmp_path / name, name)
@@ -145,11 +141,9 @@ def test_given_a_client_certificate_when_revoked_then_every_member_refuses_it_an
     )
 
 
-def test_given_a_tar_when_the_lines_of_its_readme_are_pasted_then_each_works(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
+def test_credentials_readme_commands_work(cluster: Cluster, tmp_path: pathlib.Path):
     task = cluster.run("generate-client-certificates", common_name="root", key_type="rsa")
-    assert "warning" not in task.results  # nobody asks who a client is
+    assert "warning" not in task.results  # Authentication is off, so the name has no effect.
     folder = cluster.credentials(tmp_path, "pasting", key_type="rsa")
     where = next(folder.rglob("README")).parent
     lines = [line.strip() for line in (where / "README").read_text().splitlines()]
@@ -163,7 +157,7 @@ def test_given_a_tar_when_the_lines_of_its_readme_are_pasted_then_each_works(
     assert "3072 bit" in key.stdout
 
 
-def test_given_a_unit_when_its_certificates_are_listed_then_openssl_sees_the_same(
+def test_certificate_list_matches_openssl(
     cluster: Cluster,
 ):
     unit = cluster.leader()
@@ -174,7 +168,7 @@ def test_given_a_unit_when_its_certificates_are_listed_then_openssl_sees_the_sam
     shown = run_on_host("bash", "-c", f"{fetch} | openssl x509 -noout -fingerprint -sha256 -text")
     digest = shown.stdout.splitlines()[0].rpartition("=")[2].replace(":", "").lower()
     assert digest == server["sha256"]
-    # openssl writes IPv6 addresses out.
+    # openssl prints IPv6 addresses in their long form, so they are not compared.
     assert all(san in shown.stdout for san in server["sans"] if ":" not in san)
     assert server["usages"] == ["server", "client"] and client["usages"] == ["client"]
     assert cluster.address(unit) in server["sans"]
@@ -186,7 +180,7 @@ def test_given_a_unit_when_its_certificates_are_listed_then_openssl_sees_the_sam
     assert int(days["peer-authority"]) > 3600 and int(days["peer"]) < 366
 
 
-def test_given_a_unit_when_logged_in_then_etcd_admin_answers_as_the_actions_do(cluster: Cluster):
+def test_etcd_admin_matches_actions(cluster: Cluster):
     unit = cluster.leader()
     assert "IS LEARNER" in cluster.shell(unit, "etcd-admin member list")
     assert len(json.loads(cluster.shell(unit, "etcd-admin endpoint status -o json"))) == UNITS
@@ -202,7 +196,7 @@ def test_given_a_unit_when_logged_in_then_etcd_admin_answers_as_the_actions_do(c
     assert len(json.loads(cluster.run("endpoint-status", format="json").results["endpoints"])) == 3
 
 
-def test_given_a_voter_when_leadership_is_moved_to_it_then_it_leads(cluster: Cluster):
+def test_move_leader_transfers_leadership(cluster: Cluster):
     (follower, *_) = [
         each["Status"]["header"]["member_id"]
         for each in cluster.statuses()
@@ -212,28 +206,24 @@ def test_given_a_voter_when_leadership_is_moved_to_it_then_it_leads(cluster: Clu
     assert {each["Status"]["leader"] for each in cluster.statuses()} == {follower}
 
 
-def test_given_a_member_with_a_unit_when_its_removal_is_asked_then_it_is_refused(cluster: Cluster):
-    sentence = cluster.refusal("member-remove", member="etcd-0")
-    assert "juju remove-unit etcd/0" in sentence
+def test_member_remove_rejects_member_with_unit(cluster: Cluster):
+    message = cluster.refusal("member-remove", member="etcd-0")
+    assert "juju remove-unit etcd/0" in message
     typed = "etcd-admin member remove etcd-0 2>&1"
-    assert sentence in cluster.shell(cluster.leader(), typed, ok=False)
+    assert message in cluster.shell(cluster.leader(), typed, ok=False)
     assert "Cannot find the member" in cluster.refusal("member-remove", member="nobody")
     cluster.agree(UNITS)
 
 
 @pytest.mark.parametrize("name", ["", "a/b", "x" * 65, 123, True])
-def test_given_a_common_name_that_cannot_be_used_when_asked_then_one_sentence_says_so(
-    cluster: Cluster, name: object
-):
+def test_invalid_common_name_rejected(cluster: Cluster, name: object):
     words = cluster.refusal("generate-client-certificates", common_name=name)
     assert "common-name" in words
     assert ("'common-name=\"NAME\"'" in words) == (not isinstance(name, str))
     assert "\n" not in words
 
 
-def test_given_a_snapshot_when_restored_then_the_whole_cluster_is_as_it_was(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
+def test_restore_returns_whole_cluster_to_snapshot(cluster: Cluster, tmp_path: pathlib.Path):
     leader = cluster.leader()
     cluster.put("kept", "before")
     before = cluster.statuses()[0]["Status"]["header"]
@@ -271,28 +261,26 @@ def test_given_a_snapshot_when_restored_then_the_whole_cluster_is_as_it_was(
         ("head -c 9000 $(ls /home/ubuntu/etcd-snapshots/*.db | head -1) > {}", "truncated"),
     ],
 )
-def test_given_a_file_that_is_no_snapshot_when_restored_then_nothing_changes(
-    cluster: Cluster, make: str, words: str
-):
+def test_invalid_snapshot_changes_nothing(cluster: Cluster, make: str, words: str):
     leader = cluster.leader()
     before = cluster.members(leader)["header"]["cluster_id"]
     cluster.run("snapshot", leader)
     cluster.shell(leader, make.format("/root/bad.db"))
-    sentence = cluster.refusal("restore", leader, path="/root/bad.db")
-    assert "\n" not in sentence
-    print(sentence, words)
+    message = cluster.refusal("restore", leader, path="/root/bad.db")
+    assert "\n" not in message
+    print(message, words)
     assert cluster.members(leader)["header"]["cluster_id"] == before
     cluster.agree(UNITS)
 
 
-def test_given_a_target_that_cannot_be_written_when_asked_then_nothing_changes(cluster: Cluster):
+def test_unwritable_target_changes_nothing(cluster: Cluster):
     assert "/proc" in cluster.refusal("snapshot", target="/proc/nowhere")
     taken = cluster.run("snapshot", cluster.leader()).results["snapshot"]["path"]
     assert "/proc" in cluster.refusal("restore", path=taken, target="/proc/nowhere")
     cluster.agree(UNITS)
 
 
-def test_given_timings_that_exclude_each_other_when_configured_then_blocked_and_undisturbed(
+def test_conflicting_timings_block_units(
     cluster: Cluster,
 ):
     cluster.juju.config("etcd", {"election-timeout": 100})
@@ -311,7 +299,7 @@ def test_given_timings_that_exclude_each_other_when_configured_then_blocked_and_
     cluster.wait_healthy(UNITS)
 
 
-def test_given_a_new_heartbeat_when_configured_then_members_restart_one_after_another(
+def test_new_heartbeat_reaches_every_member(
     cluster: Cluster,
 ):
     before = cluster.members(cluster.leader())["header"]["cluster_id"]
@@ -330,7 +318,7 @@ def test_given_a_new_heartbeat_when_configured_then_members_restart_one_after_an
     cluster.wait_healthy(UNITS)
 
 
-def test_given_tar_when_listed_then_only_its_owner_can_read_it(cluster: Cluster):
+def test_credentials_tarball_is_private(cluster: Cluster):
     task = cluster.run("generate-client-certificates", cluster.leader())
     remote = shlex.split(task.results["copy"]["cmd"])[2].partition(":")[2]
     assert cluster.shell(cluster.leader(), f"stat -c '%U %a' ~ubuntu/{remote}").split() == [
@@ -340,7 +328,7 @@ def test_given_tar_when_listed_then_only_its_owner_can_read_it(cluster: Cluster)
 
 
 def verified(cluster: Cluster, name: str) -> bool:
-    """Whether a client that dials each unit by this name verifies what it is shown."""
+    """Return whether every unit's server certificate is valid for this host name."""
     told = [
         cluster.shell(
             unit,
@@ -353,7 +341,7 @@ def verified(cluster: Cluster, name: str) -> bool:
     return all("Verify return code: 0 (ok)" in each for each in told)
 
 
-def test_given_names_that_juju_does_not_know_when_configured_then_clients_verify_them(
+def test_extra_sans_apply_without_restart(
     cluster: Cluster,
 ):
     look = "systemctl show etcd --property=MainPID"
@@ -374,9 +362,7 @@ def test_given_names_that_juju_does_not_know_when_configured_then_clients_verify
     assert [cluster.shell(unit, look) for unit in cluster.units()] == before, "none restarted"
 
 
-def test_given_the_authority_goes_when_unrelated_then_the_cluster_signs_for_itself(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
+def test_removing_easyrsa_falls_back_to_own_ca(cluster: Cluster, tmp_path: pathlib.Path):
     cluster.juju.remove_relation("etcd:certificates", "easyrsa:client")
     eventually(
         lambda: (

@@ -1,4 +1,4 @@
-"""Data on Juju's storage: from the start, added to live units, and left behind by a unit."""
+"""Data on Juju storage: at deployment, added to running units, and reused by a new unit."""
 
 from __future__ import annotations
 
@@ -15,9 +15,7 @@ def data_dir(cluster: Cluster, unit: str) -> str:
     return cluster.shell(unit, "grep ^data-dir /etc/etcd/etcd.conf.yaml")
 
 
-def test_given_a_live_cluster_when_storage_is_added_then_the_data_moves_and_members_stay(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
+def test_added_storage_takes_over_the_data(cluster: Cluster, tmp_path: pathlib.Path):
     cluster.put("kept", "on the move")
     before = {member["ID"] for member in cluster.members(cluster.leader())["members"]}
     with cluster.writing(tmp_path) as load:
@@ -33,7 +31,7 @@ def test_given_a_live_cluster_when_storage_is_added_then_the_data_moves_and_memb
     assert cluster.get("kept") == "on the move"
 
 
-def test_given_a_unit_that_leaves_when_its_storage_goes_to_a_new_unit_then_that_one_joins(
+def test_new_unit_joins_with_reused_storage(
     cluster: Cluster,
 ):
     leaving = next(name for name, unit in cluster.units().items() if not unit.leader)
@@ -47,7 +45,7 @@ def test_given_a_unit_that_leaves_when_its_storage_goes_to_a_new_unit_then_that_
     assert len(cluster.hashes()) == 1
 
 
-def test_given_storage_at_deployment_when_founded_then_the_data_is_on_it(juju_model, etcd_charm):
+def test_storage_at_deployment_holds_the_data(juju_model, etcd_charm):
     with juju_model() as juju:
         juju.deploy(etcd_charm, "etcd", storage={"data": "lxd,1G"})
         deployed = Cluster(juju).wait_healthy(1)

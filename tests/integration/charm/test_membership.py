@@ -1,4 +1,4 @@
-"""Membership for life, under a load that remembers every acknowledged write."""
+"""Scaling and member failures, with clients that record every acknowledged write."""
 
 from __future__ import annotations
 
@@ -11,20 +11,18 @@ from cluster_under_test import Cluster, chaos, eventually
 
 @pytest.fixture(scope="module")
 def cluster(juju, etcd_charm) -> Cluster:
-    """One unit that signs for itself, to begin with."""
+    """One unit with the cluster's own CA. The first test adds more."""
     juju.deploy(etcd_charm, "etcd")
     return Cluster(juju).wait_healthy(1)
 
 
 def a_follower(cluster: Cluster) -> str:
-    """A unit that leads neither for Juju nor in raft."""
+    """Return a unit that is neither the Juju leader nor the raft leader."""
     leaders = (cluster.leader(), cluster.raft_leader())
     return next(unit for unit in cluster.units() if unit not in leaders)
 
 
-def test_given_one_unit_when_it_grows_and_shrinks_then_no_acknowledged_write_is_lost(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
+def test_scaling_loses_no_write(cluster: Cluster, tmp_path: pathlib.Path):
     with cluster.writing(tmp_path) as load:
         cluster.juju.add_unit("etcd", num_units=3)
         cluster.wait_healthy(4)
@@ -37,10 +35,10 @@ def test_given_one_unit_when_it_grows_and_shrinks_then_no_acknowledged_write_is_
     assert cluster.failed_hooks() == []
 
 
-def test_given_a_machine_dies_when_watched_then_status_follows_and_so_does_its_removal(
+def test_dead_member_is_reported_and_removed(
     cluster: Cluster,
 ):
-    """Neither is announced by Juju, whose own tick is minutes apart."""
+    """Juju announces neither change, and its `update-status` hooks are minutes apart."""
     dead = a_follower(cluster)
     member = dead.replace("/", "-")
     others = [unit for unit in cluster.units() if unit != dead]
@@ -59,9 +57,7 @@ def test_given_a_machine_dies_when_watched_then_status_follows_and_so_does_its_r
     cluster.wait_healthy(len(others) + 1, timeout=420)
 
 
-def test_given_a_dead_machine_when_its_unit_is_forced_out_then_a_new_one_replaces_it(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
+def test_new_unit_replaces_dead_unit(cluster: Cluster, tmp_path: pathlib.Path):
     dead = a_follower(cluster)
     with cluster.writing(tmp_path) as load:
         cluster.kill(dead)
@@ -72,9 +68,7 @@ def test_given_a_dead_machine_when_its_unit_is_forced_out_then_a_new_one_replace
 
 
 @pytest.mark.minijuju
-def test_given_a_machine_that_is_cut_off_when_it_heals_then_it_is_the_same_member(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
+def test_partitioned_member_keeps_its_id(cluster: Cluster, tmp_path: pathlib.Path):
     before = {member["ID"] for member in cluster.members(cluster.leader())["members"]}
     lost = a_follower(cluster)
     with cluster.writing(tmp_path) as load:
@@ -85,16 +79,16 @@ def test_given_a_machine_that_is_cut_off_when_it_heals_then_it_is_the_same_membe
     cluster.check(3, load)
 
 
-def test_given_a_wiped_disk_when_etcd_restarts_then_the_member_joins_anew(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
-    hurt = a_follower(cluster)
+def test_member_rejoins_after_wiped_disk(cluster: Cluster, tmp_path: pathlib.Path):
+    victim = a_follower(cluster)
     with cluster.writing(tmp_path) as load:
-        cluster.shell(hurt, "systemctl stop etcd; rm -rf /var/lib/etcd/current")
+        cluster.shell(victim, "systemctl stop etcd; rm -rf /var/lib/etcd/current")
         cluster.juju.cli("model-config", "update-status-hook-interval=10s")
         try:
             eventually(
-                lambda: "member" in cluster.shell(hurt, "ls /var/lib/etcd/current/etcd", ok=False),
+                lambda: (
+                    "member" in cluster.shell(victim, "ls /var/lib/etcd/current/etcd", ok=False)
+                ),
                 timeout=240,
             )
             cluster.wait_healthy(3, timeout=300)
@@ -103,20 +97,18 @@ def test_given_a_wiped_disk_when_etcd_restarts_then_the_member_joins_anew(
     cluster.check(3, load)
 
 
-def test_given_a_corrupt_database_when_etcd_gives_up_then_the_member_is_made_anew(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
-    hurt = a_follower(cluster)
+def test_member_rejoins_after_corrupt_database(cluster: Cluster, tmp_path: pathlib.Path):
+    victim = a_follower(cluster)
     with cluster.writing(tmp_path) as load:
         cluster.shell(
-            hurt,
+            victim,
             "systemctl kill -s KILL etcd; f=/var/lib/etcd/current/etcd/member/snap/db; "
             "dd if=/dev/urandom of=$f bs=4096 count=8 conv=notrunc 2>/dev/null",
         )
         eventually(
             lambda: (
                 "its database is corrupt"
-                in cluster.shell(hurt, "cat /var/lib/etcd/kept/*/kept.json", ok=False)
+                in cluster.shell(victim, "cat /var/lib/etcd/kept/*/kept.json", ok=False)
             ),
             timeout=240,
         )
@@ -124,18 +116,14 @@ def test_given_a_corrupt_database_when_etcd_gives_up_then_the_member_is_made_ane
     cluster.check(3, load)
 
 
-def test_given_every_etcd_is_killed_at_once_when_they_are_back_then_nothing_is_lost(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
+def test_killing_every_etcd_loses_no_write(cluster: Cluster, tmp_path: pathlib.Path):
     with cluster.writing(tmp_path) as load:
         cluster.exec_all("systemctl kill -s KILL etcd")
         eventually(lambda: cluster.serves(cluster.leader()))
     cluster.check(3, load)
 
 
-def test_given_all_machines_lose_power_when_they_are_up_again_then_the_cluster_is_as_it_was(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
+def test_cluster_survives_full_power_loss(cluster: Cluster, tmp_path: pathlib.Path):
     before = {member["ID"] for member in cluster.members(cluster.leader())["members"]}
     units = list(cluster.units())
     with cluster.writing(tmp_path) as load:
@@ -146,9 +134,7 @@ def test_given_all_machines_lose_power_when_they_are_up_again_then_the_cluster_i
     assert {member["ID"] for member in cluster.members(cluster.leader())["members"]} == before
 
 
-def test_given_the_majority_gone_when_recover_is_run_then_the_loss_is_the_announced_one(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
+def test_recover_loses_only_what_it_announced(cluster: Cluster, tmp_path: pathlib.Path):
     survivor = a_follower(cluster)
     with cluster.writing(tmp_path) as load:
         cluster.lose_all_but(survivor)
@@ -161,7 +147,7 @@ def test_given_the_majority_gone_when_recover_is_run_then_the_loss_is_the_announ
     cluster.check(3, load)
 
 
-def test_given_three_units_when_the_application_goes_then_no_hook_fails_or_hangs(
+def test_application_removal_fails_no_hook(
     cluster: Cluster,
 ):
     cluster.juju.remove_application("etcd")

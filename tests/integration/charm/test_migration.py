@@ -1,4 +1,4 @@
-"""Moving in from elsewhere: a bare etcd 3.4's snapshot, and a bare copy of its database."""
+"""Migration from a standalone etcd 3.4, by a snapshot or by a copy of its database file."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ ROOT = pathlib.Path(__file__).parents[3]
 
 
 def binary(name: str) -> str:
-    """A tool of etcd 3.4, from where the functional tests have it."""
+    """Return the path of an etcd 3.4 binary, preferring the copy that the functional tests use."""
     found = ROOT / "build" / "etcd-3.4" / name
     return str(found) if found.exists() else str(shutil.which(name))
 
@@ -37,8 +37,8 @@ def listening(port: int) -> bool:
 
 
 @pytest.fixture(scope="module")
-def bare(tmp_path_factory) -> Iterator[pathlib.Path]:
-    """A folder with the snapshot and the database of an etcd that no charm knows."""
+def standalone(tmp_path_factory) -> Iterator[pathlib.Path]:
+    """A folder with a snapshot and the database file of a standalone etcd."""
     folder = tmp_path_factory.mktemp("bare")
     client, peer = free_port(), free_port()
     url = f"http://127.0.0.1:{client}"
@@ -82,7 +82,7 @@ def cluster(juju, etcd_charm) -> Cluster:
     return Cluster(juju).wait_healthy(2)
 
 
-def moved(cluster: Cluster) -> None:
+def check_migrated(cluster: Cluster) -> None:
     leader = cluster.leader()
     eventually(
         lambda: "in" in cluster.etcdctl(leader, "get moved/49 2>&1", ok=False).splitlines(),
@@ -93,26 +93,22 @@ def moved(cluster: Cluster) -> None:
     assert len(cluster.hashes()) == 1
 
 
-def test_given_a_bare_cluster_when_its_snapshot_is_restored_then_its_keys_are_here(
-    cluster: Cluster, bare: pathlib.Path
-):
+def test_standalone_snapshot_is_restored(cluster: Cluster, standalone: pathlib.Path):
     leader = cluster.leader()
-    cluster.juju.scp(str(bare / "snapshot.db"), f"{leader}:/home/ubuntu/snapshot.db")
+    cluster.juju.scp(str(standalone / "snapshot.db"), f"{leader}:/home/ubuntu/snapshot.db")
     cluster.run("restore", leader, path="/home/ubuntu/snapshot.db")
-    moved(cluster)
+    check_migrated(cluster)
 
 
-def test_given_a_copied_database_when_restored_then_it_asks_first_and_its_keys_are_here(
-    cluster: Cluster, bare: pathlib.Path
-):
+def test_copied_database_needs_allow_missing_hash(cluster: Cluster, standalone: pathlib.Path):
     leader = cluster.leader()
     cluster.etcdctl(leader, "del --prefix moved/")
-    cluster.juju.scp(str(bare / "db"), f"{leader}:/home/ubuntu/db")
+    cluster.juju.scp(str(standalone / "db"), f"{leader}:/home/ubuntu/db")
     assert "allow-missing-hash" in cluster.refusal("restore", leader, path="/home/ubuntu/db")
 
     on_unit = "cd /home/ubuntu && etcd-admin restore --path"
-    told = cluster.shell(leader, f"{on_unit} db 2>&1", ok=False).strip()
-    assert told.startswith("etcd-admin: ") and "allow-missing-hash" in told
-    assert len(told.splitlines()) == 1, told
+    output = cluster.shell(leader, f"{on_unit} db 2>&1", ok=False).strip()
+    assert output.startswith("etcd-admin: ") and "allow-missing-hash" in output
+    assert len(output.splitlines()) == 1, output
     assert "generation" in cluster.shell(leader, f"{on_unit} db --allow-missing-hash")
-    moved(cluster)
+    check_migrated(cluster)

@@ -1,4 +1,4 @@
-"""An observability agent beside each unit, and the upkeep that its alerts ask for."""
+"""Metrics and alert rules through a cos-agent subordinate, and compaction and defragmentation."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ OBSERVER = pathlib.Path(__file__).parents[2] / "charms" / "observer"
 
 @pytest.fixture(scope="module")
 def cluster(juju, etcd_charm, pack_charm) -> Cluster:
-    """Three units of etcd, each with an agent beside it."""
+    """Three units of etcd, each with an observer subordinate."""
     juju.deploy(etcd_charm, "etcd", num_units=UNITS)
     juju.deploy(pack_charm(OBSERVER), "observer")
     juju.integrate("etcd:cos-agent", "observer")
     return Cluster(juju).wait_healthy(UNITS)
 
 
-def told(cluster: Cluster, unit: str) -> dict:
+def observer_config(cluster: Cluster, unit: str) -> dict:
     return json.loads(cluster.shell(unit, "cat /var/lib/observer.json"))
 
 
@@ -34,7 +34,7 @@ def scrape(cluster: Cluster, unit: str) -> dict[str, float]:
     return {name: float(value) for name, _, value in lines}
 
 
-def test_given_an_agent_when_related_then_it_scrapes_the_cluster_as_it_is(cluster: Cluster):
+def test_agent_scrapes_cluster_metrics(cluster: Cluster):
     for unit in cluster.units():
 
         def counted(unit: str = unit) -> bool:
@@ -48,10 +48,10 @@ def test_given_an_agent_when_related_then_it_scrapes_the_cluster_as_it_is(cluste
         assert found["etcd_backup_interval_seconds"] == 0
 
 
-def test_given_the_rules_when_read_then_the_metrics_that_they_name_are_scraped(cluster: Cluster):
+def test_alert_rules_use_existing_metrics(cluster: Cluster):
     unit = cluster.leader()
     there = {name.partition("{")[0] for name in scrape(cluster, unit)}
-    config = told(cluster, unit)
+    config = observer_config(cluster, unit)
     groups = config["metrics_alert_rules"]["groups"]
     named = {
         name
@@ -59,13 +59,13 @@ def test_given_the_rules_when_read_then_the_metrics_that_they_name_are_scraped(c
         for rule in group["rules"]
         for name in re.findall(r"\betcd_\w+", rule["expr"].replace('"etcd"', ""))
     }
-    later = ("etcd_backup_", "etcd_archive_")  # once there is a backup, or an archive
+    later = ("etcd_backup_", "etcd_archive_")  # These only exist with a backup or an archive.
     assert {name for name in named if not name.startswith(later)} <= there
     dashboard = json.loads(lzma.decompress(base64.b64decode(config["dashboards"][0])))
     assert dashboard["panels"]
 
 
-def test_given_the_metrics_when_asked_from_elsewhere_or_in_plaintext_then_refused(
+def test_metrics_need_loopback_and_tls(
     cluster: Cluster,
 ):
     unit = cluster.leader()
@@ -77,7 +77,7 @@ def test_given_the_metrics_when_asked_from_elsewhere_or_in_plaintext_then_refuse
         assert cluster.shell(unit, ask).split()[-1] == "refused", url
 
 
-def test_given_old_versions_when_compacted_and_defragmented_then_the_space_is_back(
+def test_compact_and_defrag_reclaim_space(
     cluster: Cluster,
 ):
     unit = cluster.leader()
@@ -99,7 +99,7 @@ def test_given_old_versions_when_compacted_and_defragmented_then_the_space_is_ba
     cluster.agree(UNITS)
 
 
-def test_given_a_unit_when_logged_in_then_etcd_admin_keeps_up_the_cluster_as_actions_do(
+def test_etcd_admin_compacts_and_defragments(
     cluster: Cluster,
 ):
     unit = cluster.leader()
@@ -114,27 +114,31 @@ def test_given_a_unit_when_logged_in_then_etcd_admin_keeps_up_the_cluster_as_act
     assert json.loads(cluster.shell(unit, "etcd-admin alarm list -o json")) == []
 
 
-def test_given_a_member_that_does_not_run_when_defragmented_then_refused_in_one_sentence(
+def test_defrag_rejected_with_member_down(
     cluster: Cluster,
 ):
     units = sorted(cluster.units())
     cluster.shell(units[2], "systemctl stop etcd")
     try:
-        sentence = cluster.refusal("defrag", units[0])
-        assert "Nothing was defragmented" in sentence
-        assert "\n" not in sentence
+        message = cluster.refusal("defrag", units[0])
+        assert "Nothing was defragmented" in message
+        assert "\n" not in message
         assert scrape(cluster, units[2])["etcd_charm_member_up"] == 0
     finally:
         cluster.shell(units[2], "systemctl start etcd")
     cluster.wait_healthy(UNITS)
 
 
-def test_given_another_port_when_configured_then_the_agent_is_told_and_scrapes_there(
+def test_agent_follows_new_metrics_port(
     cluster: Cluster,
 ):
     unit = cluster.leader()
     cluster.juju.config("etcd", {"metrics-port": 9381})
-    eventually(lambda: "127.0.0.1:9381" in json.dumps(told(cluster, unit)["metrics_scrape_jobs"]))
+    eventually(
+        lambda: (
+            "127.0.0.1:9381" in json.dumps(observer_config(cluster, unit)["metrics_scrape_jobs"])
+        )
+    )
     eventually(
         lambda: "answers" in cluster.shell(unit, "observer-scrape && echo answers", ok=False)
     )

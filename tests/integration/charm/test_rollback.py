@@ -1,4 +1,4 @@
-"""A restore that cannot end well puts the old cluster back, on every unit."""
+"""A failed restore brings the previous cluster back on every unit."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ def runs_unconfirmed(cluster: Cluster, unit: str) -> bool:
 
 
 def answers_clients(cluster: Cluster, unit: str, command: str) -> bool:
-    """Whether a client gets an answer from the unit's etcd; some requests are tried for ever."""
+    """Return whether a client gets a response within 4 seconds. Some requests retry forever."""
     client = ETCDCTL.replace("etcdctl ", "timeout 4 etcdctl ", 1)
     asked = f"{client} --endpoints=https://127.0.0.1:2379 {command}"
     return "ANSWERED" in cluster.shell(unit, f"{asked} && echo ANSWERED", ok=False)
 
 
-def test_given_prepared_data_that_spoils_when_restored_then_the_old_cluster_is_back(
+def test_damaged_restore_is_rolled_back(
     cluster: Cluster,
 ):
     cluster.put("kept", "before")
@@ -39,7 +39,7 @@ def test_given_prepared_data_that_spoils_when_restored_then_the_old_cluster_is_b
     cluster.put("kept", "after")
     before = cluster.members(leader)["header"]["cluster_id"]
     for unit in cluster.units():
-        if unit != leader:  # one would only be replaced: two cost the new cluster its quorum
+        if unit != leader:  # Damage two units, so that the new cluster has no quorum.
             cluster.shell(unit, SPOIL)
 
     cluster.run("restore", leader, path=taken["path"])
@@ -57,15 +57,13 @@ def test_given_prepared_data_that_spoils_when_restored_then_the_old_cluster_is_b
     assert len(cluster.hashes()) == 1
 
 
-def test_given_writing_clients_when_a_restore_is_undone_then_no_acknowledged_write_is_lost(
-    cluster: Cluster, tmp_path: pathlib.Path
-):
+def test_rollback_loses_no_acknowledged_write(cluster: Cluster, tmp_path: pathlib.Path):
     credentials = cluster.credentials(tmp_path)
     leader = cluster.leader()
     taken = cluster.run("snapshot", leader).results["snapshot"]
     before = cluster.members(leader)["header"]["cluster_id"]
     spoiled = next(unit for unit in cluster.units() if unit != leader)
-    cluster.shell(spoiled, SPOIL)  # the other two are a quorum, and serve until it is undone
+    cluster.shell(spoiled, SPOIL)  # The other two have quorum, and run until the rollback.
 
     with running(map(cluster.address, cluster.units()), credentials) as load:
         cluster.run("restore", leader, path=taken["path"])
@@ -85,7 +83,7 @@ def test_given_writing_clients_when_a_restore_is_undone_then_no_acknowledged_wri
     assert load.missing() == []
 
 
-def test_given_a_unit_without_room_when_restored_then_nothing_stops_and_it_is_said(
+def test_full_disk_cancels_the_restore(
     cluster: Cluster,
 ):
     leader = cluster.leader()

@@ -1,4 +1,4 @@
-"""Backups to a bucket by relation: an S3 server over TLS with an authority of its own."""
+"""Backups to a bucket from the s3 relation, served over TLS with a private CA."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def s3_charm(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def cluster(juju, etcd_charm, s3_charm) -> Cluster:
-    """Three units, and a bucket that speaks the interface's older schema; not yet related."""
+    """Three units, and an unrelated S3 charm that uses the interface's older schema."""
     rclone = shutil.which("rclone", path=str(Path(sys.executable).parent))
     juju.deploy(s3_charm, "s3", config={"schema": 0}, resources={"rclone": str(rclone)})
     juju.deploy(etcd_charm, "etcd", num_units=UNITS, config={"backup-interval": "0"})
@@ -41,7 +41,7 @@ def cluster(juju, etcd_charm, s3_charm) -> Cluster:
 
 
 def relate(cluster: Cluster) -> None:
-    """Relate the bucket, where it is not."""
+    """Relate the S3 charm unless it is already related."""
     if not told(cluster, "leader"):
         cluster.juju.integrate("etcd:s3-credentials", "s3:s3-credentials")
     eventually(lambda: told(cluster, "leader").get("path") == "s3:backups")
@@ -49,7 +49,7 @@ def relate(cluster: Cluster) -> None:
 
 
 def told(cluster: Cluster, unit: str) -> dict:
-    """What a unit's keeper was told of the remote, {} for nothing."""
+    """Return a unit's `remote.json`, or {} if it has none."""
     name = cluster.leader() if unit == "leader" else unit
     return json.loads(
         cluster.shell(name, "cat /etc/etcd/remote.json 2>/dev/null || echo {}", ok=False)
@@ -76,7 +76,7 @@ def keys_in(cluster: Cluster) -> set[str]:
 
 def fault(cluster: Cluster, name: str) -> None:
     cluster.juju.config("s3", {"fault": name})
-    words = f"Of no use: {name}" if name else "Bucket ready"
+    words = f"Simulated fault: {name}" if name else "Bucket ready"
     cluster.juju.wait(
         lambda status: (
             status.apps["s3"].units[STORE].workload_status.message == words
@@ -86,7 +86,7 @@ def fault(cluster: Cluster, name: str) -> None:
     )
 
 
-def test_given_a_provider_that_gives_nothing_yet_when_related_then_units_wait_for_it(
+def test_units_wait_for_s3_credentials(
     cluster: Cluster,
 ):
     fault(cluster, "silent")
@@ -103,9 +103,7 @@ def test_given_a_provider_that_gives_nothing_yet_when_related_then_units_wait_fo
 
 
 @pytest.mark.parametrize("schema", [0, 1])
-def test_given_a_bucket_by_relation_when_its_keys_are_replaced_then_backups_go_on(
-    cluster: Cluster, schema: int
-):
+def test_backups_continue_after_key_rotation(cluster: Cluster, schema: int):
     cluster.juju.config("s3", {"schema": schema})
     cluster.juju.wait(lambda status: jubilant.all_agents_idle(status, "s3"))
     relate(cluster)
@@ -127,7 +125,7 @@ def test_given_a_bucket_by_relation_when_its_keys_are_replaced_then_backups_go_o
     assert "s3-credentials" in one_sentence(cluster.refusal("create-backup"))
 
 
-def test_given_a_bucket_related_and_a_remote_configured_when_looked_at_then_blocked(
+def test_relation_and_remote_option_conflict(
     cluster: Cluster,
 ):
     relate(cluster)
@@ -156,9 +154,7 @@ FAULTS = {
 }
 
 
-def test_given_a_bucket_that_fails_when_used_then_a_sentence_says_so_and_writes_go_on(
-    cluster: Cluster, tmp_path: Path
-):
+def test_bucket_faults_are_reported(cluster: Cluster, tmp_path: Path):
     relate(cluster)
     folder = cluster.credentials(tmp_path)
     addresses = [unit.public_address for unit in cluster.units().values()]
@@ -176,7 +172,7 @@ def test_given_a_bucket_that_fails_when_used_then_a_sentence_says_so_and_writes_
 
 
 @pytest.mark.minijuju
-def test_given_a_bucket_without_room_when_used_then_a_sentence_says_so_and_nothing_is_listed(
+def test_full_bucket_lists_no_partial_backup(
     cluster: Cluster,
 ):
     relate(cluster)
@@ -191,7 +187,7 @@ def test_given_a_bucket_without_room_when_used_then_a_sentence_says_so_and_nothi
     created(cluster)
 
 
-def test_given_a_bucket_named_by_the_host_when_used_then_backups_go_there(cluster: Cluster):
+def test_host_style_bucket_works(cluster: Cluster):
     relate(cluster)
     address = cluster.juju.status().apps["s3"].units[STORE].public_address
     cluster.exec_all(f"echo {address} s3.internal backups.s3.internal >> /etc/hosts")
@@ -213,7 +209,7 @@ def store(cluster: Cluster, command: str) -> str:
     return cluster.shell(STORE, f"cd {FOLDER}/*/etcd/snapshots && {command}")
 
 
-def test_given_a_remote_in_disorder_when_listed_and_restored_then_each_is_a_sentence(
+def test_damaged_backups_are_reported(
     cluster: Cluster,
 ):
     relate(cluster)
@@ -227,7 +223,7 @@ def test_given_a_remote_in_disorder_when_listed_and_restored_then_each_is_a_sent
     store(cluster, f"truncate -s -100 {short}.db*")
     store(cluster, f"printf x | dd of=$(ls {altered}.db*) bs=1 seek=2000 conv=notrunc")
     store(cluster, "echo hello > notes.txt; echo '{}' > 20200101T000000Z-g1-r1-abcdef.json")
-    # The server remembers listings for a while, as some object stores do.
+    # The server caches listings for a while, as some object stores do.
     cluster.shell(STORE, "systemctl restart s3")
     eventually(lambda: "notes.txt" in listing(cluster), timeout=60)
 
@@ -245,7 +241,7 @@ def test_given_a_remote_in_disorder_when_listed_and_restored_then_each_is_a_sent
         assert broken in one_sentence(cluster.refusal("restore", backup_id=broken))
         assert broken in one_sentence(cluster.refusal("verify-backup", backup_id=broken))
     assert "damaged" in one_sentence(cluster.refusal("verify-backup", backup_id=altered))
-    cluster.run("restore", backup_id=altered)  # found out by the units, before anything stops
+    cluster.run("restore", backup_id=altered)  # The units detect the damage before etcd stops.
     leader = cluster.leader()
     eventually(
         lambda: "was cancelled" in cluster.units()[leader].workload_status.message, timeout=180
@@ -256,15 +252,13 @@ def test_given_a_remote_in_disorder_when_listed_and_restored_then_each_is_a_sent
 
 
 def second_listing(second: Cluster) -> str:
-    """The backups that another application sees, "" before it was told of the bucket."""
+    """Return the backups that the second application lists, or "" until it has the bucket."""
     with contextlib.suppress(jubilant.TaskError):
         return second.run("list-backups", format="json").results["backups"]
     return ""
 
 
-def test_given_a_second_application_when_told_the_same_folder_then_it_touches_nothing_until_told(
-    cluster: Cluster, etcd_charm: Path
-):
+def test_shared_folder_needs_take_over(cluster: Cluster, etcd_charm: Path):
     relate(cluster)
     cluster.juju.config("s3", reset="uri-style")
     cluster.juju.config("etcd", {"cluster-name": "shared"})
@@ -284,7 +278,7 @@ def test_given_a_second_application_when_told_the_same_folder_then_it_touches_no
     assert "`juju run second/leader create-backup take-over=true`" in said
     assert "belongs to" in one_sentence(second.refusal("create-backup"))
     kept = cluster.shell(STORE, f"ls -lR {FOLDER}/shared")
-    time.sleep(40)  # longer than an interval
+    time.sleep(40)  # Longer than the backup interval.
     assert cluster.shell(STORE, f"ls -lR {FOLDER}/shared") == kept
 
     taken = second.run("create-backup", wait=180, take_over=True).results["backup"]["id"]

@@ -1,1 +1,1 @@
-"""Clients, watchers and probers that ask all the time and record everything with one clock."""
+"""Clients, watchers and probers that send requests continuously and record the results."""

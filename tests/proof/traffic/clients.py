@@ -1,4 +1,4 @@
-"""Clients: what a user's programs do, with all endpoints or pinned to one member."""
+"""Clients that act like a user's programs, on all endpoints or pinned to one member."""
 
 from __future__ import annotations
 
@@ -15,12 +15,11 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 KEYS = 8
-"""Keys that all clients write to."""
+"""The number of keys, which all clients share."""
 NAMES = 40
-"""Users, and as many roles and leases, that one client leaves behind at most."""
+"""The maximum number of users that one client keeps. Roles and leases have the same limit."""
 PENALTY, MOST_PENALTY = 3.0, 15.0
-"""Seconds that an endpoint which did not answer is left alone, while there are others: at first,
-and at most, when it has not answered several times."""
+"""The first and the longest time for which an unresponsive endpoint is avoided, in seconds."""
 LEASE_SECONDS = 3600.0
 Kind = records.Kind
 _MIX: dict[Kind, int] = {
@@ -39,24 +38,24 @@ _MIX: dict[Kind, int] = {
     Kind.ROLE_DELETE: 1,
     Kind.ROLE_LIST: 2,
 }
-"""Shares of the kinds of operations."""
+"""The relative frequency of each kind of operation."""
 
 
 class Sink(Protocol):
-    """Who keeps what is recorded."""
+    """A function that stores records."""
 
     def __call__(self, record: records.Record) -> None:
-        """Keep it."""
+        """Store a record."""
         ...
 
 
 @dataclasses.dataclass(frozen=True)
 class Peer:
-    """A member to talk to.
+    """A member to send requests to.
 
     Attributes:
         unit: its Juju unit.
-        endpoint: `198.18.0.10:2379`.
+        endpoint: its address and port, such as `198.18.0.10:2379`.
     """
 
     unit: str
@@ -64,7 +63,7 @@ class Peer:
 
 
 class Connections:
-    """One client's connections, made when first needed; the next one that may answer."""
+    """One client's connections, which are opened on first use, and its choice of endpoint."""
 
     def __init__(self, credentials: wire.Credentials) -> None:
         self._credentials = credentials
@@ -74,14 +73,14 @@ class Connections:
         self._turn = 0
 
     def to(self, endpoint: str) -> wire.Connection:
-        """The connection to a member."""
+        """Return the connection to an endpoint."""
         made = self._made.get(endpoint)
         if made is None:
             made = self._made[endpoint] = wire.Connection(endpoint, self._credentials)
         return made
 
     def next(self, peers: tuple[Peer, ...]) -> Peer:
-        """Round robin over those that answered last, as clientv3's balancer picks ready ones."""
+        """Return the next responsive peer in round-robin order, as clientv3's balancer does."""
         self._turn += 1
         now = time.monotonic()
         ready = [peer for peer in peers if self._avoid.get(peer.endpoint, 0.0) <= now]
@@ -89,34 +88,34 @@ class Connections:
         return chosen[self._turn % len(chosen)]
 
     def avoid(self, endpoint: str) -> None:
-        """It did not answer."""
+        """Avoid an endpoint that did not respond, for twice as long after each failure."""
         penalty = self._penalties.get(endpoint, PENALTY)
         self._penalties[endpoint] = min(2 * penalty, MOST_PENALTY)
         self._avoid[endpoint] = time.monotonic() + penalty
 
     def praise(self, endpoint: str) -> None:
-        """It answered."""
+        """Reset the penalty of an endpoint that responded."""
         self._penalties.pop(endpoint, None)
 
     def close(self) -> None:
-        """Close all of them."""
+        """Close all connections."""
         for made in self._made.values():
             made.close()
 
 
 class Client:
-    """One client with one operation at a time.
+    """A client that runs one operation at a time.
 
     Args:
-        name: unique in the run.
-        prefix: of all keys.
-        peers: whom it may ask, as of now.
-        pinned: the unit whose member alone it asks, "" for all.
+        name: a name that is unique in the run.
+        prefix: the prefix of all keys.
+        peers: returns the members that it can currently use.
+        pinned: the only unit that it talks to, or "" for all.
         credentials: its certificate.
-        sink: takes each operation when it is over.
+        sink: called with each finished operation.
         rate: operations per second.
-        limit: operations at most.
-        seconds: that an answer may take.
+        limit: the maximum number of operations.
+        seconds: the request timeout.
     """
 
     def __init__(
@@ -148,7 +147,7 @@ class Client:
         self._roles: list[str] = []
 
     def run(self, stop: threading.Event) -> None:
-        """Ask until told to stop, or until the limit."""
+        """Run operations until `stop` is set or the limit is reached."""
         while self._count < self._limit and not stop.wait(
             self._random.uniform(0.5, 1.5) / self._rate
         ):
@@ -160,7 +159,7 @@ class Client:
         return self.do({"kind": Kind.LIST, "key": self._prefix})
 
     def do(self, wanted: dict) -> records.Operation:
-        """One operation at the next member, recorded."""
+        """Run one operation on the next member, record it, and return it."""
         self._count += 1
         peer = self._connections.next(self._peers())
         asked = records.Operation(
@@ -225,7 +224,7 @@ class Client:
         return self._users if kind in (Kind.USER_ADD, Kind.USER_DELETE) else self._roles
 
     def _learn(self, over: records.Operation) -> None:
-        """Remember what the answer told, for the next comparison."""
+        """Remember the revisions and names from a response, for later operations."""
         if over.kind in (Kind.USER_ADD, Kind.ROLE_ADD, Kind.LEASE_GRANT):
             if over.outcome is records.Outcome.OK:
                 self._kept(over.kind).append(over.key)
@@ -245,7 +244,7 @@ class Client:
 
 
 class Prober:
-    """Asks one member for its own status, whether its unit is still there or not."""
+    """Polls the status of one member, even after its unit was removed."""
 
     def __init__(
         self, peer: Peer, credentials: wire.Credentials, sink: Sink, every: float
@@ -256,7 +255,7 @@ class Prober:
         self._every = every
 
     def run(self, stop: threading.Event) -> None:
-        """Ask until told to stop."""
+        """Poll until `stop` is set."""
         connection = wire.Connection(self._peer.endpoint, self._credentials)
         while not stop.wait(self._every):
             self._sink(self._probe(connection))

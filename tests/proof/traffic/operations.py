@@ -1,4 +1,4 @@
-"""One operation of a client: what is sent, and what of the answer is recorded."""
+"""Send each kind of operation to etcd, and extract the fields to record from its response."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ Kind = records.Kind
 def carry_out(
     connection: wire.Connection, asked: records.Operation, seconds: float
 ) -> dict[str, Any]:
-    """Ask etcd; answers with what is to be recorded of it.
+    """Send an operation, and return the fields to record from the response.
 
     Args:
-        connection: to the member that is asked.
-        asked: the operation as it stands before the answer.
-        seconds: how long to wait.
+        connection: the connection to a member.
+        asked: the operation, without its result.
+        seconds: the timeout.
 
     Raises:
-        wire.Failed: there was no answer, or an error.
+        wire.Failed: there was no response, or an error.
     """
     return _DO[asked.kind](connection, asked, seconds)
 
@@ -145,10 +145,10 @@ _DO: dict[Kind, Callable[..., dict[str, Any]]] = {
 
 
 def done(asked: records.Operation, at: float, found: dict[str, Any]) -> records.Operation:
-    """The operation with its answer."""
+    """Return the operation with its result filled in."""
     return dataclasses.replace(asked, answered=at, outcome=records.Outcome.OK, **found)
 
 
 def undone(asked: records.Operation, at: float, error: wire.Failed) -> records.Operation:
-    """The operation with its error."""
+    """Return the operation with its error filled in."""
     return dataclasses.replace(asked, answered=at, outcome=error.outcome, error=error.text)

@@ -1,4 +1,4 @@
-"""All traffic of one run: who asks whom, from the first write to the last answer."""
+"""Start and stop all clients, watchers and probers of one run."""
 
 from __future__ import annotations
 
@@ -16,26 +16,26 @@ if TYPE_CHECKING:
     from proof.traffic import wire
 
 EVERYWHERE = 3
-"""Clients with all endpoints."""
+"""The number of clients that use all endpoints."""
 RATE, PINNED_RATE = 9.0, 4.0
-"""Operations per second of each client with all endpoints, and of each pinned one."""
+"""Operations per second of a client that uses all endpoints, and of a pinned client."""
 LONGEST = 1800.0
-"""Seconds after which the traffic ends by itself."""
+"""Seconds after which the traffic stops by itself."""
 LIMIT = 20_000
-"""Operations of one client at most."""
+"""The maximum number of operations per client."""
 SETTLES = 15.0
-"""Seconds that watchers have for the last writes."""
+"""Seconds that watchers get to receive the last writes."""
 
 
 class Traffic:
-    """Clients, watchers and probers of one run.
+    """The clients, watchers and probers of one run.
 
-    Three clients and a watcher have all endpoints that ever were. Each member has a client, a
-    watcher and a prober of its own, which go on asking when its unit is gone.
+    Three clients and one watcher use every endpoint that ever existed. Each member also has its
+    own client, watcher and prober, which continue after its unit is removed.
     """
 
     def __init__(self, credentials: wire.Credentials) -> None:
-        """Get ready; nothing is sent yet."""
+        """Prepare the traffic without sending anything."""
         self.prefix = f"proof-{secrets.token_hex(3)}/"
         self.began = time.monotonic()
         self.records: list[records.Record] = []
@@ -48,15 +48,15 @@ class Traffic:
         self._watchers: list[watchers.Watcher] = []
 
     def record(self, record: records.Record) -> None:
-        """Keep a record, of whoever made it."""
+        """Add a record to the history."""
         self.records.append(record)
 
     def peers(self) -> tuple[clients.Peer, ...]:
-        """All members that ever were."""
+        """Return all members, including removed ones."""
         return tuple(self._peers.values())
 
     def start(self, peers: Iterable[clients.Peer]) -> None:
-        """Begin to ask these members, and return when the first writes are acknowledged."""
+        """Start sending requests to these members, and wait for the first acknowledged writes."""
         self.began = time.monotonic()
         self.follow(peers)
         for number in range(EVERYWHERE):
@@ -70,7 +70,7 @@ class Traffic:
             time.sleep(0.1)
 
     def follow(self, peers: Iterable[clients.Peer]) -> None:
-        """Ask these members as well; those that were known are asked on."""
+        """Add these members to the traffic, or update their addresses. None is ever dropped."""
         for peer in peers:
             known = self._peers.get(peer.unit)
             if known == peer:
@@ -84,19 +84,19 @@ class Traffic:
             self._run(clients.Prober(peer, self._credentials, self.record, 1.0).run, self._stop)
 
     def acknowledged(self, count: int) -> bool:
-        """Whether so many writes were acknowledged."""
+        """Return whether at least `count` writes were acknowledged."""
         return sum(is_written(record) for record in self.records) >= count
 
     def quiet_for(self, since: float) -> bool:
-        """Whether no write was acknowledged after `since`, monotonic seconds."""
+        """Return whether no write was acknowledged after the monotonic time `since`."""
         return not any(is_written(r) and r.answered > since for r in self.records[-400:])
 
     def stop(self) -> records.History:
-        """Write no more, let watchers get what was written, and hand all records over."""
+        """Stop the clients, let the watchers catch up, and return the history."""
         self._asking.set()
         for thread in self._clients:
             thread.join(15)
-        last = self._finally()
+        last = self._final_write()
         for watcher in self._watchers:
             watcher.stay()
         until = time.monotonic() + SETTLES
@@ -109,11 +109,11 @@ class Traffic:
         return self.history(ended)
 
     def history(self, ended: float) -> records.History:
-        """What was recorded up to now."""
+        """Return the history so far."""
         return records.History.of(self.prefix, self.began, ended, list(self.records))
 
-    def _finally(self) -> int:
-        """One last write and a full read, by a client with all endpoints; answers its revision."""
+    def _final_write(self) -> int:
+        """Do one last write and a full read, and return the write's revision, or 0 on failure."""
         name = "last"
         client = clients.Client(
             name, self.prefix, self.peers, "", self._credentials, self.record, 1.0, 100
@@ -169,7 +169,7 @@ class Traffic:
 
 
 def is_written(record: records.Record) -> bool:
-    """Whether this is a write of a client with all endpoints that was acknowledged."""
+    """Return whether a record is an acknowledged write by a client that uses all endpoints."""
     return (
         isinstance(record, records.Operation)
         and record.outcome is records.Outcome.OK

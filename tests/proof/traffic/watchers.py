@@ -1,4 +1,4 @@
-"""Watchers that come back as those of clientv3 do."""
+"""Watchers that reconnect and resume as those of clientv3 do."""
 
 from __future__ import annotations
 
@@ -15,23 +15,23 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 PROGRESS_EVERY = 1.0
-"""Seconds between two questions for the watch's progress."""
+"""Seconds between two progress requests."""
 MOVES_EVERY = 20.0
-"""Seconds that a watcher with all endpoints stays at one member."""
+"""Seconds after which a watcher that uses all endpoints moves to the next member."""
 PAUSE = 0.5
-"""Seconds before a watcher connects again."""
+"""Seconds before a watcher reconnects."""
 
 
 class Watcher:
-    """One watch on a prefix, on the next member whenever its stream ends.
+    """A watch on a prefix that resumes on the next member whenever its stream ends.
 
     Args:
-        name: unique in the run.
-        prefix: of the keys.
-        peers: whom it may ask, as of now.
-        pinned: the unit whose member alone it asks, "" for all: then it moves by itself, too.
+        name: a name that is unique in the run.
+        prefix: the prefix to watch.
+        peers: returns the members that it can currently use.
+        pinned: the only unit that it talks to. If "", it also changes members periodically.
         credentials: its certificate.
-        sink: takes each message.
+        sink: called with each message.
     """
 
     def __init__(
@@ -56,7 +56,7 @@ class Watcher:
         self._stays = False
 
     def run(self, stop: threading.Event) -> None:
-        """Watch until told to stop."""
+        """Watch until `stop` is set."""
         while not stop.is_set():
             peer = self._connections.next(self._peers())
             self._stream(peer, stop)
@@ -65,11 +65,11 @@ class Watcher:
         self._connections.close()
 
     def stay(self) -> None:
-        """Move no more by itself: the run is about to end."""
+        """Stop changing members periodically, because the run is about to end."""
         self._stays = True
 
     def _stream(self, peer: clients.Peer, stop: threading.Event) -> None:
-        """One stream, from what was seen last, until it ends."""
+        """Open a stream after the last seen revision, and record its messages until it ends."""
         self._connection += 1
         over = threading.Event()
         connection = self._connections.to(peer.endpoint)
@@ -93,7 +93,7 @@ class Watcher:
         self._sink(self._message(asked, peer, broken=True, reason=said))
 
     def _ends(self, call: Any, stop: threading.Event, over: threading.Event) -> None:
-        """End the stream when the run is over, or when it is time to move on."""
+        """Cancel the stream when the run ends, or when it is time to change members."""
         until = time.monotonic() + MOVES_EVERY
         while not over.wait(0.2):
             moves = not self._pinned and not self._stays and time.monotonic() > until
@@ -130,7 +130,7 @@ class Watcher:
         self._next = max(self._next, revision + 1)
 
     def _list(self, peer: clients.Peer) -> None:
-        """Its events are compacted: read all, and go on from there."""
+        """After a compaction, read all keys and resume from the revision of that read."""
         asked = records.Operation(
             client=self.name,
             kind=records.Kind.LIST,

@@ -1,7 +1,7 @@
-"""etcd's own calls over gRPC, one at a time, with the headers of the answers.
+"""Direct gRPC calls to etcd that expose each response's header.
 
-The stubs are those of the package etcd3; what they lack is written as bytes. Nothing is tried
-again and nothing is hidden: who asks sees which member answered, and what an error proves.
+The stubs come from the `etcd3` package, and fields that they lack are encoded by hand. Nothing is
+retried, so the caller sees which member responded, and whether a failed request may have applied.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ import threading
 import warnings
 from typing import TYPE_CHECKING, Any
 
-os.environ["PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION"] = "python"  # etcd3's messages need it
-os.environ.setdefault("GRPC_VERBOSITY", "NONE")  # members that refuse are recorded, not told
+os.environ["PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION"] = "python"  # etcd3's messages need this.
+os.environ.setdefault("GRPC_VERBOSITY", "NONE")  # Connection errors are recorded, not logged.
 
 import grpc
 
-with warnings.catch_warnings():  # its generated code is older than the protobuf here
+with warnings.catch_warnings():  # etcd3's generated code is older than the installed protobuf.
     warnings.simplefilter("ignore")
     from etcd3 import etcdrpc as rpc
 
@@ -33,16 +33,16 @@ OPTIONS = (
     ("grpc.initial_reconnect_backoff_ms", 200),
     ("grpc.min_reconnect_backoff_ms", 1000),
     ("grpc.max_reconnect_backoff_ms", 1000),
-    # As Kubernetes' clients do; etcd refuses pings that come more often than every 5 s.
+    # Kubernetes uses this interval too. etcd rejects pings that are less than 5 seconds apart.
     ("grpc.keepalive_time_ms", 10000),
     ("grpc.keepalive_timeout_ms", 5000),
 )
 LEADER = (("hasleader", "true"),)
-"""Metadata by which etcd answers at once where it sees no leader."""
+"""Request metadata that makes a member without a leader fail the request immediately."""
 PROGRESS = b"\x1a\x00"  # WatchRequest.progress_request
 NO_PASSWORD = b"\x1a\x02\x08\x01"  # AuthUserAddRequest.options.no_password
 
-# What the server says before it proposes anything, or when it applied nothing.
+# Errors that etcd returns before it proposes a request, or when the request had no effect.
 _NOTHING_DONE = (
     "etcdserver: no leader",
     "etcdserver: not leader",
@@ -67,7 +67,7 @@ _NOT_CONNECTED = (
 
 @dataclasses.dataclass(frozen=True)
 class Credentials:
-    """PEM of the authorities to believe, and of a client's certificate with its key."""
+    """The trusted CAs, a client certificate and its key, as PEM."""
 
     ca: bytes
     cert: bytes
@@ -75,7 +75,7 @@ class Credentials:
 
     @classmethod
     def read(cls, folder: pathlib.Path) -> Credentials:
-        """What `generate-client-certificates` hands out, unpacked in a folder."""
+        """Read the unpacked files of `generate-client-certificates` from a folder."""
         where = next(folder.rglob("ca.crt")).parent
         return cls(
             *((where / name).read_bytes() for name in ("ca.crt", "client.crt", "client.key"))
@@ -84,11 +84,11 @@ class Credentials:
 
 @dataclasses.dataclass
 class Failed(Exception):
-    """A call without an answer, or with an error for one.
+    """A call got no response, or an error.
 
     Attributes:
-        text: what was said.
-        outcome: what it proves.
+        text: the error message.
+        outcome: what the error proves about the request's effect.
     """
 
     text: str
@@ -96,20 +96,20 @@ class Failed(Exception):
 
     @property
     def silent(self) -> bool:
-        """Whether the member did not answer, or cannot now: another one may."""
+        """Whether the member is unreachable or unavailable, so another one should be tried."""
         code = self.text.partition(":")[0]
         return code in ("UNAVAILABLE", "DEADLINE_EXCEEDED", "UNKNOWN", "CANCELLED")
 
 
 class Connection:
-    """A channel to one member with the calls that the traffic makes; one for each client."""
+    """One client's channel to one member, with the calls that the traffic needs."""
 
     def __init__(self, endpoint: str, credentials: Credentials) -> None:
-        """Make the channel; it connects at the first call.
+        """Create the channel. It connects on the first call.
 
         Args:
-            endpoint: `198.18.0.10:2379`.
-            credentials: of the client.
+            endpoint: the member's address and port, such as `198.18.0.10:2379`.
+            credentials: the client's credentials.
         """
         self.endpoint = endpoint
         self._channel = grpc.secure_channel(
@@ -151,20 +151,20 @@ class Connection:
         )
 
     def close(self) -> None:
-        """End all calls."""
+        """Close the channel, which cancels all calls."""
         self._channel.close()
 
     def watch(self, prefix: str, start: int, stop: threading.Event, every: float) -> Any:
-        """A watch of a prefix with prev_kv, which asks for progress all the time.
+        """Start a watch on a prefix with prev_kv, and request progress periodically.
 
         Args:
-            prefix: of the keys.
-            start: first revision, 0 for "from now".
-            stop: ends the asking.
-            every: seconds between two questions for progress.
+            prefix: the prefix to watch.
+            start: the first revision, or 0 for "from now".
+            stop: stops the progress requests when it is set.
+            every: seconds between two progress requests.
 
         Returns:
-            gRPC's call: iterate over it for `WatchResponse`s, `cancel()` it.
+            The gRPC call. Iterate over it to get each `WatchResponse`, and end it with `cancel()`.
         """
 
         def requests() -> Iterator[bytes]:
@@ -183,21 +183,21 @@ class Connection:
 
 
 def _bounded(method: Any) -> Callable[..., Any]:
-    """`method(request, seconds)`, which raises `Failed`."""
+    """Wrap a gRPC method as `call(request, seconds)`, which raises `Failed` on an error."""
 
     def call(request: Any, seconds: float) -> Any:
         try:
             return method(request, timeout=seconds, metadata=LEADER)
         except grpc.RpcError as error:
             raise failed(error) from None
-        except ValueError as error:  # the channel was closed
+        except ValueError as error:  # The channel was closed.
             raise Failed(str(error), records.Outcome.REFUSED) from None
 
     return call
 
 
 def failed(error: Any) -> Failed:
-    """What an error of gRPC says and proves."""
+    """Convert a gRPC error to `Failed`."""
     code, details = error.code(), error.details() or ""
     nothing = any(words in details for words in (*_NOTHING_DONE, *_NOT_CONNECTED))
     outcome = records.Outcome.REFUSED if nothing else records.Outcome.UNKNOWN
@@ -205,18 +205,18 @@ def failed(error: Any) -> Failed:
 
 
 def end_of(prefix: str) -> bytes:
-    """The key after all keys with a prefix."""
+    """Return the first key after all keys with this prefix."""
     raw = prefix.encode()
     return raw[:-1] + bytes([raw[-1] + 1])
 
 
 def header(raw: Any) -> records.Header:
-    """A header as it is recorded."""
+    """Convert a response header to its record."""
     return records.Header(raw.cluster_id, raw.member_id, raw.revision, raw.raft_term)
 
 
 def kv(raw: Any) -> records.KV:
-    """A version of a key as it is recorded."""
+    """Convert a `KeyValue` to its record."""
     return records.KV(
         raw.key.decode(),
         raw.value.decode(),
@@ -228,11 +228,11 @@ def kv(raw: Any) -> records.KV:
 
 
 def kvs(raw: Iterable[Any]) -> tuple[records.KV, ...]:
-    """Several of them."""
+    """Convert several `KeyValue` messages to records."""
     return tuple(kv(each) for each in raw)
 
 
 def event(raw: Any) -> records.Event:
-    """An event of a watch as it is recorded."""
+    """Convert a watch event to its record."""
     prev = kv(raw.prev_kv) if raw.HasField("prev_kv") else None
     return records.Event(kv(raw.kv), raw.type == raw.DELETE, prev)

@@ -1,4 +1,4 @@
-"""Keep what etcd tells, as Kubernetes' charms do: one unit's databag, whichever comes first."""
+"""Store the connection details from the databag of one random etcd unit, as Kubernetes does."""
 
 import json
 import os
@@ -11,13 +11,13 @@ FILES = {"ca.pem": "client_ca", "cert.pem": "client_cert", "key.pem": "client_ke
 
 
 def ask(*argv: str):
-    """What a hook tool answers."""
+    """Run a hook tool, and return its parsed JSON output."""
     done = subprocess.run([*argv, "--format=json"], capture_output=True, check=True, timeout=60)
     return json.loads(done.stdout)
 
 
 def main() -> None:
-    """Read one unit, and put all that it tells in place at once."""
+    """Read one unit's databag, and replace all stored files atomically."""
     units = ask("relation-list")
     if not units:
         return

@@ -1,7 +1,7 @@
-"""Write to etcd over a new connection each time, and count what came of it.
+"""Write to etcd over a new connection each time, and count the results.
 
-`refused` counts members that were not believed, or that did not believe us; `failed` counts writes
-that no member took.
+`refused` counts the TLS handshakes that either side rejected. `failed` counts the writes that no
+member accepted.
 """
 
 import base64
@@ -13,16 +13,16 @@ import time
 import urllib.parse
 
 FOLDER = pathlib.Path("/var/lib/consumer")
-EVERY = 0.1  # seconds between two writes
+EVERY = 0.1  # Seconds between two writes.
 TIMEOUT = 5.0
-ENDED = (ssl.SSLEOFError, ssl.SSLZeroReturnError)  # by a member that stops: it says nothing of us
+ENDED = (ssl.SSLEOFError, ssl.SSLZeroReturnError)  # A member is stopping. This is no rejection.
 
 
-def put(endpoint: str, told: pathlib.Path, value: str) -> None:
-    """One write through etcd's gateway."""
+def put(endpoint: str, settings: pathlib.Path, value: str) -> None:
+    """Write one key through etcd's JSON gateway."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.load_verify_locations(told / "ca.pem")
-    context.load_cert_chain(told / "cert.pem", told / "key.pem")
+    context.load_verify_locations(settings / "ca.pem")
+    context.load_cert_chain(settings / "cert.pem", settings / "key.pem")
     parts = urllib.parse.urlsplit(endpoint)
     online = http.client.HTTPSConnection(
         parts.hostname, parts.port, context=context, timeout=TIMEOUT
@@ -39,21 +39,23 @@ def put(endpoint: str, told: pathlib.Path, value: str) -> None:
 
 
 def main() -> None:
-    """Write for ever; the counts are in `counts.json`."""
+    """Write forever, and keep the counts in `counts.json`."""
     counts = {"written": 0, "failed": 0, "refused": 0, "last": "", "refusal": ""}
     turn = 0
     while True:
         time.sleep(EVERY)
-        told = FOLDER / "told"
-        if not told.exists():
+        settings = FOLDER / "told"
+        if not settings.exists():
             continue
-        told = told.resolve()  # one unit's word
-        endpoints = (told / "endpoints").read_text().split(",")
+        settings = (
+            settings.resolve()
+        )  # Resolve the link once, so that all files are from the same unit.
+        endpoints = (settings / "endpoints").read_text().split(",")
         turn += 1
         for each in range(len(endpoints)):
             endpoint = endpoints[(turn + each) % len(endpoints)]
             try:
-                put(endpoint, told, str(turn))
+                put(endpoint, settings, str(turn))
             except (OSError, http.client.HTTPException) as error:
                 counts["last"] = f"{time.strftime('%H:%M:%S')} {endpoint}: {error!r}"
                 if isinstance(error, ssl.SSLError) and not isinstance(error, ENDED):

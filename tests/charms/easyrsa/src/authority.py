@@ -1,4 +1,4 @@
-"""A certificate authority on easy-rsa 3.1 or newer: one directory, one command line."""
+"""A certificate authority that uses easy-rsa 3.1 or later."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ _NAME = re.compile(r"[A-Za-z0-9_.-]{1,64}")
 
 
 class Authority:
-    """One PKI under `root`; made on first use, idempotent afterwards.
+    """A PKI in one directory. It is created on first use, and all methods are idempotent.
 
     Args:
-        root: holds `pki` and `asked` (what each certificate was issued for).
-        days: lifetime of certificates issued from now on.
+        root: holds `pki`, and `asked` with the SANs that each certificate was issued for.
+        days: the lifetime of new certificates.
     """
 
     def __init__(self, root: pathlib.Path, days: int = 3650):
@@ -28,7 +28,7 @@ class Authority:
         self._days = days
 
     def ca(self) -> str:
-        """The authority's certificate, PEM; the authority is made when there is none."""
+        """Return the CA certificate as PEM, after creating the CA if necessary."""
         cert = self._pki / "ca.crt"
         if not cert.exists():
             shutil.rmtree(self._pki, ignore_errors=True)
@@ -40,14 +40,14 @@ class Authority:
         return cert.read_text()
 
     def server(self, name: str, sans: list[str]) -> tuple[str, str]:
-        """Certificate (with openssl's text before it) and key for a server.
+        """Return a server certificate, preceded by openssl's text dump, and its key.
 
-        Issued once; revoked and issued again when the set of names changes.
+        The certificate is issued once, and is revoked and reissued when its SANs change.
         """
         return self._issue("serverClient", name, sorted(set(sans)))
 
     def client(self, name: str) -> tuple[str, str]:
-        """Certificate and key for a client, issued once; it has no other names."""
+        """Return a client certificate without SANs, and its key. It is issued only once."""
         return self._issue("client", name, [])
 
     def _issue(self, kind: str, name: str, sans: list[str]) -> tuple[str, str]:
@@ -59,7 +59,7 @@ class Authority:
         note = self._asked / f"{name}.json"
         asked = json.dumps(sans)
         noted = note.read_text() if note.exists() else None
-        # As the charm it stands for: a client's certificate is never issued again.
+        # Like the real EasyRSA charm, never reissue a client certificate.
         if noted is None or (kind != "client" and noted != asked):
             if noted is not None and cert.exists():
                 self._easyrsa("revoke", name)
@@ -70,7 +70,7 @@ class Authority:
         return cert.read_text(), key.read_text()
 
     def _forget(self, name: str) -> None:
-        """Take away what a revocation, or a build that died half way, has left."""
+        """Delete the files that a revocation or an interrupted build has left behind."""
         for path in (
             self._asked / f"{name}.json",
             self._pki / "reqs" / f"{name}.req",

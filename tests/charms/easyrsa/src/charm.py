@@ -1,4 +1,4 @@
-"""Answer every request on every relation; the same work in every hook."""
+"""A test CA that answers every request on every relation. All hooks do the same work."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def install() -> None:
 
 
 class Answers:
-    """What this unit publishes: the older protocol's keys, and the faults asked for."""
+    """Publishes certificates in the older protocol, with the configured fault."""
 
     def __init__(self, ours: authority.Authority, other: authority.Authority, fault: str):
         self._ours = ours
@@ -66,7 +66,7 @@ class Answers:
         self._fault = fault
 
     def publish(self, relation: str) -> None:
-        """Answer all units of a relation in this unit's databag."""
+        """Write the certificates for all units of a relation to this unit's databag."""
         cert, key = self._ours.client("client")
         bag = {"ca": self._ours.ca(), "client.cert": cert, "client.key": key}
         for unit in juju.units(relation):

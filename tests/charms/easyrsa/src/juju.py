@@ -1,4 +1,4 @@
-"""Juju's hook tools, as few as this charm wants."""
+"""Wrappers for the few hook tools that this charm needs."""
 
 from __future__ import annotations
 
@@ -21,32 +21,32 @@ def _ask(*argv: str) -> Any:
 
 
 def config() -> dict[str, Any]:
-    """All options that have a value."""
+    """Return all options that have a value."""
     return _ask("config-get")
 
 
 def is_leader() -> bool:
-    """Whether this unit is the leader for the next 30 seconds."""
+    """Return whether this unit is the leader for at least the next 30 seconds."""
     return bool(_ask("is-leader"))
 
 
 def relations(endpoint: str) -> list[str]:
-    """Relation ids of an endpoint."""
+    """Return the relation IDs of an endpoint."""
     return _ask("relation-ids", endpoint)
 
 
 def units(relation: str) -> list[str]:
-    """Remote units of a relation."""
+    """Return the remote units of a relation."""
     return _ask("relation-list", "-r", relation)
 
 
 def read(relation: str, unit: str) -> dict[str, str]:
-    """A unit's databag."""
+    """Return a unit's databag."""
     return _ask("relation-get", "-r", relation, "-", unit)
 
 
 def write(relation: str, bag: dict[str, str]) -> None:
-    """Set keys of this unit's databag; they travel on standard input, keys of certificates too."""
+    """Set keys in this unit's databag. They go through stdin, because some are private keys."""
     _run("relation-set", "-r", relation, "--file", "-", text=json.dumps(bag))
 
 

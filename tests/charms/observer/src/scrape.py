@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Scrape what the observer was told of, and print it."""
+"""Scrape the jobs from the cos-agent relation, and print the metrics."""
 
 import json
 import pathlib
@@ -7,12 +7,12 @@ import ssl
 import sys
 import urllib.request
 
-TOLD = pathlib.Path("/var/lib/observer.json")
+CONFIG = pathlib.Path("/var/lib/observer.json")
 
 
 def main() -> int:
-    """Print every job's page."""
-    for job in json.loads(TOLD.read_text())["metrics_scrape_jobs"]:
+    """Print the metrics of every job."""
+    for job in json.loads(CONFIG.read_text())["metrics_scrape_jobs"]:
         context = ssl.create_default_context(cadata=job["tls_config"]["ca"])
         for static in job["static_configs"]:
             for target in static["targets"]:

@@ -1,4 +1,4 @@
-"""Serve a bucket and tell every relation of it; the same work in every hook."""
+"""Serve a bucket, and publish it on every relation. All hooks do the same work."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def main() -> None:
         address, bucket, running=fault != "down", read_only=fault == "read-only", style=style
     )
     access, secret = ours.keys()
-    told = {
+    details = {
         "bucket": bucket,
         "path": str(config.get("path", "")),
         "endpoint": f"https://{address if style == 'path' else server.NAME}:{server.PORT}",
@@ -58,21 +58,22 @@ def main() -> None:
         "secret-key": "0" * 40 if fault == "wrong-credentials" else secret,
     }
     for relation in juju.relations(ENDPOINT) if fault != "silent" else ():
-        publish(relation, told, keys, int(config["schema"]))
-    juju.status("active", f"Of no use: {fault}" if fault else "Bucket ready")
+        publish(relation, details, keys, int(config["schema"]))
+    juju.status("active", f"Simulated fault: {fault}" if fault else "Bucket ready")
 
 
-def publish(relation: str, told: dict[str, str], keys: dict[str, str], schema: int) -> None:
-    """Tell one relation, in the schema that it began with, once the other side has begun.
+def publish(relation: str, details: dict[str, str], keys: dict[str, str], schema: int) -> None:
+    """Publish the bucket on one relation once it is requested, in the relation's first schema.
 
-    As s3-integrator has it: the newer schema is spoken to who wrote `version` and asked for
-    secrets; the older one begins with a note of its own, and waits for `bucket`.
+    This follows s3-integrator. The newer schema waits until the requirer has written `version` and
+    requested secrets. The older schema first writes `data`, and waits until the requirer has
+    written `bucket`.
     """
     before, asked = juju.read_own_application(relation), juju.read_remote_application(relation)
     if "data" in before or (schema == 0 and "version" not in before):
         juju.write_application(relation, {"data": "{}"})
         if asked.get("bucket"):
-            juju.write_application(relation, {**told, **keys})
+            juju.write_application(relation, {**details, **keys})
         return
     juju.write_application(relation, {"version": "1"})
     if not asked.get("version") or "secret-key" not in asked.get("requested-secrets", ""):
@@ -80,7 +81,7 @@ def publish(relation: str, told: dict[str, str], keys: dict[str, str], schema: i
     uri = before.get("secret-extra") or juju.add_secret(LABEL.format(relation=relation), keys)
     juju.set_secret(uri, keys)
     juju.grant(uri, relation)
-    juju.write_application(relation, {**told, "secret-extra": uri})
+    juju.write_application(relation, {**details, "secret-extra": uri})
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Juju's hook tools, as few as this charm wants."""
+"""Wrappers for the few hook tools that this charm needs."""
 
 from __future__ import annotations
 
@@ -28,54 +28,54 @@ def _ask(*argv: str) -> Any:
 
 
 def config() -> dict[str, Any]:
-    """All options that have a value."""
+    """Return all options that have a value."""
     return _ask("config-get")
 
 
 def is_leader() -> bool:
-    """Whether this unit is the leader for the next 30 seconds."""
+    """Return whether this unit is the leader for at least the next 30 seconds."""
     return bool(_ask("is-leader"))
 
 
 def address(endpoint: str) -> str:
-    """Where this unit is reached by the other side of an endpoint."""
+    """Return this unit's ingress address for an endpoint."""
     return str(_ask("network-get", endpoint)["ingress-addresses"][0])
 
 
 def resource(name: str) -> pathlib.Path:
-    """The file of an attached resource."""
+    """Return the path of an attached resource."""
     return pathlib.Path(_run("resource-get", name))
 
 
 def relations(endpoint: str) -> list[str]:
-    """Relation ids of an endpoint."""
+    """Return the relation IDs of an endpoint."""
     return _ask("relation-ids", endpoint)
 
 
 def read_own_application(relation: str) -> dict[str, str]:
-    """This application's databag; leader only."""
+    """Return this application's databag. Only the leader can read it."""
     return _ask("relation-get", "--app", "-r", relation, "-", os.environ["JUJU_UNIT_NAME"])
 
 
 def read_remote_application(relation: str) -> dict[str, str]:
-    """The other application's databag."""
+    """Return the remote application's databag."""
     other = str(_ask("relation-list", "--app", "-r", relation))
     return _ask("relation-get", "--app", "-r", relation, "-", other)
 
 
 def write_application(relation: str, bag: dict[str, str]) -> None:
-    """Set keys of this application's databag; they travel on standard input."""
+    """Set keys in this application's databag, passing them through stdin."""
     _run("relation-set", "--app", "-r", relation, "--file", "-", text=json.dumps(bag))
 
 
 def add_secret(label: str, content: dict[str, str]) -> str:
-    """Make a secret of the application; answers its URI."""
+    """Create an application secret, and return its URI."""
     with _files(content) as words:
         return _run("secret-add", "--owner", "application", "--label", label, *words)
 
 
 def set_secret(uri: str, content: dict[str, str]) -> None:
-    """Give a secret new content; without a change nothing happens."""
+    """Set a secret's content. This has no effect if the content is unchanged."""
     with _files(content) as words:
         _run("secret-set", uri, *words)
 
@@ -92,7 +92,7 @@ def status(state: str, message: str) -> None:
 
 @contextlib.contextmanager
 def _files(content: dict[str, str]) -> Iterator[list[str]]:
-    """Contents as `key#file=path` words: no value is on a command line."""
+    """Yield `key#file=path` arguments for a secret, to keep its values off the command line."""
     with tempfile.TemporaryDirectory() as name:
         folder = pathlib.Path(name)
         for key, value in content.items():

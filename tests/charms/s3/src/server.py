@@ -1,4 +1,4 @@
-"""rclone's S3 server as a service, over TLS, with certificates of openssl."""
+"""Run rclone's S3 server as a systemd service, with TLS certificates from openssl."""
 
 from __future__ import annotations
 
@@ -9,17 +9,17 @@ import subprocess
 
 UNIT = pathlib.Path("/etc/systemd/system/s3.service")
 PORT = 9000
-NAME = "s3.internal"  # of the server, with buckets below it, where the host names them
+NAME = "s3.internal"  # The server's name. With host-style URIs, buckets are its subdomains.
 TIMEOUT = 60.0
 _CA = "basicConstraints=critical,CA:TRUE"
 
 
 class Server:
-    """One server under `root`: `data` holds a folder for each bucket.
+    """An S3 server. `data` under `root` has a folder for each bucket.
 
     Args:
-        root: holds everything that outlives a hook.
-        rclone: the program.
+        root: the directory for all state that outlives a hook.
+        rclone: the rclone binary.
     """
 
     def __init__(self, root: pathlib.Path, rclone: pathlib.Path):
@@ -29,7 +29,7 @@ class Server:
         self._keys = root / "keys.json"
 
     def keys(self) -> tuple[str, str]:
-        """Access key and secret key."""
+        """Return the access key and the secret key."""
         if not self._keys.exists():
             self.rotate()
         access, secret = json.loads(self._keys.read_text())
@@ -41,7 +41,7 @@ class Server:
         self._keys.write_text(json.dumps([secrets.token_hex(10).upper(), secrets.token_hex(20)]))
 
     def chain(self, name: str = "root") -> list[str]:
-        """The intermediate and the root authority, PEM, or an authority of another name alone."""
+        """Return the intermediate and root CAs as PEM. Any other `name` gives an unrelated CA."""
         if name != "root":
             self._authority(name)
             return [(self._tls / f"{name}.pem").read_text()]
@@ -50,12 +50,12 @@ class Server:
     def ensure(
         self, address: str, bucket: str, *, running: bool, read_only: bool, style: str
     ) -> None:
-        """Serve a bucket at this address, named in the `path` or the `host`, or nothing."""
+        """Configure the server for a bucket and a URI style, and start or stop it."""
         self._certify(address)
         (self._root / "data" / bucket).mkdir(parents=True, exist_ok=True)
         environment = self._root / "environment"
         access, secret = self.keys()
-        keys = f"RCLONE_AUTH_KEY='\"{access},{secret}\"'\n"  # read as a line of CSV
+        keys = f"RCLONE_AUTH_KEY='\"{access},{secret}\"'\n"  # rclone parses this as CSV.
         changed = _write(environment, keys) | _write(UNIT, self._unit(read_only, style))
         _run("systemctl", "daemon-reload")
         _run("systemctl", ("restart" if changed else "start") if running else "stop", UNIT.name)
@@ -74,7 +74,7 @@ class Server:
         )
 
     def _certify(self, address: str) -> None:
-        """A root, an intermediate that it signed, and the server's certificate."""
+        """Create the root CA, an intermediate CA and the server certificate if necessary."""
         self._authority("root")
         if not (self._tls / "intermediate.pem").exists():
             self._sign("intermediate", "root", f"{_CA}\nkeyUsage=keyCertSign")
