@@ -300,7 +300,7 @@ LIMITATIONS = (
     ),
     Limitation(
         "After a reboot hooks may run before storage is mounted (a defect, juju/juju#21135)",
-        "it is mounted before",
+        "storage is always mounted first",
         "none: intermittent",
     ),
     Limitation(
@@ -337,8 +337,8 @@ LIMITATIONS = (
         "none: LXD does not either",
     ),
     Limitation(
-        "Credentials are checked, API and agents speak TLS on port 17070",
-        "a socket in $MINIJUJU_HOME that root may use; `JUJU_API_ADDRESSES` leads nowhere",
+        "The API checks credentials, and uses TLS on port 17070",
+        "a socket in $MINIJUJU_HOME for root; nothing listens on `JUJU_API_ADDRESSES`",
         "none: charms do not use the API",
     ),
     Limitation(
