@@ -105,6 +105,7 @@ def undelete(
         create.work_directory(site.workdir) as folder,
         create_plan(folder) as plan,
     ):
+        bulk.get(client.transport, b"\0")  # this waits if etcd is still applying a huge delete
         _check_not_terminating(client, selection)
         past = Past(client, site.open_backups)
         point = past.resolve(revision, time_text, selection)

@@ -1,0 +1,110 @@
+"""Undeleting 200,000 keys that one request deleted, on one local member with the archiver."""
+
+from __future__ import annotations
+
+import contextlib
+import importlib
+import os
+import pathlib
+import sys
+import tempfile
+import time
+from typing import TYPE_CHECKING, Any
+
+import errors
+from backup.admin.undelete.procedure import Site
+from backup.remote import rclone, settings
+from benchmarks import ROOT
+from benchmarks.support.figures import Benchmark, Figure, log, stopwatch
+from commands import undelete
+from etcd.client import bulk, grpc_channel
+from functional import signing
+from machine import processes
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+_KEYS = 200_000
+_BATCH = 125  # keys in a transaction while filling
+_PREFIX = b"/registry/configmaps/"
+_NAME = _PREFIX + b"production-team-%03d/checkout-service-settings-%s"  # 83 bytes
+_VALUE_SIZE = 500  # bytes
+_GOAL = 60.0  # seconds
+_DELETE_TIMEOUT = 300.0  # seconds
+
+
+def measure() -> Iterator[Figure]:
+    """Delete and undelete the keys twice: before and after etcd has compacted its history."""
+    processes.PATH = os.environ["PATH"]  # `make bench` puts the tests' etcd there
+    with _archived_member() as site:
+        log(f"Writing {_KEYS:,} keys")
+        for first in range(0, _KEYS, _BATCH):
+            entries = [_entry(number) for number in range(first, first + _BATCH)]
+            bulk.create_all(site.online.transport, entries)
+        site.wait_archived(site.online.revision())
+
+        before = time.time()
+        with stopwatch() as seconds:
+            _delete_all(site)
+        yield Figure("Deleting 200,000 keys in one request", seconds())
+        yield _undelete(site, "by time, right after the delete", time_text=str(before))
+
+        site.wait_archived(site.online.revision())
+        deleted = _delete_all(site)
+        with stopwatch() as seconds:
+            site.wait_archived(deleted)
+        yield Figure("Archiving a delete of 200,000 keys", seconds())
+        gaps = site.operations.recovery_points().gaps
+        assert not gaps, gaps
+        site.online.compact(deleted, physical=True)
+        yield _undelete(site, "from a backup and the archive", revision=deleted - 1)
+
+
+@contextlib.contextmanager
+def _archived_member() -> Iterator[Any]:
+    """Yield the functional tests' `archive_site.Site`, with its archive in a local folder."""
+    sys.path.append(str(ROOT / "tests/functional/backup"))
+    with tempfile.TemporaryDirectory() as name:
+        folder = pathlib.Path(name)
+        config = f"[disk]\ntype = alias\nremote = {folder / 'remote'}\n"
+        (folder / "remote").mkdir()
+        remote = rclone.Remote(settings.from_config("disk:backups", config))
+        authority = signing.Authority(folder / "ca")
+        site = importlib.import_module("archive_site").Site(folder, authority, remote)
+        with contextlib.closing(site):
+            site.start_archiver(site.back_up())
+            yield site
+
+
+def _entry(number: int) -> bulk.NewKey:
+    name = _NAME % (number % 100, os.urandom(8).hex().encode())
+    return bulk.NewKey(name, os.urandom(_VALUE_SIZE), 0)
+
+
+def _delete_all(site: Any) -> int:
+    """Delete the keys in one request, and return its revision."""
+    request = grpc_channel.messages().DeleteRangeRequest(
+        key=_PREFIX, range_end=bulk.prefix_end(_PREFIX)
+    )
+    revision = site.online.revision() + 1
+    with contextlib.suppress(errors.UnfinishedError):  # etcd may time out, and still apply it
+        site.online.transport.call("KV/DeleteRange", request, repeatable=False)
+    deadline = time.monotonic() + _DELETE_TIMEOUT
+    while time.monotonic() < deadline:
+        with contextlib.suppress(errors.UnfinishedError):
+            if site.online.revision() == revision:
+                return revision
+        time.sleep(0.1)
+    raise TimeoutError("etcd did not apply the delete")
+
+
+def _undelete(site: Any, case: str, **point: Any) -> Figure:
+    where = Site(site.member.client, lambda: site.operations, site.folder / "work")
+    with stopwatch() as seconds:
+        undelete.run(where, undelete.Request(_PREFIX.decode(), confirm=True, **point))
+    figure = Figure(f"Undeleting 200,000 keys {case}", seconds(), _GOAL, 1, against="a minute")
+    assert site.online.count() == _KEYS
+    return figure
+
+
+BENCHMARKS = (Benchmark("undelete", "undeleting 200,000 keys that one request deleted", measure),)
