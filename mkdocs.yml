@@ -64,6 +64,7 @@ nav:
           - how-to/second-remote.md
       - Recovery:
           - how-to/undelete.md
+          - how-to/undelete-namespace.md
           - how-to/restore.md
           - how-to/restore-point-in-time.md
           - how-to/recover-quorum-loss.md
