@@ -181,9 +181,16 @@ class Cluster:
     def hashes(self) -> set[int]:
         """Return the distinct HashKV values of the members at one revision."""
         revisions = {each["Status"]["header"]["revision"] for each in self.statuses()}
-        at = min(revisions) if len(revisions) > 1 else 0  # 3.4 cannot hash a compacted revision.
-        answer = self.etcdctl(self.leader(), f"endpoint hashkv --cluster --rev={at} -w json")
-        return {each["HashKV"]["hash"] for each in json.loads(answer)}
+
+        def hash_at(revision: int) -> list[dict[str, Any]]:
+            command = f"endpoint hashkv --cluster --rev={revision} -w json"
+            return [each["HashKV"] for each in json.loads(self.etcdctl(self.leader(), command))]
+
+        # Prefer the latest revision, because etcd 3.4 cannot hash a compacted one.
+        found = hash_at(0)
+        if len(revisions | {each["header"]["revision"] for each in found}) > 1:
+            found = hash_at(min(revisions))  # A client is still writing.
+        return {each["hash"] for each in found}
 
     def put(self, key: str, value: str) -> None:
         """Write a key."""
