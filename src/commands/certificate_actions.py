@@ -2,24 +2,26 @@
 
 from __future__ import annotations
 
+import json
 import time
 from typing import TYPE_CHECKING, Any
 
 import errors
 from cluster.model import rotation_record
-from commands import action_base, operations, rotate_ca_preview
+from commands import action_base, authentication_preview, operations, rotate_ca_preview
 from commands.action_base import ActionGroup, CharmInterface, RefusedError
 from etcd.admin import formatting
+from hook.access import operator_users
 from hook.certificates import manager as certificate_manager
 from hook.certificates import operator_clients
 from hook.context import deployment
 from hook.context.unit import Node
 from hook.reconcile import fast_path
 from tls import client_archive, inventory
-from tls.issued import IssuedCertificate
+from tls.issued import FULL_ACCESS, Access
 
 if TYPE_CHECKING:
-    import pathlib
+    from collections.abc import Mapping
 
     import ops
 
@@ -43,6 +45,7 @@ class CertificateActions(ActionGroup):
                 "certificates": self._on_certificates,
                 "list-client-certificates": self._on_list_client_certificates,
                 "revoke-client-certificate": self._on_revoke_client_certificate,
+                "check-authentication": self._on_check_authentication,
                 "rotate-ca": self._on_rotate_ca,
                 "finish-rotation": self._on_finish_rotation,
             }
@@ -52,21 +55,31 @@ class CertificateActions(ActionGroup):
     def _on_generate_client_certificates(self, event: ops.ActionEvent) -> dict[str, Any]:
         params = event.params
         node = self._charm.build_node()
-        name = params.get("common-name")
-        if name is None:
-            name = deployment.default_common_name(node.peers)
-        path, issued = operator_clients.issue_certificate(
-            node, name, params["validity-days"], params["key-type"]
+        name = _common_name(node, params)
+        access = Access(
+            client_archive.check_prefix(params.get("prefix", "")),
+            params.get("read-only", False),
+            params.get("json-gateway", False),
         )
-        return _credential_results(node, path, issued)
+        if access.gateway:
+            self.require_leader("generate-client-certificates", params)
+        days, key_type = params["validity-days"], params["key-type"]
+        return _credential_results(node, operator_users.issue(node, name, days, key_type, access))
 
     @action_base.action_handler
     def _on_package_client_credentials(self, event: ops.ActionEvent) -> dict[str, Any]:
         node = self._charm.build_node()
-        path, issued = operator_clients.issue_certificate(
-            node, _CLASSIC_COMMON_NAME, event.params["validity-days"], "rsa", classic=True
+        days = event.params["validity-days"]
+        result = operator_users.issue(
+            node, _CLASSIC_COMMON_NAME, days, "rsa", FULL_ACCESS, classic=True
         )
-        return _credential_results(node, path, issued)
+        return _credential_results(node, result)
+
+    @action_base.action_handler
+    def _on_check_authentication(self, event: ops.ActionEvent) -> dict[str, Any]:
+        return authentication_preview.describe_clients(
+            self._charm.build_node(), event.params["format"], db_related=self._charm.db.related
+        )
 
     @action_base.action_handler
     def _on_certificates(self, event: ops.ActionEvent) -> dict[str, Any]:
@@ -146,15 +159,33 @@ class CertificateActions(ActionGroup):
         }
 
 
-def _credential_results(
-    node: Node, path: pathlib.Path, issued: IssuedCertificate
-) -> dict[str, Any]:
+def _common_name(node: Node, params: Mapping[str, Any]) -> str:
+    """Return the user that `generate-client-certificates` issues a certificate for."""
+    name = params.get("common-name")
+    if isinstance(name, bool | int | float):
+        others = {k: v for k, v in params.items() if k != "common-name" and v not in ("", False)}
+        raise client_archive.BundleError(
+            f"Juju read common-name as {json.dumps(name)}, not as a string. No certificate was "
+            f"issued. Run `juju run {node.unit} generate-client-certificates "
+            f"'common-name=\"NAME\"' {' '.join(action_base.format_params(others))}`"
+        )
+    if name is None:
+        return deployment.default_common_name(node.peers)
+    return client_archive.check_common_name(name)
+
+
+def _credential_results(node: Node, result: operator_users.Issued) -> dict[str, Any]:
+    issued = result.certificate
     results: dict[str, Any] = {
         "common-name": issued.name,
         "serial": issued.serial,
         "expires": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(issued.until)),
-        "copy": {"cmd": client_archive.copy_command(node.unit, path)},
+        "copy": {"cmd": client_archive.copy_command(node.unit, result.path)},
     }
+    if issued.access != FULL_ACCESS:
+        results["access"] = issued.access.describe()
+    if result.warning:
+        results["warning"] = result.warning
     if issued.name == certificate_manager.ADMIN and _may_have_auth_enabled(node):
         results["warning"] = _ROOT_WARNING
     return results

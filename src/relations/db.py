@@ -23,7 +23,12 @@ if TYPE_CHECKING:
     import ops
 
 
-_OTHER_MODEL = re.compile(r"remote-[0-9a-f]{32}")  # so Juju names who consumes an offer
+_OTHER_MODEL = re.compile(r"remote-[0-9a-f]{32}")
+
+
+def is_remote_application(name: str) -> bool:
+    """Return whether this is the name that Juju gives to the consumer of an offer."""
+    return _OTHER_MODEL.fullmatch(name) is not None
 
 
 @dataclasses.dataclass(frozen=True)
@@ -95,7 +100,7 @@ class Db:
 
     @property
     def _cross_model_relations(self) -> list[ops.Relation]:
-        return [r for r in self._relations if r.app and _OTHER_MODEL.fullmatch(r.app.name)]
+        return [r for r in self._relations if r.app and is_remote_application(r.app.name)]
 
     def cross_model_addresses(self) -> dict[str, str]:
         """Where consumers in other models reach this unit, by the relation's number.

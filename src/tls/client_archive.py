@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import io
 import os
 import pathlib
@@ -29,6 +30,7 @@ _CLASSIC_FOLDER = "etcd_credentials"
 _SUBJECT_PREFIX = re.compile(r"(?:subject\s*=\s*)?/?\s*CN\s*=\s*", re.IGNORECASE)
 _FURTHER_ATTRIBUTE = re.compile(r"[,/+]\s*[A-Za-z]+\s*=")
 MAX_NAME_BYTES = 64
+MAX_PREFIX_BYTES = 512
 MAX_DAYS = 3650
 _ENV = """\
 # Source this in the directory that it is in: . ./env
@@ -62,10 +64,27 @@ Without the settings, in a shell that has not read env:
 
     etcdctl --endpoints {endpoints} --cacert ca.crt --cert client.crt --key client.key member list
 """
+_LOGIN_ENV = """\
+export ETCDCTL_USER={user}
+export ETCDCTL_PASSWORD="$(cat "$PWD/password")"
+"""
+_LOGIN_README = """
+The certificate has no common name, so that etcd's JSON gateway accepts it while authentication is
+on. Log in with the user in the file username and the password in the file password. Keep the
+password secret too.
+"""
 
 
 class BundleError(errors.Error):
-    """The bundle cannot be made as asked; the text is one sentence, nothing was changed."""
+    """The archive cannot be made as requested. Nothing was changed."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Login:
+    """The etcd user and password of a client whose certificate has no common name."""
+
+    user: str
+    password: str = dataclasses.field(repr=False)
 
 
 def parse_common_name(text: str) -> str:
@@ -115,8 +134,25 @@ def check_common_name(name: object) -> str:
     return name
 
 
+def check_prefix(prefix: str) -> str:
+    """Return the key prefix that the operator's value stands for. "" means all keys.
+
+    Raises:
+        BundleError: it is too long, has unprintable characters, or looks like a pattern.
+    """
+    prefix = prefix.strip()
+    if not prefix.isprintable() or len(prefix.encode()) > MAX_PREFIX_BYTES:
+        raise BundleError(f"prefix must be at most {MAX_PREFIX_BYTES} bytes of printable text")
+    if prefix.endswith("*"):
+        raise BundleError(
+            "prefix is not a pattern: it already covers every key that starts with it. No "
+            f"certificate was issued. Pass {shlex.quote('prefix=' + prefix.rstrip('*'))}"
+        )
+    return prefix
+
+
 def check_days(days: object) -> int:
-    """A lifetime in whole days, between 1 and `LONGEST_DAYS`.
+    """Return a lifetime in whole days, between 1 and `MAX_DAYS`.
 
     Raises:
         BundleError: it is anything else.
@@ -136,24 +172,26 @@ def write(
     owner: str | None = "ubuntu",
     *,
     classic: bool = False,
+    login: Login | None = None,
 ) -> pathlib.Path:
-    """Write the tar and give it to `owner`, readable by nobody else.
+    """Write the archive so that only `owner` can read it, and return its path.
 
-    The directory belongs to a user, so nothing in it is followed: the file is made new under a
-    random name and then renamed.
+    An unprivileged user owns the directory and could place links in it. So the file is created
+    under a random name and then renamed.
 
     Args:
         pair: the client's certificate and key.
-        ca: PEM of what verifies the servers.
+        ca: the CAs that verify the servers, as PEM.
         endpoints: client URLs for the settings file.
-        path: where to; an older file there is replaced.
+        path: the file to create or replace.
         owner: user that gets the file, None to leave it with the caller.
         classic: use the classic charm's layout: one folder, with a `README.txt`.
+        login: the user and password to include, if any.
 
     Raises:
         BundleError: the directory or the owner is missing, or there is no room.
     """
-    content = _tar(pair, ca, endpoints, classic=classic)
+    content = _tar(pair, ca, endpoints, login, classic=classic)
     try:
         person = pwd.getpwnam(owner) if owner else None
     except KeyError:
@@ -182,10 +220,10 @@ def write(
 
 
 def copy_command(unit: str, path: pathlib.Path = PATH) -> str:
-    """The command that brings a file of a unit to where the operator sits.
+    """Return the command that downloads a file from a unit.
 
-    `juju scp` begins in the home of `ubuntu`. Juju breaks results that reach beyond column 80 into
-    lines, and a command that is pasted in two does something else.
+    The path is relative to the home of `ubuntu` where possible, to keep the command short. Juju
+    wraps long results, and a wrapped command would be pasted as two.
 
     Args:
         unit: `etcd/0`.
@@ -195,15 +233,24 @@ def copy_command(unit: str, path: pathlib.Path = PATH) -> str:
     return f"juju scp {shlex.quote(f'{unit}:{shown}')} ."
 
 
-def _tar(pair: Pair, ca: bytes, endpoints: Sequence[str], *, classic: bool) -> bytes:
+def _tar(
+    pair: Pair, ca: bytes, endpoints: Sequence[str], login: Login | None, *, classic: bool
+) -> bytes:
     readme = _README.format(endpoints=shlex.quote(",".join(endpoints)))
+    env = _env(endpoints)
+    if login:
+        readme += _LOGIN_README
+        env += _LOGIN_ENV.format(user=shlex.quote(login.user))
     files = {
         "ca.crt": (ca, 0o644),
         "client.crt": (pair.cert, 0o644),
         "client.key": (pair.key, 0o600),
-        "env": (_env(endpoints).encode(), 0o644),
+        "env": (env.encode(), 0o644),
         "README.txt" if classic else "README": (readme.encode(), 0o644),
     }
+    if login:
+        files["username"] = (f"{login.user}\n".encode(), 0o644)
+        files["password"] = (f"{login.password}\n".encode(), 0o600)
     out = io.BytesIO()
     with tarfile.open(fileobj=out, mode="w:gz") as tar:
         if classic:

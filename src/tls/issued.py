@@ -1,11 +1,11 @@
-"""Client certificates that people were handed: who has one, since when, and until when."""
+"""The register of client certificates that operators have issued."""
 
 from __future__ import annotations
 
 import dataclasses
 import json
 import re
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from machine import untrusted
 from machine.untrusted import InputError
@@ -16,10 +16,33 @@ if TYPE_CHECKING:
 _SERIAL = re.compile(r"[0-9a-f]{1,40}")
 _UNIT = re.compile(r"[a-z][a-z0-9-]{0,62}/[0-9]{1,9}")
 _SIGNER = re.compile(r"[0-9a-f]{0,64}")
-_LONGEST_NAME = 64  # of a certificate's common name
-_OF_ONE = 100  # that one unit tells of, those that end last
-_MOST = 500  # that the application remembers
-_LARGEST = 512 * _MOST  # characters of a text: JSON has six for a letter that is not ASCII
+_MAX_NAME = 64  # characters of a common name
+_MAX_PER_UNIT = 100  # entries that one unit publishes
+_MAX_ENTRIES = 500  # entries that the application keeps
+_MAX_TEXT = 4096 * _MAX_ENTRIES  # characters; JSON needs six for each non-ASCII letter
+
+
+class Access(NamedTuple):
+    """What a certificate's user may do while authentication is on. The default is everything.
+
+    Attributes:
+        prefix: the prefix that it is limited to, or "" for all keys.
+        read_only: it may not write.
+        gateway: the certificate has no common name, and the user logs in with a password.
+    """
+
+    prefix: str = ""
+    read_only: bool = False
+    gateway: bool = False
+
+    def describe(self) -> str:
+        """Return the limits for an operator, such as `read-only /app/`, or `full`."""
+        if not (self.prefix or self.read_only):
+            return "full"
+        return f"{'read-only' if self.read_only else 'read-write'} {self.prefix}".rstrip()
+
+
+FULL_ACCESS = Access()
 
 
 @dataclasses.dataclass(frozen=True)
@@ -27,12 +50,13 @@ class IssuedCertificate:
     """One certificate.
 
     Attributes:
-        serial: its number, hexadecimal, without leading zeros.
-        name: common name.
-        made: when it was handed out, Unix seconds.
-        until: when it ends, Unix seconds.
-        unit: who made it, `etcd/0`.
-        signer: mark of the authority that signed it, "" where an earlier revision made it.
+        serial: its serial number in hexadecimal, without leading zeros.
+        name: its etcd user. That is its common name, unless it is for the JSON gateway.
+        made: when it was issued, in Unix seconds.
+        until: when it expires, in Unix seconds.
+        unit: the unit that issued it, such as `etcd/0`.
+        signer: the short fingerprint of its CA, or "" if an earlier revision issued it.
+        access: what its user may do.
     """
 
     serial: str
@@ -41,60 +65,70 @@ class IssuedCertificate:
     until: int
     unit: str
     signer: str = ""
+    access: Access = FULL_ACCESS
 
 
 def read(text: str) -> tuple[IssuedCertificate, ...]:
-    """What `to_text` wrote; what cannot be read is left out."""
+    """Parse the output of `to_text`. Malformed entries are left out."""
     if not text:
         return ()
     try:
-        told = untrusted.json_object(text, _LARGEST, depth=3)
+        entries = untrusted.json_object(text, _MAX_TEXT, depth=3)
     except InputError:
         return ()
-    found = (_one(serial, each) for serial, each in told.items())
-    return latest(each for each in found if each is not None)
+    return latest(filter(None, (_parse_entry(*entry) for entry in entries.items())))
 
 
 def unexpired(texts: Iterable[str], now: float) -> tuple[IssuedCertificate, ...]:
-    """All that these texts tell of and that have not ended, the newest first; Unix seconds."""
-    return latest((one for text in texts for one in read(text)), now=now)
+    """Return the certificates in all `texts` that are valid after `now`, newest first."""
+    return latest((each for text in texts for each in read(text)), now=now)
 
 
-def _one(serial: str, told: Any) -> IssuedCertificate | None:
+def _parse_entry(serial: str, entry: Any) -> IssuedCertificate | None:
+    """Parse one entry. Earlier revisions wrote fewer fields, and later ones may write more."""
     try:
-        name, made, until, unit, *later = told
+        name, made, until, unit, *later = entry
     except (TypeError, ValueError):
         return None
-    signer = later[0] if later else ""
+    signer, access = later[0] if later else "", Access(*later[1:4])
     numbers = all(type(each) is int and 0 <= each < 10**12 for each in (made, until))
-    texts = all(isinstance(each, str) for each in (name, unit, signer))
-    texts = texts and _SERIAL.fullmatch(serial) and _SIGNER.fullmatch(signer)
-    if not (numbers and texts and _UNIT.fullmatch(unit)):
+    typed = [type(each) for each in (name, unit, signer, *access)] == [str] * 4 + [bool] * 2
+    if not (numbers and typed and access.prefix.isprintable()):
         return None
-    return IssuedCertificate(
-        serial, untrusted.printable(name, _LONGEST_NAME), made, until, unit, signer
-    )
+    if not (_SERIAL.fullmatch(serial) and _SIGNER.fullmatch(signer) and _UNIT.fullmatch(unit)):
+        return None
+    name = untrusted.printable(name, _MAX_NAME)
+    return IssuedCertificate(serial, name, made, until, unit, signer, access)
 
 
-def to_text(handed: Iterable[IssuedCertificate]) -> str:
-    """The same as text, "" for none."""
-    told = {
-        each.serial: [each.name, each.made, each.until, each.unit, each.signer] for each in handed
+def to_text(certificates: Iterable[IssuedCertificate]) -> str:
+    """Return the register as JSON, or "" if it is empty."""
+    entries = {
+        each.serial: [
+            *(each.name, each.made, each.until, each.unit, each.signer),
+            *(each.access if each.access != FULL_ACCESS else ()),
+        ]
+        for each in certificates
     }
-    return json.dumps(told, sort_keys=True) if told else ""
+    return json.dumps(entries, sort_keys=True) if entries else ""
 
 
 def with_entry(
     known: Iterable[IssuedCertificate], new: IssuedCertificate
 ) -> tuple[IssuedCertificate, ...]:
-    """What one unit tells of, with one more."""
-    return latest((*known, new), _OF_ONE, float(new.made))
+    """Return one unit's register with a new certificate added."""
+    return latest((*known, new), _MAX_PER_UNIT, float(new.made))
 
 
 def latest(
-    handed: Iterable[IssuedCertificate], most: int = _MOST, now: float = 0.0
+    certificates: Iterable[IssuedCertificate], most: int = _MAX_ENTRIES, now: float = 0.0
 ) -> tuple[IssuedCertificate, ...]:
-    """Those that end last, each once, without those that have ended; the newest first."""
-    each = {one.serial: one for one in handed if one.until > now}
-    kept = sorted(each.values(), key=lambda one: (-one.until, one.serial))[:most]
-    return tuple(sorted(kept, key=lambda one: (-one.made, one.serial)))
+    """Return the `most` unexpired certificates that expire last, each once, newest first.
+
+    An earlier charm revision drops `access` when it copies an entry. So of two entries for one
+    certificate, the one with limits wins.
+    """
+    ordered = sorted(certificates, key=lambda each: each.access != FULL_ACCESS)
+    unique = {each.serial: each for each in ordered if each.until > now}
+    kept = sorted(unique.values(), key=lambda each: (-each.until, each.serial))[:most]
+    return tuple(sorted(kept, key=lambda each: (-each.made, each.serial)))

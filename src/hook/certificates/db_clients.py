@@ -23,7 +23,7 @@ from tls import certificate, revocation
 from tls.ca import Usage
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Mapping
 
     from cluster.model.view import Unit
     from hook.context.unit import Node
@@ -70,7 +70,6 @@ def publish(node: Node, relation: db.Db, *, leader: bool) -> None:
     # A unit that is being removed loses relations that the application keeps.
     if leader and not node.peers.dying:
         _sync_certificates(node, relation)
-    _publish_external_addresses(node, relation)
     if not relation.related:
         return
     held = node.peers.secret(CREDENTIALS) or {}
@@ -99,12 +98,15 @@ def publish(node: Node, relation: db.Db, *, leader: bool) -> None:
         relation.publish_first_unit((unit.name for unit in units), number)
 
 
-def _publish_external_addresses(node: Node, relation: db.Db) -> None:
+def publish_cross_model_addresses(node: Node, hosts: Mapping[str, str]) -> None:
     """Publish to the peers the addresses at which applications in other models reach this unit.
 
     An address is published only once the server certificate covers it.
+
+    Args:
+        node: this unit.
+        hosts: the addresses by relation ID, for all endpoints that clients relate to.
     """
-    hosts = relation.cross_model_addresses()
     shown = node.certificates.load("server") if hosts else None
     covered = shown.sans if shown else ()
     node.peers.publish_cross_model_addresses(

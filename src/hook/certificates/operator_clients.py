@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import time
 from typing import TYPE_CHECKING
 
@@ -10,7 +9,7 @@ from cluster.model import rotation_record
 from hook.context import client_endpoints
 from tls import ca, certificate, client_archive, inventory, issued, revocation
 from tls.ca import Authority, KeyType, Usage
-from tls.issued import IssuedCertificate
+from tls.issued import FULL_ACCESS, Access, IssuedCertificate
 
 if TYPE_CHECKING:
     import pathlib
@@ -20,37 +19,34 @@ if TYPE_CHECKING:
 
 def issue_certificate(
     node: Node,
-    common_name: object,
+    name: str,
     days: object,
     key_type: str = "ec",
     *,
     classic: bool = False,
+    access: Access = FULL_ACCESS,
+    password: str = "",
 ) -> tuple[pathlib.Path, IssuedCertificate]:
     """Issue a client certificate and pack it; return the tarball's path and the certificate.
 
     Args:
         node: this unit.
-        common_name: the etcd user, if authentication is enabled.
+        name: the etcd user. It must have passed `client_archive.check_common_name`.
         days: its lifetime.
         key_type: `ec` or `rsa`.
         classic: use the path and the layout of the classic charm's tarball.
+        access: what the user may do. It is recorded with the certificate.
+        password: the user's password, for a client of the JSON gateway.
 
     Raises:
-        client_archive.BundleError: the name or the number of days cannot be used, or this unit has
-            no certificates yet.
+        client_archive.BundleError: the number of days cannot be used, or this unit has no
+            certificates yet.
         databag.PeerError: this unit's databag cannot be read.
     """
-    if isinstance(common_name, bool | int | float):
-        raise client_archive.BundleError(
-            f"Juju read common-name as {json.dumps(common_name)}, not as a string. No "
-            f"certificate was issued. Run `juju run {node.unit} generate-client-certificates "
-            f"'common-name=\"NAME\"' validity-days={days} key-type={key_type}`"
-        )
-    name = client_archive.check_common_name(common_name)
     signer = _client_ca(node)
     lifetime = client_archive.check_days(days)
     kind = KeyType(key_type)
-    pair = signer.sign(name, (), Usage.CLIENT, lifetime, key_type=kind)
+    pair = signer.sign("" if access.gateway else name, (), Usage.CLIENT, lifetime, key_type=kind)
     urls = client_endpoints.archive_urls(node)
     if not (ca := server_ca(node)):
         raise client_archive.BundleError(
@@ -59,7 +55,8 @@ def issue_certificate(
     # Fail early if the databag is unreadable: an unrecorded certificate could not be revoked.
     node.peers.extras(node.unit)
     target = client_archive.CLASSIC_PATH if classic else client_archive.PATH
-    path = client_archive.write(pair, ca, urls, target, classic=classic)
+    login = client_archive.Login(name, password) if access.gateway else None
+    path = client_archive.write(pair, ca, urls, target, classic=classic, login=login)
     facts = certificate.parse(pair.cert, signer.ca)
     made = IssuedCertificate(
         facts.serial,
@@ -68,6 +65,7 @@ def issue_certificate(
         int(facts.not_after),
         node.unit,
         rotation_record.short_fingerprint(signer.fingerprint),
+        access,
     )
     known = [each for each in issued_certificates(node) if each.unit == node.unit]
     node.peers.publish_client_certificates(issued.to_text(issued.with_entry(known, made)))

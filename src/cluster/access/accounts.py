@@ -1,0 +1,185 @@
+"""Derives the etcd users that should exist, and the changes that create and delete them."""
+
+from __future__ import annotations
+
+import dataclasses
+import enum
+import re
+from typing import TYPE_CHECKING, NamedTuple
+
+from cluster.access.model import DB_USER, ROLE_PREFIX, ROOT, Permission
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+    from cluster.access.model import AccessRecord, AccessView, AuthStore, OperatorClient
+
+
+class Operation(enum.Enum):
+    """A request to etcd's Auth service."""
+
+    ADD_ROLE = "add role"
+    DELETE_ROLE = "delete role"
+    GRANT_PERMISSION = "grant permission"
+    REVOKE_PERMISSION = "revoke permission"
+    ADD_USER = "add user"
+    ADD_USER_WITH_PASSWORD = "add user with password"  # noqa: S105
+    SET_PASSWORD = "set password"  # noqa: S105
+    DELETE_USER = "delete user"
+    GRANT_ROLE = "grant role"
+    REVOKE_ROLE = "revoke role"
+    ENABLE = "enable authentication"
+    DISABLE = "disable authentication"
+
+
+class Change(NamedTuple):
+    """One change to etcd's users and roles. It never contains a password."""
+
+    operation: Operation
+    user: str = ""
+    role: str = ""
+    permission: Permission | None = None
+
+
+@dataclasses.dataclass(frozen=True)
+class Account:
+    """A user that the charm maintains.
+
+    Attributes:
+        permissions: what its own role allows.
+        admin: it also has the role `root`, and so may do all that it could without authentication.
+        has_password: it can log in with a password. etcd cannot add that to an existing user, so
+            all operator clients get one. The password is discarded unless a client needs it.
+        create: create it if it is missing. Otherwise it is only kept.
+    """
+
+    permissions: frozenset[Permission] = frozenset()
+    admin: bool = False
+    has_password: bool = False
+    create: bool = True
+
+
+def is_reserved(user: str, application: str) -> bool:
+    """Return whether the name belongs to the administrator or to a member's own certificate.
+
+    The JSON gateway of etcd 3.4 connects with the server certificate. A user with that name would
+    lend its permissions to every client of the gateway.
+    """
+    member = rf"{re.escape(application)}-\d+(-[0-9a-f]+)?"
+    return user == ROOT or re.fullmatch(member, user) is not None
+
+
+def operator_account(clients: Sequence[OperatorClient], *, managed: bool) -> Account:
+    """Return the account for the certificates of one user. A limit wins over full access.
+
+    Args:
+        clients: the certificates.
+        managed: the charm is in charge of authentication. If an operator turned it on by hand, a
+            certificate without a user may be locked out on purpose, and so gets none.
+    """
+    permissions = frozenset(
+        Permission.for_prefix(client.prefix, read_only=client.read_only)
+        for client in clients
+        if client.limited
+    )
+    requested = bool(permissions) or any(client.gateway for client in clients)
+    return Account(permissions, not permissions, has_password=True, create=managed or requested)
+
+
+def active_clients(
+    clients: Iterable[OperatorClient], record: AccessRecord, application: str
+) -> dict[str, list[OperatorClient]]:
+    """Group operator clients by user, without those whose user is reserved or is a relation's."""
+    held = record.relation_users
+    grouped: dict[str, list[OperatorClient]] = {}
+    for client in clients:
+        released = client.issued_at <= record.released.get(client.user, -1.0)
+        if not (released or client.user in held or is_reserved(client.user, application)):
+            grouped.setdefault(client.user, []).append(client)
+    return grouped
+
+
+def wanted_accounts(view: AccessView, record: AccessRecord) -> dict[str, Account]:
+    """Return the users that should exist, given the updated record."""
+    managed = bool(record.managed_since)
+    accounts = {
+        user: operator_account(clients, managed=managed)
+        for user, clients in active_clients(view.clients, record, view.application).items()
+    }
+    needed_by_db = view.db_related and view.etcd is not None and view.etcd.enabled
+    if view.db_related or view.unrecorded_clients:
+        shared = accounts.get(DB_USER, Account(admin=True, has_password=True, create=managed))
+        accounts[DB_USER] = dataclasses.replace(shared, create=shared.create or needed_by_db)
+    prefixes: dict[str, set[Permission]] = {}
+    for grant in record.grants:
+        for credential in grant.credentials:
+            prefixes.setdefault(credential.user, set()).add(Permission.for_prefix(grant.prefix))
+    return accounts | {user: Account(frozenset(each)) for user, each in prefixes.items()}
+
+
+def plan_changes(
+    etcd: AuthStore, accounts: Mapping[str, Account], stale_passwords: Iterable[str] = ()
+) -> list[Change]:
+    """Return the changes that make the charm's users and roles match `accounts`.
+
+    Users and roles that the charm did not create are never changed. The sequence can be
+    interrupted anywhere: planning again completes it.
+
+    Args:
+        etcd: the current users and roles.
+        accounts: the users that should exist.
+        stale_passwords: users whose password in etcd may not be the right one.
+    """
+    stale = set(stale_passwords)
+    changes: list[Change] = []
+    for user in sorted(etcd.permissions):
+        foreign = etcd.is_foreign(user)
+        if user in accounts and not foreign:
+            continue
+        if user in etcd.users and not foreign and user != ROOT:
+            changes.append(Change(Operation.DELETE_USER, user))
+        changes.append(Change(Operation.DELETE_ROLE, role=ROLE_PREFIX + user))
+    for user, account in sorted(accounts.items()):
+        changes += plan_account(etcd, user, account, reset_password=user in stale)
+    return changes
+
+
+def plan_account(
+    etcd: AuthStore, user: str, account: Account, *, reset_password: bool = False
+) -> Iterator[Change]:
+    """Yield the changes for one user. Access is taken away before other access is given."""
+    if etcd.is_foreign(user) or not (account.create or user in etcd.permissions):
+        return
+    role, held = ROLE_PREFIX + user, etcd.user_roles.get(user, frozenset())
+    granted = etcd.permissions.get(user, frozenset())
+    if user not in etcd.permissions:
+        yield Change(Operation.ADD_ROLE, role=role)
+    if user not in etcd.users:
+        add = Operation.ADD_USER_WITH_PASSWORD if account.has_password else Operation.ADD_USER
+        yield Change(add, user)
+    elif reset_password:
+        yield Change(Operation.SET_PASSWORD, user)
+    if ROOT in held and not account.admin:
+        yield Change(Operation.REVOKE_ROLE, user, ROOT)
+    for permission in sorted(granted - account.permissions):
+        yield Change(Operation.REVOKE_PERMISSION, role=role, permission=permission)
+    for permission in sorted(account.permissions - granted):
+        yield Change(Operation.GRANT_PERMISSION, role=role, permission=permission)
+    if role not in held:
+        yield Change(Operation.GRANT_ROLE, user, role)
+    if account.admin and ROOT not in held:
+        yield Change(Operation.GRANT_ROLE, user, ROOT)
+
+
+def plan_enable(etcd: AuthStore) -> Iterator[Change]:
+    """Yield the changes that turn authentication on.
+
+    A missing `root` is created without a password, so only a certificate can log in as `root`.
+    """
+    if ROOT not in etcd.roles:
+        yield Change(Operation.ADD_ROLE, role=ROOT)
+    if ROOT not in etcd.users:
+        yield Change(Operation.ADD_USER, ROOT)
+    if ROOT not in etcd.user_roles.get(ROOT, ()):
+        yield Change(Operation.GRANT_ROLE, ROOT, ROOT)
+    yield Change(Operation.ENABLE)

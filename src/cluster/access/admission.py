@@ -1,0 +1,182 @@
+"""Accepts or rejects requests on the `etcd-client` endpoint.
+
+A user name and a prefix belong to the relation that was granted them first. A request that becomes
+invalid keeps its previous grant, so that a bad renewal does not cut off a running application.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import TYPE_CHECKING
+
+from cluster.access import accounts
+from cluster.access.model import DB_USER, Credential, Grant, Refusal, Rejection
+
+if TYPE_CHECKING:
+    from cluster.access.model import AccessView, ClientCertificate, Request
+
+MAX_PREFIX_BYTES = 512
+MAX_NAME_BYTES = 48_000
+"""The total size of the pinned certificates' names. TLS allows 65,535 bytes for all CA names."""
+CHARM_PREFIX = "/etcd-charm/"
+DB_PREFIXES = ("/registry/", "/calico/", "/coreos.com/network/")
+"""Where Kubernetes, Calico and Flannel keep their keys. They do not declare that on `db`."""
+_OTHER_NAME = "Use a certificate with another common name"
+_OTHER_PREFIX = "Request another prefix, such as /APPLICATION/"
+
+
+class Admission:
+    """Judges all requests of one view.
+
+    Attributes:
+        grants: the accepted requests, by `Request.key`.
+        rejections: the rejected requests, by `Request.key`.
+        certificates: the accepted certificates by fingerprint, each with its relation.
+    """
+
+    def __init__(self, view: AccessView):
+        self._view = view
+        requested = {request.key for request in view.requests}
+        self.grants = {
+            grant.key: self._without_foreign_users(grant)
+            for grant in view.record.grants
+            if grant.key in requested or grant.relation in view.unreadable
+        }
+        self.grants = {key: grant for key, grant in self.grants.items() if grant.credentials}
+        self.rejections: dict[tuple[int, str], Rejection] = {}
+        self.certificates: dict[str, tuple[ClientCertificate, int]] = {}
+        self._holders = {c.user: g.relation for g in self.grants.values() for c in g.credentials}
+        self._issued = {client.user for client in view.clients}
+        self._name_bytes = sum(pin.name_bytes for pin in view.record.trust.pins.values())
+        for request in sorted(view.requests, key=lambda request: request.key):
+            self._judge(request)
+
+    def _without_foreign_users(self, grant: Grant) -> Grant:
+        """Drop the credentials whose name now belongs to a user that the charm did not create.
+
+        A restore can bring back such a user, and the application would get its permissions.
+        """
+        etcd = self._view.etcd
+        if etcd is None or not any(etcd.is_foreign(each.user) for each in grant.credentials):
+            return grant
+        current, pending = (
+            None if each is None or etcd.is_foreign(each.user) else each
+            for each in (grant.current, grant.pending)
+        )
+        previous = tuple(each for each in grant.previous if not etcd.is_foreign(each.user))
+        return dataclasses.replace(grant, current=current, pending=pending, previous=previous)
+
+    def _judge(self, request: Request) -> None:
+        certificate = request.certificate
+        if request.rejection is not None:
+            self.rejections[request.key] = request.rejection
+        if request.rejection is not None or certificate is None or self._view.etcd is None:
+            return
+        rejection = (
+            self._check_authentication(request)
+            or self._check_user(request, certificate)
+            or self._check_prefix(request, certificate)
+            or self._check_capacity(certificate)
+        )
+        if rejection is not None:
+            self.rejections[request.key] = rejection
+        elif not self._is_name_still_pinned(request, certificate):
+            self._accept(request, certificate)
+
+    def _accept(self, request: Request, certificate: ClientCertificate) -> None:
+        grant = self.grants.get(request.key) or Grant(*request.key, request.prefix)
+        credential = Credential(certificate.user, certificate.fingerprint)
+        pending = None if credential == grant.current else credential
+        self.grants[request.key] = dataclasses.replace(
+            grant, prefix=request.prefix, pending=pending
+        )
+        self._name_bytes += self._added_name_bytes(certificate)
+        self._holders[certificate.user] = request.relation
+        self.certificates[certificate.fingerprint] = (certificate, request.relation)
+
+    def _check_authentication(self, request: Request) -> Rejection | None:
+        if self._view.option is not False or request.key in self.grants:
+            return None
+        return Rejection(
+            Refusal.AUTHENTICATION_OFF,
+            "authentication is turned off, so access cannot be limited to a prefix",
+            f"Run `juju config {self._view.application} authentication=true`",
+        )
+
+    def _check_user(self, request: Request, certificate: ClientCertificate) -> Rejection | None:
+        user, view = certificate.user, self._view
+        holder = self._holders.get(user)
+        if holder == request.relation:
+            return None
+        if user == DB_USER or accounts.is_reserved(user, view.application):
+            reason = "is reserved"
+        elif holder is not None:
+            reason = "belongs to another application"
+        elif view.etcd is not None and view.etcd.is_foreign(user):
+            reason = "belongs to an existing etcd user"
+        elif user in self._issued and not certificate.issued_by_operator:
+            reason = "belongs to a certificate that the operator has issued"
+        else:
+            return None
+        return Rejection(Refusal.USER_TAKEN, f"the common name {user!r} {reason}", _OTHER_NAME)
+
+    def _check_prefix(self, request: Request, certificate: ClientCertificate) -> Rejection | None:
+        prefix, grant = request.prefix, self.grants.get(request.key)
+        if grant is not None and grant.prefix == prefix:
+            return None
+        if not prefix or not prefix.isprintable() or len(prefix.encode()) > MAX_PREFIX_BYTES:
+            message = f"the prefix must be 1 to {MAX_PREFIX_BYTES} bytes of printable text"
+            return Rejection(Refusal.PREFIX, message, _OTHER_PREFIX)
+        view = self._view
+        taken = {
+            "the charm's own keys": [CHARM_PREFIX],
+            "keys that applications on the db relation use": DB_PREFIXES
+            if view.db_related
+            else (),
+            "the prefix of another application": (
+                other.prefix
+                for other in self.grants.values()
+                if other.relation != request.relation
+            ),
+            "the prefix of a certificate that the operator has issued": (
+                client.prefix
+                for client in view.clients
+                if client.prefix and not client.read_only and client.user != certificate.user
+            ),
+        }
+        for owner, prefixes in taken.items():
+            if any(prefix.startswith(other) or other.startswith(prefix) for other in prefixes):
+                message = f"the prefix {prefix!r} overlaps {owner}"
+                return Rejection(Refusal.PREFIX, message, _OTHER_PREFIX)
+        return None
+
+    def _check_capacity(self, certificate: ClientCertificate) -> Rejection | None:
+        added = self._added_name_bytes(certificate)
+        if not added or self._name_bytes + added <= MAX_NAME_BYTES:
+            return None
+        return Rejection(
+            Refusal.TOO_MANY,
+            "the members cannot trust any more individual certificates",
+            "Use a certificate from generate-client-certificates, or remove another relation",
+        )
+
+    def _added_name_bytes(self, certificate: ClientCertificate) -> int:
+        fingerprint = certificate.fingerprint
+        known = fingerprint in self._view.record.trust.pins or fingerprint in self.certificates
+        return 0 if known else certificate.name_bytes
+
+    def _is_name_still_pinned(self, request: Request, certificate: ClientCertificate) -> bool:
+        """Return whether a member may still trust an earlier holder's certificate for this name.
+
+        The request has to wait for that restart. Otherwise the earlier holder would get access to
+        the new prefix.
+        """
+        if self._holders.get(certificate.user) == request.relation:
+            return False
+        return any(
+            pin.user == certificate.user
+            and pin.relation != request.relation
+            and fingerprint != certificate.fingerprint
+            and pin.may_be_loaded(self._view.loaded_version)
+            for fingerprint, pin in self._view.record.trust.pins.items()
+        )

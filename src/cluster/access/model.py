@@ -1,0 +1,334 @@
+"""The input of the access policy, and the record that the leader keeps between hooks."""
+
+from __future__ import annotations
+
+import dataclasses
+import enum
+from typing import TYPE_CHECKING, NamedTuple
+
+from cluster.model.overlap import Overlap
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+ROOT = "root"
+"""The name of etcd's administrator, and of the role that may do everything."""
+DB_USER = "client"
+"""The common name of every certificate on the `db` relation."""
+ROLE_PREFIX = "etcd-charm:"
+"""The charm gives each of its users a role with this prefix and the user's name."""
+READ, READWRITE = 0, 2  # values of etcd's `Permission.Type`
+
+
+class Permission(NamedTuple):
+    """Access to the keys from `key` up to, but excluding, `range_end`."""
+
+    key: bytes
+    range_end: bytes
+    mode: int
+
+    @classmethod
+    def for_prefix(cls, prefix: str, *, read_only: bool = False) -> Permission:
+        """Return the permission for all keys with a prefix. An empty prefix means every key."""
+        key = prefix.encode()  # UTF-8 has no byte 0xff, so the last byte can always be raised.
+        end = key[:-1] + bytes([key[-1] + 1]) if key else b"\0"
+        return cls(key or b"\0", end, READ if read_only else READWRITE)
+
+
+@dataclasses.dataclass(frozen=True)
+class AuthStore:
+    """The users and roles in etcd.
+
+    Attributes:
+        enabled: whether authentication is on.
+        users: the names of all users.
+        roles: the names of all roles.
+        user_roles: the roles of `root`, and of each user for which a charm role exists.
+        permissions: the permissions of each charm role, by the name of its user.
+    """
+
+    enabled: bool = False
+    users: frozenset[str] = frozenset()
+    roles: frozenset[str] = frozenset()
+    user_roles: Mapping[str, frozenset[str]] = dataclasses.field(
+        default_factory=dict[str, frozenset[str]]
+    )
+    permissions: Mapping[str, frozenset[Permission]] = dataclasses.field(
+        default_factory=dict[str, frozenset[Permission]]
+    )
+
+    def is_foreign(self, user: str) -> bool:
+        """Return whether the user exists and the charm did not create it.
+
+        The charm's role marks its users. That mark is in etcd, so a snapshot includes it. A user
+        without any role counts as marked if the role exists, because the charm may have been
+        interrupted between creating the user and granting the role.
+        """
+        if user not in self.users:
+            return False
+        held = self.user_roles.get(user, frozenset())
+        return user not in self.permissions or (bool(held) and ROLE_PREFIX + user not in held)
+
+
+@dataclasses.dataclass(frozen=True)
+class OperatorClient:
+    """A valid certificate from `generate-client-certificates` or `package-client-credentials`.
+
+    Attributes:
+        user: the etcd user.
+        issued_at: Unix seconds.
+        prefix: the prefix that it is limited to, or "" for all keys.
+        read_only: it may not write.
+        gateway: it has no common name, and its user logs in with a password.
+    """
+
+    user: str
+    issued_at: float = 0.0
+    prefix: str = ""
+    read_only: bool = False
+    gateway: bool = False
+
+    @property
+    def limited(self) -> bool:
+        """Whether it has less than full access."""
+        return bool(self.prefix) or self.read_only
+
+
+class Refusal(enum.IntEnum):
+    """Why a request is rejected. The values are the public codes in the relation's `status`.
+
+    The interface reserves 4000 to 4999 for problems that can be fixed without removing the
+    relation.
+    """
+
+    MALFORMED = 4001
+    CERTIFICATE = 4002
+    USER_TAKEN = 4003
+    PREFIX = 4004
+    TOO_MANY = 4005
+    AUTHENTICATION_OFF = 4006
+
+
+class Rejection(NamedTuple):
+    """Why a request is rejected, and what to do about it. Both are sentences without a period."""
+
+    code: Refusal
+    message: str
+    resolution: str
+
+
+@dataclasses.dataclass(frozen=True)
+class ClientCertificate:
+    """A usable client certificate from a related application.
+
+    Attributes:
+        user: its common name.
+        fingerprint: its SHA-256, in hexadecimal.
+        trust_pem: what the members must add to their trusted CAs to accept it, or "" if one of
+            those CAs signed it.
+        name_bytes: how much `trust_pem` adds to the list of CA names in each TLS handshake.
+        issued_by_operator: it came from `generate-client-certificates`.
+    """
+
+    user: str
+    fingerprint: str
+    trust_pem: str = ""
+    name_bytes: int = 0
+    issued_by_operator: bool = False
+
+
+@dataclasses.dataclass(frozen=True)
+class Request:
+    """One request on the `etcd-client` endpoint.
+
+    Attributes:
+        relation: the relation's ID.
+        id: the request's ID within the relation. It is "" in version 0 of the interface.
+        prefix: the keys that the application asks for.
+        certificate: None if the application has not sent one yet, or if it is unusable.
+        rejection: why the request is invalid by itself, or None.
+    """
+
+    relation: int
+    id: str
+    prefix: str
+    certificate: ClientCertificate | None = None
+    rejection: Rejection | None = None
+
+    @property
+    def key(self) -> tuple[int, str]:
+        """What identifies the request among all relations."""
+        return self.relation, self.id
+
+
+@dataclasses.dataclass(frozen=True)
+class Credential:
+    """A certificate that was accepted for a request. This is a stored record.
+
+    Attributes:
+        user: its common name.
+        fingerprint: its SHA-256.
+        replaced_at: when a newer certificate took its place, in Unix seconds, or 0.
+    """
+
+    user: str
+    fingerprint: str
+    replaced_at: float = 0.0
+
+
+@dataclasses.dataclass(frozen=True)
+class Grant:
+    """An accepted request. This is a stored record.
+
+    Attributes:
+        relation: the relation's ID.
+        request: the request's ID.
+        prefix: the keys that all of its credentials may read and write.
+        current: the credential in the published answer, or None before the first answer.
+        pending: a credential that not every member accepts yet.
+        previous: replaced credentials that keep working for the overlap.
+    """
+
+    relation: int
+    request: str
+    prefix: str
+    current: Credential | None = None
+    pending: Credential | None = None
+    previous: tuple[Credential, ...] = ()
+
+    @property
+    def key(self) -> tuple[int, str]:
+        """The `key` of its request."""
+        return self.relation, self.request
+
+    @property
+    def credentials(self) -> tuple[Credential, ...]:
+        """All credentials that have, or are about to get, access."""
+        return (*filter(None, (self.current, self.pending)), *self.previous)
+
+
+@dataclasses.dataclass(frozen=True)
+class Pin:
+    """A client certificate that the members trust by itself, without its CA. This is stored.
+
+    Attributes:
+        user: its common name. No other application may use it for as long as the pin exists.
+        relation: the relation that sent it.
+        pem: see `ClientCertificate.trust_pem`.
+        name_bytes: see `ClientCertificate.name_bytes`.
+        added: the first trust version that includes it, or 0 while it waits for one.
+        dropped: the first trust version that excludes it again, or 0.
+    """
+
+    user: str
+    relation: int
+    pem: str
+    name_bytes: int = 0
+    added: int = 0
+    dropped: int = 0
+
+    @property
+    def listed(self) -> bool:
+        """Whether the current trust version includes it."""
+        return bool(self.added) and not self.dropped
+
+    def may_be_loaded(self, loaded_version: int) -> bool:
+        """Return whether any member may trust it, given the lowest version that members run."""
+        return self.listed or self.dropped > loaded_version
+
+
+@dataclasses.dataclass(frozen=True)
+class Trust:
+    """The pinned certificates. This is a stored record.
+
+    Attributes:
+        version: increases with every change of `bundle`. Each version costs a rolling restart.
+        pins: the pins by fingerprint.
+        queued: the fingerprints that the next version will add or drop.
+        first_queued_at: when `queued` stopped being empty, in Unix seconds.
+        last_queued_at: when `queued` last changed.
+    """
+
+    version: int = 0
+    pins: dict[str, Pin] = dataclasses.field(default_factory=dict[str, Pin])
+    queued: tuple[str, ...] = ()
+    first_queued_at: float = 0.0
+    last_queued_at: float = 0.0
+
+    @property
+    def bundle(self) -> bytes:
+        """The PEM that every member appends to the CAs that it trusts for clients."""
+        return "".join(pin.pem for _, pin in sorted(self.pins.items()) if pin.listed).encode()
+
+
+@dataclasses.dataclass(frozen=True)
+class AccessRecord:
+    """What the leader keeps in the peer relation. It holds no secret.
+
+    Attributes:
+        managed_since: when the charm announced that it turns authentication on, in Unix seconds.
+            It is 0 if authentication is off, or was turned on by hand.
+        grants: the accepted requests.
+        trust: the pinned certificates.
+        passwords: a fingerprint of the password that was set for each operator client's user.
+        released: for a user that a relation has stopped using, when that happened. Certificates
+            that were issued for that user until then no longer give access.
+        secrets: the labels of the Juju secrets that were created for the relations.
+    """
+
+    managed_since: float = 0.0
+    grants: tuple[Grant, ...] = ()
+    trust: Trust = dataclasses.field(default_factory=Trust)
+    passwords: dict[str, str] = dataclasses.field(default_factory=dict[str, str])
+    released: dict[str, float] = dataclasses.field(default_factory=dict[str, float])
+    secrets: tuple[str, ...] = ()
+
+    @property
+    def relation_users(self) -> dict[str, int]:
+        """The relation that holds each user name, through a grant or a remaining pin."""
+        pinned = {pin.user: pin.relation for pin in self.trust.pins.values()}
+        return pinned | {
+            c.user: grant.relation for grant in self.grants for c in grant.credentials
+        }
+
+
+@dataclasses.dataclass(frozen=True)
+class AccessView:
+    """Everything that the access policy decides from.
+
+    Attributes:
+        application: this application's name.
+        now: Unix seconds.
+        option: the option `authentication`, or None if it is unset.
+        record: the record as of the previous hook.
+        etcd: the users and roles, or None if they cannot be read or changed now.
+        clients: the valid certificates that operators have issued.
+        password_fingerprints: for each user in `clients`, what `AccessRecord.passwords` should be.
+        db_related: an application is related on `db`.
+        unrecorded_clients: certificates for `DB_USER` may exist that the charm has no record of.
+        related: an application is related on `etcd-client`.
+        requests: the requests of those applications.
+        unreadable: relations whose requests cannot be read. They keep what they were granted.
+        loaded_version: the lowest trust version that any member runs with.
+        overlap: how long a replaced certificate keeps working.
+    """
+
+    application: str
+    now: float
+    option: bool | None = None
+    record: AccessRecord = dataclasses.field(default_factory=AccessRecord)
+    etcd: AuthStore | None = None
+    clients: tuple[OperatorClient, ...] = ()
+    password_fingerprints: Mapping[str, str] = dataclasses.field(default_factory=dict[str, str])
+    db_related: bool = False
+    unrecorded_clients: bool = False
+    related: bool = False
+    requests: tuple[Request, ...] = ()
+    unreadable: frozenset[int] = frozenset()
+    loaded_version: int = 0
+    overlap: Overlap = dataclasses.field(default_factory=Overlap)
+
+    @property
+    def wants_authentication(self) -> bool:
+        """Whether the charm must turn authentication on, and keep it on."""
+        return self.related if self.option is None else self.option

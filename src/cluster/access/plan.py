@@ -1,0 +1,124 @@
+"""The access policy: a pure function from an `AccessView` to an `AccessPlan`."""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import TYPE_CHECKING
+
+from cluster.access import accounts, trust
+from cluster.access.accounts import Change, Operation
+from cluster.access.admission import Admission
+from cluster.access.model import DB_USER
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from cluster.access.model import AccessRecord, AccessView, Rejection
+
+NOTICE = 30.0
+"""Seconds between naming the affected clients and turning authentication on."""
+
+
+@dataclasses.dataclass(frozen=True)
+class AccessPlan:
+    """What the leader must do.
+
+    Attributes:
+        changes: the changes to make in etcd, in this order.
+        record: the record to store, and to publish answers from, once all changes are made.
+        rejections: the rejected requests, by `Request.key`.
+        enables_at: when authentication will be turned on, in Unix seconds, if that is still ahead.
+        recheck_at: when to plan again although no event comes, or None.
+    """
+
+    changes: tuple[Change, ...]
+    record: AccessRecord
+    rejections: Mapping[tuple[int, str], Rejection]
+    enables_at: float | None = None
+    recheck_at: float | None = None
+
+
+def plan_access(view: AccessView) -> AccessPlan:
+    """Return the changes to etcd's users and roles, and the record that describes the result.
+
+    If etcd is unavailable, nothing is granted, but grants whose request is gone still end.
+    """
+    etcd, since = view.etcd, _managed_since(view)
+    due = _enable_time(view, since)
+    enable = due is not None and bool(view.record.managed_since) and view.now >= due
+    enforced = etcd is not None and view.option is not False and (etcd.enabled or enable)
+
+    admission = Admission(view)
+    grants = [trust.expire_previous(view, grant) for _, grant in sorted(admission.grants.items())]
+    pins = trust.update_pins(view, grants, admission.certificates, enforced=enforced)
+    if enforced:
+        grants = [trust.promote(view, pins, grant) for grant in grants]
+    record = dataclasses.replace(
+        view.record, managed_since=since, grants=tuple(grants), trust=pins
+    )
+    record = dataclasses.replace(record, released=_released(view, record))
+
+    changes: list[Change] = []
+    if etcd is not None:
+        wanted = accounts.wanted_accounts(view, record)
+        passwords = {
+            user: view.password_fingerprints.get(user, "")
+            for user, account in wanted.items()
+            if account.has_password and (account.create or user in etcd.permissions)
+        }
+        stale = (user for user in wanted if passwords.get(user) != record.passwords.get(user))
+        changes = accounts.plan_changes(etcd, wanted, stale)
+        record = dataclasses.replace(record, passwords=passwords)
+        if enable:
+            changes += accounts.plan_enable(etcd)
+        elif view.option is False and etcd.enabled:
+            changes.append(Change(Operation.DISABLE))
+
+    enables_at = None if enable else due
+    release_at = trust.release_time(pins, view.loaded_version) if pins.queued else None
+    recheck_at = min((at for at in (enables_at, release_at) if at is not None), default=None)
+    return AccessPlan(tuple(changes), record, admission.rejections, enables_at, recheck_at)
+
+
+def affected_users(view: AccessView) -> list[str]:
+    """Return the common names of the issued certificates that the JSON gateway would reject."""
+    names = {client.user for client in view.clients if not client.gateway}
+    return sorted(names | {DB_USER} if view.db_related else names)
+
+
+def _managed_since(view: AccessView) -> float:
+    """Return the new value of `AccessRecord.managed_since`."""
+    since = min(view.record.managed_since, view.now)
+    if view.option is False:
+        return 0.0
+    if view.etcd is None:
+        return since
+    if view.option or (view.related and not view.etcd.enabled):
+        return since or view.now
+    return since if view.etcd.enabled else 0.0
+
+
+def _enable_time(view: AccessView, since: float) -> float | None:
+    """Return when to turn authentication on, or None if there is no need.
+
+    The decision is always recorded one hook earlier. If the enabling hook then fails, the next one
+    does not mistake the result for an operator's own work.
+    """
+    if view.etcd is None or view.etcd.enabled or not view.wants_authentication:
+        return None
+    return since + NOTICE if affected_users(view) else since
+
+
+def _released(view: AccessView, record: AccessRecord) -> dict[str, float]:
+    """Return the new value of `AccessRecord.released`.
+
+    An operator can issue a certificate for an application to send on its relation. Without this
+    record, that certificate would get full access when the relation is removed.
+    """
+    ended = view.record.relation_users.keys() - record.relation_users.keys()
+    released = view.record.released | dict.fromkeys(ended, view.now)
+    return {
+        client.user: released[client.user]
+        for client in view.clients
+        if client.issued_at <= released.get(client.user, -1.0)
+    }

@@ -1,0 +1,108 @@
+"""Decides which client certificates the members trust, and when they restart to load them.
+
+An application's CA is never trusted, because it could sign a certificate for any user. Its
+certificate is pinned instead: added by itself to etcd's trusted CAs. etcd reads those only at
+start-up, so changes are queued and released together, as one numbered version.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import TYPE_CHECKING
+
+from cluster.access.model import Credential, Grant, Pin, Trust
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from cluster.access.model import AccessView, ClientCertificate
+
+SETTLE = 15.0
+"""Seconds without a further change after which the queue is released."""
+MAX_DELAY = 300.0
+"""Seconds after which it is released although changes keep coming, or a restart is unfinished."""
+MAX_PREVIOUS = 2
+"""How many replaced certificates of one request keep working."""
+
+
+def expire_previous(view: AccessView, grant: Grant) -> Grant:
+    """Return the grant without the replaced credentials whose overlap has ended."""
+    kept = tuple(c for c in grant.previous if not view.overlap.is_over(c.replaced_at, view.now))
+    return dataclasses.replace(grant, previous=kept)
+
+
+def update_pins(
+    view: AccessView,
+    grants: Iterable[Grant],
+    accepted: Mapping[str, tuple[ClientCertificate, int]],
+    *,
+    enforced: bool,
+) -> Trust:
+    """Queue the pins that are needed or no longer needed, and release the queue when it is due.
+
+    Args:
+        view: the input.
+        grants: the updated grants.
+        accepted: see `Admission.certificates`.
+        enforced: authentication is on. No certificate is added to the bundle otherwise.
+    """
+    trust = view.record.trust
+    needed = {credential.fingerprint for grant in grants for credential in grant.credentials}
+    pins = {
+        fingerprint: pin
+        for fingerprint, pin in trust.pins.items()
+        if fingerprint in needed or pin.may_be_loaded(view.loaded_version)
+    }
+    for fingerprint, (certificate, relation) in accepted.items():
+        if fingerprint in pins:
+            pins[fingerprint] = dataclasses.replace(pins[fingerprint], relation=relation)
+        elif certificate.trust_pem:
+            pins[fingerprint] = Pin(
+                certificate.user, relation, certificate.trust_pem, certificate.name_bytes
+            )
+    queued = tuple(
+        fingerprint
+        for fingerprint, pin in sorted(pins.items())
+        if pin.listed != (fingerprint in needed) and (pin.listed or enforced)
+    )
+    if not queued:
+        return Trust(trust.version, pins)
+    trust = Trust(
+        trust.version,
+        pins,
+        queued,
+        min(trust.first_queued_at, view.now) if trust.queued else view.now,
+        min(trust.last_queued_at, view.now) if queued == trust.queued else view.now,
+    )
+    return _release(trust) if view.now >= release_time(trust, view.loaded_version) else trust
+
+
+def release_time(trust: Trust, loaded_version: int) -> float:
+    """Return when the queue becomes a new version, unless it changes again, in Unix seconds."""
+    latest = trust.first_queued_at + MAX_DELAY
+    restarting = loaded_version < trust.version
+    return latest if restarting else min(latest, trust.last_queued_at + SETTLE)
+
+
+def _release(trust: Trust) -> Trust:
+    version, pins = trust.version + 1, dict(trust.pins)
+    for fingerprint in trust.queued:
+        pin = pins[fingerprint]
+        added, dropped = (pin.added, version) if pin.listed else (version, 0)
+        pins[fingerprint] = dataclasses.replace(pin, added=added, dropped=dropped)
+    return Trust(version, pins)
+
+
+def promote(view: AccessView, trust: Trust, grant: Grant) -> Grant:
+    """Make the pending credential the current one, if every member accepts its certificate."""
+    if grant.pending is None:
+        return grant
+    pin = trust.pins.get(grant.pending.fingerprint)
+    if pin is not None and not (pin.listed and pin.added <= view.loaded_version):
+        return grant
+    previous = [each for each in grant.previous if each.fingerprint != grant.pending.fingerprint]
+    if grant.current is not None:
+        previous.append(Credential(grant.current.user, grant.current.fingerprint, view.now))
+    return dataclasses.replace(
+        grant, current=grant.pending, pending=None, previous=tuple(previous[-MAX_PREVIOUS:])
+    )

@@ -1,0 +1,91 @@
+"""What `check-authentication` reports: how authentication affects each client."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from cluster.access import accounts
+from cluster.access.model import DB_USER, ROOT
+from etcd.admin import formatting
+from etcd.client import auth
+from hook.access import record
+from hook.certificates import operator_clients
+
+if TYPE_CHECKING:
+    from cluster.access.model import AccessRecord, AuthStore
+    from hook.context.unit import Node
+    from tls.issued import IssuedCertificate
+
+_COLUMNS = ("USER", "SOURCE", "ACCESS", "GRPC", "JSON GATEWAY")
+_KEYS = ("user", "source", "access", "grpc", "json-gateway")
+_BY_NAME = ("works", "rejected")  # a certificate with a common name
+_BY_PASSWORD = ("password", "password")
+_FOREIGN = "as set in etcd"
+
+
+def describe_clients(node: Node, output_format: str, *, db_related: bool) -> dict[str, Any]:
+    """Return the state of authentication and a row for each known client, as action results.
+
+    Raises:
+        errors.EtcdError: etcd does not respond.
+    """
+    with node.client() as client:
+        store = auth.read_store(client)
+    stored = record.read_record(node.peers)
+    rows = [
+        (
+            each.name,
+            f"certificate {each.serial}",
+            _certificate_access(node, each, store, stored),
+            *(_BY_PASSWORD if each.access.gateway else _BY_NAME),
+        )
+        for each, state in operator_clients.certificate_states(node)
+        if state == "believed"
+    ]
+    if db_related:
+        access = _FOREIGN if store.is_foreign(DB_USER) else "full"
+        rows.append((DB_USER, "db relation", access, *_BY_NAME))
+    affected = sorted({row[0] for row in rows if row[-2:] == _BY_NAME})
+    rows += [
+        (each.user, f"etcd-client:{grant.relation}", f"read-write {grant.prefix}", *_BY_NAME)
+        for grant in stored.grants
+        for each in grant.credentials
+    ]
+    if output_format == "json":
+        clients = formatting.to_json([dict(zip(_KEYS, row, strict=True)) for row in rows])
+    else:
+        clients = formatting.format_table(_COLUMNS, [list(row) for row in rows])
+    results = {"authentication": "on" if store.enabled else "off", "clients": clients}
+    if affected:
+        results["affected"] = ", ".join(affected)
+        results["advice"] = (
+            "With authentication on, the JSON gateway rejects these users' certificates. If one "
+            "of "
+            "them is Patroni, APISIX or curl, switch it to a certificate from `juju run "
+            f"{node.application}/leader generate-client-certificates common-name=NAME "
+            "json-gateway=true`"
+        )
+    if node.settings.trust_client_authority and node.external_ca:
+        results["warning"] = (
+            "The charm does not know the clients of the CA on the certificates relation. It "
+            f"creates a user only for the common name {DB_USER}. Create the others with etcdctl"
+        )
+    return results
+
+
+def _certificate_access(
+    node: Node, issued: IssuedCertificate, store: AuthStore, stored: AccessRecord
+) -> str:
+    """Return what a certificate may do while authentication is on."""
+    name = issued.name
+    if name == ROOT:
+        return "full"
+    if store.is_foreign(name):
+        return _FOREIGN
+    if name in stored.relation_users:
+        return f"as etcd-client:{stored.relation_users[name]}"
+    released = issued.made <= stored.released.get(name, -1.0)
+    missing = store.enabled and name not in store.users
+    if released or missing or accounts.is_reserved(name, node.application):
+        return "none"
+    return issued.access.describe()

@@ -1,0 +1,296 @@
+"""The leader's reconcile of client access: observe, plan, change etcd, publish the answers."""
+
+from __future__ import annotations
+
+import dataclasses
+import logging
+import time
+from typing import TYPE_CHECKING
+
+import errors
+from cluster.access import plan as access_plan
+from cluster.access.accounts import Operation
+from cluster.access.model import DB_USER, AccessView, AuthStore
+from etcd.client import auth, trust_check
+from etcd.server import service
+from hook.access import operator_users, passwords, record, requests
+from hook.backups.manager import Problem
+from hook.certificates import operator_clients
+from hook.context import client_endpoints, deployment
+from machine.untrusted import InputError
+from relations.etcd_client_schema import Answer
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from cluster.access.model import AccessRecord, OperatorClient, Rejection, Request
+    from cluster.access.plan import AccessPlan
+    from hook.context.unit import Node
+    from relations.etcd_client import ClientRelation, EtcdClients
+    from relations.etcd_client_schema import RawRequest
+
+log = logging.getLogger(__name__)
+
+REASON = "client-access"
+_RETRY = 10.0  # seconds before a failed change is tried again
+_NAMES_IN_STATUS = 3
+
+
+@dataclasses.dataclass(frozen=True)
+class AccessStatus:
+    """What the leader's status should say about client access.
+
+    Attributes:
+        problem: something that the operator must fix, or None.
+        notice: work in progress, or "". While there is any, `update-status` must not be skipped.
+    """
+
+    problem: Problem | None = None
+    notice: str = ""
+
+
+def reconcile(node: Node, endpoint: EtcdClients, *, db_related: bool) -> AccessStatus:
+    """On the leader, update etcd's users, the pinned certificates and the relations' answers.
+
+    Raises:
+        PeerError: the peer relation or one of the application's secrets cannot be read.
+    """
+    # A unit that is being removed has lost relations that the application keeps, and a new unit
+    # may not have seen them all yet. Either would take away access that is still needed.
+    if not node.state.leads or node.peers.dying or not node.state.me.token:
+        return AccessStatus()
+    with node.peers.tracking_leadership():
+        return _Reconcile(node, endpoint, db_related=db_related).run()
+
+
+def has_unrecorded_clients(node: Node) -> bool:
+    """Return whether certificates named `client` may be in use without a record of them.
+
+    The first release issued them, and EasyRSA's global client certificate has that name too.
+    """
+    legacy = deployment.default_common_name(node.peers) == DB_USER
+    return legacy or (node.settings.trust_client_authority and node.external_ca)
+
+
+class _Reconcile:
+    """One run of `reconcile`."""
+
+    def __init__(self, node: Node, endpoint: EtcdClients, *, db_related: bool):
+        self._node = node
+        self._endpoint = endpoint
+        self._db_related = db_related
+        self._stored = record.read_record(node.peers)
+        self._relations = endpoint.relations()
+        self._raw: dict[int, list[RawRequest]] = {}
+        self._malformed: dict[int, Rejection] = {}
+        self._passwords: dict[str, str] = {}
+        self._error = ""
+
+    def run(self) -> AccessStatus:
+        node, view = self._node, self._observe()
+        try:
+            view, plan = self._plan_with_loadable_pins(view)
+            self._apply(view, plan)
+        except errors.EtcdError as error:
+            self._defer(error)
+            view = dataclasses.replace(view, etcd=None)
+            plan = access_plan.plan_access(view)
+        labels = set[str]().union(*(self._publish(each, plan) for each in self._relations))
+        self._endpoint.remove_secrets(set(self._stored.secrets) - labels)
+        record.write_record(
+            node.peers, dataclasses.replace(plan.record, secrets=tuple(sorted(labels)))
+        )
+        if plan.record.passwords != self._stored.passwords:
+            self._forget_passwords(view.clients)
+        if plan.record.trust.version != self._stored.trust.version:
+            node.schedule_reconcile_exactly(0)  # Juju sends the leader no event for its own write.
+        elif plan.recheck_at is not None:
+            # This replaces the planner's schedule, so it must not be much later.
+            node.schedule_reconcile(max(plan.recheck_at - time.time(), 1.0), within=_RETRY)
+        if plan.enables_at is not None and not self._stored.managed_since:
+            log.warning("%s", _announcement(view, plan.enables_at, most=None))
+        return AccessStatus(self._problem(view, plan), self._notice(view, plan))
+
+    # Observing
+
+    def _observe(self) -> AccessView:
+        node, stored = self._node, self._stored
+        clients = operator_users.valid_clients(node)
+        view = AccessView(
+            application=node.application,
+            now=time.time(),
+            option=node.settings.authentication,
+            record=stored,
+            clients=clients,
+            password_fingerprints=self._password_fingerprints(clients),
+            db_related=self._db_related,
+            unrecorded_clients=has_unrecorded_clients(node),
+            related=self._endpoint.related,
+            requests=tuple(self._read_requests()),
+            unreadable=frozenset(self._malformed),
+            loaded_version=min(record.loaded_versions(node), default=0),
+            overlap=node.peers.overlap(node.settings.authority_overlap),
+        )
+        return dataclasses.replace(view, etcd=self._read_store(view))
+
+    def _read_requests(self) -> list[Request]:
+        reader = requests.RequestReader(self._node, self._stored.trust)
+        found: list[Request] = []
+        for relation in self._relations:
+            try:
+                self._raw[relation.id] = relation.requests()
+            except InputError as error:
+                self._malformed[relation.id] = requests.malformed_rejection(error)
+            found += [reader.read(relation, raw) for raw in self._raw.get(relation.id, ())]
+        return found
+
+    def _password_fingerprints(self, clients: Sequence[OperatorClient]) -> dict[str, str]:
+        needed = {client.user for client in clients if client.gateway}
+        if needed:
+            known = passwords.read_passwords(self._node.peers)
+            self._passwords = {user: known[user] for user in needed & known.keys()}
+        token = self._node.state.me.token or ""
+        fingerprints = {
+            user: passwords.fingerprint(self._passwords.get(user, ""), token)
+            for user in (DB_USER, *(client.user for client in clients))
+        }
+        # If the secret has lost a password, leave the user's password in etcd as it is.
+        lost = needed - self._passwords.keys()
+        return fingerprints | {u: old for u, old in self._stored.passwords.items() if u in lost}
+
+    def _read_store(self, view: AccessView) -> AuthStore | None:
+        """Return etcd's users and roles, or None if they cannot be changed now.
+
+        Every read of them goes through the raft log, so they are read only if they can matter.
+        """
+        members = self._node.state.members
+        minors = {member.version.rpartition(".")[0] for member in members or () if member.version}
+        if members is None or len(minors) > 1:  # Minor versions encode these changes differently.
+            return None
+        in_use = view.wants_authentication or self._stored.passwords or self._stored.grants
+        in_use = in_use or any(client.limited or client.gateway for client in view.clients)
+        try:
+            with self._node.client() as client:
+                return auth.read_store(client) if in_use or client.auth_enabled() else AuthStore()
+        except errors.EtcdError as error:
+            self._defer(error)
+            return None
+
+    # Acting
+
+    def _plan_with_loadable_pins(self, view: AccessView) -> tuple[AccessView, AccessPlan]:
+        """Plan, and reject each new certificate that etcd could not start with."""
+        checked = set(self._stored.trust.pins)
+        while True:
+            plan = access_plan.plan_access(view)
+            new = {
+                key: pin.pem for key, pin in plan.record.trust.pins.items() if key not in checked
+            }
+            checked |= new.keys()
+            if not new or self._can_load("".join(new.values())):
+                return view, plan
+            bad = {key for key, pem in new.items() if not self._can_load(pem)}
+            rejection = requests.certificate_rejection("etcd cannot parse the client certificate")
+            judged = (
+                dataclasses.replace(request, certificate=None, rejection=rejection)
+                if request.certificate and request.certificate.fingerprint in bad
+                else request
+                for request in view.requests
+            )
+            view = dataclasses.replace(view, requests=tuple(judged))
+
+    def _can_load(self, pem: str) -> bool:
+        node = self._node
+        with node.client() as client:
+            endpoint = client.status().endpoint
+        etcdctl = service.binary("etcdctl")
+        return trust_check.can_load(pem.encode(), etcdctl, endpoint, node.current_admin_tls())
+
+    def _apply(self, view: AccessView, plan: AccessPlan) -> None:
+        if not plan.changes:
+            return
+        with self._node.client() as client:
+            auth.apply_changes(client, plan.changes, self._passwords)
+        if any(change.operation is Operation.ENABLE for change in plan.changes):
+            names = ", ".join(access_plan.affected_users(view)) or "none"
+            log.warning("Turned authentication on. Rejected by the JSON gateway: %s", names)
+
+    def _defer(self, error: errors.EtcdError) -> None:
+        log.warning("Cannot update etcd's users, will retry: %s", error)
+        self._error = str(error)
+        self._node.schedule_reconcile(_RETRY)
+
+    def _forget_passwords(self, clients: Sequence[OperatorClient]) -> None:
+        """Remove the passwords that no valid certificate needs."""
+        needed = {client.user for client in clients if client.gateway}
+        known = passwords.read_passwords(self._node.peers)
+        if known.keys() - needed:
+            kept = {user: known[user] for user in known.keys() & needed}
+            passwords.write_passwords(self._node.peers, kept)
+
+    def _publish(self, relation: ClientRelation, plan: AccessPlan) -> set[str]:
+        """Publish one relation's answers and rejections. Return the labels of its secrets."""
+        node, rejections = self._node, self._rejections(relation, plan)
+        urls = client_endpoints.client_urls(node, relation.id, relation.published_urls())
+        ca = operator_clients.server_ca(node).decode()
+        version = min((m.version for m in node.state.members or () if m.version), default="")
+        version = version or relation.published_version()
+        if relation.id in self._malformed or not (urls and ca and version):
+            return relation.publish_status(rejections)
+        grants = {g.request: g for g in plan.record.grants if g.relation == relation.id}
+        answers = [
+            (raw, Answer(grant.prefix, current.user, current.fingerprint, urls, ca, version))
+            for raw in self._raw[relation.id]
+            if (grant := grants.get(raw.id)) and (current := grant.current)
+        ]
+        return relation.publish(answers, rejections)
+
+    def _rejections(self, relation: ClientRelation, plan: AccessPlan) -> list[Rejection]:
+        if relation.id in self._malformed:
+            return [self._malformed[relation.id]]
+        found = (plan.rejections.get((relation.id, raw.id)) for raw in self._raw[relation.id])
+        return [rejection for rejection in found if rejection]
+
+    # The status
+
+    def _problem(self, view: AccessView, plan: AccessPlan) -> Problem | None:
+        if view.option is False and plan.record.grants:
+            return Problem(
+                "Authentication is off, so applications on etcd-client can use every key. Run "
+                f"`juju config {view.application} authentication=true`",
+                reason=REASON,
+            )
+        rejected = [
+            (relation.application, rejection)
+            for relation in self._relations
+            for rejection in self._rejections(relation, plan)
+        ]
+        if not rejected:
+            return None
+        application, first = rejected[0]
+        more = f" and {len(rejected) - 1} more" if len(rejected) > 1 else ""
+        message = f"Rejected a request of {application}{more}: {first.message}. {first.resolution}"
+        return Problem(message, reason=REASON)
+
+    def _notice(self, view: AccessView, plan: AccessPlan) -> str:
+        if self._error:
+            return f"cannot update etcd's users, retrying: {self._error}"
+        if plan.enables_at is not None:
+            return _announcement(view, plan.enables_at)
+        if _is_trust_changing(plan.record, view.loaded_version):
+            return "updating the trusted client certificates"
+        return ""
+
+
+def _is_trust_changing(stored: AccessRecord, loaded_version: int) -> bool:
+    return bool(stored.trust.queued) or loaded_version < stored.trust.version
+
+
+def _announcement(view: AccessView, enables_at: float, most: int | None = _NAMES_IN_STATUS) -> str:
+    """Return when authentication will be turned on, with at most `most` of the affected users."""
+    names = access_plan.affected_users(view)
+    if not names:
+        return "turning authentication on"
+    shown = ", ".join(names[:most]) + (", ..." if most and len(names) > most else "")
+    at = time.strftime("%H:%M:%S", time.gmtime(enables_at))
+    return f"turning authentication on at {at} UTC. The JSON gateway will then reject: {shown}"

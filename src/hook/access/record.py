@@ -1,0 +1,60 @@
+"""The access record in the peer relation, and each unit's report of the trust version it runs."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from cluster.access.model import AccessRecord
+from etcd.server import service
+from relations.peer.schema import PeerError
+
+if TYPE_CHECKING:
+    from hook.context.unit import Node
+    from relations.peer.relation import Peers
+
+_LOADED = "client-trust"  # key in a unit's extras
+
+
+def read_record(peers: Peers) -> AccessRecord:
+    """Return the leader's record.
+
+    Raises:
+        PeerError: it is malformed.
+    """
+    try:
+        return msgspec.json.decode(peers.client_access() or "{}", type=AccessRecord)
+    except msgspec.DecodeError as error:
+        raise PeerError(
+            f"The record of client access cannot be read ({error}). Nothing was changed"
+        ) from error
+
+
+def write_record(peers: Peers, record: AccessRecord) -> None:
+    """Store the record. Only the leader may do so."""
+    text = msgspec.json.encode(record, order="sorted").decode()
+    peers.set_client_access("" if record == AccessRecord() else text)
+
+
+def report_loaded_version(node: Node, version: int) -> None:
+    """Report a trust version once this unit's etcd runs with it, or will at its next start.
+
+    Args:
+        node: this unit.
+        version: the version whose bundle is in the certificate store.
+    """
+    if _reported(node, node.unit) != version and node.state.ready and not service.needs_restart():
+        node.peers.set_extra(_LOADED, str(version))
+
+
+def loaded_versions(node: Node) -> list[int]:
+    """Return the trust version of each unit that has data and is not being removed."""
+    return [_reported(node, unit.name) for unit in node.peers.units() if unit.alive and unit.token]
+
+
+def _reported(node: Node, unit: str) -> int:
+    try:
+        return int(node.peers.extras(unit).get(_LOADED, "0"))
+    except (PeerError, ValueError):
+        return 0

@@ -1,0 +1,117 @@
+"""Turns the requests on the `etcd-client` endpoint into the access policy's input."""
+
+from __future__ import annotations
+
+import functools
+import time
+from typing import TYPE_CHECKING
+
+from cluster.access.model import ClientCertificate, Refusal, Rejection, Request
+from etcd.server import config as etcd_config
+from hook.certificates import operator_clients
+from machine.untrusted import InputError
+from relations.peer.schema import PeerError
+from tls import certificate, pinning
+from tls.certificate import CertificateError
+
+if TYPE_CHECKING:
+    from cluster.access.model import Trust
+    from hook.context.unit import Node
+    from relations.etcd_client import ClientRelation
+    from relations.etcd_client_schema import RawRequest
+    from tls.ca import Authority
+
+
+def certificate_rejection(message: str) -> Rejection:
+    """Return the rejection of a request whose certificate is unusable."""
+    return Rejection(
+        Refusal.CERTIFICATE, message, "Send a valid client certificate that is not a CA"
+    )
+
+
+def malformed_rejection(error: InputError) -> Rejection:
+    """Return the rejection of a relation whose databag cannot be parsed."""
+    message = f"the request is malformed: {error}"
+    return Rejection(Refusal.MALFORMED, message, "Check the application's relation data")
+
+
+class RequestReader:
+    """Reads and checks each request's certificate. One instance serves one hook.
+
+    Args:
+        node: the leader unit.
+        trust: the certificates that are already pinned.
+    """
+
+    def __init__(self, node: Node, trust: Trust):
+        self._node = node
+        self._trust = trust
+
+    def read(self, relation: ClientRelation, raw: RawRequest) -> Request:
+        """Return a request with its certificate, or with the reason why that is unusable.
+
+        Raises:
+            PeerError: the cluster's CAs cannot be read.
+        """
+        try:
+            pem = relation.certificate(raw)
+            checked = self._check(pem) if pem.strip() else None
+        except (InputError, CertificateError) as error:
+            return Request(
+                relation.id, raw.id, raw.prefix, None, certificate_rejection(str(error))
+            )
+        return Request(relation.id, raw.id, raw.prefix, checked)
+
+    def _check(self, pem: bytes) -> ClientCertificate:
+        leaf = pinning.check_leaf(pem, time.time())
+        if leaf.serial in self._revoked:
+            raise CertificateError("the client certificate has been revoked")
+        if leaf.subject in self._ca_subjects:
+            raise CertificateError(
+                "the client certificate has the name of one of the cluster's CAs"
+            )
+        fingerprint = certificate.fingerprint(leaf.pem)
+        issued = leaf.serial in self._issued and _is_signed_by(leaf.pem, self._client_ca.ca)
+        if _is_signed_by(pem, self._lasting_cas):
+            return ClientCertificate(leaf.common_name, fingerprint, issued_by_operator=issued)
+        pin = self._trust.pins.get(fingerprint)
+        trust_pem = pin.pem if pin else leaf.trust_pem().decode()
+        return ClientCertificate(leaf.common_name, fingerprint, trust_pem, leaf.name_bytes, issued)
+
+    @functools.cached_property
+    def _client_ca(self) -> Authority:
+        authorities = self._node.peers.authorities()
+        if authorities is None:
+            raise PeerError("Juju does not find the secret with the cluster's CAs")
+        return authorities.client
+
+    @functools.cached_property
+    def _lasting_cas(self) -> bytes:
+        """The CAs that the members trust for clients, without a CA that is being rotated out."""
+        held = self._node.certificates.read(etcd_config.GATEWAY)
+        others = certificate.without(held[2], self._client_ca.ca) if held else b""
+        pinned = "".join(pin.pem for pin in self._trust.pins.values()).encode()
+        external = certificate.without(others, pinned)
+        trusted = external if self._node.settings.trust_client_authority else b""
+        return self._client_ca.client_signer.cert + trusted
+
+    @functools.cached_property
+    def _ca_subjects(self) -> frozenset[bytes]:
+        """The charm would mistake a pin with a CA's name and public key for that CA."""
+        return pinning.subjects(self._client_ca.ca + self._lasting_cas)
+
+    @functools.cached_property
+    def _revoked(self) -> frozenset[str]:
+        return frozenset(operator_clients.revoked_serials(self._node))
+
+    @functools.cached_property
+    def _issued(self) -> frozenset[str]:
+        return frozenset(each.serial for each in operator_clients.issued_certificates(self._node))
+
+
+def _is_signed_by(chain: bytes, cas: bytes) -> bool:
+    try:
+        certificate.parse(chain, cas)
+    except CertificateError:
+        return False
+    return True

@@ -1,0 +1,210 @@
+"""The `etcd-client` endpoint (interface `etcd_client`), as the provider.
+
+Only the leader reads requests and writes answers. See `etcd_client_schema` for the formats.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import json
+import logging
+import re
+from typing import TYPE_CHECKING
+
+import ops
+
+from machine.untrusted import InputError
+from relations import db
+from relations import etcd_client_schema as schema
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from cluster.access.model import Rejection
+    from relations.etcd_client_schema import Answer, RawRequest
+
+log = logging.getLogger(__name__)
+
+ENDPOINT = "etcd-client"
+_SECRET_URI = re.compile(r"secret:(//[0-9a-f-]{36}/)?[0-9a-z]{20}")
+_ENCRYPTION = "encryption-secret"
+_DIGESTS = "content-digests"
+"""A key of our own databag, with a digest of each secret. It saves reading the secrets back."""
+
+
+class EtcdClients:
+    """All relations of the endpoint. There are none if the charm was packed without it."""
+
+    def __init__(self, charm: ops.CharmBase):
+        self._charm = charm
+
+    @property
+    def _relations(self) -> list[ops.Relation]:
+        if ENDPOINT not in self._charm.meta.relations:
+            return []
+        return [each for each in self._charm.model.relations[ENDPOINT] if each.active]
+
+    @property
+    def related(self) -> bool:
+        """Whether any application is related."""
+        return bool(self._relations)
+
+    def relations(self) -> list[ClientRelation]:
+        """Return the relations whose application is known."""
+        return [ClientRelation(self._charm, each) for each in self._relations if each.app]
+
+    def cross_model_addresses(self) -> dict[str, str]:
+        """Return the address at which each application in another model reaches this unit."""
+        return db.Db(self._charm, ENDPOINT).cross_model_addresses() if self.related else {}
+
+    def remove_secrets(self, labels: Iterable[str]) -> None:
+        """Remove secrets that `ClientRelation.publish` created."""
+        for label in labels:
+            with contextlib.suppress(ops.SecretNotFoundError):
+                self._charm.model.get_secret(label=label).remove_all_revisions()
+
+
+class ClientRelation:
+    """One related application.
+
+    Attributes:
+        id: the relation's ID.
+        application: the application's name.
+    """
+
+    def __init__(self, charm: ops.CharmBase, relation: ops.Relation):
+        self._charm = charm
+        self._relation = relation
+        self._theirs = relation.data[relation.app]
+        self._ours = relation.data[charm.app]
+        self.id = relation.id
+        self.application = relation.app.name
+
+    def requests(self) -> list[RawRequest]:
+        """Return the application's requests.
+
+        Raises:
+            InputError: its databag is malformed.
+        """
+        return schema.parse_requests(self._theirs)
+
+    def certificate(self, request: RawRequest) -> bytes:
+        """Return the PEM that the application sent for a request, or b"" if there is none yet.
+
+        Raises:
+            InputError: the certificate cannot be read. The message says why.
+        """
+        if request.secret:
+            if not _SECRET_URI.fullmatch(request.secret):
+                raise InputError("secret-mtls is not the URI of a Juju secret")
+            try:
+                content = self._charm.model.get_secret(id=request.secret).get_content(refresh=True)
+            except ops.ModelError as error:
+                log.info("Cannot read secret-mtls of relation %d: %s", self.id, error)
+                raise InputError("the secret in secret-mtls is missing or not granted") from error
+            return content.get("mtls-cert", "").encode(errors="replace")
+        inline = request.inline_certificate.encode(errors="replace")
+        return inline if not inline or b"-----BEGIN" in inline else self._decrypt(inline)
+
+    def _decrypt(self, token: bytes) -> bytes:
+        from cryptography import fernet
+
+        try:
+            secret = self._charm.model.get_secret(label=self._label("", "encryption"))
+            return fernet.Fernet(secret.get_content()["encryption-key"]).decrypt(token)
+        except (ops.ModelError, fernet.InvalidToken) as error:
+            raise InputError("mtls-cert is neither PEM nor encrypted with our key") from error
+
+    def published_urls(self) -> tuple[str, ...]:
+        """Return the client URLs in the current answers, or () if there is no answer."""
+        return tuple(f"https://{at}" for at in self._published("endpoints").split(",") if at)
+
+    def published_version(self) -> str:
+        """Return etcd's version in the current answers, or "" if there is no answer."""
+        return self._published("version")
+
+    def _published(self, field: str) -> str:
+        answers = schema.decode_answers(self._ours).values()
+        return next((answer.get(field, "") for answer in answers), "")
+
+    def publish(
+        self, answers: Sequence[tuple[RawRequest, Answer]], rejections: Iterable[Rejection]
+    ) -> set[str]:
+        """Replace all answers and rejections. Juju commits them together with their secrets.
+
+        Returns:
+            The labels of the secrets that the relation now uses.
+        """
+        published, known = schema.decode_answers(self._ours), self._digests()
+        digests: dict[str, str] = {}
+        entries: list[dict[str, str]] = []
+        for request, answer in answers:
+            fields, secrets = schema.split_answer(request, answer)
+            for group, content in secrets.items():
+                label = self._label(request.id, group)
+                text = json.dumps(content, sort_keys=True)
+                digests[label] = hashlib.sha256(text.encode()).hexdigest()[:16]
+                uri = published.get(request.id, {}).get(f"secret-{group}")
+                if not uri or known.get(label) != digests[label]:
+                    uri = self._share(label, content, uri)
+                fields[f"secret-{group}"] = uri
+            entries.append(fields)
+        bag = schema.encode_answers(entries, v1=schema.is_v1(self._theirs))
+        bag["status"] = schema.encode_status(rejections)
+        bag[_DIGESTS] = json.dumps(digests, sort_keys=True) if digests else ""
+        bag[_ENCRYPTION] = self._ours.get(_ENCRYPTION) or self._offer_key(answered=bool(entries))
+        wanted = dict.fromkeys(self._ours, "") | bag
+        if changed := {k: v for k, v in wanted.items() if self._ours.get(k, "") != v}:
+            self._ours.update(changed)
+        return {*digests, *([self._label("", "encryption")] if bag[_ENCRYPTION] else [])}
+
+    def publish_status(self, rejections: Iterable[Rejection]) -> set[str]:
+        """Replace the rejections, keep the answers, and return the labels as `publish` does."""
+        if self._ours.get("status", "") != (status := schema.encode_status(rejections)):
+            self._ours["status"] = status
+        key = [self._label("", "encryption")] if _ENCRYPTION in self._ours else []
+        return {*self._digests(), *key}
+
+    def _digests(self) -> dict[str, str]:
+        try:
+            return dict(json.loads(self._ours.get(_DIGESTS, "{}")))
+        except (ValueError, TypeError):
+            return {}
+
+    def _offer_key(self, *, answered: bool) -> str:
+        """Share a key with an application in another model, and return the secret's URI or "".
+
+        The requirer's library sends its certificate only once it can encrypt it with this key.
+        """
+        from cryptography import fernet
+
+        if answered or not self._is_cross_model():
+            return ""
+        key = fernet.Fernet.generate_key().decode()
+        return self._share(self._label("", "encryption"), {"encryption-key": key})
+
+    def _is_cross_model(self) -> bool:
+        try:
+            return self._relation.remote_model.uuid != self._charm.model.uuid
+        except ops.ModelError:  # Juju before 3.6.2 cannot say.
+            return db.is_remote_application(self.application)
+
+    def _share(self, label: str, content: dict[str, str], uri: str | None = None) -> str:
+        """Create or update a secret that the application can read, and return its URI.
+
+        An existing secret gets a new revision, because requirers keep the URI that they saw first.
+        """
+        try:
+            secret = self._charm.model.get_secret(label=label)
+            secret.set_content(content)
+        except ops.SecretNotFoundError:
+            secret, uri = self._charm.app.add_secret(content, label=label), None
+        if uri:
+            return uri
+        uri = secret.id or secret.get_info().id
+        secret.grant(self._relation)
+        return uri
+
+    def _label(self, request_id: str, group: str) -> str:
+        return ".".join(filter(None, (ENDPOINT, str(self.id), request_id, group, "secret")))

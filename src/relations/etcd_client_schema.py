@@ -1,0 +1,208 @@
+"""The databag formats of the `etcd_client` interface, in its versions 0 and 1.
+
+The requirer chooses the version. Version 0 has one request, in top-level keys. Version 1 has a
+JSON list of requests, and the provider answers with a list that is matched to it by request ID.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import hashlib
+import json
+import re
+from typing import TYPE_CHECKING, Any, cast
+
+from machine import untrusted
+from machine.untrusted import InputError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping, Sequence
+
+    from cluster.access.model import Rejection
+
+MAX_REQUESTS = 16  # on one relation
+_MAX_BYTES = 1 << 20
+_MAX_SALT = 256  # characters
+_PREFIX_KEYS = ("resource", "prefix", "database", "subject", "topic", "index", "plugin-url")
+_REQUEST_ID = re.compile(r"[A-Za-z0-9]{1,64}")
+SECRET_GROUPS = {"user": ("username", "uris"), "tls": ("tls", "tls-ca")}
+"""The fields of an answer that may go into each Juju secret."""
+_SECRET_FIELDS = frozenset(field for fields in SECRET_GROUPS.values() for field in fields)
+
+
+@dataclasses.dataclass(frozen=True)
+class RawRequest:
+    """A request as the application wrote it.
+
+    Attributes:
+        id: its ID, or "" in version 0.
+        prefix: the requested prefix.
+        salt: a value that the answer must repeat in version 1.
+        secret: the URI of the secret with the client certificate, or "".
+        inline_certificate: the certificate itself, possibly encrypted, or "". An application in
+            another model sends this, because it cannot share a secret with the offering side.
+        secret_fields: the fields of the answer that must be in secrets.
+    """
+
+    id: str
+    prefix: str
+    salt: str = ""
+    secret: str = ""
+    inline_certificate: str = ""
+    secret_fields: frozenset[str] = _SECRET_FIELDS
+
+
+@dataclasses.dataclass(frozen=True)
+class Answer:
+    """A complete answer to one request.
+
+    Attributes:
+        prefix: the granted prefix.
+        username: the etcd user.
+        fingerprint: the SHA-256 of the client certificate that every member now accepts.
+        urls: the client URLs.
+        ca: the CAs that verify the servers, as PEM.
+        version: etcd's version.
+    """
+
+    prefix: str
+    username: str
+    fingerprint: str
+    urls: tuple[str, ...]
+    ca: str
+    version: str
+
+
+def is_v1(bag: Mapping[str, str]) -> bool:
+    """Return whether the requirer's databag uses version 1."""
+    return bag.get("version") == "v1"
+
+
+def parse_requests(bag: Mapping[str, str]) -> list[RawRequest]:
+    """Return the requests in the requirer's application databag.
+
+    Raises:
+        InputError: the databag is malformed. The message says how.
+    """
+    if is_v1(bag):
+        return _parse_v1(bag.get("requests") or "[]")
+    if bag.get("version", "v0") != "v0":
+        raise InputError("only versions v0 and v1 of the interface are supported")
+    if not bag.get("prefix"):
+        return []
+    listed = untrusted.json_list(bag.get("requested-secrets") or "[]", 100)
+    return [
+        RawRequest(
+            "",
+            bag["prefix"],
+            secret=bag.get("secret-mtls", ""),
+            inline_certificate=bag.get("mtls-cert", ""),
+            secret_fields=frozenset(field for field in _SECRET_FIELDS if field in listed),
+        )
+    ]
+
+
+def _parse_v1(text: str) -> list[RawRequest]:
+    requests: dict[str, RawRequest] = {}
+    for item in untrusted.json_list(text, MAX_REQUESTS, _MAX_BYTES):
+        if not isinstance(item, dict):
+            raise InputError("each request must be a JSON object")
+        fields = cast("dict[str, Any]", item)
+        prefix = next(filter(None, (_text(fields, key) for key in _PREFIX_KEYS)), "")
+        salt = _text(fields, "salt")
+        derived = hashlib.sha256(f"{prefix}:{salt}".encode(errors="replace")).hexdigest()[:16]
+        request_id = _text(fields, "request-id") or derived
+        if not _REQUEST_ID.fullmatch(request_id) or request_id in requests:
+            raise InputError("each request-id must be unique, with 1 to 64 letters and digits")
+        if len(salt) > _MAX_SALT:
+            raise InputError(f"salt must have at most {_MAX_SALT} characters")
+        requests[request_id] = RawRequest(
+            request_id, prefix, salt, _text(fields, "secret-mtls"), _text(fields, "mtls-cert")
+        )
+    return list(requests.values())
+
+
+def _text(fields: Mapping[str, Any], key: str) -> str:
+    value = fields.get(key)
+    if value is not None and not isinstance(value, str):
+        raise InputError(f"{key} must be a string")
+    return value or ""
+
+
+def split_answer(
+    request: RawRequest, answer: Answer
+) -> tuple[dict[str, str], dict[str, dict[str, str]]]:
+    """Return an answer's plain fields, and the content of each of its secrets by group.
+
+    `mtls-cert-sha256` is not part of the interface. It changes the user secret when a renewed
+    certificate becomes usable, so that the application gets an event at the right time to switch.
+    """
+    values = {
+        "username": answer.username,
+        "uris": ",".join(answer.urls),
+        "tls": "true" if request.id else "True",
+        "tls-ca": answer.ca,
+    }
+    plain = {
+        "endpoints": ",".join(url.removeprefix("https://") for url in answer.urls),
+        "version": answer.version,
+        **{field: value for field, value in values.items() if field not in request.secret_fields},
+    }
+    if request.id:
+        plain |= {"resource": answer.prefix, "request-id": request.id, "salt": request.salt}
+    else:
+        plain["prefix"] = answer.prefix
+    secrets = {
+        group: content
+        for group, fields in SECRET_GROUPS.items()
+        if (
+            content := {field: values[field] for field in fields if field in request.secret_fields}
+        )
+    }
+    secrets.get("user", plain)["mtls-cert-sha256"] = answer.fingerprint
+    return plain, secrets
+
+
+def encode_answers(answers: Sequence[Mapping[str, str]], *, v1: bool) -> dict[str, str]:
+    """Return the provider's databag for a relation's answers.
+
+    In version 1, `data` must repeat every answered request. The requirer's library fails its hook
+    for an answer that is missing there.
+    """
+    if not v1:
+        return dict(answers[0]) if answers else {}
+    echoed = {
+        answer["request-id"]: {key: answer[key] for key in ("resource", "request-id", "salt")}
+        for answer in answers
+    }
+    return {
+        "version": "v1",
+        "requests": json.dumps(list(answers), sort_keys=True),
+        "data": json.dumps(echoed, sort_keys=True),
+    }
+
+
+def decode_answers(bag: Mapping[str, str]) -> dict[str, dict[str, str]]:
+    """Return the answers in the provider's own databag, by request ID."""
+    if "requests" not in bag:
+        return {"": dict(bag)} if "endpoints" in bag else {}
+    try:
+        return {answer["request-id"]: answer for answer in json.loads(bag["requests"])}
+    except (ValueError, TypeError, KeyError):
+        return {}
+
+
+def encode_status(rejections: Iterable[Rejection]) -> str:
+    """Return the `status` field, or "" without rejections. Requirers keep one entry per code."""
+    by_code: dict[int, list[Rejection]] = {}
+    for rejection in dict.fromkeys(rejections):
+        by_code.setdefault(int(rejection.code), []).append(rejection)
+    entries = [
+        {
+            "code": code,
+            "message": "; ".join(each.message for each in group),
+            "resolution": group[0].resolution,
+        }
+        for code, group in sorted(by_code.items())
+    ]
+    return json.dumps(entries) if entries else ""

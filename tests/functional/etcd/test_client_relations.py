@@ -1,0 +1,123 @@
+"""The `etcd-client` endpoint, on a real etcd."""
+
+from __future__ import annotations
+
+import subprocess
+
+import access_site
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+
+from cluster.access.model import Refusal
+from functional import minors
+from tls import ca
+from tls.ca import Authority
+
+
+@pytest.fixture
+def site(cluster, monkeypatch):
+    return access_site.Site(cluster, monkeypatch)
+
+
+def username(site, relation):
+    return site.secret(site.databag(relation)["secret-user"])["username"]
+
+
+def test_clients_are_limited_to_their_prefix(site):
+    signer = Authority.create("shared CA")
+    first, second = site.certificate("first", signer), site.certificate("second", signer)
+    one, two = site.request("/first/", first), site.request("/second/", second)
+    site.hook()
+    assert site.databag(one) == {}
+    site.settle()
+    assert site.restarts == 1
+    assert (username(site, one), username(site, two)) == ("first", "second")
+    assert site.databag(one)["endpoints"] == site.urls[0].removeprefix("https://")
+    assert [site.access(first, key) for key in ("/first/a", "/second/a")] == ["rw", "denied"]
+    assert site.access(site.certificate("root", signer), "/first/a") == "untrusted"
+
+    site.unrelate(one)
+    site.hook()
+    assert site.access(first, "/first/a") == "denied"
+    site.settle()
+    assert site.access(first, "/first/a") == "untrusted"
+    assert site.access(second, "/second/a") == "rw"
+    assert (site.users(), site.roles()) == ({"root", "second"}, {"root", "etcd-charm:second"})
+    assert not [each for each in site.state.secrets if f".{one}." in (each.label or "")]
+
+
+def test_trusted_certificate_needs_no_restart(site):
+    tls = site.issue("app")
+    relation = site.request("/app/", tls)
+    site.settle()
+    assert (site.restarts, username(site, relation)) == (0, "app")
+    assert [site.access(tls, key) for key in ("/app/a", "/other")] == ["rw", "denied"]
+    site.unrelate(relation)
+    site.settle()
+    site.hook()
+    assert site.access(tls, "/app/a") == "denied"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["app", "renamed"])
+def test_renewal_keeps_the_old_certificate(site, name):
+    old, new = site.certificate("app"), site.certificate(name)
+    relation = site.request("/app/", old)
+    site.settle()
+    uri = site.databag(relation)["secret-user"]
+    before = site.secret(uri)
+    site.request("/app/", new, relation)
+    site.hook()
+    assert site.secret(uri) == before and site.access(old, "/app/a") == "rw"
+    site.settle()
+    assert site.secret(uri) != before and username(site, relation) == name
+    assert site.access(old, "/app/a") == site.access(new, "/app/a") == "rw"
+    site.configure(**{"authority-overlap": "0"})
+    assert (site.access(old, "/app/a"), site.access(new, "/app/a")) == ("untrusted", "rw")
+    assert site.users() == {"root", name}
+
+
+def test_pinned_certificate_cannot_sign(site):
+    tls = site.certificate("app")
+    site.request("/app/", tls)
+    site.settle()
+    forged = Authority(tls.cert.read_bytes(), tls.key.read_bytes()).sign("root")
+    chain = site.files(forged.cert + tls.cert.read_bytes(), forged.key)
+    assert site.access(chain, "/app/a") == "untrusted"
+
+
+def test_go_client_offers_pinned_certificate(site):
+    """Go offers a certificate only if the server names its issuer. rclone is such a client."""
+    tls = site.certificate("app")
+    site.request("/app/", tls)
+    site.settle()
+    files = (f"--ca-cert={tls.ca}", f"--client-cert={tls.cert}", f"--client-key={tls.key}")
+    rclone = minors.BUILD / "rclone-debian" / "rclone"
+    command = [rclone, "copyurl", "--stdout", "--retries=1", *files, f"{site.urls[0]}/version"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False, env={})
+    assert "etcdserver" in done.stdout, done.stderr
+
+
+def test_certificate_that_go_rejects_is_refused(site):
+    """Pinning it would keep every member from starting."""
+    key, model = ca.new_key(ca.KeyType.EC), Authority.create("dates")
+    dates = x509.load_pem_x509_certificate(model.cert)
+    uri = x509.UniformResourceIdentifier("http://a..b/%zz")
+    cert = (
+        x509.CertificateBuilder()
+        .subject_name(ca.subject("app"))
+        .issuer_name(ca.subject("app"))
+        .public_key(key.public_key())
+        .serial_number(7)
+        .not_valid_before(dates.not_valid_before_utc)
+        .not_valid_after(dates.not_valid_after_utc)
+        .add_extension(x509.SubjectAlternativeName([uri]), critical=False)
+        .sign(key, hashes.SHA256())
+    )
+    tls = site.files(cert.public_bytes(serialization.Encoding.PEM), ca.key_pem(key))
+    bad, good = site.request("/bad/", tls), site.request("/good/", site.certificate("good"))
+    site.settle()
+    assert (site.codes(bad), username(site, good)) == ([Refusal.CERTIFICATE], "good")
+    assert site.status.problem.reason == "client-access"
+    assert site.users() == {"root", "good"}
