@@ -86,7 +86,8 @@ generate-client-certificates:
   description: |
     Create a private key and a client certificate signed by the cluster's client CA, and pack them
     with the server CA certificate and a README into /home/ubuntu/etcd_client_credentials.tar.gz.
-    Returns common-name, serial, expires, and copy.cmd, a command that downloads the file.
+    Returns common-name, serial, expires, and copy.cmd, a command that downloads the file. With
+    prefix, read-only or json-gateway, it also creates the etcd user and returns its access.
   params:
     common-name:
       type: [string, number, boolean]
@@ -108,6 +109,23 @@ generate-client-certificates:
       default: ec
       description: |
         Type of the private key: ec (P-256), or rsa (3072 bits) for clients that support only RSA.
+    prefix:
+      type: string
+      default: ""
+      description: |
+        Limit the user to the keys that start with this text, such as /app/. The limit is enforced
+        while authentication is on. All certificates of one user must have the same limits.
+    read-only:
+      type: boolean
+      default: false
+      description: Let the user read and watch keys, but not write them.
+    json-gateway:
+      type: boolean
+      default: false
+      description: |
+        Issue credentials for a client of etcd's JSON gateway, such as Patroni, APISIX or curl: a
+        certificate without a common name, and a password for the user in common-name. The password
+        is only in the archive. Run this on the leader.
   additionalProperties: false
 
 package-client-credentials:
@@ -165,6 +183,19 @@ revoke-client-certificate:
       default: ""
       description: |
         Revoke all certificates with this common name. Give either serial or common-name.
+  additionalProperties: false
+
+check-authentication:
+  description: |
+    Show whether authentication is on, and what each issued certificate and related application may
+    do while it is. Run it before you turn authentication on. Returns authentication, clients, and
+    affected, the users whose certificates the JSON gateway then rejects. It changes nothing.
+  params:
+    format:
+      type: string
+      enum: [table, json]
+      default: table
+      description: Output format, table or json.
   additionalProperties: false
 
 rotate-ca:

@@ -256,6 +256,14 @@ options:
       Key type of the signing requests sent on the certificates relation: rsa (2048 bits) or ec
       (P-256). Vault signs only rsa. Changing it requests new server certificates, without a restart.
       It does not affect the cluster's own CAs, or EasyRSA, which generates the keys itself.
+  authentication:
+    type: boolean
+    description: |
+      Whether etcd's authentication is on. With true, the charm creates a user for the db relation
+      and for every certificate that it has issued, and then turns it on. Clients of the JSON
+      gateway, such as Patroni, need other credentials first: run the action check-authentication.
+      With false, the charm turns it off and rejects new requests on etcd-client. While this option
+      is unset, the first etcd-client relation turns it on, and the charm never turns it off.
   trust-client-authority:
     type: boolean
     description: |

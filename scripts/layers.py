@@ -17,7 +17,7 @@ ROOT = pathlib.Path(__file__).resolve().parents[1]
 LAYERS = {
     "": "charm, launch > commands > hook > keeper > relations > backup > etcd > tls > cluster"
     " > machine > progress > values > errors",
-    "hook": "run > maintenance > reconcile, unit_status > backups"
+    "hook": "run > maintenance > reconcile, unit_status > access > backups"
     " > certificates, lifecycle > context",
     "keeper": "service > metrics > archiver, backups, auth_watch, fencing, hash_check, monitor,"
     " maintenance, size_recorder, systemd_unit, watchdog",
@@ -25,7 +25,7 @@ LAYERS = {
     " > pitr, verify, keeper_files, archiver_status > catalog > remote, schedule",
     "etcd": "admin, release, usage > faults, offline > server > changelog, datadir"
     " > client, storage > protowire",
-    "cluster": "loop > plan > status > rules > upgrade > ca > analysis, maintenance"
+    "cluster": "loop > plan, access > status > rules > upgrade > ca > analysis, maintenance"
     " > model, leadership",
 }
 # What each package must never import: policy does no I/O, and the workload does not know Juju.

@@ -40,7 +40,7 @@ from hook.reconcile import fast_path
 from hook.reconcile.driver import RemovalBlockedError
 from hook.unit_status import UnitStatus
 from machine import files, juju_exec, untrusted
-from relations import certificates, cos, db, haproxy, s3
+from relations import certificates, cos, db, etcd_client, haproxy, s3
 from relations.peer import goal_state
 from relations.peer.relation import Peers
 from relations.peer.schema import PeerError
@@ -56,6 +56,7 @@ class EtcdCharm(ops.CharmBase):
         self.peers = Peers(self)
         self.certificates = certificates.Certificates(self)
         self.db = db.Db(self)
+        self.etcd_clients = etcd_client.EtcdClients(self)
         self.s3 = s3.S3(self)
         self.cos = cos.Cos(self)
         self.haproxy = haproxy.Haproxy(self)
@@ -78,6 +79,7 @@ class EtcdCharm(ops.CharmBase):
             "cluster",
             "certificates",
             "db",
+            etcd_client.ENDPOINT,
             cos.ENDPOINT,
             haproxy.ENDPOINT,
             s3.ENDPOINT,

@@ -17,6 +17,8 @@ from cluster.status import messages
 from etcd.datadir.root import DataRoot
 from etcd.release import install
 from hook import maintenance, unit_status
+from hook.access import manager as access_manager
+from hook.access import record as access_record
 from hook.backups.manager import Backups, Problem
 from hook.certificates import ca_migration, db_clients, operator_clients
 from hook.certificates import manager as certificate_manager
@@ -35,7 +37,7 @@ from hook.unit_status import UnitStatus
 
 if TYPE_CHECKING:
     from hook.context.unit import Node
-    from relations import certificates, cos, db, haproxy
+    from relations import certificates, cos, db, etcd_client, haproxy
     from relations.peer.relation import Peers
 
 log = logging.getLogger(__name__)
@@ -75,6 +77,11 @@ class Charm(Protocol):
         ...
 
     @property
+    def etcd_clients(self) -> etcd_client.EtcdClients:
+        """The relations with applications that each get their own user."""
+        ...
+
+    @property
     def cos(self) -> cos.Cos:
         """The relations with observability agents."""
         ...
@@ -108,7 +115,8 @@ def run(
     balancer = LoadBalancer(node, charm.haproxy)
     if balancer.drain_for_removal(event):
         return UnitStatus("leaving", "maintenance", "Leaving the load balancer")
-    state, keyring = node.state, _build_keyring(charm, node, balancer)
+    pins = access_record.read_record(node.peers).trust
+    state, keyring = node.state, _build_keyring(charm, node, balancer, pins.bundle)
     periodic, routine = isinstance(event, ops.UpdateStatusEvent), _is_routine(event)
     state.real_hook = event is not None and not periodic
     state.quiet = routine and keyring.is_fresh()
@@ -145,13 +153,16 @@ def run(
     changed = not (state.quiet and periodic) or plan.steps or state.me != state.me_at_start
     changed = balancer.update() or changed
     if changed:
+        db_clients.publish_cross_model_addresses(node, _cross_model_addresses(charm))
         db_clients.publish(node, charm.db, leader=leader)
         ca_migration.report_published_cas(node, charm.db)
     leaving = leader and certificate_manager.revoke_departed_units(node)
     if leader:
         operator_clients.record_issued(node)
         keyring.update_crl()  # Juju sends the leader no event for its own revocations.
-    problem = _configure_tools(node, backups)
+    access_record.report_loaded_version(node, pins.version)
+    access = access_manager.reconcile(node, charm.etcd_clients, db_related=charm.db.related)
+    problem = _configure_tools(node, backups) or access.problem
     if changed:
         _publish_cos(charm, node)
     if problem and problem.transient and plan.status == "active":
@@ -161,10 +172,10 @@ def run(
     withdrawn = charm.peers.state().get("withdrawn", "") if leader else ""
     record = charm.peers.generation() if leader else None
     outcome = messages.describe_last_failure(plan.state, withdrawn, record)
-    notice = outcome or balancer.notice or node.settings.notice
     plan = dataclasses.replace(plan, message=join_progress.add_to_message(node, plan.message))
+    notice = outcome or access.notice or balancer.notice or node.settings.notice
     status = unit_status.choose_status(plan, certs, problem, notice)
-    busy = certs.message or plan.steps or plan.timers or outcome or leaving
+    busy = certs.message or plan.steps or plan.timers or outcome or leaving or access.notice
     busy = busy or charm.peers.rotations()  # No event announces a rotation's deadlines.
     if status.status == "active" and not busy:
         upgrade.clean_up(node)
@@ -172,7 +183,7 @@ def run(
     return maintenance.amend_status(node, status)
 
 
-def _build_keyring(charm: Charm, node: Node, balancer: LoadBalancer) -> Keyring:
+def _build_keyring(charm: Charm, node: Node, balancer: LoadBalancer, pinned: bytes) -> Keyring:
     owner = (charm.unit.name, charm.app.name, charm.model.uuid, node.data_token)
     return Keyring(
         node.certificates,
@@ -182,13 +193,19 @@ def _build_keyring(charm: Charm, node: Node, balancer: LoadBalancer) -> Keyring:
         node.settings.trust_client_authority,
         (
             *node.settings.sans(charm.unit.name, os.uname().nodename),
-            *charm.db.cross_model_addresses().values(),
+            *_cross_model_addresses(charm).values(),
             *balancer.sans(),
         ),
         node.settings.authority_overlap,
-        charm.db.related or charm.cos.related,
+        charm.db.related or charm.etcd_clients.related or charm.cos.related,
         key_type=node.settings.certificate_key_type,
+        pinned=pinned,
     )
+
+
+def _cross_model_addresses(charm: Charm) -> dict[str, str]:
+    """Return, by relation ID, the addresses at which clients in other models reach this unit."""
+    return charm.db.cross_model_addresses() | charm.etcd_clients.cross_model_addresses()
 
 
 def _check_storage_size(node: Node) -> None:

@@ -134,6 +134,8 @@ def read(held: store.Store) -> list[Entry]:
         if name == "peer":
             chain = []  # link certificates, which only machines with a retired CA use
         for authority in (*chain, *details(published[2])):
+            if name == "gateway" and "sign" not in authority.usages:
+                continue  # a pinned client certificate
             known[authority.fingerprint] = authority
             names = verifies.setdefault(authority.fingerprint, [])
             names += [name] if name not in names else []

@@ -113,6 +113,12 @@ class Peers:
         changed, self.upgraded = record != self.upgraded, record
         return changed
 
+    def client_access(self) -> str:
+        return ""
+
+    def extras(self, _unit: str) -> dict[str, str]:
+        return {}
+
     def rotations(self) -> tuple[Rotation, ...]:
         return self.rotating
 

@@ -60,7 +60,8 @@ def test_given_an_option_when_declared_then_it_is_typed_and_described(name):
     option = OPTIONS[name]
     assert option["type"] in ("boolean", "int", "secret", "string")
     assert option["description"].strip().endswith(".")
-    assert "default" in option or option["type"] == "secret" or name == "trust-client-authority"
+    unset_has_meaning = name in ("authentication", "trust-client-authority")
+    assert "default" in option or option["type"] == "secret" or unset_has_meaning
 
 
 def test_given_an_option_that_takes_a_users_secret_when_deployed_then_juju_has_such_secrets():

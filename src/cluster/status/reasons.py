@@ -313,6 +313,15 @@ REASONS: Mapping[str, Reason] = {
         "It changes nothing, and etcd keeps running.",
         "Inspect the unit with `juju show-unit UNIT`, or the secret with `juju secrets`.",
     ),
+    "client-access": Reason(
+        "blocked",
+        ("Rejected a request of …", "Authentication is off, so applications on etcd-client …"),
+        "An application on `etcd-client` sent an unusable certificate, or asked for a user or a "
+        "prefix that is not free. Or `authentication` is false while applications are related.",
+        "It reports the reason on the relation. The application keeps any access that it had, and "
+        "all other clients are served.",
+        "Correct the certificate or the prefix in that application, or remove the relation.",
+    ),
     "backups": Reason(
         "blocked",
         (

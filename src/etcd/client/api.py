@@ -432,7 +432,14 @@ class Client:
             if not _require_member(self.members(), member_id).learner:
                 return False
             request = protowire.int_field(_MEMBER_PROMOTE_ID, member_id)
-            self.transport.call("Cluster/MemberPromote", request)
+            try:
+                self.transport.call("Cluster/MemberPromote", request)
+            except errors.RefusedError as error:
+                if "user name is empty" not in error.reason:
+                    raise
+                # Before 3.5.28, a follower forwards this request to the leader without its user.
+                leader = self._find_endpoint(self.leader())
+                self.transport.send(leader, "Cluster/MemberPromote", request, self.timeout)
             return True
 
         return _retry_while_unstable(attempt, deadline)

@@ -112,6 +112,7 @@ class Keyring:
         overlap: the option `authority-overlap`, in seconds.
         applications: whether any application is related on `db` or `cos-agent`.
         key_type: `rsa` or `ec`, for signing requests on the `certificates` relation.
+        pinned: client certificates to trust by themselves, as PEM. See `cluster.access.trust`.
     """
 
     def __init__(
@@ -128,7 +129,9 @@ class Keyring:
         overlap: float = 86400.0,
         applications: bool = False,
         key_type: str = "rsa",
+        pinned: bytes = b"",
     ):
+        self._pinned = pinned
         self._key_type = KeyType(key_type)
         self._disk = disk
         self._checked = disk.path("server").with_name("checked.json")
@@ -295,7 +298,8 @@ class Keyring:
         # The gateway certificate has no common name. For an HTTP request without an Accept header,
         # etcd would take that name as the user.
         believed = trust if self._trust_clients and self._relation.related else None
-        self._sign(etcd_config.GATEWAY, clients, "", (), believed or authorities.client.ca)
+        client_cas = (believed or authorities.client.ca) + self._pinned
+        self._sign(etcd_config.GATEWAY, clients, "", (), client_cas)
         self._publish_serials()
         ours = authorities.client
         if answer.state is certificates.State.NOT_RELATED:
@@ -405,11 +409,11 @@ class Keyring:
             self._disk.publish("client", client[0], client[1], believed)
 
     def _chains_digest(self) -> str:
-        """Return a digest of the CAs that units use and publish, and of the migration record."""
+        """Return a digest of the CAs that units use and publish, the migration record and pins."""
         shown = sorted(self._peers.chains().items())
         published = [self._peers.advertised_cas(name) for name, _ in shown]
         decided = [self._peers.external_cas(), self._peers.overlap(0.0).ended]
-        told = json.dumps([shown, published, decided])
+        told = json.dumps([shown, published, decided, self._pinned.decode()])
         return hashlib.sha256(told.encode()).hexdigest()
 
     def _signing_request(self, sans: tuple[str, ...], spent: bytes = b"") -> csr.Request:

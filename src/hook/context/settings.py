@@ -92,6 +92,7 @@ class Settings(EtcdOptions):
         extra_sans: additional SANs of the server certificates, with placeholders. See `sans`.
         client_urls: the option `client-address`, as sorted URLs.
         authority_overlap: how long the old CA stays trusted after a new CA starts signing.
+        authentication: whether etcd's authentication must be on or off, or None for no preference.
         trust_client_authority: whether the related CA's client certificates are trusted.
         certificate_key_type: `rsa` or `ec`, for signing requests to the related CA.
         upgrades: see `Policy`.
@@ -124,6 +125,7 @@ class Settings(EtcdOptions):
     extra_sans: tuple[str, ...] = ()
     client_urls: tuple[str, ...] = ()
     authority_overlap: float = 86400.0
+    authentication: bool | None = None
     trust_client_authority: bool = False
     certificate_key_type: str = "rsa"
     upgrades: str = "patch"
@@ -168,6 +170,7 @@ class Settings(EtcdOptions):
                 raw, "client-address", lambda text: addresses.parse(text, _integer(raw, "port"))
             ),
             authority_overlap=_parse(raw, "authority-overlap", lambda t: _up_to_a_year(t, 30)),
+            authentication=bool(raw["authentication"]) if "authentication" in raw else None,
             trust_client_authority=bool(raw.get("trust-client-authority", False)),
             certificate_key_type=str(raw["certificate-key-type"]),
             upgrades=str(raw["upgrade-policy"]),

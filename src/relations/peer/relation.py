@@ -260,6 +260,14 @@ class Peers(PeerSecrets):
         """Keep them for when their units are gone; leader only."""
         return self._set_record("handed-out", text)
 
+    def client_access(self) -> str:
+        """Return the leader's record of client access. See `hook.access.record`."""
+        return self._app_bag().get("client-access", "")
+
+    def set_client_access(self, text: str) -> bool:
+        """Store the record of client access. Only the leader may do so."""
+        return self._set_record("client-access", text)
+
     def chains(self) -> dict[str, str]:
         """PEM of the authorities that each unit's server certificate hangs on.
 

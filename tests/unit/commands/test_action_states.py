@@ -261,6 +261,7 @@ def params(action: str, folder: pathlib.Path) -> list[dict[str, Any]]:
         "certificates": [{}, {"format": "json"}],
         "list-client-certificates": [{}, {"format": "json"}],
         "revoke-client-certificate": [{}, {"serial": "ab"}, {"common-name": "operator"}],
+        "check-authentication": [{}, {"format": "json"}],
         "rotate-ca": [
             {"domain": "peer"},
             {"domain": "client"},

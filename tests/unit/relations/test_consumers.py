@@ -66,6 +66,7 @@ class Unit:
                     load=lambda _: types.SimpleNamespace(sans=self.sans)
                 ),
             )
+            db_clients.publish_cross_model_addresses(node, db.Db(charm).cross_model_addresses())
             db_clients.publish(node, db.Db(charm), leader=leader)
             self.revoked = set(revocation.parse_revoked_serials(node.peers.revoked()))
         out = self._juju.out
