@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cluster.maintenance import policy
-from cluster.maintenance.model import Report, State
+from cluster.maintenance.model import Options, Report, State
 
 _MAX_QUOTA = 64 << 30  # bytes; the limit of `quota-backend-bytes`
 _PROBLEMS = (State.NO_DISK_SPACE, State.FAILED)
@@ -15,13 +15,14 @@ def needs_operator(report: Report) -> bool:
     return report.state in (_STOPPED if report.full else _PROBLEMS)
 
 
-def describe_full(report: Report, unit: str, quota: int) -> str:
+def describe_full(report: Report, unit: str, quota: int, options: Options) -> str:
     """Return why the charm cannot clear NOSPACE, and what to do.
 
     Args:
         report: the keeper's report, for which `needs_operator` is true.
         unit: this unit's name.
         quota: `quota-backend-bytes`.
+        options: the options of maintenance.
     """
     application, usage = unit.rpartition("/")[0], f"`juju run {unit} usage`"
     if report.state is State.REPEATED:
@@ -35,7 +36,8 @@ def describe_full(report: Report, unit: str, quota: int) -> str:
     elif prefixes := report.contents.prefixes:
         large = (each for each in prefixes if 10 * each.size >= prefixes[0].size)
         names = ", ".join(f"{each.name} ({_mebibytes(each.size)})" for each in large)
-        text = f"Database is full: {names}. Delete keys"
+        target = policy.target_size(quota, options) >> 20
+        text = f"Database is full: {names}. Delete keys to get below {target} MiB"
     else:
         text = f"Database is full. Find keys to delete with {usage}"
     if quota >= _MAX_QUOTA:

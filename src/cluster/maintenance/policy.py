@@ -37,6 +37,7 @@ RETRY_GAP = 600.0  # seconds until a failed defragmentation is tried again under
 QUEUE_TIMEOUT = 900.0  # seconds to wait for a member that goes first but does not start
 COMPACTION_GAP = 30.0  # seconds between compactions; expiring leases keep adding revisions
 ARCHIVE_WAIT = 90.0  # seconds that the archive gets to catch up before recovery tries without it
+_COPIES = 16  # see `target_size`
 _WAL_MARGIN = 64 << 20  # bytes by which the WAL may grow during a defragmentation
 
 
@@ -59,6 +60,16 @@ def disk_needed(in_use: int) -> int:
 def is_freeing_space(now: Situation) -> bool:
     """Return whether recovery from NOSPACE is under way, and depends on the sizes in use."""
     return now.full and _decide_without_shrinking(now) is None
+
+
+def target_size(quota: int, options: Options) -> int:
+    """Return the size to which a full database must shrink to be worth a defragmentation.
+
+    bbolt copies the pages that it changes, so a few large writes grow the file by many times their
+    size. With less room than that, the alarm would be back at once.
+    """
+    for_copies = min(_COPIES * options.max_request, quota // 4)
+    return quota - max(quota // 20, for_copies, _least_room(quota, options))
 
 
 def count_recoveries(times: Iterable[float], now: float) -> int:
@@ -164,7 +175,9 @@ def _shrink_files(now: Situation) -> Decision:
     """Defragment the members in turn and then disarm, unless some member would stay full."""
     options = now.options
     queue = [member for member in now.members if _gains_room(member, options)]
-    if any(m not in queue and m.quota - m.size < _least_room(m, options) for m in now.members):
+    if any(
+        m not in queue and m.quota - m.size < _least_room(m.quota, options) for m in now.members
+    ):
         if _needs_compaction(now) and now.past.full_for < ARCHIVE_WAIT:
             return Decision(State.COMPACTING)  # more can go after `COMPACTION_GAP`
         return Decision(State.UNARCHIVED if _awaits_archive(now) else State.FULL)
@@ -180,14 +193,13 @@ def _shrink_files(now: Situation) -> Decision:
     return _defragment(now, queue)
 
 
-def _least_room(member: Database, options: Options) -> int:
+def _least_room(quota: int, options: Options) -> int:
     """Return the room under the quota without which the next writes would raise the alarm."""
-    return max(member.quota // 100, options.max_request + (1 << 20))
+    return max(quota // 100, options.max_request + (1 << 20))
 
 
 def _is_roomy(member: Database, size: int, options: Options) -> bool:
-    """Return whether a file of this size leaves enough room to be worth a defragmentation."""
-    return member.quota - size >= max(member.quota // 20, _least_room(member, options))
+    return size <= target_size(member.quota, options)
 
 
 def _gains_room(member: Database, options: Options) -> bool:

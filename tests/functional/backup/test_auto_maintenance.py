@@ -132,10 +132,10 @@ def fill(online: Client, key: Callable[[int], str] = lambda _: "history") -> int
 def start(tmp_path, authority) -> Iterator[Callable[..., Site]]:
     sites: list[Site] = []
 
-    def make(members: int = 1) -> Site:
+    def make(members: int = 1, quota: int = QUOTA) -> Site:
         (tmp_path / "etcd").mkdir()
         timing = {"heartbeat_ms": 50, "election_ms": 500} if members == 1 else {}
-        started = parts.cluster(tmp_path / "etcd", authority, members, quota_bytes=QUOTA, **timing)
+        started = parts.cluster(tmp_path / "etcd", authority, members, quota_bytes=quota, **timing)
         sites.append(Site(started, tmp_path))
         return sites[0]
 
@@ -291,3 +291,22 @@ def test_single_member_defrag_needs_consent(start):
     assert site.sizes()[0] > 4 * MIB
     site.until_state(State.IDLE)
     assert site.sizes()[0] < MIB
+
+
+@pytest.mark.slow
+def test_large_live_values_are_named(start):
+    """bbolt copies pages on write, so large values leave free pages even without history."""
+    site = start(quota=64 * MIB)
+    (keeper,) = site.keepers
+    names = (f"/app/uploads/{number}" for number in range(128))
+
+    def write() -> object:
+        with contextlib.suppress(errors.NoSpaceError):
+            while not site.online.alarms():
+                site.online.put(next(names), b"x" * MIB)
+        return keeper.maintainer.report.state in (State.FULL, State.REPEATED)
+
+    site.until(write)
+    assert keeper.maintainer.report.state is State.FULL
+    site.until(lambda: keeper.maintainer.report.contents.prefixes)
+    assert [each.name for each in keeper.maintainer.report.contents.prefixes] == ["/app/uploads/"]

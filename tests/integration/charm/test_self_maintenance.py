@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import re
 import time
 from typing import TYPE_CHECKING
@@ -60,8 +61,8 @@ def await_writes(online: Client) -> None:
         return False
 
     began = time.monotonic()
-    eventually(writes, timeout=300)
-    print(f"writes were accepted again after {time.monotonic() - began:.0f} s")
+    eventually(writes, timeout=60)
+    print(f"writes were accepted again after {time.monotonic() - began:.0f} s", flush=True)
 
 
 def test_old_history_is_freed(cluster, online):
@@ -75,14 +76,20 @@ def test_old_history_is_freed(cluster, online):
 
 
 def test_live_keys_are_named_until_quota_rises(cluster, online):
-    fill(online, lambda number: f"/app/uploads/{number}")
-    unit = cluster.leader()
-    message = cluster.says(unit, "/app/uploads/")
-    print(message)
-    assert cluster.units()[unit].workload_status.current == "blocked"
+    unit, batches = cluster.leader(), itertools.count()
+
+    def is_blocked() -> bool:
+        """Keep writing: the charm may first win some room by defragmenting."""
+        batch = next(batches)
+        fill(online, lambda number: f"/app/uploads/{batch}-{number}")
+        return cluster.units()[unit].workload_status.current == "blocked"
+
+    eventually(is_blocked, timeout=60, every=3)
+    message = cluster.says(unit, "/app/uploads/", timeout=20)
+    print(message, flush=True)
     assert cluster.shell(unit, "cat /run/etcd-charm/reason").strip() == "database-full"
     (command,) = re.findall(r"`juju (config [^`]+)`", message)
     cluster.juju.cli(*command.split())
     await_writes(online)
-    assert online.get("/app/uploads/0").value == VALUE
+    assert online.get("/app/uploads/0-0").value == VALUE
     cluster.wait_healthy(UNITS)

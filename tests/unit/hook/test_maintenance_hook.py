@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import dataclasses
 import fnmatch
+import pathlib
 import re
 import types
 
 import pytest
+import yaml
 
 from cluster.maintenance import holds, messages
 from cluster.maintenance.model import Contents, Hold, Options, Prefix, Report, State
@@ -16,7 +18,7 @@ from cluster.model.upgrade_record import Phase, Upgrade
 from cluster.model.view import Alarm, Disk, Etcd, RestartLock, Unit
 from cluster.status import reasons
 from hook import maintenance
-from hook.context.settings import Settings
+from hook.context.settings import Settings, SettingsError
 from hook.unit_status import UnitStatus
 from keeper.maintenance import store
 
@@ -120,3 +122,28 @@ def test_bad_instructions_stop_maintenance(tmp_path, text):
     """Defaults would discard the history that the operator has chosen to keep."""
     (tmp_path / "file").write_text(text)
     assert store.read_instructions(tmp_path / "file") is None
+
+
+def parse_options(changes: dict[str, object]) -> Options:
+    declared = yaml.safe_load((pathlib.Path(__file__).parents[3] / "config.yaml").read_text())
+    defaults = {key: o["default"] for key, o in declared["options"].items() if "default" in o}
+    return Settings.parse(defaults | changes).maintenance
+
+
+@pytest.mark.parametrize(
+    ("mode", "retention", "options"),
+    [
+        ("periodic", "2", Options(keep_seconds=7200.0)),
+        ("periodic", "7d", Options(keep_seconds=7 * 86400.0)),
+        ("Revision", " 1000 ", Options(keep_revisions=1000)),
+        ("revision", "off", Options()),
+    ],
+)
+def test_retention_reaches_the_keeper(mode, retention, options):
+    changes = {"auto-compaction-mode": mode, "auto-compaction-retention": retention}
+    assert parse_options(changes) == options
+
+
+def test_invalid_window_option_is_rejected():
+    with pytest.raises(SettingsError, match="auto-defrag-window"):
+        parse_options({"auto-defrag-window": "at night"})
