@@ -395,15 +395,16 @@ alarm-list:
 
 alarm-disarm:
   description: |
-    Disarm all alarms. etcd rejects writes while a NOSPACE alarm is active. Free space with compact
-    and defrag first, because this action fails while a database is still full.
+    Disarm all alarms. etcd rejects writes while a NOSPACE alarm is active. The charm clears that
+    alarm by itself, unless recover-nospace is false. This action fails while a database is still
+    full, so free space with compact and defrag first.
   additionalProperties: false
 
 compact:
   description: |
     Discard the history of all keys before a revision, in the whole cluster. This cannot be undone,
     and watchers that are further behind get a compaction error. The space becomes reusable inside
-    the database. Run defrag to return it to the file system.
+    the database. auto-defrag or the defrag action returns it to the file system.
   params:
     revision:
       type: integer

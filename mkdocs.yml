@@ -50,6 +50,8 @@ nav:
       - how-to/lease-checkpoints.md
       - how-to/progress.md
       - how-to/report.md
+      - how-to/defragment.md
+      - how-to/full-database.md
       - Clients and certificates:
           - how-to/client-certificates.md
           - how-to/kubernetes.md

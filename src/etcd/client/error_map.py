@@ -30,7 +30,7 @@ _REJECTIONS: tuple[tuple[str, type[errors.RefusedError], str], ...] = (
     ("invalid auth token", errors.RefusedError,
      "authentication is enabled, and this client's token is invalid"),
     ("database space exceeded", errors.NoSpaceError,
-     "the database has reached its quota. Compact it, defragment it, then disarm the alarm"),
+     "the database has reached its quota. `juju status` says whether the charm can free space"),
     ("corrupt cluster", errors.CorruptError, "a CORRUPT alarm is active"),
     ("has been compacted", errors.CompactedError, "the revision has been compacted"),
 )  # fmt: skip

@@ -44,6 +44,7 @@ CACHE = pathlib.Path("/var/lib/etcd-keeper/manifests")
 _POLL_INTERVAL = 5.0  # seconds between polls of etcd and the configuration
 _LIST = (60.0, 600.0)  # seconds between listings of the remote: minimum and maximum
 _SWEEP = 3600.0  # seconds between clean-ups of interrupted uploads
+_DEFRAG_WAIT = 600.0  # seconds that a backup waits for a defragmentation of this member
 _MAX_BACKOFF = 60.0  # longest wait after an error, in seconds
 _STATUS_INTERVAL = 15.0  # seconds between status writes if only times and the revision changed
 _CLOSED = "backups are paused until the restore is confirmed"
@@ -74,6 +75,7 @@ def back_up(
         pace=pace.read,
         say=log.info,
         lock=lock,
+        lock_timeout=_DEFRAG_WAIT,
         compact=config.compact,
     )
 

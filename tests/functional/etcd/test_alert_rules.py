@@ -11,6 +11,7 @@ import pytest
 import yaml
 
 from backup import archiver_status, keeper_files
+from cluster.maintenance.model import Report, State
 from cluster.model.view import Fault
 from keeper import metrics
 from keeper.monitor import Reachability
@@ -189,6 +190,37 @@ def test_rules_pass_promtool_check(tmp_path):
 )  # fmt: skip
 def test_scenario_fires_only_its_alerts(tmp_path, happens, expected):
     assert firing(tmp_path, happens, expected, MINUTES - 1) == ""
+
+
+@dataclasses.dataclass(frozen=True)
+class Maintained(Happens):
+    """One unit whose database file has 1 GiB, with this report of its maintenance."""
+
+    report: Report = dataclasses.field(default_factory=Report)
+    in_use: int = 1 << 30
+
+    def page(self, unit: int) -> str:
+        text = LEADS.format(1) + (
+            f"etcd_mvcc_db_total_size_in_bytes {1 << 30}\n"
+            f"etcd_mvcc_db_total_size_in_use_in_bytes {self.in_use}\n"
+        )
+        config, seen = keeper_config.told(units=1), metrics.EtcdMetrics(text, 1)
+        return metrics.render(config, keeper_files.Status(), seen, NOW, maintenance=self.report)
+
+
+@pytest.mark.parametrize(
+    ("report", "in_use", "expected"),
+    [
+        (Report(recoveries=(NOW - 60,)), 1 << 30, {"EtcdDatabaseWasFull"}),
+        (Report(recoveries=(NOW - 7200,)), 1 << 30, set[str]()),
+        (Report(State.NO_DISK_SPACE), 1 << 28, {"EtcdDatabaseFragmented"}),
+        (Report(State.OUTSIDE_WINDOW), 1 << 28, set[str]()),
+    ],
+    ids=["recovered", "recovered long ago", "cannot defragment", "awaits its window"],
+)
+def test_maintenance_alerts(tmp_path, monkeypatch, report, in_use, expected):
+    monkeypatch.setattr(sys.modules[__name__], "MINUTES", 75)
+    assert firing(tmp_path, Maintained(1, report=report, in_use=in_use), expected, 74) == ""
 
 
 def test_each_unreachable_member_has_an_alert(tmp_path):
