@@ -13,7 +13,7 @@ import bucket
 from cluster_under_test import eventually
 
 from benchmarks.support import deployment, figures
-from benchmarks.support.figures import Figure, SharedBenchmark
+from benchmarks.support.figures import Figure, SharedBenchmark, log
 from benchmarks.support.process_usage import PeakMemory
 from benchmarks.support.shared_cluster import Cost
 
@@ -96,6 +96,7 @@ def _restore(shared: SharedCluster, **source: str) -> RestoreCost:
         began = time.monotonic()
         shared.cluster.run("restore", leader, deployment.TIMEOUT, skip_backup=True, **source)
         last, first = probe.await_replacement()
+    log(f"restore took {first - began:.1f} s, {first - last:.1f} s of it without writes")
     shared.await_healthy()
     return RestoreCost(first - began, peak.mib, first - last)
 

@@ -65,6 +65,7 @@ class SharedCluster:
     def await_healthy(self) -> None:
         """Wait until all units are healthy and idle."""
         self.cluster.wait_healthy(UNITS, timeout=deployment.TIMEOUT)
+        log("All units are healthy")
 
     def cached(self, name: str, measure: Callable[[], _T]) -> _T:
         """Return the result of `measure`, which runs only once for each database size."""
@@ -78,6 +79,7 @@ class SharedCluster:
         with PeakMemory() as peak, stopwatch() as seconds:
             task = self.cluster.run(action, leader, wait=deployment.TIMEOUT, **params)
             elapsed = seconds()
+        log(f"{action} took {elapsed:.1f} s")
         return task.results, Cost(elapsed, peak.mib)
 
     def create_backup(self) -> tuple[str, Cost]:

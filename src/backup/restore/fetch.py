@@ -37,11 +37,13 @@ class File:
         path: the file's path.
         sha256: the expected SHA-256, or "" if it is unknown.
         size: the expected size in bytes, or 0 if it is unknown.
+        hashed_later: the caller hashes the copy itself, so `Fetched.sha256` is left empty.
     """
 
     path: str
     sha256: str = ""
     size: int = 0
+    hashed_later: bool = False
 
 
 @dataclasses.dataclass(frozen=True)
@@ -182,7 +184,7 @@ def _fetch_file(source: File, directory: pathlib.Path) -> Fetched:
     try:
         size = path.stat().st_size
         _check_free_space(directory, size)
-        found = compression.copy(path, target, source.size or size)
+        found = compression.copy(path, target, source.size or size, sha256=not source.hashed_later)
     except FileNotFoundError as error:
         raise RemoteError(error_map.Kind.NOT_FOUND, f"there is no file {path}") from error
     except OSError as error:

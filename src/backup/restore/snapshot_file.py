@@ -71,7 +71,8 @@ def copy_database(path: pathlib.Path, directory: pathlib.Path, max_size: int = 0
     try:
         if is_packed(path):
             return _unpack(path, directory, max_size)
-        return Copy(fetch.fetch(fetch.File(str(path.absolute())), directory).path)
+        source = fetch.File(str(path.absolute()), hashed_later=True)
+        return Copy(fetch.fetch(source, directory).path)
     except RemoteError as error:
         raise errors.SnapshotError(f"{error}. Nothing was changed") from error
     except UnpackError as error:

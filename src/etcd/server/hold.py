@@ -17,6 +17,7 @@ from __future__ import annotations
 import contextlib
 import os
 import pathlib
+import time
 
 from etcd.server import config as etcd_config
 from machine import files
@@ -27,11 +28,23 @@ CONFIG = pathlib.Path("/run/etcd/held.conf.yaml")
 CRL_LINK = pathlib.Path("/run/etcd/clients.crl")
 
 
-def request() -> None:
-    """Make the next starts of unconfirmed data use a hold, if there is a CRL to link to."""
+def request(token: str) -> None:
+    """Make the unconfirmed data with this token start on hold, if there is a CRL to link to."""
     if etcd_config.CRL.exists():
         files.ensure_dir(REQUEST.parent)
-        REQUEST.touch()
+        files.write(REQUEST, token)
+
+
+def requested_for() -> str:
+    """Return the token that was given to `request`, or "" if no hold is requested."""
+    with contextlib.suppress(OSError):
+        return REQUEST.read_text()
+    return ""
+
+
+def seconds_since_request() -> float:
+    """Return the age of the request, which must exist."""
+    return time.time() - REQUEST.stat().st_mtime
 
 
 def cancel_request() -> None:
@@ -39,9 +52,14 @@ def cancel_request() -> None:
     REQUEST.unlink(missing_ok=True)
 
 
+def was_used() -> bool:
+    """Return whether the running etcd started on hold, even if it has been released since."""
+    return os.path.lexists(CONFIG)
+
+
 def is_active() -> bool:
     """Return whether the running etcd is on hold."""
-    return os.path.lexists(CONFIG) and not os.path.lexists(CRL_LINK)
+    return was_used() and not os.path.lexists(CRL_LINK)
 
 
 def release() -> None:

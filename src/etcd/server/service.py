@@ -48,18 +48,18 @@ def blocks_clients() -> bool:
 def open_to_clients(root: DataRoot, wait: float = 0.0) -> bool:
     """Unblock client access, and return whether it was blocked.
 
-    A running etcd is restarted, unless it is on hold. If the charm later rolls the restore back,
-    the writes of those clients are lost.
+    A running etcd is restarted, unless it began on hold. If the charm later rolls the restore
+    back, the writes of those clients are lost.
 
     Args:
         root: this unit's data root.
         wait: seconds to wait for a restarted etcd to become ready.
     """
-    if hold.is_active():
-        root.unblock_clients()
+    if hold.was_used():
+        blocked = root.unblock_clients() or hold.is_active()
         hold.cancel_request()
         hold.release()
-        return True
+        return blocked
     if not root.blocks_clients():
         return False
     # Stop first: if this process dies midway, the charm finds etcd stopped and starts it.
@@ -301,7 +301,7 @@ def _fingerprint() -> str:
     The `initial-*` options and the start-up hash check are excluded: they affect one start only.
     """
     digest = hashlib.sha256()
-    closed = blocks_clients() and not hold.is_active()
+    closed = blocks_clients() and not hold.was_used()
     config = etcd_config.CLOSED_CONFIG if closed else etcd_config.CONFIG
     with contextlib.suppress(OSError):
         digest.update(etcd_config.strip_startup_options(config.read_text()).encode())

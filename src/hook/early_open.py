@@ -1,0 +1,54 @@
+"""Lets clients into a confirmed restore at the very start of a hook.
+
+Clients are locked out until a hook on each unit sees the confirmation, and a hook spends most of
+its time importing modules. So this runs before those imports, and does nothing unless etcd is on
+hold. It is only a shortcut: the planner's `Open` step does the same later in the hook.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import pathlib
+
+import errors
+from etcd.server import hold
+from machine import juju_exec
+from relations.peer import direct_read
+
+_SKIPPABLE_HOOKS = ("hooks/cluster-relation-changed", "hooks/update-status")
+_SKIP_PERIOD = 15.0  # seconds from the start of a hold; well below its timeout in the planner
+_RETRY_DELAY = 5.0  # seconds
+
+
+def release_if_confirmed() -> bool:
+    """Let clients in if this unit's data is on hold and confirmed.
+
+    Returns:
+        Whether the hook should end at once. Juju shows a hook only one version of the record, so
+        a hook that came just before the confirmation would delay the one that can see it.
+    """
+    token = hold.requested_for() if hold.is_active() else ""
+    if not token:
+        return False
+    unit = os.environ["JUJU_UNIT_NAME"]
+    with contextlib.suppress(errors.Error, OSError):  # The rest of the hook reports any problem.
+        record = direct_read.read_generation(unit.partition("/")[0])
+        if record.token != token:
+            return False
+        if record.confirmed:
+            hold.release()
+        elif _only_waits():
+            juju_exec.schedule_hook(_RETRY_DELAY, unit, pathlib.Path.cwd())
+            return True
+    return False
+
+
+def _only_waits() -> bool:
+    """Return whether this hook can do nothing but wait for the leader's confirmation."""
+    return (
+        os.environ.get("JUJU_DISPATCH_PATH") in _SKIPPABLE_HOOKS
+        and not any(name.startswith("ETCD_ADMIN_") for name in os.environ)
+        and 0 <= hold.seconds_since_request() < _SKIP_PERIOD
+        and not direct_read.is_leader()
+    )

@@ -1,0 +1,37 @@
+"""A restore while some units still run the last released revision, as during a refresh."""
+
+from __future__ import annotations
+
+import pathlib
+
+import jubilant
+import released_charms
+from cluster_under_test import Cluster
+from test_restore_hold import UNITS, accepts, await_restored, start_restore
+
+
+def refresh_unit(cluster: Cluster, unit: str, charm: pathlib.Path) -> None:
+    """Give one unit the sources of `charm` and run `upgrade-charm`, as Juju does for each unit."""
+    cluster.juju.scp(str(charm), f"{unit}:/tmp/new.charm")
+    cluster.juju.exec(
+        "python3 -m zipfile -e /tmp/new.charm /tmp/new && rm -r src lib && "
+        "cp -r /tmp/new/src /tmp/new/lib /tmp/new/*.yaml . && "
+        "JUJU_DISPATCH_PATH=hooks/upgrade-charm JUJU_HOOK_NAME=upgrade-charm ./dispatch",
+        unit=unit,
+        wait=300,
+    )
+
+
+def test_restore_works_with_either_leader(juju: jubilant.Juju, etcd_charm: pathlib.Path):
+    released = released_charms.pack(released_charms.RELEASED[-1], etcd_charm)
+    juju.deploy(released, "etcd", num_units=UNITS)
+    cluster = Cluster(juju).wait_healthy(UNITS)
+    leader = cluster.leader()
+    follower = next(unit for unit in cluster.units() if unit != leader)
+    for refreshed in (follower, leader):  # the third unit stays on the released revision
+        refresh_unit(cluster, refreshed, etcd_charm)
+        start_restore(cluster)
+        await_restored(cluster)
+        assert all(accepts(cluster, unit, "client") for unit in cluster.units())
+        print(f"restored after the refresh of {refreshed}", flush=True)
+    assert not cluster.failed_hooks()
