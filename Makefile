@@ -9,6 +9,8 @@ AS_OWNER := scripts/as-owner
 PYTEST :=
 CHECK :=
 BENCH :=
+# Only the benchmark `upgrade` needs other etcd releases, which take long to build.
+BENCH_NEEDS_RELEASES = $(filter upgrade o,$(or $(filter-out --%,$(BENCH)),upgrade))
 PROOF :=
 
 .DEFAULT_GOAL := help
@@ -78,7 +80,7 @@ bench: setup
 	@$(PYTHON) -m benchmarks $(BENCH)
 else
 bench: pack ## Compare the charm with the same work by hand (BENCH=list, BENCH="restore add-unit")
-	@$(AS_ROOT) $(PYTHON) scripts/releases.py
+	$(if $(BENCH_NEEDS_RELEASES),@$(AS_ROOT) $(PYTHON) scripts/releases.py)
 	@$(AS_ROOT) env "PATH=$(CURDIR)/build/bin:$$PATH:$(CURDIR)/build/etcd-3.5" $(PYTHON) -m benchmarks $(BENCH)
 endif
 

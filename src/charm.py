@@ -16,6 +16,11 @@ if __name__ == "__main__":
         "hooks/leader-settings-changed",
     ):
         sys.exit()
+
+    from hook import early_open
+
+    if early_open.release_if_confirmed():
+        sys.exit()
     os.nice(5)  # A hook can wait for the CPU; etcd's heartbeats cannot.
 
 import ops

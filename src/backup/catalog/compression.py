@@ -52,7 +52,7 @@ def digest(path: pathlib.Path) -> Digest:
     return Digest(size, hashed.hexdigest())
 
 
-def copy(path: pathlib.Path, target: pathlib.Path, limit: int) -> Digest:
+def copy(path: pathlib.Path, target: pathlib.Path, limit: int, *, sha256: bool = True) -> Digest:
     """Copy a file, and return the digest of the copy.
 
     The source is read only once, because another user may change it at any time.
@@ -61,6 +61,7 @@ def copy(path: pathlib.Path, target: pathlib.Path, limit: int) -> Digest:
         path: a regular file. Pipes and devices are rejected.
         target: a new file, which is created with mode 0600.
         limit: the maximum size in bytes.
+        sha256: compute the SHA-256. Otherwise it is "" in the result.
 
     Raises:
         OSError: reading or writing failed, or the source is not a regular file or is too large.
@@ -72,11 +73,12 @@ def copy(path: pathlib.Path, target: pathlib.Path, limit: int) -> Digest:
         progress.file_phase("Copying the snapshot", target, limit),
     ):
         while block := read.read(_CHUNK):
-            hashed.update(block)
+            if sha256:
+                hashed.update(block)
             size += output.write(block)
             if size > limit:
                 raise OSError(errno.EFBIG, "it is larger than expected", str(path))
-    return Digest(size, hashed.hexdigest())
+    return Digest(size, hashed.hexdigest() if sha256 else "")
 
 
 def _open_private(path: str, flags: int) -> int:

@@ -137,7 +137,7 @@ class Executor:
         # Write the unit first, so that clients stay blocked even after a reboot here.
         service.ensure_unit(self._node.root.path)
         self._configurator.configure(compare=False)
-        hold.request()
+        hold.request(step.token)
         self._node.root.adopt_prepared(step.token)
 
     @do.register
@@ -371,7 +371,7 @@ class Executor:
 
     @do.register
     def _(self, step: steps.Open) -> None:
-        if not hold.is_active():
+        if not hold.was_used():
             self._configurator.configure(compare=False)
         service.open_to_clients(self._node.root, START_WAIT)
 

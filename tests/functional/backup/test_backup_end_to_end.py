@@ -234,6 +234,16 @@ def test_altered_snapshot_is_rejected(backed, local, tmp_path):
     assert list((tmp_path / "got").iterdir()) == []
 
 
+def test_earlier_download_is_reused_if_intact(backed, local, tmp_path):
+    manifest, folder = backed
+    path = fetch.fetch(stored(manifest), tmp_path / "got", local).path
+    content = path.read_bytes()
+    path.write_bytes(bytes(len(content)))
+    assert fetch.fetch(stored(manifest), tmp_path / "got", local).path.read_bytes() == content
+    (folder / manifest.file).write_bytes(bytes(manifest.stored_size))  # unusable from now on
+    assert fetch.fetch(stored(manifest), tmp_path / "got", local).path.read_bytes() == content
+
+
 @pytest.mark.slow
 def test_foreign_partial_download_is_restarted(backed, local, tmp_path):
     manifest, _ = backed

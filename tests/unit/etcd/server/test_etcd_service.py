@@ -358,7 +358,7 @@ def held_root(machine) -> DataRoot:
     root = closed_root(machine)
     etcd_config.CRL.touch()
     etcd_config.ensure_config(dataclasses.replace(CONFIG, revoked=etcd_config.CRL))
-    hold.request()
+    hold.request("t")
     assert started(machine) == str(hold.CONFIG)
     return root
 
@@ -377,6 +377,15 @@ def test_hold_is_released_without_restart(machine):
     assert started(machine) == str(etcd_config.CONFIG) and not hold.is_active()
 
 
+def test_early_release_needs_no_restart(machine):
+    root = held_root(machine)
+    hold.release()
+    assert not service.needs_restart()
+    (machine / "systemctl.calls").unlink()
+    assert service.open_to_clients(root) and not service.open_to_clients(root)
+    assert not (machine / "systemctl.calls").exists() and not service.blocks_clients()
+
+
 def test_hold_ignores_link_of_earlier_start(machine):
     held_root(machine)
     hold.release()
@@ -391,7 +400,7 @@ def test_reboot_during_hold_stays_blocked(machine):
 
 def test_hold_needs_a_crl(machine):
     closed_root(machine)
-    hold.request()
+    hold.request("t")
     assert started(machine) == str(etcd_config.CLOSED_CONFIG)
 
 
