@@ -48,6 +48,8 @@ def amend_status(node: Node, status: UnitStatus) -> UnitStatus:
     alarms = node.state.seen[0].alarms if node.state.seen else ()
     if status.reason != "degraded" or not any(alarm.kind == "NOSPACE" for alarm in alarms):
         return status
+    if any(unit.stale for unit in node.peers.units()):
+        return status  # The members are restarting, probably with the higher quota.
     settings = node.settings
     message = messages.describe_full(report, node.unit, settings.quota_bytes, settings.maintenance)
     # A rejected option may be the higher quota that the message asks for.

@@ -1,4 +1,4 @@
-"""A full database: the charm frees old history by itself, and names the keys that it cannot."""
+"""The charm defragments and frees old history by itself, and names keys that fill the database."""
 
 from __future__ import annotations
 
@@ -63,6 +63,22 @@ def await_writes(online: Client) -> None:
     began = time.monotonic()
     eventually(writes, timeout=60)
     print(f"writes were accepted again after {time.monotonic() - began:.0f} s", flush=True)
+
+
+def test_members_are_defragmented_in_turn(cluster, online):
+    for _ in range(16):
+        online.put("/fragmented", VALUE)
+    online.compact(online.delete("/fragmented"), physical=True)
+    leader = online.leader()
+    cluster.juju.config(cluster.app, {"auto-defrag-free-bytes": 8 * MIB})
+
+    def has_shrunk() -> bool:
+        online.put("written", "yes")  # this would raise if the cluster stopped serving
+        return all(probe.status and probe.status.db_size < 4 * MIB for probe in online.statuses())
+
+    eventually(has_shrunk, timeout=60)
+    assert online.leader() != leader
+    cluster.wait_healthy(UNITS)
 
 
 def test_old_history_is_freed(cluster, online):

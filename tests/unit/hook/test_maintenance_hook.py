@@ -38,12 +38,15 @@ MEMBER = Unit("etcd/0", token="t", turn_done=1)
 def amend(tmp_path, monkeypatch):
     monkeypatch.setattr(store, "REPORT", tmp_path / "report")
 
-    def run(report: Report, status: UnitStatus, alarms=("NOSPACE",), **options) -> UnitStatus:
+    def run(
+        report: Report, status: UnitStatus, alarms=("NOSPACE",), units=(), **options
+    ) -> UnitStatus:
         store.write_report(report, store.REPORT)
         seen = Etcd(alarms=tuple(Alarm(1, kind) for kind in alarms)), Disk()
         node = types.SimpleNamespace(
             unit="db/1", settings=Settings(**options), state=types.SimpleNamespace(seen=seen)
         )
+        node.peers = types.SimpleNamespace(units=lambda: units)
         return maintenance.amend_status(node, status)
 
     return run
@@ -69,6 +72,11 @@ def test_highest_quota_is_not_exceeded(amend):
 def test_stale_report_is_ignored(amend):
     assert amend(STOPPED[0], DEGRADED, alarms=()) == DEGRADED
     assert amend(Report(State.COMPACTING, True), DEGRADED) == DEGRADED
+
+
+def test_rolling_restart_is_not_blocked(amend):
+    """Otherwise the status would ask for twice the quota that is being applied."""
+    assert amend(STOPPED[0], DEGRADED, units=[Unit("db/0", stale=True)]) == DEGRADED
 
 
 def test_skipped_defrag_leaves_the_unit_active(amend):
