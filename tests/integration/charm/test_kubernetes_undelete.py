@@ -22,8 +22,9 @@ SETTLE = 120.0  # seconds for which the objects must stay
 def cluster(juju, etcd_charm) -> Cluster:
     """One unit that archives its changes."""
     control_plane.install()
+    address = bucket.serve(juju)[1]
     juju.deploy(etcd_charm, "etcd", config={"archive": True, "archive-interval": "1s"})
-    bucket.use(juju, bucket.serve(juju)[1])
+    bucket.use(juju, address)
     return Cluster(juju).wait_healthy(1)
 
 
