@@ -42,11 +42,10 @@ def test_deleted_namespace_comes_back_and_stays(cluster: Cluster, tmp_path):
 
         # The action reads the cluster's own history. Its preview names the next command.
         preview = cluster.run("undelete", namespace="shop").results
-        print(preview)
         assert preview["revision"] == str(began - 1) and "warning" not in preview
         assert "transient: /registry/leases/shop/leader" in preview["skipped"]
         assert not plane.exists("/api/v1/namespaces/shop")
-        print(cluster.juju.cli(*shlex.split(preview["run"])[1:], "--wait=5m"))
+        cluster.juju.cli(*shlex.split(preview["run"])[1:], "--wait=5m")
 
         # After a compaction, etcd-admin needs the archive.
         cluster.run("compact")
