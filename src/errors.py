@@ -1,10 +1,10 @@
-"""The root of all errors whose text an operator reads, and what can go wrong with etcd."""
+"""The base class of all errors that an operator reads, and the errors that concern etcd."""
 
 from __future__ import annotations
 
 
 class Error(Exception):
-    """What an action or `etcd-admin` answers with; `str()` of it is one sentence."""
+    """An error whose `str()` is shown to the operator by an action, a status or `etcd-admin`."""
 
 
 class EtcdError(Error):
@@ -12,39 +12,39 @@ class EtcdError(Error):
 
 
 class UnfinishedError(EtcdError):
-    """No answer says what became of the request.
+    """The outcome of a request is unknown.
 
     Attributes:
-        sent: it may have reached etcd, so it may have been applied, or may yet be.
+        sent: the request may have reached etcd, so it may have been applied, or may still be.
     """
 
-    def __init__(self, sentence: str, sent: bool = False) -> None:
-        super().__init__(sentence)
+    def __init__(self, message: str, sent: bool = False) -> None:
+        super().__init__(message)
         self.sent = sent
 
 
 class UnreachableError(UnfinishedError):
-    """No endpoint answered in time."""
+    """No endpoint responded in time."""
 
 
 class NoQuorumError(UnfinishedError):
-    """An endpoint answered, but the cluster has no leader or cannot commit."""
+    """An endpoint responded, but the cluster has no leader or cannot commit."""
 
 
 class RefusedError(EtcdError):
-    """The cluster answered, and said no.
+    """The cluster rejected the request.
 
     Attributes:
-        reason: etcd's own words.
+        reason: etcd's own message.
     """
 
-    def __init__(self, sentence: str, reason: str = "") -> None:
-        super().__init__(sentence)
-        self.reason = reason or sentence
+    def __init__(self, message: str, reason: str = "") -> None:
+        super().__init__(message)
+        self.reason = reason or message
 
 
 class UnhealthyError(RefusedError):
-    """The strict reconfiguration check: a member is down, or changes follow too fast (5 s)."""
+    """etcd's strict reconfiguration check failed: a member is down, or connected for under 5 s."""
 
 
 class NotInSyncError(RefusedError):
@@ -52,7 +52,7 @@ class NotInSyncError(RefusedError):
 
 
 class NoSuchMemberError(RefusedError):
-    """The cluster has no member of this ID."""
+    """The cluster has no member with this ID."""
 
 
 class LearnerError(RefusedError):
@@ -60,15 +60,15 @@ class LearnerError(RefusedError):
 
 
 class CompactedError(RefusedError):
-    """The revision asked for was compacted."""
+    """The requested revision was compacted."""
 
 
 class NoSpaceError(RefusedError):
-    """The database reached its quota: etcd refuses writes."""
+    """The database has reached its quota, so etcd rejects writes."""
 
 
 class CorruptError(RefusedError):
-    """A CORRUPT alarm is armed: etcd refuses requests."""
+    """A CORRUPT alarm is active, so etcd rejects requests."""
 
 
 class ToolError(EtcdError):
@@ -78,17 +78,17 @@ class ToolError(EtcdError):
         output: what it printed, for the log.
     """
 
-    def __init__(self, sentence: str, output: str = "") -> None:
-        super().__init__(sentence)
+    def __init__(self, message: str, output: str = "") -> None:
+        super().__init__(message)
         self.output = output
 
 
 class DataError(EtcdError):
-    """A data directory cannot be used as asked."""
+    """A data directory cannot be used for the requested operation."""
 
 
 class UnreadableError(EtcdError):
-    """A disk or the machine does not let data be read now, which says nothing of the data."""
+    """A fault of the disk or the machine prevents reading now. The data itself may be intact."""
 
 
 class SnapshotError(EtcdError):
@@ -100,7 +100,7 @@ class ForeignFileError(SnapshotError):
 
 
 class BadHashError(SnapshotError):
-    """The file's content does not match its hash, or it has none."""
+    """The file's hash is missing or does not match its content."""
 
 
 class TargetError(SnapshotError):
@@ -108,16 +108,16 @@ class TargetError(SnapshotError):
 
 
 class ArchiveError(EtcdError):
-    """Recorded changes cannot be used."""
+    """Archived changes cannot be used."""
 
 
 class GapError(ArchiveError):
-    """Revisions are missing between recorded changes, or one of them is not whole."""
+    """The archived changes skip a revision, or contain an incomplete one."""
 
 
 class OptionsError(EtcdError):
-    """etcd cannot start with the options it is to have; those of before stay in use."""
+    """etcd cannot start with the new options. The previous options stay in use."""
 
 
 class InstallError(EtcdError):
-    """etcd cannot be installed from what was given; nothing was changed."""
+    """etcd cannot be installed from the given package or resource. Nothing was changed."""

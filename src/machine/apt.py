@@ -1,6 +1,6 @@
-"""Packages of the distribution.
+"""Install distribution packages with apt.
 
-`charmhelpers` imports on Ubuntu and CentOS only: it is imported where it is used.
+`charmhelpers` is imported inside a function, because its import fails except on Ubuntu and CentOS.
 """
 
 from __future__ import annotations
@@ -18,23 +18,22 @@ import errors
 from machine import processes
 from machine.waiting import wait_until
 
-_UNFINISHED = pathlib.Path("/var/lib/dpkg/updates")
-"""Holds files while dpkg works, and after it was killed: apt refuses everything then."""
-_CONFIGURE = 600.0  # seconds
+_DPKG_JOURNAL = pathlib.Path("/var/lib/dpkg/updates")
+"""Has entries while dpkg runs, and after it was killed. apt refuses to work until it is empty."""
+_CONFIGURE_TIMEOUT = 600.0  # seconds
 _LOCKS = ("/var/lib/dpkg/lock-frontend", "/var/lib/apt/lists/lock")
-LOCK_TIMEOUT = 60  # seconds that an installation in a hook waits for another one
+LOCK_TIMEOUT = 60  # seconds that a hook waits for another program to release apt's locks
 
 
 def install(*names: str, fetched: str = "true", waits: int = LOCK_TIMEOUT) -> bool:
-    """Install packages that are missing; True when there were any.
+    """Install the packages that are missing, and return whether there were any.
 
-    The package lists are only fetched when they do not know a package.
+    The package lists are updated only if they lack a package, or if the installation fails.
 
     Args:
-        names: of packages.
-        fetched: shell words to run when nothing from outside is missing any more: everything is
-            fetched, and nothing unpacked.
-        waits: seconds that another program may go on installing, or fetching lists.
+        names: package names.
+        fetched: a shell command to run after everything is downloaded, before it is unpacked.
+        waits: seconds to wait for another program to release apt's locks.
 
     Raises:
         errors.InstallError: apt cannot install them.
@@ -43,7 +42,7 @@ def install(*names: str, fetched: str = "true", waits: int = LOCK_TIMEOUT) -> bo
     if not missing:
         return False
     wait_until(lambda: not any(map(_is_locked, _LOCKS)), waits, interval=1)
-    _finish()
+    _finish_interrupted_run()
     apt, options = _fetch(), ["--option=Dpkg::Options::=--force-confold"]
     options += [
         "--option=Acquire::Retries=1",
@@ -52,27 +51,27 @@ def install(*names: str, fetched: str = "true", waits: int = LOCK_TIMEOUT) -> bo
     ]
     if not all(map(is_available, missing)):
         update()
-    # `charmhelpers` would try what is `fatal` eleven times, whatever is wrong.
+    # With `fatal=True`, charmhelpers would try eleven times, whatever the error.
     apt.apt_install(missing, options, quiet=True)
     if not all(map(_installed, missing)) and not update.cache_info().currsize:
-        update()  # the lists may be older than the archive
+        update()  # The lists may be out of date.
         apt.apt_install(missing, options, quiet=True)
     if left := " ".join(name for name in missing if not _installed(name)):
         raise errors.InstallError(
-            f"apt cannot install {left}: `sudo apt-get install {left}` on this machine says why; "
-            "it is tried again"
+            f"apt cannot install {left}. The charm will retry. To see why, run "
+            f"`sudo apt-get install {left}` on this machine"
         )
     return True
 
 
 @functools.cache
 def update() -> None:
-    """Fetch the package lists, once in each hook; what fails is met again at the install."""
+    """Update the package lists, once per hook. A failure surfaces when installing."""
     _fetch().apt_update()
 
 
 def _is_locked(path: str) -> bool:
-    """Whether a program holds this lock; it is not taken, as that one may just want it."""
+    """Return whether a lock is held. Taking it to find out could make another program fail."""
     with contextlib.suppress(OSError), open(path, "rb") as file:
         wanted = struct.pack("hhqqi4x", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)  # struct flock
         (held,) = struct.unpack_from("h", fcntl.fcntl(file, fcntl.F_GETLK, wanted))
@@ -81,30 +80,30 @@ def _is_locked(path: str) -> bool:
 
 
 def is_available(package: str) -> bool:
-    """The package lists have a version of it to install."""
-    shown = processes.run_tool(["apt-cache", "policy", package]).stdout
-    return "Candidate:" in shown and "Candidate: (none)" not in shown
+    """Return whether the package lists offer a version to install."""
+    result = processes.run_tool(["apt-cache", "policy", package]).stdout
+    return "Candidate:" in result and "Candidate: (none)" not in result
 
 
 def dpkg_in_progress() -> bool:
-    """Whether dpkg is at work: what is here now may be of several packages' versions."""
+    """Return whether dpkg is at work, in which case files of two versions may be mixed."""
     with contextlib.suppress(OSError):
-        return any(_UNFINISHED.iterdir())
+        return any(_DPKG_JOURNAL.iterdir())
     return False
 
 
-def _finish() -> None:
-    """Let dpkg finish what a reboot or a kill interrupted; where it works, it is left alone."""
+def _finish_interrupted_run() -> None:
+    """Finish a dpkg run that a reboot or a kill interrupted. A running dpkg is not affected."""
     with contextlib.suppress(OSError, subprocess.TimeoutExpired):
         if dpkg_in_progress():
             configure = "umask 022; exec dpkg --force-confold --configure -a"
             quiet = {"DEBIAN_FRONTEND": "noninteractive"}
-            processes.run(["sh", "-c", configure], _CONFIGURE, environment=quiet)
+            processes.run(["sh", "-c", configure], _CONFIGURE_TIMEOUT, environment=quiet)
 
 
 def _installed(package: str) -> bool:
-    shown = processes.run_tool(["dpkg-query", "--show", "--showformat=${Status}", package])
-    return shown.returncode == 0 and shown.stdout.endswith("ok installed")
+    result = processes.run_tool(["dpkg-query", "--show", "--showformat=${Status}", package])
+    return result.returncode == 0 and result.stdout.endswith("ok installed")
 
 
 def _fetch() -> Any:

@@ -1,7 +1,10 @@
-"""Files that are either the old ones or the new ones, whatever happens in between.
+"""Atomic and symlink-safe file operations.
 
-Root works here in what others own, too. Such places are entered by descriptors, one name at a
-time, and no link in them is followed: what a name meant a moment ago it need not mean now.
+After a crash, a file written here has either its old content or its new content.
+
+Root also works in directories that other users own, such as etcd's data. Their owner could swap a
+path for a symlink at any moment. So those directories are opened by descriptor, one component at a
+time, without following symlinks.
 """
 
 from __future__ import annotations
@@ -24,15 +27,15 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
 MEMORY = pathlib.Path("/run/etcd-charm")
-"""What need not outlive a reboot of the machine."""
+"""A directory on tmpfs, for files that need not survive a reboot."""
 _MOUNTS = pathlib.Path("/proc/self/mountinfo")
-_FOLDER = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
-_LINKS = 40  # followed on one way, as in Linux
-_SMALL = 1 << 20  # bytes
+_DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
+_MAX_SYMLINKS = 40  # in one path, as in Linux
+_MAX_READ = 1 << 20  # bytes
 NO_FILE = (
     errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.EINVAL, errno.ENXIO, errno.EFBIG
 )  # fmt: skip
-"""What `read` says where there is no small file; with anything else there may be one."""
+"""The errors of `read` that prove there is no small regular file. Other errors prove nothing."""
 _CHUNK = 1 << 20
 SPACE_MARGIN = 64 << 20
 """Bytes that large writes must leave free, because etcd may be writing to the same disk."""
@@ -48,7 +51,7 @@ def fsync(path: pathlib.Path) -> None:
 
 
 def rename(source: pathlib.Path, target: pathlib.Path) -> None:
-    """One rename, flushed on both sides."""
+    """Rename a path, and flush both parent directories."""
     source.rename(target)
     fsync(target.parent)
     if source.parent != target.parent:
@@ -56,31 +59,28 @@ def rename(source: pathlib.Path, target: pathlib.Path) -> None:
 
 
 def chown(path: pathlib.Path, owner: str | None) -> None:
-    """Give a path to a user by name; does nothing without one, or when we are not root.
+    """Change the owner of a path. Do nothing if `owner` is None or this process is not root.
 
-    A link is given away itself. The directory that the path is in has to be root's.
+    A symlink is not followed. The parent directory must belong to root.
     """
     os.chown(path, *owner_ids(owner), follow_symlinks=False)
 
 
 def owner_ids(owner: str | None) -> tuple[int, int]:
-    """Numbers of a user and of that one's group; -1 without one, to leave them alone.
+    """Return a user's UID and GID for `os.chown`.
 
-    Only root gives anything away.
+    Return -1 for both, which changes nothing, if `owner` is None or this process is not root.
     """
     if os.geteuid() or not owner:
         return -1, -1
-    person = pwd.getpwnam(owner)
-    return person.pw_uid, person.pw_gid
+    user = pwd.getpwnam(owner)
+    return user.pw_uid, user.pw_gid
 
 
 def write(path: pathlib.Path, content: str | bytes, mode: int = 0o644) -> bool:
-    """Replace a file's content by one rename; False when it has this content and mode already.
+    """Replace a file atomically. Return False if it already has this content and mode.
 
-    Args:
-        path: the file; its directory exists.
-        content: what it shall hold.
-        mode: permission bits.
+    The parent directory must exist.
     """
     data = content.encode() if isinstance(content, str) else content
     if has_content(path, data, mode):
@@ -101,7 +101,7 @@ def write(path: pathlib.Path, content: str | bytes, mode: int = 0o644) -> bool:
 
 
 def has_content(path: pathlib.Path, content: str | bytes, mode: int) -> bool:
-    """Whether a file has this content and mode."""
+    """Return whether a file has this content and mode."""
     data = content.encode() if isinstance(content, str) else content
     with contextlib.suppress(OSError), open_file(path) as descriptor:
         details = os.fstat(descriptor)
@@ -110,15 +110,15 @@ def has_content(path: pathlib.Path, content: str | bytes, mode: int) -> bool:
     return False
 
 
-# Places that others own
+# Paths that other users can modify
 
 
 @contextlib.contextmanager
 def open_file(path: pathlib.Path | str, dir_fd: int | None = None) -> Generator[int]:
-    """A regular file, open for reading; no link, and nothing that would keep us waiting.
+    """Open a regular file for reading, without following a symlink or blocking on a pipe.
 
     Raises:
-        OSError: it is not there, or something else.
+        OSError: the path is missing or is not a regular file.
     """
     flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
     descriptor = os.open(path, flags, dir_fd=dir_fd)
@@ -131,10 +131,10 @@ def open_file(path: pathlib.Path | str, dir_fd: int | None = None) -> Generator[
 
 
 def regular_file_opener(path: str, flags: int) -> int:
-    """An opener for `open` that takes files only: a pipe would keep us waiting, a device not end.
+    """An `opener=` for `open` that rejects pipes, which could block, and endless devices.
 
     Raises:
-        OSError: it is not there, or something else.
+        OSError: the path is missing or is not a regular file.
     """
     descriptor = os.open(path, flags | os.O_NONBLOCK)
     if not stat.S_ISREG(os.fstat(descriptor).st_mode):
@@ -144,20 +144,20 @@ def regular_file_opener(path: str, flags: int) -> int:
 
 
 def read(path: pathlib.Path) -> str:
-    """The text of a small file that somebody else may have put there.
+    """Return the text of a small file that another user may have created.
 
     Raises:
-        OSError: it is not there, is a link or no file, or is too large.
-        ValueError: it is no text.
+        OSError: the path is missing, is not a regular file, or is too large.
+        ValueError: the content is not UTF-8.
     """
     with open_file(path) as descriptor:
-        if os.fstat(descriptor).st_size > _SMALL:
+        if os.fstat(descriptor).st_size > _MAX_READ:
             raise OSError(errno.EFBIG, "too large", str(path))
-        return os.read(descriptor, _SMALL).decode()
+        return os.read(descriptor, _MAX_READ).decode()
 
 
 def sha256(path: pathlib.Path) -> str:
-    """The digest of a file of any size, hexadecimal."""
+    """Return the SHA-256 of a file of any size, in hexadecimal."""
     digest = hashlib.sha256()
     with path.open("rb") as file:
         while block := file.read(_CHUNK):
@@ -166,10 +166,10 @@ def sha256(path: pathlib.Path) -> str:
 
 
 def is_folder(path: pathlib.Path) -> bool:
-    """Whether a directory is there, links followed.
+    """Return whether `path` is a directory, following symlinks.
 
     Raises:
-        OSError: that cannot be seen now: from Python 3.14 on, `Path.is_dir` answers no to that.
+        OSError: this cannot be determined. Since Python 3.14, `Path.is_dir` returns False instead.
     """
     try:
         return stat.S_ISDIR(path.stat().st_mode)
@@ -180,10 +180,10 @@ def is_folder(path: pathlib.Path) -> bool:
 
 
 def list_directory(directory: pathlib.Path, ending: str) -> list[pathlib.Path]:
-    """What is in a directory, by the end of its name, in order; nothing where there is none.
+    """Return the sorted entries whose names end with `ending`; [] if the directory is missing.
 
     Raises:
-        OSError: it cannot be listed now: `glob` passes over that, as if it were empty.
+        OSError: the directory cannot be listed. `glob` would treat it as empty instead.
     """
     try:
         names = os.listdir(directory)
@@ -194,12 +194,12 @@ def list_directory(directory: pathlib.Path, ending: str) -> list[pathlib.Path]:
 
 @contextlib.contextmanager
 def open_directory(path: pathlib.Path | str, dir_fd: int | None = None) -> Generator[int]:
-    """An open directory; its last name is no link.
+    """Open a directory. The last component of the path must not be a symlink.
 
     Raises:
-        OSError: it is not there, or something else.
+        OSError: the path is missing or is not a directory.
     """
-    descriptor = os.open(path, _FOLDER, dir_fd=dir_fd)
+    descriptor = os.open(path, _DIRECTORY_FLAGS, dir_fd=dir_fd)
     try:
         yield descriptor
     finally:
@@ -208,30 +208,31 @@ def open_directory(path: pathlib.Path | str, dir_fd: int | None = None) -> Gener
 
 @contextlib.contextmanager
 def open_directory_safely(path: pathlib.Path, create: bool = False) -> Generator[int]:
-    """The directory that an operator names, open; only links that root made are followed.
+    """Open a directory that an operator named, following only symlinks that root controls.
 
-    In a directory that another user may change, a link is somebody's attempt to lead root away.
+    A symlink in a directory that another user can write to could redirect root anywhere.
 
     Args:
-        path: absolute.
-        create: make what is missing.
+        path: an absolute path.
+        create: create missing directories.
 
     Raises:
-        OSError: it cannot be reached, or not safely.
+        OSError: the directory cannot be opened, or the path has an unsafe symlink.
     """
-    descriptor, left, links = os.open("/", _FOLDER), list(path.parts[1:]), _LINKS
+    descriptor, left, links = os.open("/", _DIRECTORY_FLAGS), list(path.parts[1:]), _MAX_SYMLINKS
     try:
         while left:
             name = left.pop(0)
-            following = _entered(name, descriptor, create)
+            following = _open_child(name, descriptor, create)
             if following is None:
                 links -= 1
-                if links < 0 or not _only_roots(descriptor):
-                    raise OSError(errno.ELOOP, "a link on the way is not root's", str(path))
+                if links < 0 or not _is_root_controlled(descriptor):
+                    reason = "the path has a symlink that is not controlled by root"
+                    raise OSError(errno.ELOOP, reason, str(path))
                 target = pathlib.Path(os.readlink(name, dir_fd=descriptor))
                 left[:0] = [part for part in target.parts if part != "/"]
                 following = os.open(
-                    "/" if target.is_absolute() else ".", _FOLDER, dir_fd=descriptor
+                    "/" if target.is_absolute() else ".", _DIRECTORY_FLAGS, dir_fd=descriptor
                 )
             os.close(descriptor)
             descriptor = following
@@ -240,13 +241,13 @@ def open_directory_safely(path: pathlib.Path, create: bool = False) -> Generator
         os.close(descriptor)
 
 
-def _entered(name: str, directory: int, create: bool) -> int | None:
-    """The directory of that name, open; None for a link."""
+def _open_child(name: str, directory: int, create: bool) -> int | None:
+    """Open a subdirectory. Return None if `name` is a symlink."""
     if create:
         with contextlib.suppress(FileExistsError):
             os.mkdir(name, 0o755, dir_fd=directory)
     try:
-        return os.open(name, _FOLDER, dir_fd=directory)
+        return os.open(name, _DIRECTORY_FLAGS, dir_fd=directory)
     except OSError:
         details = os.stat(name, dir_fd=directory, follow_symlinks=False)
         if stat.S_ISLNK(details.st_mode):
@@ -254,27 +255,27 @@ def _entered(name: str, directory: int, create: bool) -> int | None:
         raise
 
 
-def _only_roots(directory: int) -> bool:
-    """Nobody but root, or whoever we are, can change what is in an open directory."""
+def _is_root_controlled(directory: int) -> bool:
+    """Return whether only root or the current user can modify an open directory."""
     details = os.fstat(directory)
     return details.st_uid in (0, os.geteuid()) and not details.st_mode & 0o022
 
 
 def path_of(directory: int) -> pathlib.Path:
-    """Where an open directory is now, without links."""
+    """Return the current path of an open directory, with symlinks resolved."""
     return pathlib.Path(os.readlink(f"/proc/self/fd/{directory}"))
 
 
 def descriptor_path(directory: int) -> pathlib.Path:
-    """A path by which we and our children reach an open directory, whatever is renamed."""
+    """Return a path to an open directory that survives renames. Child processes can use it too."""
     return pathlib.Path(f"/proc/{os.getpid()}/fd/{directory}")
 
 
 def _visit(directory: int, act: Callable[[int], None]) -> None:
-    """Act on every file and directory below an open directory, and on it, last.
+    """Call `act` on everything below an open directory, and then on the directory itself.
 
     Raises:
-        errors.DataError: there is something else, or a file of two names.
+        errors.DataError: the tree contains a symlink, a hard link or a special file.
     """
     for name in sorted(os.listdir(directory)):
         try:
@@ -283,7 +284,7 @@ def _visit(directory: int, act: Callable[[int], None]) -> None:
             )
         except OSError as error:
             if error.errno in (errno.ELOOP, errno.ENXIO):
-                raise _strange(directory, name) from error
+                raise _special_file_error(directory, name) from error
             raise
         try:
             details = os.fstat(descriptor)
@@ -292,46 +293,46 @@ def _visit(directory: int, act: Callable[[int], None]) -> None:
             elif stat.S_ISREG(details.st_mode) and details.st_nlink == 1:
                 act(descriptor)
             else:
-                raise _strange(directory, name)
+                raise _special_file_error(directory, name)
         finally:
             os.close(descriptor)
     act(directory)
 
 
-def _strange(directory: int, name: str) -> errors.DataError:
+def _special_file_error(directory: int, name: str) -> errors.DataError:
     return errors.DataError(
-        f"{path_of(directory) / name} is a link or a special file, which etcd never makes: it was "
-        "left alone; find out who made it, and remove it"
+        f"{path_of(directory) / name} is a link or a special file, which etcd never creates. It "
+        "was not touched. Find out who created it, then remove it"
     )
 
 
 def fsync_tree(root: pathlib.Path) -> None:
-    """Flush every file and directory below `root`, and `root`."""
+    """Flush `root` and every file and directory below it."""
     with open_directory(root) as descriptor:
         _visit(descriptor, os.fsync)
 
 
 def chown_tree(root: pathlib.Path | str, owner: str | None, dir_fd: int | None = None) -> None:
-    """Give a directory and all below it to a user, and flush it.
+    """Change the owner of a directory and everything below it, and flush them.
 
     Raises:
-        errors.DataError: there is a link in it, or a file of two names.
+        errors.DataError: the tree contains a symlink, a hard link or a special file.
     """
     uid, gid = owner_ids(owner)
 
-    def give(descriptor: int) -> None:
+    def chown_and_flush(descriptor: int) -> None:
         os.fchown(descriptor, uid, gid)
         os.fsync(descriptor)
 
     with open_directory(root, dir_fd) as descriptor:
-        _visit(descriptor, give)
+        _visit(descriptor, chown_and_flush)
 
 
 def chown_file(name: str, owner: str | None, dir_fd: int) -> None:
-    """Give a regular file in an open directory to a user, and nothing else of that name.
+    """Change the owner of a regular file in an open directory.
 
     Raises:
-        OSError: it is not there, or something else.
+        OSError: the name is missing or is not a regular file.
     """
     with open_file(name, dir_fd) as descriptor:
         os.fchown(descriptor, *owner_ids(owner))
@@ -344,52 +345,52 @@ def copy_tree(
     source_fd: int | None = None,
     target_fd: int | None = None,
 ) -> None:
-    """Copy a directory with its directories and regular files; the copies are ours alone.
+    """Copy a directory tree. Only the current user can access the copy.
 
     Args:
-        source: what to copy.
-        target: it is made, and must not be there.
-        source_fd: the open directory that `source` is in.
-        target_fd: the open directory that `target` is in.
+        source: the directory to copy.
+        target: the directory to create. It must not exist.
+        source_fd: the open directory to which `source` is relative.
+        target_fd: the open directory to which `target` is relative.
 
     Raises:
-        errors.DataError: there is a link in it, or a file of two names.
+        errors.DataError: the tree contains a symlink, a hard link or a special file.
     """
     os.mkdir(target, 0o700, dir_fd=target_fd)
-    with open_directory(source, source_fd) as inside, open_directory(target, target_fd) as outside:
-        for name in sorted(os.listdir(inside)):
-            details = os.stat(name, dir_fd=inside, follow_symlinks=False)
+    with open_directory(source, source_fd) as old, open_directory(target, target_fd) as new:
+        for name in sorted(os.listdir(old)):
+            details = os.stat(name, dir_fd=old, follow_symlinks=False)
             if stat.S_ISDIR(details.st_mode):
-                copy_tree(name, name, source_fd=inside, target_fd=outside)
+                copy_tree(name, name, source_fd=old, target_fd=new)
             elif stat.S_ISREG(details.st_mode) and details.st_nlink == 1:
-                _copy(name, inside, outside)
+                _copy(name, old, new)
             else:
-                raise _strange(inside, name)
+                raise _special_file_error(old, name)
 
 
 def _copy(name: str, source: int, target: int) -> None:
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW
-    with open_file(name, source) as taken:
+    with open_file(name, source) as original:
         descriptor = os.open(name, flags, 0o600, dir_fd=target)
-        with os.fdopen(descriptor, "wb") as made, os.fdopen(os.dup(taken), "rb") as read_:
-            shutil.copyfileobj(read_, made, _CHUNK)
+        with os.fdopen(descriptor, "wb") as writer, os.fdopen(os.dup(original), "rb") as reader:
+            shutil.copyfileobj(reader, writer, _CHUNK)
 
 
 def remove(path: pathlib.Path) -> bool:
-    """Remove a file, a link or a directory with all in it; False when there is none."""
+    """Remove a file, a symlink or a directory tree. Return False if the path does not exist."""
     try:
         mode = path.lstat().st_mode
     except FileNotFoundError:
         return False
     if stat.S_ISDIR(mode):
-        shutil.rmtree(path)  # by descriptors: it follows no link
+        shutil.rmtree(path)  # It works by descriptor and follows no symlink.
     else:
         path.unlink()
     return True
 
 
 def replace_symlink(link: pathlib.Path, target: pathlib.Path) -> None:
-    """Point a symlink elsewhere, by one rename."""
+    """Create or replace a symlink atomically."""
     temporary = link.with_name(f".{link.name}.new")
     temporary.unlink(missing_ok=True)
     temporary.symlink_to(target)
@@ -397,7 +398,7 @@ def replace_symlink(link: pathlib.Path, target: pathlib.Path) -> None:
 
 
 def keep_in_memory(path: pathlib.Path, name: str) -> None:
-    """Make `path` a symlink to a file `name` of a memory file system; what it held is lost."""
+    """Make `path` a symlink to the file `name` in `MEMORY`. The old content of `path` is lost."""
     file = MEMORY / name
     ensure_dir(file.parent)
     file.touch(mode=0o600)
@@ -406,14 +407,14 @@ def keep_in_memory(path: pathlib.Path, name: str) -> None:
 
 
 def remove_from_memory(name: str) -> None:
-    """Delete what `keep_in_memory` kept, and its directory where nothing else is left there."""
+    """Delete the file of `keep_in_memory`, and its directory if that is now empty."""
     (MEMORY / name).unlink(missing_ok=True)
     with contextlib.suppress(OSError):
         MEMORY.rmdir()
 
 
 def ensure_dir(path: pathlib.Path, mode: int = 0o755) -> bool:
-    """Create a directory with its parents; True when it was missing or had another mode."""
+    """Create a directory and its parents. Return whether it was missing or had another mode."""
     changed = not path.is_dir()
     path.mkdir(mode=mode, parents=True, exist_ok=True)
     if path.stat().st_mode & 0o7777 != mode:
@@ -423,7 +424,7 @@ def ensure_dir(path: pathlib.Path, mode: int = 0o755) -> bool:
 
 
 def free_bytes(path: pathlib.Path) -> int:
-    """Bytes free for users on the file system of `path`, or of its nearest existing parent."""
+    """Return the bytes available to ordinary users at `path`, or its nearest existing parent."""
     while not path.exists() and path != path.parent:
         path = path.parent
     details = os.statvfs(path)
@@ -445,7 +446,7 @@ def space_problem(path: pathlib.Path, size: int) -> str:
 
 
 def used_bytes(root: pathlib.Path) -> int:
-    """Bytes that the files below a directory take; what goes meanwhile is left out."""
+    """Return the disk space used by the files below a directory, skipping any that vanish."""
     used = 0
     for _, _, names, descriptor in os.fwalk(root):
         for name in names:
@@ -455,19 +456,19 @@ def used_bytes(root: pathlib.Path) -> int:
 
 
 def is_mount(path: pathlib.Path) -> bool:
-    """A file system, or a directory of the same one, is mounted at `path`, links followed."""
-    return os.fsencode(path.resolve()) in _mounted()
+    """Return whether `path` is a mount point, including a bind mount. Symlinks are followed."""
+    return os.fsencode(path.resolve()) in _mount_points()
 
 
 def mount_point(path: pathlib.Path) -> pathlib.Path:
-    """Where the file system is mounted that a path is in, links followed."""
-    there, mounted = path.resolve(), _mounted()
-    places = (place for place in (there, *there.parents) if os.fsencode(place) in mounted)
+    """Return the mount point of the file system that contains `path`. Symlinks are followed."""
+    resolved, mounted = path.resolve(), _mount_points()
+    places = (place for place in (resolved, *resolved.parents) if os.fsencode(place) in mounted)
     return next(places, pathlib.Path("/"))
 
 
-def _mounted() -> set[bytes]:
-    """Where something is mounted."""
-    # People name theirs as they like: of a name, the kernel replaces only what ends a field here.
+def _mount_points() -> set[bytes]:
+    """Return all mount points."""
+    # A path can contain any bytes. The kernel escapes only those that would end a field.
     lines = (line.split(b" ") for line in _MOUNTS.read_bytes().split(b"\n") if line)
     return {fields[4].decode("unicode_escape").encode("latin-1") for fields in lines}

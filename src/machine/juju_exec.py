@@ -1,4 +1,4 @@
-"""Waking the charm: by a timer, by a file that systemd watches, and when etcd gives up."""
+"""Run the charm without a Juju event: on a timer, on request, or when etcd fails."""
 
 from __future__ import annotations
 
@@ -20,35 +20,32 @@ FAILED_UNIT = "etcd-failed.service"
 WAKE_UNIT = "etcd-wake.service"
 WAKE_PATH_UNIT = "etcd-wake.path"
 WAKE = files.MEMORY / "wake"
-"""Systemd runs the charm where this file is, and removes it first."""
+"""When this file appears, systemd removes it and runs the charm."""
 
-_KILLED = '/usr/bin/python3 -Ic "import os; os.kill(os.getpid(), 9)"'
-"""Ends the shell that becomes it by a signal; to systemd, the `$$` of `kill` is one dollar."""
-_UNTOLD = (
+_KILL_SELF = '/usr/bin/python3 -Ic "import os; os.kill(os.getpid(), 9)"'
+"""Kills the shell that `exec`s it. `kill $$` would not work: systemd reads `$$` as `$`."""
+_START_ETCD_IF_HOOK_FAILED = (
     '[ "$$SERVICE_RESULT" != success ] && sleep 60 && '
     "{ systemctl --quiet is-failed etcd.service || "
     "systemctl show --property=InactiveExitTimestampMonotonic etcd.service | "
     "grep -qx InactiveExitTimestampMonotonic=0; } && "
     "systemctl reset-failed etcd.service && systemctl --no-block start etcd.service"
 )
-"""Starts an etcd again that gave up, where the charm cannot: Juju may be away for days. One that
-the charm has stopped has not failed. Nor has one whose disk was not there in time at the boot:
-that one has never left the state `inactive`."""
+"""Starts a failed etcd again if the charm could not run, because Juju may be down for days.
+
+It also starts an etcd that has been `inactive` since boot because its disk appeared too late. An
+etcd that the charm stopped is in neither state, and stays stopped.
+"""
 
 
 def schedule_hook(seconds: float, unit: str, charm_dir: pathlib.Path) -> None:
-    """Run the charm again after `seconds`, as `update-status`, without Juju's tick.
+    """Run the charm's `update-status` hook after `seconds`, or at once for 0.
 
-    The latest call counts: it replaces what was scheduled before, not what already runs. Juju's
-    own lock keeps it apart from other hooks.
-
-    Args:
-        seconds: from now; at once for 0.
-        unit: this unit's Juju name, `etcd/0`.
-        charm_dir: where the charm's `dispatch` is.
+    This replaces a hook that was scheduled earlier and has not started. Juju's machine lock keeps
+    it from overlapping with other hooks.
 
     Raises:
-        errors.ToolError: systemd refuses.
+        errors.ToolError: systemd rejected the timer.
     """
     cancel_scheduled_hook(unit)
     command = processes.with_clean_environment([*_juju_exec(), unit, dispatch_script(charm_dir)])
@@ -59,15 +56,15 @@ def schedule_hook(seconds: float, unit: str, charm_dir: pathlib.Path) -> None:
             "--collect",
             f"--on-active={max(seconds, 0.1):.3f}s",
             "--timer-property=AccuracySec=100ms",
-            f"--unit={_wake_name(unit)}-{time.time_ns()}",
-            f"--description=Wake the charm of {unit}",
+            f"--unit={_timer_prefix(unit)}-{time.time_ns()}",
+            f"--description=Run a scheduled hook of {unit}",
             *command,
         ]
     )
 
 
 def trigger_hook() -> None:
-    """Have systemd run the charm at once, by a file that it watches: no privilege is needed.
+    """Run the charm at once, by creating a file that systemd watches. This needs no privileges.
 
     Raises:
         errors.ToolError: the file cannot be written.
@@ -79,14 +76,9 @@ def trigger_hook() -> None:
 
 
 def ensure_trigger_units(unit: str, charm_dir: pathlib.Path) -> bool:
-    """Let systemd run the charm when etcd gives up (`OnFailure=`), and for `wake_now`.
+    """Install the systemd units for etcd's `OnFailure=` and for `trigger_hook`.
 
-    Args:
-        unit: this unit's Juju name, `etcd/0`.
-        charm_dir: where the charm's `dispatch` is.
-
-    Returns:
-        Whether anything of that is new.
+    Return whether any of them changed.
     """
     program, *words = processes.with_clean_environment(
         [*_juju_exec(), unit, dispatch_script(charm_dir)]
@@ -94,23 +86,23 @@ def ensure_trigger_units(unit: str, charm_dir: pathlib.Path) -> bool:
     # systemd expands `%` and `$` in a command line.
     quoted = [shlex.quote(word).replace("%", "%%").replace("$", "$$") for word in words]
     run = f"Type=oneshot\nExecStart={program} {' '.join(quoted)}\n"
-    # What it runs is run by Juju's agent; the way there is Juju's to write on.
+    # Juju's agent runs the hook itself. `juju-exec` needs to write only to these directories.
     juju = ["/var/lib/juju", "/var/log/juju"]
     head = "# Written by the charm; changes made here are lost.\n"
     units: dict[str, str] = {}
     units[FAILED_UNIT] = (
-        f"{head}[Unit]\nDescription=Tell the charm of {unit} that etcd gave up\n\n"
-        f"[Service]\n{run}ExecStopPost=-+/bin/sh -c '{_UNTOLD}'\nTimeoutStopSec=120\n"
+        f"{head}[Unit]\nDescription=Run a hook of {unit} after etcd failed\n\n[Service]\n{run}"
+        f"ExecStopPost=-+/bin/sh -c '{_START_ETCD_IF_HOOK_FAILED}'\nTimeoutStopSec=120\n"
         f"{sandbox.unit_settings(juju)}"
     )
-    # A file that comes while it runs is met afterwards.
+    # If the file is created again while the hook runs, another hook follows.
     units[WAKE_UNIT] = (
-        f"{head}[Unit]\nDescription=Wake the charm of {unit}\nStartLimitIntervalSec=0\n\n"
+        f"{head}[Unit]\nDescription=Run a requested hook of {unit}\nStartLimitIntervalSec=0\n\n"
         f"[Service]\nExecStartPre=/bin/rm -f {WAKE}\n{run}"
         f"{sandbox.unit_settings([*juju, str(files.MEMORY)])}"
     )
     units[WAKE_PATH_UNIT] = (
-        f"{head}[Unit]\nDescription=Watch for what wakes the charm of {unit}\n\n"
+        f"{head}[Unit]\nDescription=Watch for requests to run a hook of {unit}\n\n"
         f"[Path]\nPathExists={WAKE}\n\n[Install]\nWantedBy=multi-user.target\n"
     )
     changed = systemd.ensure_services(units)
@@ -120,23 +112,24 @@ def ensure_trigger_units(unit: str, charm_dir: pathlib.Path) -> bool:
 
 
 def cancel_scheduled_hook(unit: str) -> None:
-    """Forget a wake that is scheduled and has not begun."""
-    processes.run_tool(["systemctl", "stop", f"{_wake_name(unit)}-*.timer"])
+    """Cancel a scheduled hook that has not started."""
+    processes.run_tool(["systemctl", "stop", f"{_timer_prefix(unit)}-*.timer"])
 
 
 def run_hook(
     unit: str, charm_dir: pathlib.Path, environment: Mapping[str, str], timeout: float = 600.0
 ) -> str:
-    """Run the charm as `update-status`, wait for it and answer what it prints; not from a hook.
+    """Run the charm's `update-status` hook and return its output. Never call this from a hook.
 
     Args:
-        unit: this unit's Juju name, `etcd/0`.
-        charm_dir: where the charm's `dispatch` is.
-        environment: what it finds in its environment besides; no secrets.
-        timeout: seconds, those for which another hook runs included.
+        unit: this unit's name, such as `etcd/0`.
+        charm_dir: the directory of the charm's `dispatch` script.
+        environment: extra variables for the hook. They must not contain secrets.
+        timeout: seconds, including the wait for other hooks.
 
     Raises:
-        errors.ToolError: it could not be run, or failed; or Juju may still run it.
+        errors.ToolError: the hook could not run, failed, or timed out. After a timeout, Juju may
+            still run it.
     """
     command = [*_juju_exec(), unit, dispatch_script(charm_dir, environment)]
     try:
@@ -145,34 +138,34 @@ def run_hook(
         if not isinstance(error.__cause__, subprocess.TimeoutExpired):
             raise
         raise errors.ToolError(
-            f"the charm did not answer within {timeout:.0f} s: Juju may still have it do what was "
-            "asked, after the hook that runs now; see juju status before you ask again"
+            f"the charm did not respond within {timeout:.0f} s. Juju may still run the request "
+            "after the current hook. Check `juju status` before you try again"
         ) from error
 
 
 def dispatch_script(
     charm_dir: pathlib.Path, environment: Mapping[str, str] = types.MappingProxyType({})
 ) -> str:
-    """Shell text that runs the charm as Juju would for `update-status`.
+    """Return a shell command that runs the charm as Juju would for `update-status`.
 
-    What a hook wrote is dropped where it fails. Of a command, Juju keeps it whatever its exit code
-    is, unless a signal ends the shell: there, that is how a failure ends.
+    Juju discards the writes of a failed hook. But it keeps those of a `juju-exec` command whatever
+    the exit code, unless a signal killed the shell. So on failure, the shell kills itself.
     """
-    named = {
+    variables = {
         "JUJU_DISPATCH_PATH": "hooks/update-status",
         "JUJU_HOOK_NAME": "update-status",
         **environment,
     }
-    words = " ".join(f"{name}={shlex.quote(value)}" for name, value in named.items())
-    return f"cd {shlex.quote(str(charm_dir))} && {words} ./dispatch || exec {_KILLED}"
+    words = " ".join(f"{name}={shlex.quote(value)}" for name, value in variables.items())
+    return f"cd {shlex.quote(str(charm_dir))} && {words} ./dispatch || exec {_KILL_SELF}"
 
 
-def _wake_name(unit: str) -> str:
+def _timer_prefix(unit: str) -> str:
     return f"etcd-wake-{unit.replace('/', '-')}"
 
 
 def _juju_exec() -> list[str]:
-    for name in ("juju-exec", "juju-run"):  # the second before Juju 3
+    for name in ("juju-exec", "juju-run"):  # `juju-run` is its name before Juju 3.
         found = shutil.which(name, path="/usr/bin:/usr/local/bin:/snap/bin")
         if found:
             return [found]

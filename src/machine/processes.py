@@ -1,12 +1,13 @@
-"""Every process that this charm starts: where, with what environment, path and umask.
+"""Start subprocesses with a fixed directory, environment, PATH and umask.
 
-Nothing of whoever started us is passed on: a person's directory, PATH, PYTHONPATH, LD_PRELOAD or
-ETCDCTL_* would be root's then. No other module starts one.
+Nothing is inherited from the caller. Otherwise a user's working directory, PATH, PYTHONPATH,
+LD_PRELOAD or ETCDCTL_* would affect programs that run as root. No other module starts a process.
 """
 
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import os
 import pathlib
 import pwd
@@ -24,28 +25,28 @@ if TYPE_CHECKING:
     from collections.abc import Generator, Mapping, Sequence
 
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-"""Directories that belong to root: where programs are looked for."""
+"""The directories that are searched for programs. Only root can write to them."""
 PROXIES = ("HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")
-"""Variables that reach what speaks to a remote, by its settings, and nothing else."""
+"""These variables are passed only to programs that talk to a remote, through its settings."""
 WORKER = "etcd-worker"
-"""A user without any rights, who works on bytes from outside."""
+"""An unprivileged user for processing untrusted input."""
 DEVNULL, PIPE, STDOUT = subprocess.DEVNULL, subprocess.PIPE, subprocess.STDOUT
 _SETPRIV = ("/usr/bin/setpriv", "--clear-groups", "--no-new-privs")
 _AUTOGROUP = pathlib.Path("/proc/self/autogroup")
-_TRIES = 10
-_SLICE = 5_000_000  # nanoseconds: Linux gives 3 ms at most to a thread that asks for none
-_SCHED_SETATTR = {"x86_64": 314, "aarch64": 274}  # system calls: glibc before 2.41 lacks it
-_SCHED_ATTR = struct.Struct("=IIQiIQQQ")  # size, policy, flags, nice, priority, three times
-_KEEP_POLICY = 8  # of the flags
+_AUTOGROUP_ATTEMPTS = 10
+_TIME_SLICE = 5_000_000  # nanoseconds; Linux's default is at most 3 ms
+_SCHED_SETATTR = {"x86_64": 314, "aarch64": 274}  # syscall numbers; no wrapper before glibc 2.41
+_SCHED_ATTR = struct.Struct("=IIQiIQQQ")  # size, policy, flags, nice, priority, three durations
+_KEEP_POLICY = 8  # SCHED_FLAG_KEEP_POLICY
 _UMASK = 0o077
-_SHOWN = 0o022  # of another user, whose files we read without being allowed more than anyone
+_WORKER_UMASK = 0o022  # Root may lack the capability to read another user's private files.
 _SOURCES = pathlib.Path(__file__).resolve().parents[1]
-_JUJU = ("JUJU_", "CHARM_")
+_HOOK_VARIABLE_PREFIXES = ("JUJU_", "CHARM_")
 
 
 @contextlib.contextmanager
 def exit_on_sigterm() -> Generator[None]:
-    """Have SIGTERM, by which Juju cancels an action, leave time to clean up; main thread only."""
+    """Turn SIGTERM into `SystemExit`, so that a cancelled action cleans up. Main thread only."""
 
     def end(*_: object) -> None:
         sys.exit(128 + signal.SIGTERM)
@@ -58,7 +59,7 @@ def exit_on_sigterm() -> Generator[None]:
 
 
 def which(name: str) -> pathlib.Path | None:
-    """Where a program is, None when there is none."""
+    """Return the path of a program, or None if it is not installed."""
     found = shutil.which(name, path=PATH)
     return pathlib.Path(found) if found else None
 
@@ -66,19 +67,19 @@ def which(name: str) -> pathlib.Path | None:
 def python(
     module: str, *arguments: str, program: str = sys.executable, sources: pathlib.Path = _SOURCES
 ) -> list[str]:
-    """The command that runs a module of ours, wherever and with whatever environment it is run.
+    """Return a command that runs one of the charm's modules from any directory and environment.
 
     Args:
-        module: its name, `backup.peer_server`.
-        arguments: what it finds on its command line.
-        program: the Python to run it with.
-        sources: the charm's `src`.
+        module: its dotted name, such as `backup.worker`.
+        arguments: its command-line arguments.
+        program: the Python interpreter.
+        sources: the charm's `src` directory.
     """
     return [program, "-I", str(sources / "launch.py"), module, *arguments]
 
 
 def charm_python(charm_dir: pathlib.Path, module: str, *arguments: str) -> list[str]:
-    """The command by which a service or a person runs a module of the charm."""
+    """Return a command with which a service or an operator runs one of the charm's modules."""
     program = str(charm_dir / "venv" / "bin" / "python")
     return with_clean_environment(
         python(module, *arguments, program=program, sources=charm_dir / "src")
@@ -86,14 +87,12 @@ def charm_python(charm_dir: pathlib.Path, module: str, *arguments: str) -> list[
 
 
 def with_clean_environment(command: Sequence[str], **variables: str) -> list[str]:
-    """A command for systemd or a person to start, which gets nothing of the environment there.
+    """Wrap a command so that it inherits no environment from systemd or from a user's shell.
 
-    Args:
-        command: the program and its arguments.
-        variables: to add to the few that every process of ours has.
+    It gets only PATH, LANG and `variables`.
     """
-    named = [f"{name}={value}" for name, value in _environment(variables).items()]
-    return ["/usr/bin/env", "-i", *named, *command]
+    assignments = [f"{name}={value}" for name, value in _environment(variables).items()]
+    return ["/usr/bin/env", "-i", *assignments, *command]
 
 
 def run(
@@ -102,45 +101,45 @@ def run(
     *,
     environment: Mapping[str, str] | None = None,
     descriptors: Sequence[int] = (),
-    outside: bool = False,
+    unprivileged: bool = False,
 ) -> subprocess.CompletedProcess[str]:
-    """Run a program to its end and keep what it prints, as text.
+    """Run a program to completion, and capture its output as text.
 
     Args:
         arguments: the program and its arguments.
-        timeout: seconds that it may take.
-        environment: variables to add to the few that every process of ours has.
-        descriptors: open files that it inherits.
-        outside: as for `start`.
+        timeout: in seconds.
+        environment: variables to set in addition to PATH and LANG.
+        descriptors: the file descriptors that it inherits.
+        unprivileged: see `start`.
 
     Raises:
-        OSError: it cannot be started.
-        subprocess.TimeoutExpired: it was ended.
+        OSError: the program cannot be started.
+        subprocess.TimeoutExpired: it timed out and was killed.
     """
-    person = worker_user() if outside else None
-    done = subprocess.run(
-        _bound(arguments, person),
+    user = worker_user() if unprivileged else None
+    result = subprocess.run(
+        _as_user(arguments, user),
         stdin=DEVNULL,
         capture_output=True,
         timeout=timeout,
         check=False,
         cwd="/",
         env=_environment(environment),
-        umask=_UMASK if person is None else _SHOWN,
+        umask=_UMASK if user is None else _WORKER_UMASK,
         pass_fds=descriptors,
     )
     return subprocess.CompletedProcess(
-        done.args, done.returncode, _text(done.stdout), _text(done.stderr)
+        result.args, result.returncode, _text(result.stdout), _text(result.stderr)
     )
 
 
 def run_tool(
     arguments: Sequence[str], timeout: float = 30.0, environment: Mapping[str, str] | None = None
 ) -> subprocess.CompletedProcess[str]:
-    """As `run`, for a tool of the system, whatever it answers.
+    """Run a system tool and return the result, whatever its exit code.
 
     Raises:
-        errors.ToolError: it cannot be started, or takes too long.
+        errors.ToolError: the tool cannot be started, or timed out.
     """
     try:
         return run(arguments, timeout, environment=environment)
@@ -149,16 +148,16 @@ def run_tool(
 
 
 def check_output(arguments: Sequence[str], timeout: float = 30.0) -> str:
-    """What a tool of the system prints.
+    """Run a system tool and return its standard output.
 
     Raises:
-        errors.ToolError: as for `completed`, or it fails.
+        errors.ToolError: the tool cannot be started, timed out or failed.
     """
-    done = run_tool(arguments, timeout)
-    if done.returncode:
-        output = done.stdout + done.stderr
+    result = run_tool(arguments, timeout)
+    if result.returncode:
+        output = result.stdout + result.stderr
         raise errors.ToolError(f"{arguments[0]} {arguments[1]} failed", output)
-    return done.stdout
+    return result.stdout
 
 
 def start(
@@ -170,44 +169,45 @@ def start(
     environment: Mapping[str, str] | None = None,
     descriptors: Sequence[int] = (),
     session: bool = False,
-    outside: bool = False,
+    unprivileged: bool = False,
 ) -> subprocess.Popen[bytes]:
-    """Start a program and leave its end to the caller.
+    """Start a program. The caller must wait for it or stop it.
 
     Args:
         arguments: the program and its arguments.
         stdin: a descriptor, `PIPE` or `DEVNULL`.
-        stdout: likewise.
-        stderr: likewise, or `STDOUT`; None for where ours goes.
-        environment: as for `run`.
-        descriptors: as for `run`.
-        session: it leads a session of its own, to be ended with all that it starts.
-        outside: it reads bytes from outside, and needs nothing but what is open for it: it runs as
-            `WORKER`.
+        stdout: the same.
+        stderr: the same, `STDOUT`, or None to share this process's.
+        environment: see `run`.
+        descriptors: see `run`.
+        session: start a new session, so that `kill_session` also kills the program's children.
+        unprivileged: run as `WORKER`. Use this for a program that reads untrusted input and needs
+            only the descriptors that it is given.
 
     Raises:
-        OSError: it cannot be started.
+        OSError: the program cannot be started.
     """
-    person = worker_user() if outside else None
+    user = worker_user() if unprivileged else None
     return subprocess.Popen(
-        _bound(arguments, person),
+        _as_user(arguments, user),
         stdin=stdin,
         stdout=stdout,
         stderr=stderr,
         cwd="/",
         env=_environment(environment),
-        umask=_UMASK if person is None else _SHOWN,
+        umask=_UMASK if user is None else _WORKER_UMASK,
         pass_fds=descriptors,
         start_new_session=session,
     )
 
 
 def lower_priority() -> None:
-    """Have a nice process, and what it starts from now on, hold up no other one.
+    """Keep this process and its future children from delaying others, if it already runs niced.
 
-    It asks for a long slice, and the session that it leads becomes as nice as it is.
-    Where systemd cannot weigh services, as in some containers, Linux may weigh sessions, all
-    alike: a process's own niceness then counts within its session alone (sched(7), autogroup).
+    This requests a long time slice. If the process leads a session, it also applies its nice value
+    to the session. Where systemd cannot weight services, as in some containers, Linux may share
+    the CPU equally between sessions, and a process's nice value then counts only within its own
+    session (see autogroup in sched(7)).
     """
     nice = os.getpriority(os.PRIO_PROCESS, 0)
     if nice <= 0:
@@ -215,64 +215,64 @@ def lower_priority() -> None:
     lengthen_slice()
     if os.getsid(0) != os.getpid():
         return
-    with contextlib.suppress(OSError):  # a kernel that weighs none
-        for _ in range(_TRIES):
-            with contextlib.suppress(BlockingIOError):  # it takes one such word in 0.1 s
+    with contextlib.suppress(OSError):  # The kernel may have no autogroups.
+        for _ in range(_AUTOGROUP_ATTEMPTS):
+            with contextlib.suppress(BlockingIOError):  # It accepts one write per 0.1 s.
                 _AUTOGROUP.write_text(str(nice))
                 return
             time.sleep(0.1)
 
 
 def lengthen_slice(thread: int = 0) -> None:
-    """Let whoever wakes up interrupt a thread, this one by default, and those that it starts.
+    """Let waking threads preempt `thread` (by default the calling one) and its future children.
 
-    However nice a thread is, it may keep its processor until the next tick, which is longer than
-    a write to etcd takes. Only one with a shorter slice goes first at once; their shares stay as
-    they are (sched_setattr(2), `sched_runtime`). Linux before 6.12 ignores the wish.
+    Whatever its nice value, a thread can keep the CPU until the next scheduler tick, which is
+    longer than a write to etcd takes. A waking thread preempts it at once only if it has a shorter
+    time slice. CPU shares are not affected (`sched_runtime` in sched_setattr(2)). Linux before
+    6.12 ignores the request.
     """
-    import ctypes  # no hook needs it
-
     if call := _SCHED_SETATTR.get(os.uname().machine):
         nice = os.getpriority(os.PRIO_PROCESS, thread)
-        wish = _SCHED_ATTR.pack(_SCHED_ATTR.size, 0, _KEEP_POLICY, nice, 0, _SLICE, 0, 0)
-        ctypes.CDLL(None).syscall(call, thread, wish, 0)
+        attributes = _SCHED_ATTR.pack(
+            _SCHED_ATTR.size, 0, _KEEP_POLICY, nice, 0, _TIME_SLICE, 0, 0
+        )
+        ctypes.CDLL(None).syscall(call, thread, attributes, 0)
 
 
-def kill_session(process: subprocess.Popen[bytes], patience: float = 0.5) -> None:
-    """End one that leads a session, with all that it started.
-
-    Args:
-        process: as `start` gave it.
-        patience: seconds that it has to end by itself.
-    """
+def kill_session(process: subprocess.Popen[bytes], grace: float = 0.5) -> None:
+    """Wait `grace` seconds for a session leader to exit, then kill it and all its children."""
     with contextlib.suppress(subprocess.TimeoutExpired):
-        process.wait(patience)
+        process.wait(grace)
     with contextlib.suppress(ProcessLookupError):
         os.killpg(process.pid, signal.SIGKILL)
     process.wait()
 
 
 def hook_tool(arguments: Sequence[str], timeout: float) -> subprocess.CompletedProcess[str]:
-    """Run a hook tool, which is found by the PATH and asked by the variables that Juju set.
+    """Run a hook tool with the PATH and the variables that Juju set for this hook.
 
     Raises:
-        OSError: it cannot be started.
-        subprocess.TimeoutExpired: it was ended.
+        OSError: the tool cannot be started.
+        subprocess.TimeoutExpired: it timed out and was killed.
     """
-    environment = {name: value for name, value in os.environ.items() if name.startswith(_JUJU)}
+    environment = {
+        name: value
+        for name, value in os.environ.items()
+        if name.startswith(_HOOK_VARIABLE_PREFIXES)
+    }
     environment["PATH"] = os.environ.get("PATH", PATH)
     return run(arguments, timeout, environment=environment)
 
 
 def proxies() -> tuple[tuple[str, str], ...]:
-    """The model's proxies, as Juju tells a hook of them; ways to a remote, and to nothing else.
+    """Return the model's proxy settings from the hook's environment. Use them only for remotes.
 
-    What cannot stand in an environment is left out.
+    Values with unprintable characters are omitted.
     """
-    told = (
+    settings = (
         (name, os.environ.get(f"JUJU_CHARM_{name}") or os.environ.get(name)) for name in PROXIES
     )
-    return tuple((name, value) for name, value in told if value and value.isprintable())
+    return tuple((name, value) for name, value in settings if value and value.isprintable())
 
 
 def _environment(more: Mapping[str, str] | None) -> dict[str, str]:
@@ -280,21 +280,22 @@ def _environment(more: Mapping[str, str] | None) -> dict[str, str]:
 
 
 def worker_user() -> pwd.struct_passwd | None:
-    """Who works on bytes from outside; None for us: without root, or before the install."""
+    """Return the `WORKER` user, or None if this process is not root or the user is missing."""
     try:
         return None if os.geteuid() else pwd.getpwnam(WORKER)
     except KeyError:
         return None
 
 
-def _bound(arguments: Sequence[str], person: pwd.struct_passwd | None) -> list[str]:
-    """The command, for another user as one that no program on the disk makes more of.
+def _as_user(arguments: Sequence[str], user: pwd.struct_passwd | None) -> list[str]:
+    """Wrap a command so that it runs as `user` and cannot gain privileges through setuid programs.
 
-    Python would fork to change the user itself, and what gRPC does then crashes one in fifty.
+    Python's own `user=` argument needs a full fork, and gRPC's fork handlers then crash about one
+    child in fifty.
     """
-    if person is None:
+    if user is None:
         return list(arguments)
-    return [*_SETPRIV, f"--reuid={person.pw_uid}", f"--regid={person.pw_gid}", "--", *arguments]
+    return [*_SETPRIV, f"--reuid={user.pw_uid}", f"--regid={user.pw_gid}", "--", *arguments]
 
 
 def _text(data: bytes) -> str:

@@ -1,4 +1,4 @@
-"""What our systemd services may do on the machine: next to nothing that they do not need."""
+"""Hardening options that restrict the charm's systemd services to what they need."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ if TYPE_CHECKING:
 
 STRICT: Mapping[str, str] = {
     "UMask": "0077",
-    # What would work before a program of ours is started without its environment.
+    # These would take effect before `env -i` can clear the environment.
     "UnsetEnvironment": "LD_PRELOAD LD_LIBRARY_PATH LD_AUDIT",
     "NoNewPrivileges": "yes",
     "CapabilityBoundingSet": "",
@@ -37,15 +37,15 @@ STRICT: Mapping[str, str] = {
     "SystemCallFilter": "@system-service",
     "SystemCallErrorNumber": "EPERM",
 }
-"""systemd.exec's settings; root without capabilities is refused what is not root's own."""
+"""See systemd.exec(5). Without capabilities, even root cannot access other users' files."""
 
 
 def unit_settings(writable: Iterable[str] = (), **changes: str) -> str:
-    """The settings as lines of a unit file.
+    """Return the hardening options as lines of a unit file.
 
     Args:
-        writable: where it may write, besides what else the unit says; what is missing is left out.
-        changes: settings with other values.
+        writable: extra paths that the service may write to. systemd ignores any that are missing.
+        changes: options to override.
     """
     settings = {**STRICT, **changes}
     settings |= {"ReadWritePaths": " ".join(f"-{_quoted(path)}" for path in writable)}
@@ -53,5 +53,5 @@ def unit_settings(writable: Iterable[str] = (), **changes: str) -> str:
 
 
 def _quoted(path: str) -> str:
-    """A path as systemd reads it: `%` and what separates words are its own."""
+    """Escape the characters in a path that systemd would interpret."""
     return path.replace("\\", "\\\\").replace("%", "%%").replace(" ", "\\x20").replace('"', '\\"')

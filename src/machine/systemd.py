@@ -1,4 +1,4 @@
-"""Units of systemd: written, restarted, asked for."""
+"""Install, restart and query systemd units."""
 
 from __future__ import annotations
 
@@ -13,60 +13,60 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
 SYSTEM_UNITS = pathlib.Path("/etc/systemd/system")
-_UNREAD, _READ = 0o444, 0o644
-"""Modes of a unit file: systemd has yet to read it, and has read it."""
+_PENDING_MODE, _LOADED_MODE = 0o444, 0o644
+"""A unit file's mode records whether systemd has loaded it yet."""
 SLICE = pathlib.Path("/sys/fs/cgroup/system.slice")
 
 
 def ensure_services(units: Mapping[str, str]) -> bool:
-    """Write systemd units, enable them, let systemd read them; True when any changed.
+    """Write, enable and load systemd units, and return whether any changed.
 
     Args:
-        units: name with its suffix, `etcd-keeper.service`, to the unit file.
+        units: the text of each unit file by its name, such as `etcd-keeper.service`.
     """
     enabled = [name for name, text in units.items() if "[Install]" in text]
     return ensure_files({SYSTEM_UNITS / name: text for name, text in units.items()}, *enabled)
 
 
 def ensure_files(texts: Mapping[pathlib.Path, str], *enabled: str) -> bool:
-    """Write unit files and let systemd read them, once: it reads all that the machine has.
+    """Write unit files, reload systemd, and return whether any file changed.
 
-    They get their mode last: where systemd did not answer, or we died in between, all of it is
-    done again. Else systemd would go by the old files until the next boot.
+    systemd is reloaded only once, because a reload reads every unit on the machine. The files get
+    their final mode last, so that the next call repeats the work after a failure or a crash.
+    Otherwise systemd would use the old files until the next boot.
 
     Args:
-        texts: what is in each file.
-        enabled: names of those units that a boot starts.
-
-    Returns:
-        Whether any changed.
+        texts: the content of each file.
+        enabled: the names of the units to start at boot.
     """
-    changed = [path for path, text in texts.items() if not files.has_content(path, text, _READ)]
+    changed = [
+        path for path, text in texts.items() if not files.has_content(path, text, _LOADED_MODE)
+    ]
     if not changed:
         return False
     for path in changed:
-        files.write(path, texts[path], _UNREAD)
+        files.write(path, texts[path], _PENDING_MODE)
     if enabled:
         systemctl("enable", *enabled, "--no-reload")
     systemctl("daemon-reload")
     for path in changed:
-        path.chmod(_READ)
+        path.chmod(_LOADED_MODE)
     return True
 
 
 def restart_service(name: str) -> None:
-    """Restart a unit, whatever earlier failures systemd counted; does not wait until it is up."""
+    """Clear a unit's failure count and restart it, without waiting for it to start."""
     processes.run_tool(["systemctl", "reset-failed", name])
     systemctl("restart", "--no-block", name)
 
 
 def service_has_cgroup(name: str) -> bool:
-    """A unit has processes in its control group: a twentieth of the cost of asking systemd."""
+    """Return whether a unit has a control group. This costs a twentieth of asking systemd."""
     return (SLICE / name).is_dir()
 
 
 def service_active(name: str) -> bool:
-    """A unit is up: it has processes in its control group, or systemd says so."""
+    """Return whether a unit has a control group or systemd reports it as active."""
     if service_has_cgroup(name):
         return True
     return processes.run_tool(["systemctl", "is-active", "--quiet", name]).returncode == 0
@@ -86,9 +86,9 @@ def service_pids(name: str) -> list[int]:
 
 
 def systemctl(*arguments: str, timeout: float = 30.0) -> None:
-    """Ask systemd for something, such as `restart UNIT`.
+    """Run `systemctl` with these arguments.
 
     Raises:
-        errors.ToolError: it refuses.
+        errors.ToolError: it failed.
     """
     processes.check_output(["systemctl", *arguments], timeout)

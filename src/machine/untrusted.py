@@ -1,7 +1,6 @@
-"""What comes from outside, read within bounds: text of a store, a relation, a peer or a tool.
+"""Parse untrusted text within bounds: text from a remote, a relation, a peer or a tool.
 
-Sizes are in bytes, or in characters of a text that was decoded already. Nothing here imports
-anything of ours.
+A size limit counts bytes, or characters if the text is already decoded.
 """
 
 from __future__ import annotations
@@ -12,37 +11,32 @@ import math
 import re
 from typing import Any, cast
 
-MAX_BYTES = 1 << 20  # bytes of a document, where nobody says less
-MAX_DEPTH = 16  # brackets within brackets: none of our formats has more than six
-# Brackets, and whole strings so that those in them do not count; no way to match is tried twice.
+MAX_BYTES = 1 << 20  # the default size limit of a document
+MAX_DEPTH = 16  # nesting levels; none of the charm's formats has more than six
+# Matches brackets, and whole strings so that brackets in them are skipped. It never backtracks.
 _BRACKETS = re.compile(r'[\[\]{}]|"(?:[^"\\]|\\.?)*(?:"|\Z)', re.DOTALL)
-_LONGEST_LINE = 20_000  # characters of a log's line
-_DIGITS = 19  # of a number: those of 64 bits
+_MAX_LOG_MESSAGE = 20_000  # characters
+_MAX_DIGITS = 20  # enough for an unsigned 64-bit integer
 
 
 class InputError(ValueError):
-    """What was read is not what it should be; the text ends a sentence."""
+    """The input is malformed. The message is a clause, meant to be part of a longer message."""
 
 
 def json_value(text: str | bytes, limit: int = MAX_BYTES, depth: int = MAX_DEPTH) -> Any:
-    """Parse JSON that somebody else wrote.
-
-    Args:
-        text: the document.
-        limit: how long it may be.
-        depth: how many brackets may stand within each other.
+    """Parse JSON of at most `limit` bytes and `depth` nesting levels.
 
     Raises:
-        OutsideError: it is too long, too deep, no JSON, or has a number that is none.
+        InputError: the text is too long, too deep or not JSON, or has a number out of range.
     """
     if len(text) > limit:
         raise InputError(f"it has more than {limit} bytes")
     if isinstance(text, bytes):
         text = text.decode(errors="replace")
-    _refuse_deep(text, depth)
+    _check_depth(text, depth)
     try:
         return json.loads(
-            text, parse_constant=_refuse_constant, parse_int=_int, parse_float=_float
+            text, parse_constant=_reject_constant, parse_int=_int, parse_float=_float
         )
     except InputError:
         raise
@@ -53,11 +47,7 @@ def json_value(text: str | bytes, limit: int = MAX_BYTES, depth: int = MAX_DEPTH
 def json_object(
     text: str | bytes, limit: int = MAX_BYTES, depth: int = MAX_DEPTH
 ) -> dict[str, Any]:
-    """Parse JSON that must be an object, see `json_value`.
-
-    Raises:
-        OutsideError: it is none.
-    """
+    """Parse JSON like `json_value`, and raise `InputError` unless it is an object."""
     found = json_value(text, limit, depth)
     if not isinstance(found, dict):
         raise InputError("it is not a JSON object")
@@ -65,11 +55,7 @@ def json_object(
 
 
 def json_list(text: str | bytes, count: int, limit: int = MAX_BYTES) -> list[Any]:
-    """Parse JSON that must be a list of at most `count` entries, see `json_value`.
-
-    Raises:
-        OutsideError: it is none, or has more.
-    """
+    """Parse JSON like `json_value`; raise `InputError` unless it is a list of at most `count`."""
     found = json_value(text, limit)
     if not isinstance(found, list):
         raise InputError("it is not a JSON list")
@@ -80,12 +66,9 @@ def json_list(text: str | bytes, count: int, limit: int = MAX_BYTES) -> list[Any
 
 
 def printable(text: str, limit: int = 2000, lines: bool = False) -> str:
-    """`text` without characters that steer a terminal, cut to `limit` characters.
+    """Replace characters that could control a terminal, and truncate to `limit` characters.
 
-    Args:
-        text: what somebody else may have chosen.
-        limit: characters at most.
-        lines: keep line ends and tabs.
+    With `lines`, newlines and tabs are kept.
     """
     kept = "\n\t" if lines else ""
     cut = text if len(text) <= limit else f"{text[: limit - 1]}…"
@@ -95,10 +78,10 @@ def printable(text: str, limit: int = 2000, lines: bool = False) -> str:
 
 
 class _Printable(logging.Filter):
-    """Lets every record pass, without what steers a terminal."""
+    """A log filter that drops no record, but replaces terminal control characters."""
 
     def filter(self, record: logging.LogRecord) -> bool:
-        record.msg, record.args = printable(record.getMessage(), _LONGEST_LINE, lines=True), ()
+        record.msg, record.args = printable(record.getMessage(), _MAX_LOG_MESSAGE, lines=True), ()
         return True
 
 
@@ -106,30 +89,30 @@ _PRINTABLE = _Printable()
 
 
 def sanitize_logs() -> None:
-    """Let nothing that somebody else chose steer the terminal of who reads the log."""
+    """Keep untrusted text in log messages from controlling the reader's terminal."""
     for handler in logging.getLogger().handlers:
-        handler.addFilter(_PRINTABLE)  # once: the same filter is not added again
+        handler.addFilter(_PRINTABLE)  # Adding the same filter again has no effect.
 
 
-def _refuse_deep(text: str, depth: int) -> None:
-    """The parser recurses: count before it does."""
+def _check_depth(text: str, depth: int) -> None:
+    """Check the nesting depth before parsing, because the parser is recursive."""
     level = 0
     for match in _BRACKETS.finditer(text):
         character = text[match.start()]
         if character in "[{":
             level += 1
             if level > depth:
-                raise InputError(f"it has more than {depth} brackets within each other")
+                raise InputError(f"it is nested more than {depth} levels deep")
         elif character in "]}":
             level -= 1
 
 
-def _refuse_constant(name: str) -> float:
-    raise InputError(f"{name} is no number")
+def _reject_constant(name: str) -> float:
+    raise InputError(f"{name} is not a finite number")
 
 
 def _int(digits: str) -> int:
-    if len(digits.lstrip("-")) > _DIGITS + 1:
+    if len(digits.lstrip("-")) > _MAX_DIGITS:
         raise InputError("it has a number that is too large")
     return int(digits)
 

@@ -1,6 +1,6 @@
-"""Users of the machine.
+"""Create system users.
 
-`charmhelpers` imports on Ubuntu and CentOS only: it is imported where it is used.
+`charmhelpers` is imported inside a function, because its import fails except on Ubuntu and CentOS.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _NO_SHELL = "/usr/sbin/nologin"
 
 
 def ensure_user(name: str, home: pathlib.Path) -> bool:
-    """Create a system user with a group of its name and no shell; True when it was missing."""
+    """Ensure a system user with its own group and no shell. Return whether it was created."""
     try:
         if not pwd.getpwnam(name).pw_shell.endswith(("/nologin", "/false")):
             processes.check_output(["usermod", "--shell", _NO_SHELL, name])

@@ -1,12 +1,13 @@
-"""The `certificates` relation (interface tls-certificates), as the requirer.
+"""The requirer side of the `certificates` relation (interface tls-certificates).
 
-The older protocol, which EasyRSA speaks: everything is in unit databags, the authority makes the
-private key, and it answers in the databag of one of its units under our unit's name with an
-underscore (`etcd_0.server.cert`).
+The interface has two protocols. The unit sends a request in both on the same endpoint, and each
+kind of provider ignores the keys of the other.
 
-The newer protocol: the unit publishes a signing request, the private key stays where it is, and
-the authority answers in its application databag under `certificates`. Both kinds are asked at
-once on the one endpoint, neither minds the other's keys.
+The older protocol, used by EasyRSA, has only unit databags. The CA generates the private key. One
+of its units publishes the result under a key such as `etcd_0.server.cert`.
+
+In the newer protocol, the unit publishes a signing request and keeps its private key. The CA
+publishes the result under `certificates` in its application databag.
 """
 
 from __future__ import annotations
@@ -28,16 +29,16 @@ if TYPE_CHECKING:
     import ops
 
 
-_CN_LONGEST = 64
-_ANSWERS = 1000  # of one authority to all units of this application
+_MAX_CN_LENGTH = 64
+_MAX_ENTRIES = 1000  # in a CA's responses to all units of this application
+_MAX_ENTRIES_BYTES = 4 << 20
+_MAX_REASON_LENGTH = 200  # characters of a CA's reason for denying a request
 _NOT_AVAILABLE = 201
-"""The code of an error that passes: the authority's own server does not answer it."""
-_LONGEST_REASON = 200  # characters of what an authority says against a request
-_LARGEST = 4 << 20  # bytes of them
+"""The interface's code for a temporary error: the provider cannot reach its CA server."""
 
 
 class State(enum.Enum):
-    """How far the authority is."""
+    """The state of this unit's request."""
 
     NOT_RELATED = "not-related"
     WAITING = "waiting"
@@ -47,16 +48,15 @@ class State(enum.Enum):
 
 @dataclasses.dataclass(frozen=True)
 class Response:
-    """What the authority has answered.
+    """The CA's response to this unit's request.
 
     Attributes:
-        state: how far it is.
-        message: one sentence for `juju status` when it waits or is wrong.
-        mend: what to do about it, "" where that is to wait.
-        leave: the command that does without the authority, where there is such an answer.
-        cert: PEM certificate, from the BEGIN line on; empty unless ready.
-        key: PEM private key.
-        ca: PEM of the authority.
+        message: the text for `juju status` if the state is WAITING or FAILED.
+        remedy: what the operator should do, or "" if waiting is enough.
+        remove_command: the command that removes the relation, if the certificate is unusable.
+        cert: the PEM certificate, from its BEGIN line on. Empty unless the state is READY.
+        key: its PEM private key.
+        ca: the CA's PEM certificates.
     """
 
     state: State
@@ -69,22 +69,17 @@ class Response:
 
 
 def common_name(application: str, unit: str, model_uuid: str) -> str:
-    """A CN that no other application of the same authority has: `etcd-0-1a2b3c4d`.
+    """Return a CN that is unique among all clients of the CA, such as `etcd-0-1a2b3c4d`.
 
-    At most 64 characters (RFC 5280), no slash: the authority uses it as a file name.
+    It has at most 64 characters (RFC 5280), and no slash, because the CA uses it as a file name.
     """
     number = unit.rpartition("/")[2]
     tail = f"-{number}-{model_uuid[:8]}"
-    return application[: _CN_LONGEST - len(tail)] + tail
+    return application[: _MAX_CN_LENGTH - len(tail)] + tail
 
 
 class Certificates:
-    """Typed access to the relation; one instance lives for one hook.
-
-    Args:
-        charm: the charm.
-        endpoint: name of the endpoint.
-    """
+    """Typed access to the relation during one hook."""
 
     def __init__(self, charm: ops.CharmBase, endpoint: str = "certificates"):
         self._charm = charm
@@ -92,43 +87,43 @@ class Certificates:
 
     @property
     def _relation(self) -> ops.Relation | None:
-        # The relation that is going away is not asked any more.
+        # Ignore a relation that is being removed.
         relations = self._charm.model.relations[self._endpoint]
         return next((each for each in relations if each.active), None)
 
     @property
     def related(self) -> bool:
-        """Whether there is an authority to ask."""
+        """Whether an external CA is related."""
         return self._relation is not None
 
     @property
     def relation_id(self) -> int | None:
-        """Return Juju's ID of the relation, or None without one."""
+        """Juju's ID of the relation, or None if there is no relation."""
         relation = self._relation
         return relation.id if relation else None
 
     @property
     def _remote(self) -> str:
-        """The authority's name; Juju may tell none of a relation that is half removed."""
+        """The provider's name. Juju may not report it while the relation is being removed."""
         relation = self._relation
         return relation.app.name if relation and relation.app else self._endpoint
 
-    def _told(self, key: str) -> str:
-        """What the authority's application tells under a key, "" for nothing."""
+    def _remote_value(self, key: str) -> str:
+        """Return a value of the provider's application databag, or ""."""
         relation = self._relation
         return relation.data[relation.app].get(key, "") if relation and relation.app else ""
 
     def request(
         self, common_name: str, sans: Iterable[str], request: csr.Request | None = None
     ) -> bool:
-        """Ask for a server certificate; answers whether the request changed.
+        """Request a server certificate, and return whether the request changed.
 
-        The authority issues again when the set of `sans` for the same name changes.
+        The CA issues a new certificate when the set of `sans` changes.
 
         Args:
-            common_name: see `common_name`.
-            sans: addresses and host names.
-            request: for the same names, for an authority that signs requests.
+            common_name: see the function `common_name`.
+            sans: IP addresses and host names.
+            request: a signing request for the same names, for the newer protocol.
         """
         relation = self._relation
         if relation is None:
@@ -151,42 +146,39 @@ class Certificates:
     def response(
         self, common_name: str, sans: Iterable[str], request: csr.Request | None = None
     ) -> Response:
-        """What the authority has answered to the request for this name.
+        """Return the CA's response to the call of `request` with the same arguments.
 
-        The bytes of a ready answer are to be judged by `tls.store.Store.accept`; what that raises
-        goes through `refuse`. Nothing is parsed here, unless the authority's units disagree.
-
-        Args:
-            common_name: as requested.
-            sans: as requested.
-            request: as requested.
+        The certificate is parsed here only if the CA's units disagree. The caller must check it
+        with `tls.store.Store.accept`, and pass any error to `rejection`.
         """
         relation = self._relation
         if relation is None:
             return Response(State.NOT_RELATED)
-        asked = relation.data[self._charm.unit]
-        if (asked.get("common_name"), asked.get("sans")) != (common_name, _sans(sans)):
-            return Response(State.WAITING, f"No certificate asked of {self._remote} yet")
+        requested = relation.data[self._charm.unit]
+        if (requested.get("common_name"), requested.get("sans")) != (common_name, _sans(sans)):
+            return Response(
+                State.WAITING, f"No certificate has been requested from {self._remote} yet"
+            )
         found: Response | None = None
-        if request is not None and (signed := self._told("certificates")):
+        if request is not None and (signed := self._remote_value("certificates")):
             found = self._signed(signed, request)
         if found is None:
             units = sorted(relation.units, key=lambda unit: unit.name)
-            told = [each for unit in units if (each := self._read(relation.data[unit]))]
-            if ready := [each for each in told if each.state is State.READY]:
+            responses = [each for unit in units if (each := self._read(relation.data[unit]))]
+            if ready := [each for each in responses if each.state is State.READY]:
                 return _newest(ready)
-            found = next(iter(told), None)
+            found = next(iter(responses), None)
         if request is not None and (found is None or found.state is State.WAITING):
-            found = self._denied(self._told("request_errors"), request, sans) or found
+            found = self._denied(self._remote_value("request_errors"), request, sans) or found
         return found or Response(State.WAITING, f"Waiting for a certificate from {self._remote}")
 
     def has_signed(self, request: csr.Request) -> bool:
         """Return whether the CA has published a certificate for this signing request."""
-        answer = self._signed(self._told("certificates"), request)
-        return answer is not None and answer.state is State.READY
+        response = self._signed(self._remote_value("certificates"), request)
+        return response is not None and response.state is State.READY
 
     def client_ca(self) -> bytes:
-        """PEM of all authorities that it answers any of our units with; b"" without one."""
+        """Return the PEM of every CA that the provider sent to any unit; b"" if there is none."""
         relation = self._relation
         if relation is None:
             return b""
@@ -194,7 +186,7 @@ class Certificates:
         for unit in relation.units:
             with contextlib.suppress(certificate.CertificateError):
                 found.append(_authorities(relation.data[unit]))
-        entries = _entries(self._told("certificates"))
+        entries = _entries(self._remote_value("certificates"))
         distinct = {json.dumps([e.get("chain"), e.get("ca")]): e for e in entries}
         for entry in distinct.values():
             with contextlib.suppress(certificate.CertificateError):
@@ -202,25 +194,25 @@ class Certificates:
         return certificate.union(b"", *found)
 
     def rejection(self, error: certificate.CertificateError) -> Response:
-        """The answer as one that cannot be used, with the commands that end it."""
+        """Return a FAILED response for an unusable certificate, with the operator's options."""
         remote = self._remote
         return Response(
             State.FAILED,
-            f"{remote} answered with a certificate that cannot be used: {error}",
-            remedy=f"mend {remote}",
+            f"{remote} issued a certificate that cannot be used: {error}",
+            remedy=f"fix {remote}",
             remove_command=f"`juju remove-relation {self._charm.app.name} {remote}`",
         )
 
     def awaiting_reissue(self) -> Response:
-        """The authority took back what it answered: another certificate follows by itself."""
+        """Return a WAITING response for a revoked certificate, which the CA replaces by itself."""
         remote = self._remote
         return Response(
             State.WAITING,
-            f"Waiting for another certificate from {remote}, which revoked the one of before",
+            f"Waiting for a new certificate from {remote}, which revoked the previous one",
         )
 
     def _denied(self, text: str, request: csr.Request, sans: Iterable[str]) -> Response | None:
-        """What the authority says against our signing request, None when it says nothing."""
+        """Return the CA's error for this signing request, or None if it published no error."""
         csr = request.csr.decode().split()
         error = next(
             (each.get("error") for each in _entries(text) if str(each.get("csr")).split() == csr),
@@ -228,21 +220,23 @@ class Certificates:
         )
         if not isinstance(error, dict):
             return None
-        said = cast("dict[str, Any]", error)
+        details = cast("dict[str, Any]", error)
         remote = self._remote
-        parts = [str(said[key]) for key in ("message", "reason") if said.get(key)]
-        told = ": ".join(parts) or str(said.get("name") or "it does not say why")
-        words = untrusted.printable(told, _LONGEST_REASON)
-        if said.get("code") == _NOT_AVAILABLE:
-            return Response(State.WAITING, f"Waiting for {remote}, which cannot sign now: {words}")
+        parts = [str(details[key]) for key in ("message", "reason") if details.get(key)]
+        reason = ": ".join(parts) or str(details.get("name") or "no reason given")
+        reason = untrusted.printable(reason, _MAX_REASON_LENGTH)
+        if details.get("code") == _NOT_AVAILABLE:
+            return Response(
+                State.WAITING, f"Waiting for {remote}, which cannot sign now: {reason}"
+            )
         return Response(
             State.FAILED,
-            f"{remote} denied this unit's request for a certificate: {words}",
+            f"{remote} denied this unit's request for a certificate: {reason}",
             remedy=f"configure {remote} to sign for {', '.join(certificate.normalize_sans(sans))}",
         )
 
     def _read(self, bag: Mapping[str, str]) -> Response | None:
-        """What one unit of the authority answered, None when it has not."""
+        """Return the older protocol's response in a provider unit's databag, or None."""
         name = _key(self._charm.unit.name)
         cert, key = bag.get(f"{name}.server.cert", ""), bag.get(f"{name}.server.key", "")
         if not cert or not key or not bag.get("ca"):
@@ -254,7 +248,7 @@ class Certificates:
         parts = {
             "certificate": certificate.strip_preamble(cert),
             "private key": certificate.strip_preamble(key),
-            "certificate authority": ca,
+            "CA certificate": ca,
         }
         for what, pem in parts.items():
             if not pem:
@@ -267,7 +261,7 @@ class Certificates:
         )
 
     def _signed(self, text: str, request: csr.Request) -> Response | None:
-        """The answer to our signing request, None when there is none yet."""
+        """Return the response to this signing request, or None if there is none yet."""
         csr = request.csr.decode().split()
         revoked = False
         for entry in _entries(text):
@@ -281,55 +275,57 @@ class Certificates:
             except certificate.CertificateError as error:
                 return self.rejection(error)
             if not cert or not ca:
-                what = "certificate" if not cert else "certificate authority"
+                what = "certificate" if not cert else "CA certificate"
                 return self.rejection(certificate.CertificateError(f"the {what} is not PEM"))
             return Response(State.READY, cert=cert, key=request.key, ca=ca)
         return self.awaiting_reissue() if revoked else None
 
 
-def _newest(answers: list[Response]) -> Response:
-    """The one whose certificate was made last.
+def _newest(responses: list[Response]) -> Response:
+    """Return the response with the newest certificate.
 
-    Where several units of an authority answer, one that is down goes on telling what it told.
+    The units of a CA can disagree, because a unit that is down keeps its old databag.
     """
-    if len({each.cert for each in answers}) == 1:
-        return answers[0]
+    if len({each.cert for each in responses}) == 1:
+        return responses[0]
 
-    def begins(answer: Response) -> float:
+    def valid_from(response: Response) -> float:
         with contextlib.suppress(certificate.CertificateError):
-            return certificate.valid_from(answer.cert)
+            return certificate.valid_from(response.cert)
         return -math.inf
 
-    return max(answers, key=begins)
+    return max(responses, key=valid_from)
 
 
 def _entries(text: str) -> list[dict[str, Any]]:
-    """The answers of an authority that signs requests; [] when they cannot be read."""
+    """Parse a list of the newer protocol. Return [] if it is malformed."""
     try:
-        raw = untrusted.json_list(text or "[]", _ANSWERS, _LARGEST)
+        raw = untrusted.json_list(text or "[]", _MAX_ENTRIES, _MAX_ENTRIES_BYTES)
     except InputError:
         return []
     return [cast("dict[str, Any]", each) for each in raw if isinstance(each, dict)]
 
 
 def _chain(entry: Mapping[str, Any]) -> tuple[bytes, bytes]:
-    """The certificate with what stands between, and what to believe; b"" without one.
+    """Return an entry's certificate with its intermediates, and the CAs to trust; b"" if missing.
 
     Raises:
-        certificate.CertificateError: it is garbled, or too much.
+        certificate.CertificateError: the entry is malformed or too large.
     """
     raw = entry.get("chain")
     chain = cast("list[Any]", raw) if isinstance(raw, list) else []
-    above = certificate.checked_ca_bundle(*(str(each).encode(errors="replace") for each in chain))
+    issuers = certificate.checked_ca_bundle(
+        *(str(each).encode(errors="replace") for each in chain)
+    )
     cert = certificate.bundle(_pem(entry.get("certificate")))
     ca = certificate.checked_ca_bundle(_pem(entry.get("ca")))
     if not cert or not ca:
         return cert, ca
     leaf = certificate.split(cert)[0]
-    others = [each for each in certificate.split(above) if each != leaf]
-    believed = set(certificate.split(ca))
-    between = [each for each in others if each not in believed]
-    return certificate.bundle(cert, *between), certificate.bundle(ca, *others)
+    others = [each for each in certificate.split(issuers) if each != leaf]
+    trusted = set(certificate.split(ca))
+    intermediates = [each for each in others if each not in trusted]
+    return certificate.bundle(cert, *intermediates), certificate.bundle(ca, *others)
 
 
 def _pem(value: Any) -> bytes:
@@ -337,7 +333,7 @@ def _pem(value: Any) -> bytes:
 
 
 def _key(unit: str) -> str:
-    """A unit's name as this interface writes it in keys."""
+    """Return a unit's name as this interface spells it in databag keys."""
     return unit.replace("/", "_")
 
 
@@ -346,9 +342,9 @@ def _sans(sans: Iterable[str]) -> str:
 
 
 def _authorities(bag: Mapping[str, str]) -> bytes:
-    """The authority and what signed it (`chain`, which only some send); b"" without one.
+    """Return the CA in a databag, with its issuers if the provider sends `chain`; b"" if missing.
 
     Raises:
-        certificate.CertificateError: one of them cannot be used.
+        certificate.CertificateError: one of the certificates cannot be used.
     """
     return certificate.checked_ca_bundle(_pem(bag.get("ca")), _pem(bag.get("chain")))

@@ -1,7 +1,7 @@
-"""The `cos-agent` relation (interface cos_agent): what an observability agent on the unit needs.
+"""The provider side of the `cos-agent` relation (interface cos_agent).
 
-The agent is a subordinate on the same machine and reads one key of this unit's databag: scrape
-jobs as Prometheus takes them, alert rules, and dashboards, each as base64 of LZMA.
+The observability agent is a subordinate on the same machine. It reads one key of this unit's
+databag, which holds Prometheus scrape jobs, alert rules, and dashboards as base64 of LZMA.
 """
 
 from __future__ import annotations
@@ -12,6 +12,8 @@ import json
 import lzma
 import pathlib
 from typing import TYPE_CHECKING, Any
+
+import yaml
 
 from backup import keeper_files
 
@@ -24,12 +26,7 @@ _FILES = pathlib.Path(__file__).resolve().parent.parent / "cos"
 
 
 class Cos:
-    """Typed access to all relations of the endpoint.
-
-    Args:
-        charm: the charm.
-        endpoint: name of the endpoint.
-    """
+    """Typed access to all relations on the endpoint."""
 
     def __init__(self, charm: ops.CharmBase, endpoint: str = ENDPOINT):
         self._charm = charm
@@ -37,17 +34,17 @@ class Cos:
 
     @property
     def related(self) -> bool:
-        """Whether there is an agent."""
+        """Whether an observability agent is related."""
         return any(each.active for each in self._charm.model.relations[self._endpoint])
 
     def publish(self, port: int, ca: bytes, *, served: bool = True) -> bool:
-        """Tell every agent where the metrics are; answers whether that changed anything.
+        """Publish the monitoring configuration to every agent, and return whether it changed.
 
         Args:
-            port: where the keeper serves them, 0 for nowhere.
-            ca: PEM of what verifies the certificate shown there.
-            served: whether this unit serves them already; the rules are the application's, and
-                agents take those of any one unit.
+            port: the keeper's metrics port, or 0 if metrics are off.
+            ca: the PEM bundle that verifies the certificate on that port.
+            served: whether this unit serves metrics yet. Alert rules are published either way,
+                because an agent takes the application's rules from any one unit.
         """
         relations = [r for r in self._charm.model.relations[self._endpoint] if r.active]
         if not relations:
@@ -78,9 +75,9 @@ class Cos:
 
 
 def scrape_job(name: str, port: int, ca: str) -> dict[str, Any]:
-    """One entry of Prometheus's `scrape_configs`.
+    """Return one entry of Prometheus's `scrape_configs`.
 
-    The authority goes along as text: its file on the unit is not the agent's to read.
+    The CA is included as text, because the agent may not read its file on the unit.
     """
     return {
         "job_name": name,
@@ -92,14 +89,12 @@ def scrape_job(name: str, port: int, ca: str) -> dict[str, Any]:
 
 
 def alert_rules(topology: dict[str, str], charm: str) -> dict[str, Any]:
-    """The alert rules of one application.
+    """Return the alert rules for one application.
 
     Args:
-        topology: labels that name the model and the application.
+        topology: the labels that identify the model and the application.
         charm: the charm's name.
     """
-    import yaml  # costly, and most applications have no agent
-
     matchers = ",".join(f'{key}="{value}"' for key, value in topology.items())
     text = (_FILES / "alerts.yaml").read_text()
     rules: dict[str, Any] = yaml.safe_load(text)
@@ -116,6 +111,6 @@ def alert_rules(topology: dict[str, str], charm: str) -> dict[str, Any]:
 
 @functools.cache
 def dashboard() -> str:
-    """Grafana's dashboard, as the databag carries it."""
+    """Return the Grafana dashboard, compressed and encoded for the databag."""
     content = json.loads((_FILES / "dashboard.json").read_text())
     return base64.b64encode(lzma.compress(json.dumps(content).encode())).decode()

@@ -1,4 +1,4 @@
-"""The `rclone-config` secret: the remotes that a user describes for backups."""
+"""The `rclone-config` secret, in which the operator defines remotes for backups."""
 
 from __future__ import annotations
 
@@ -11,14 +11,9 @@ if TYPE_CHECKING:
 
 
 def read(model: ops.Model, options: Mapping[str, object]) -> tuple[str | None, str]:
-    """An rclone configuration, and environment variables for it, one `NAME=value` a line.
+    """Return the rclone configuration and its environment, which has one `NAME=value` per line.
 
-    Args:
-        model: the charm's.
-        options: the charm's configuration.
-
-    Returns:
-        (None, "") when the option is not set, ("", "") when the secret cannot be read.
+    Return (None, "") if the option is not set, and ("", "") if the secret cannot be read.
     """
     uri = options.get("rclone-config")
     if not uri:

@@ -1,4 +1,4 @@
-"""The `s3-credentials` relation: a bucket for backups, from providers of both schema versions."""
+"""The `s3-credentials` relation, which provides a bucket for backups in schema version 0 or 1."""
 
 from __future__ import annotations
 
@@ -34,46 +34,41 @@ _SECRETS = ("access-key", "secret-key")
 
 
 class S3:
-    """Typed access to the relation; the exchange itself is `object_storage`'s.
-
-    Args:
-        charm: the charm.
-        endpoint: name of the endpoint.
-    """
+    """Typed access to the relation. The `object_storage` library implements the protocol."""
 
     def __init__(self, charm: ops.CharmBase, endpoint: str = ENDPOINT):
         self._charm = charm
         self._endpoint = endpoint
         self._requirer: object_storage.S3Requirer | None = None
         if os.environ.get("JUJU_DISPATCH_PATH") != "hooks/update-status":
-            self._ensure()  # it observes events, and a tick brings none of its own
+            self._ensure_requirer()  # It observes events, but none that `update-status` emits.
 
-    def _ensure(self) -> None:
+    def _ensure_requirer(self) -> None:
         if self._requirer is None and self._charm.model.relations[self._endpoint]:
-            self._requirer = self._made()
+            self._requirer = self._create_requirer()
 
-    def _made(self) -> object_storage.S3Requirer:
-        import object_storage  # costly, and most applications have no such relation
+    def _create_requirer(self) -> object_storage.S3Requirer:
+        import object_storage  # This is slow, and most applications have no such relation.
 
         class Requirer(object_storage.S3Requirer):
-            """Ends no hook over an answer that cannot be read: `choice` says so."""
+            """A requirer that does not fail the hook on unreadable data. `choice` reports it."""
 
             def _on_relation_changed_event(self, event: ops.RelationChangedEvent) -> None:
-                with _passed_over():
+                with _logging_read_errors():
                     super()._on_relation_changed_event(event)
 
             def _on_secret_changed_event(self, event: ops.SecretChangedEvent) -> None:
-                with _passed_over():
+                with _logging_read_errors():
                     super()._on_secret_changed_event(event)
 
         return Requirer(self._charm, self._endpoint)
 
     def choice(self, encryption: str = "", kms_key: str = "") -> Choice:
-        """What the relation offers: nothing, not yet, a bucket, or something unusable.
+        """Return the relation's state, and the bucket's settings if they are usable.
 
         Args:
-            encryption: how the bucket shall encrypt, instead of what the relation says.
-            kms_key: with which key.
+            encryption: the server-side encryption, overriding the relation's.
+            kms_key: the key for that encryption.
         """
         offered = self._offered()
         if not encryption or offered.settings is None:
@@ -82,14 +77,14 @@ class S3:
         return dataclasses.replace(offered, settings=wanted)
 
     def _offered(self) -> Choice:
-        self._ensure()
+        self._ensure_requirer()
         relations = self._charm.model.relations[self._endpoint]
         if self._requirer is None or not relations:
             return selection.OFF
         if len(relations) > 1:
             return Choice(
                 selection.State.INVALID,
-                message="Two s3-credentials relations: remove one, backups go to one place",
+                message="Two s3-credentials relations exist. Remove one",
             )
         relation = relations[0]
         try:
@@ -102,10 +97,10 @@ class S3:
         except ValueError:
             return Choice(
                 selection.State.INVALID,
-                message="The s3-credentials relation holds no readable data",
+                message="The data of the s3-credentials relation cannot be read",
             )
         if not given.get("access-key") and self._charm.unit.is_leader():
-            self._ask(relation, given)
+            self._request_credentials(relation, given)
         choice = read(given, relation.app.name if relation.app else "the provider")
         hook = os.environ.get("JUJU_DISPATCH_PATH", "").rpartition("/")[2]
         if choice.settings and hook in (f"{self._endpoint}-relation-changed", "upgrade-charm"):
@@ -113,49 +108,49 @@ class S3:
                 log.warning("%s", warning)
         return choice
 
-    def _ask(self, relation: ops.Relation, told: Mapping[str, str]) -> None:
-        """Leader: ask for credentials where no leader did.
+    def _request_credentials(self, relation: ops.Relation, given: Mapping[str, str]) -> None:
+        """Request credentials if no earlier leader did. Leader only.
 
-        The library asks in the first hooks of the relation alone, and whoever leads now may not
-        have led in its own. A provider of schema 0 answers who names a bucket.
+        The library makes the request only in the relation's first hooks, and the current leader
+        may not have been the leader then. A schema 0 provider responds only if a bucket is named.
         """
         wanted = {"requested-secrets": json.dumps(_SECRETS), "version": "1"}
-        if told and "version" not in told:
+        if given and "version" not in given:
             wanted["bucket"] = f"relation-{relation.id}"
-        asked = relation.data[self._charm.app]
+        databag = relation.data[self._charm.app]
         for key, value in wanted.items():
-            if key not in asked:
-                asked[key] = value
+            if key not in databag:
+                databag[key] = value
 
 
 @contextlib.contextmanager
-def _passed_over() -> Generator[None]:
-    """Log that an answer, or its secret, cannot be read: a unit has more to do than backups."""
+def _logging_read_errors() -> Generator[None]:
+    """Log unreadable relation data or secrets, so that the hook can do its other work."""
     try:
         yield
     except (ops.ModelError, ValueError, RecursionError) as error:
-        log.warning("what the s3-credentials relation holds cannot be read: %r", error)
+        log.warning("Cannot read the data of the s3-credentials relation: %r", error)
 
 
 def read(given: dict[str, str], provider: str) -> Choice:
-    """Judge a provider's answer, all values as raw strings.
+    """Validate a provider's data and convert it to remote settings.
 
     Args:
-        given: the provider's keys, secrets resolved.
-        provider: its application's name.
+        given: the provider's values as raw strings, with secrets resolved.
+        provider: the name of its application.
     """
     if not given.get("access-key") or not given.get("secret-key"):
         return Choice(
-            selection.State.WAITING, message=f"Waiting for {provider} to give S3 credentials"
+            selection.State.WAITING, message=f"Waiting for {provider} to provide S3 credentials"
         )
     if not given.get("bucket"):
         return Choice(
             selection.State.INVALID,
-            message=f"{provider} names no bucket: set its bucket option",
+            message=f"{provider} provides no bucket. Set its bucket option",
         )
     attributes = s3_attributes.parse(given.get("attributes", ""))
     try:
-        made = remote_settings.from_s3(
+        settings = remote_settings.from_s3(
             remote_settings.S3(
                 bucket=given["bucket"],
                 access_key=given["access-key"],
@@ -176,9 +171,10 @@ def read(given: dict[str, str], provider: str) -> Choice:
         )
     except (RemoteError, ValueError) as error:
         return Choice(
-            selection.State.INVALID, message=f"What {provider} gives cannot be used: {error}"
+            selection.State.INVALID,
+            message=f"The S3 settings from {provider} are invalid: {error}",
         )
-    return Choice(selection.State.READY, made)
+    return Choice(selection.State.READY, settings)
 
 
 def _signature_version(given: Mapping[str, str]) -> str:
@@ -201,10 +197,10 @@ def _unapplied_settings(given: Mapping[str, str]) -> Generator[str]:
 
 
 def _chain(text: str) -> tuple[str, ...]:
-    """Certificates from a JSON list of PEM, of base64 of PEM, or from plain PEM.
+    """Return the certificates in plain PEM, or in a JSON list of PEM or of base64-encoded PEM.
 
     Raises:
-        ValueError: it is none of these.
+        ValueError: the text is in none of these formats.
     """
     text = text.strip()
     if not text or text in ("[]", "null", '""'):
@@ -226,7 +222,7 @@ def _pem(text: str) -> str:
         try:
             text = base64.b64decode("".join(text.split()), validate=True).decode()
         except (binascii.Error, UnicodeDecodeError) as error:
-            raise ValueError("tls-ca-chain has an entry that is no certificate") from error
+            raise ValueError("tls-ca-chain has an entry that is not a certificate") from error
     # The certificates are not parsed here: rclone skips any that it cannot use, and accepts some
     # that the charm would not allow for etcd, such as those with short keys.
     try:
@@ -234,5 +230,5 @@ def _pem(text: str) -> str:
     except certificate.CertificateError as error:
         raise ValueError(f"tls-ca-chain: {error}") from error
     if not found:
-        raise ValueError("tls-ca-chain has an entry that is no certificate")
+        raise ValueError("tls-ca-chain has an entry that is not a certificate")
     return found

@@ -3,7 +3,7 @@
 When the peer CA is rotated, the old CA signs the new CA's public key. This is a link certificate
 ("new with old" in RFC 4210, section 4.4), and peers present the links after their own certificate.
 A machine that was cut off before the rotation trusts only an old CA. Through the links it can
-still verify a current peer, learn that its generation was replaced, and stop (`keeper.fence`).
+still verify a current peer, learn that its generation was replaced, and stop (`keeper.fencing`).
 Links work in one direction: they give no trust to anything that an old CA signed.
 
 Every CA here has a path length of 0, which allows no intermediate CA except a self-issued one
@@ -20,7 +20,7 @@ import ipaddress
 import json
 import re
 import secrets
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING
 
 from cluster.model import rotation_record
 from cluster.model.rotation_record import Rotation, Stage
@@ -44,13 +44,13 @@ of the others, which takes about 50 checks for eight links.
 ROTATION = codec.Codec(
     Rotation, {"domain": codec.Form(re.compile("|".join(rotation_record.DOMAINS)))}
 )
-"""How the record of a rotation is written, beside the keys and in databags."""
+"""The stored form of a rotation record, in the secret and in the databag."""
 SKEW = datetime.timedelta(hours=24)
-"""Certificates are valid from this long before they are made: machines' clocks disagree."""
+"""Certificates are backdated by this much, because the clocks of machines differ."""
 
 
 class KeyType(enum.Enum):
-    """What kind of private key a certificate is made for."""
+    """The algorithm of a private key."""
 
     EC = "ec"  # P-256
     RSA = "rsa"
@@ -61,7 +61,7 @@ class Usage(enum.Enum):
 
     SERVER = "server"
     CLIENT = "client"
-    BOTH = "both"  # etcd's peers are both; its gateway dials its own server as a client
+    BOTH = "both"  # for peers, and for servers, whose gateway connects to them as a client
 
 
 @dataclasses.dataclass(frozen=True)
@@ -74,15 +74,15 @@ class Pair:
 
 @dataclasses.dataclass(frozen=True)
 class Authority:
-    """A certificate authority that can sign.
+    """A CA with its private key.
 
     Attributes:
-        cert: PEM certificate of the authority that signs.
+        cert: the PEM certificate of the CA that currently signs.
         key: its PEM private key (EC P-256).
-        trust: PEM of further authorities to believe, while one replaces another.
-        rotation: how far that is, None where none is under way.
-        successor: the one that takes over, until it signs what members show.
-        links: PEM of the link certificates from earlier CAs to this CA, newest first.
+        trust: the PEM certificate of the other trusted CA during a rotation.
+        rotation: the progress of the rotation, or None if there is none.
+        successor: the new CA, until it starts to sign the members' certificates.
+        links: the PEM link certificates from earlier CAs to this CA, newest first.
     """
 
     cert: bytes
@@ -94,9 +94,10 @@ class Authority:
 
     @property
     def ca(self) -> bytes:
-        """PEM bundle of all authorities to believe, the same whichever of them signs.
+        """The PEM bundle of all trusted CAs.
 
-        Members restart for every change of it.
+        It is sorted so that it does not depend on which CA signs: every change restarts the
+        members.
         """
         return b"".join(sorted(certificate.split(certificate.bundle(self.cert, self.trust))))
 
@@ -106,9 +107,9 @@ class Authority:
 
     @property
     def client_signer(self) -> Authority:
-        """What signs clients' certificates: the successor as soon as every member believes it."""
-        learns = self.rotation is not None and self.rotation.stage is Stage.LEARN
-        if self.successor is None or not learns:
+        """The CA that signs client certificates: the successor, once every member trusts it."""
+        clients_migrating = self.rotation is not None and self.rotation.stage is Stage.LEARN
+        if self.successor is None or not clients_migrating:
             return self
         return Authority(self.successor.cert, self.successor.key)
 
@@ -121,14 +122,14 @@ class Authority:
         *,
         again: bool = False,
     ) -> Authority:
-        """The same after a stage of its rotation; itself where that stage is not the present one.
+        """Return this CA with its rotation advanced, or unchanged if `done` is not its stage.
 
         Args:
             domain: `peer` or `client`.
-            done: the stage that is over, None to begin.
-            common_name: of a new client CA. A new peer CA keeps the name of the old one.
+            done: the stage that has finished, or None to start a rotation.
+            common_name: the name of a new client CA. A new peer CA keeps the name of the old one.
             now: Unix seconds.
-            again: that stage is not over, and begins again now.
+            again: restart the stage `done` instead of leaving it.
         """
         if done is not (self.rotation and self.rotation.stage):
             return self
@@ -136,11 +137,11 @@ class Authority:
             new = Authority.create(
                 self._common_name() if domain == rotation_record.PEER else common_name
             )
-            marks = (
+            fingerprints = (
                 rotation_record.short_fingerprint(self.fingerprint),
                 rotation_record.short_fingerprint(new.fingerprint),
             )
-            record = Rotation(domain, *marks, since=now)
+            record = Rotation(domain, *fingerprints, since=now)
             successor = Pair(new.cert, new.key)
             return Authority(self.cert, self.key, new.cert, record, successor, self.links)
         if again:
@@ -166,7 +167,7 @@ class Authority:
 
         key = serialization.load_pem_private_key(self.key, password=None)
         if not isinstance(key, ec.EllipticCurvePrivateKey):
-            raise ValueError("the authority's key is not an elliptic curve key")
+            raise ValueError("the CA's key is not an elliptic curve key")
         return key
 
     def _links_to(self, successor: bytes) -> bytes:
@@ -198,12 +199,12 @@ class Authority:
 
     @property
     def fingerprint(self) -> str:
-        """SHA-256 of the signing certificate, hexadecimal: `Facts.signer` of what it signs."""
+        """The hexadecimal SHA-256 of `cert`. It is the `Facts.signer` of what this CA issues."""
         return certificate.fingerprint(self.cert)
 
     @classmethod
     def create(cls, common_name: str, days: int = CA_DAYS) -> Authority:
-        """Make a new self-signed authority, valid for `days`."""
+        """Create a self-signed CA that is valid for `days`."""
         from cryptography import x509
         from cryptography.hazmat.primitives import hashes
         from cryptography.hazmat.primitives.asymmetric import ec
@@ -212,7 +213,7 @@ class Authority:
         name = subject(common_name)
         now = _now()
         identifier = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
-        made = (
+        cert = (
             x509.CertificateBuilder()
             .subject_name(name)
             .issuer_name(name)
@@ -225,7 +226,7 @@ class Authority:
             .add_extension(identifier, critical=False)
             .sign(key, hashes.SHA256())
         )
-        return cls(_pem(made), key_pem(key))
+        return cls(_pem(cert), key_pem(key))
 
     def sign(
         self,
@@ -236,39 +237,39 @@ class Authority:
         uris: Iterable[str] = (),
         key_type: KeyType = KeyType.EC,
     ) -> Pair:
-        """Make a key and sign a certificate for it.
+        """Generate a key and issue a certificate for it.
 
         Args:
-            common_name: CN, at most 64 characters (RFC 5280, ub-common-name).
-            sans: addresses (IPv4 or IPv6) and host names.
-            usage: extended key usage.
-            days: lifetime, cut to what the authority itself has left.
-            uris: names that no address is checked against.
-            key_type: of the key that is made.
+            common_name: the CN, at most 64 characters (RFC 5280, ub-common-name).
+            sans: IP addresses and host names.
+            usage: the extended key usage.
+            days: the lifetime. It is shortened if the CA expires earlier.
+            uris: URI SANs, which play no part in address checks.
+            key_type: the algorithm of the new key.
 
         Raises:
-            ValueError: a name that cannot stand in a certificate.
+            ValueError: a name is not allowed in a certificate.
         """
         from cryptography import x509
         from cryptography.hazmat.primitives import hashes
 
-        ours = x509.load_pem_x509_certificate(self.cert)
+        issuer = x509.load_pem_x509_certificate(self.cert)
         signer = self._signing_key()
         key = new_key(key_type)
-        # A machine's clock may be years off: what it needs is signed all the same.
-        now = min(max(_now(), ours.not_valid_before_utc), ours.not_valid_after_utc)
-        until = min(now + datetime.timedelta(days=days), ours.not_valid_after_utc)
+        # Stay within the CA's validity, so that signing works even if the clock is years off.
+        now = min(max(_now(), issuer.not_valid_before_utc), issuer.not_valid_after_utc)
+        until = min(now + datetime.timedelta(days=days), issuer.not_valid_after_utc)
         builder = (
             x509.CertificateBuilder()
             .subject_name(subject(common_name))
-            .issuer_name(ours.subject)
+            .issuer_name(issuer.subject)
             .public_key(key.public_key())
             .serial_number(x509.random_serial_number())
-            .not_valid_before(max(now - SKEW, ours.not_valid_before_utc))
+            .not_valid_before(max(now - SKEW, issuer.not_valid_before_utc))
             .not_valid_after(until)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(_key_usage(authority=False), critical=True)
-            .add_extension(_extended(usage), critical=False)
+            .add_extension(_extended_key_usage(usage), critical=False)
             .add_extension(
                 x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False
             )
@@ -286,21 +287,21 @@ class Authority:
 
 @dataclasses.dataclass(frozen=True)
 class Authorities:
-    """The application's two trust domains."""
+    """The application's peer CA and client CA."""
 
     peer: Authority
     client: Authority
 
     @classmethod
     def create(cls, application: str) -> Authorities:
-        """Make both."""
+        """Create both CAs."""
         return cls(
             *(Authority.create(_name(application, domain)) for domain in rotation_record.DOMAINS)
         )
 
     @property
     def rotations(self) -> tuple[Rotation, ...]:
-        """How far those are that are being replaced."""
+        """The rotations in progress."""
         return tuple(each.rotation for each in (self.peer, self.client) if each.rotation)
 
     def rotated(
@@ -312,14 +313,14 @@ class Authorities:
         *,
         again: bool = False,
     ) -> Authorities:
-        """Both after a stage of the rotation of one, see `Authority.rotated`."""
+        """Return both CAs with the rotation of one of them advanced; see `Authority.rotated`."""
         own: Authority = getattr(self, domain)
         after = own.rotated(domain, done, _name(application, domain), now, again=again)
         return dataclasses.replace(self, **{domain: after})
 
     @property
     def fingerprint(self) -> str:
-        """A short public fingerprint of everything to believe and of who signs."""
+        """A short public hash of the trusted CAs, the signing CAs and the rotation stages."""
         parts = "\n".join(
             (
                 self.peer.fingerprint,
@@ -332,7 +333,7 @@ class Authorities:
         return hashlib.sha256(parts.encode()).hexdigest()[:16]
 
     def to_secret(self) -> dict[str, str]:
-        """The content of the Juju secret."""
+        """Return the content of the Juju secret."""
         content = {
             "peer-ca-cert": self.peer.cert.decode(),
             "peer-ca-key": self.peer.key.decode(),
@@ -361,49 +362,45 @@ class Authorities:
         try:
             return cls(_load(content, "peer"), _load(content, "client"))
         except KeyError as error:
-            raise ValueError(f"the authorities secret has no {error}") from error
+            raise ValueError(
+                f"The secret 'authorities' cannot be read (it has no {error})"
+            ) from error
 
 
 def encode_rotations(rotations: Iterable[Rotation]) -> str:
-    """What all may know of them, "" for none."""
-    told = [ROTATION.to_object(each) for each in rotations]
-    return json.dumps(told, sort_keys=True) if told else ""
+    """Return the rotation records, which hold no secrets, for the databag; "" for none."""
+    records = [ROTATION.to_object(each) for each in rotations]
+    return json.dumps(records, sort_keys=True) if records else ""
 
 
 def decode_rotations(text: str) -> tuple[Rotation, ...]:
-    """What `rotations_text` wrote.
+    """Parse the output of `encode_rotations`.
 
     Raises:
-        ValueError: it is anything else.
+        InputError: the text is malformed.
     """
-    told: object = untrusted.json_value(text) if text else []
-    if not isinstance(told, list):
-        raise ValueError("no list")
-    try:
-        return tuple(ROTATION.read(each) for each in cast("list[dict[str, Any]]", told))
-    except (TypeError, AttributeError) as error:
-        raise ValueError(f"no record: {error}") from error
+    return tuple(map(ROTATION.read, untrusted.json_list(text or "[]", count=1000)))
 
 
 def _load(content: Mapping[str, str], domain: str) -> Authority:
     cert = content[f"{domain}-ca-cert"].encode()
     key = content[f"{domain}-ca-key"].encode()
     if not certificate.split(cert) or b"PRIVATE KEY-----" not in key:
-        raise ValueError(f"the authorities secret's {domain} authority is not PEM")
-    told = content.get(f"{domain}-ca-rotation", "")
-    coming = content.get(f"{domain}-ca-next-cert", "").encode()
+        raise ValueError(f"The secret 'authorities' cannot be read (its {domain} CA is not PEM)")
+    rotation = content.get(f"{domain}-ca-rotation", "")
+    next_cert = content.get(f"{domain}-ca-next-cert", "").encode()
     return Authority(
         cert,
         key,
         content.get(f"{domain}-ca-trust", "").encode(),
-        ROTATION.read_json(told) if told else None,
-        Pair(coming, content[f"{domain}-ca-next-key"].encode()) if coming else None,
+        ROTATION.read_json(rotation) if rotation else None,
+        Pair(next_cert, content[f"{domain}-ca-next-key"].encode()) if next_cert else None,
         content.get(f"{domain}-ca-links", "").encode(),
     )
 
 
 def _name(application: str, domain: str) -> str:
-    """Return a CA name with a random suffix; `hook.deployment` relies on a new one for each CA."""
+    """Return a CA name with a random suffix. `hook.context.deployment` needs it to be unique."""
     return f"{application[:40]} {domain} CA {secrets.token_hex(4)}"
 
 
@@ -412,7 +409,7 @@ def _now() -> datetime.datetime:
 
 
 def subject(common_name: str) -> x509.Name:
-    """A name that is only a CN, or nothing."""
+    """Return a name that has only a CN, or an empty name if `common_name` is ""."""
     from cryptography import x509
     from cryptography.x509 import oid
 
@@ -421,7 +418,7 @@ def subject(common_name: str) -> x509.Name:
 
 
 def general_name(san: str) -> x509.GeneralName:
-    """An address or a host name as certificates have it."""
+    """Return the SAN entry for an IP address or a host name."""
     from cryptography import x509
 
     try:
@@ -446,7 +443,7 @@ def _key_usage(*, authority: bool) -> x509.KeyUsage:
     )
 
 
-def _extended(usage: Usage) -> x509.ExtendedKeyUsage:
+def _extended_key_usage(usage: Usage) -> x509.ExtendedKeyUsage:
     from cryptography import x509
     from cryptography.x509 import oid
 
@@ -477,7 +474,7 @@ def new_key(
 
 
 def key_pem(key: ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey) -> bytes:
-    """The key as unencrypted PEM (PKCS #8)."""
+    """Return the key as unencrypted PEM (PKCS #8)."""
     from cryptography.hazmat.primitives import serialization
 
     return key.private_bytes(

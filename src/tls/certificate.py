@@ -1,6 +1,7 @@
-"""What a certificate says, whether it fits, and when it is due: PEM in, facts out.
+"""Parse and check PEM certificates and CA bundles.
 
-`cryptography` costs a third of a hook's start-up time, so only the functions that parse import it.
+Importing `cryptography` takes a third of a hook's start-up time, so only the functions that need
+it import it.
 """
 
 from __future__ import annotations
@@ -24,35 +25,35 @@ if TYPE_CHECKING:
 
 _BEGIN, _END = b"-----BEGIN CERTIFICATE-----", b"-----END CERTIFICATE-----"
 _BODY = re.compile(rb"\s[A-Za-z0-9+/=\s]+")
-MAX_PEM_BYTES = 256 * 1024  # bytes of all certificates of one answer: a hundred of the usual size
-_LARGEST_KEY = 16 * 1024  # bytes of a PEM key: twice those of RSA with 8192 bits
-_RSA_BITS = (1024, 8192)  # that Go's TLS takes part with
-_CURVES = ("secp224r1", "secp256r1", "secp384r1", "secp521r1")  # that Go reads
+MAX_PEM_BYTES = 256 * 1024  # for all certificates of one response; about a hundred typical ones
+_MAX_KEY_BYTES = 16 * 1024  # twice the size of an 8192-bit RSA key in PEM
+_RSA_BITS = (1024, 8192)  # the range that Go's TLS accepts
+_CURVES = ("secp224r1", "secp256r1", "secp384r1", "secp521r1")  # the curves that Go can parse
 DAY = 86400.0
-_LONGEST_CHAIN = 8
+_MAX_CHAIN_LENGTH = 8
 
 
 class CertificateError(errors.Error):
-    """A certificate, key or authority cannot be used; the text is one sentence."""
+    """A certificate, key or CA cannot be used."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Facts:
-    """What a certificate and the authorities published with it say.
+    """The properties of a certificate and of the CA bundle that is published with it.
+
+    Times are Unix seconds, and hashes are hexadecimal.
 
     Attributes:
-        common_name: CN of the subject, "" without one.
-        issuer: CN of the issuer, "" without one.
-        sans: subject alternative names, addresses and host names, normalized and sorted.
-        not_before: Unix seconds.
-        not_after: Unix seconds.
-        fingerprint: SHA-256 of the certificate, hexadecimal.
-        signer: SHA-256 of the authority's certificate that the chain ends at.
-        ca_fingerprint: SHA-256 over the set of authorities.
-        uris: subject alternative names that are URIs, in order.
-        serial: the serial number, hexadecimal, "" where it was not noted.
-        chain_begins: `not_before` of the authority in its chain that ends first.
-        chain_ends: `not_after` of that one, 0 where it was not noted.
+        common_name: the subject's CN, or "".
+        issuer: the issuer's CN, or "".
+        sans: the IP addresses and host names, normalized and sorted.
+        fingerprint: the SHA-256 of the certificate.
+        signer: the SHA-256 of the trusted CA at the top of its chain.
+        ca_fingerprint: the SHA-256 of the set of CAs in the bundle.
+        uris: the URI SANs, in order.
+        serial: the hexadecimal serial number; "" in a cache from an earlier revision.
+        chain_begins: `not_before` of the CA in the chain that expires first.
+        chain_ends: `not_after` of that CA; 0 in a cache from an earlier revision.
     """
 
     common_name: str
@@ -70,18 +71,18 @@ class Facts:
 
     @property
     def usable_until(self) -> float:
-        """When clients refuse it: at its own end, or at that of an authority above it."""
+        """The time at which the certificate or any CA in its chain expires."""
         return min(self.not_after, self.chain_ends or self.not_after)
 
     def days_left(self, now: float) -> float:
-        """Days until it expires, negative afterwards; `now` in Unix seconds."""
+        """Return the days from `now` until expiry; negative if the certificate has expired."""
         return (self.not_after - now) / DAY
 
 
 def strip_preamble(text: bytes | str) -> bytes:
-    """The PEM part of `text`, from the first BEGIN line on, with one newline at the end.
+    """Return `text` from its first BEGIN line on, ending with one newline.
 
-    EasyRSA sends certificates with `openssl -text` output before the block.
+    EasyRSA puts the output of `openssl -text` before the PEM block.
     """
     raw = text.encode() if isinstance(text, str) else text
     start = raw.find(b"-----BEGIN ")
@@ -89,12 +90,12 @@ def strip_preamble(text: bytes | str) -> bytes:
 
 
 def split(pem: bytes) -> list[bytes]:
-    """The certificates in `pem`, each as a PEM of its own; other blocks are left out."""
+    """Return each certificate in `pem` as a separate PEM block. Other blocks are omitted."""
     return [_BEGIN + body + _END + b"\n" for body in _bodies(pem)]
 
 
 def _bodies(pem: bytes) -> list[bytes]:
-    """What stands between the lines of each certificate, found in one pass."""
+    """Return the base64 body of each certificate, in linear time."""
     found: list[bytes] = []
     end = 0
     while (begin := pem.find(_BEGIN, end)) >= 0:
@@ -110,23 +111,23 @@ def _bodies(pem: bytes) -> list[bytes]:
 
 
 def checked_ca_bundle(*pems: bytes) -> bytes:
-    """One PEM of authorities' certificates, each read in full: etcd does not start with a bad one.
+    """Return one bundle of these CA certificates. Check each, as etcd cannot load a bad bundle.
 
     Raises:
-        CertificateError: one of them cannot be read or used, or there is too much.
+        CertificateError: a certificate is malformed or unusable, or the input is too large.
     """
-    what = "the certificate authority's certificate"
+    what = "the CA certificate"
     if sum(map(len, pems)) > MAX_PEM_BYTES:
-        raise CertificateError(f"{what} has more than {MAX_PEM_BYTES >> 10} KiB")
+        raise CertificateError(f"{what} is larger than {MAX_PEM_BYTES >> 10} KiB")
     joined = bundle(*pems)
     for each in load_all(joined, what) if joined else ():
         with parse_errors(what):
-            _refuse_unusable(each)
+            _check_usable(each)
     return joined
 
 
-def _refuse_unusable(cert: x509.Certificate) -> None:
-    """Read what is read lazily, and refuse what Go refuses: a whole bundle for one of them."""
+def _check_usable(cert: x509.Certificate) -> None:
+    """Parse every lazy field, and raise for anything that makes Go reject the whole bundle."""
     from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
     list(cert.extensions)
@@ -139,15 +140,15 @@ def _refuse_unusable(cert: x509.Certificate) -> None:
         or (isinstance(key, rsa.RSAPublicKey) and least <= key.key_size <= most)
     )
     if not usable:
-        raise ValueError("its key is of no kind or size in use")
+        raise ValueError("its key type or size is not supported")
     if cert.serial_number <= 0:
         raise ValueError("its serial number is not positive")
 
 
 def union(first: bytes, *pems: bytes) -> bytes:
-    """`first`, then the distinct other certificates of all `pems`, the same in whatever order.
+    """Return `first`, followed by the other distinct certificates in `pems`, sorted.
 
-    What cannot be read or used is left out, and so is what is more than `LARGEST` bytes.
+    A bundle with an unusable certificate is skipped, and so is anything beyond `MAX_PEM_BYTES`.
     """
     others: set[bytes] = set()
     for pem in pems:
@@ -160,13 +161,13 @@ def union(first: bytes, *pems: bytes) -> bytes:
 
 
 def without(pem: bytes, known: bytes) -> bytes:
-    """The certificates in `pem` that are not in `known`."""
+    """Return the certificates in `pem` that are not in `known`."""
     given = split(known)
     return b"".join(each for each in split(pem) if each not in given)
 
 
 def bundle(*pems: bytes) -> bytes:
-    """One PEM with the distinct certificates of all `pems`, in order of first appearance."""
+    """Return one PEM of the distinct certificates in `pems`, in order of first appearance."""
     found: dict[str, bytes] = {}
     for pem in pems:
         for block in split(pem):
@@ -175,33 +176,33 @@ def bundle(*pems: bytes) -> bytes:
 
 
 def fingerprint(pem: bytes) -> str:
-    """SHA-256 of the first certificate in `pem`, hexadecimal.
+    """Return the hexadecimal SHA-256 of the first certificate in `pem`.
 
     Raises:
-        CertificateError: there is no certificate in it.
+        CertificateError: there is no certificate, or it is not valid base64.
     """
     body = next(iter(_bodies(pem)), None)
     if body is None:
-        raise CertificateError("there is no PEM certificate in it")
+        raise CertificateError("no PEM certificate was found")
     try:
         der = base64.b64decode(b"".join(body.split()), validate=True)
     except binascii.Error as error:
-        raise CertificateError(f"the PEM certificate is garbled: {error}") from error
+        raise CertificateError(f"the PEM certificate is malformed: {error}") from error
     return hashlib.sha256(der).hexdigest()
 
 
 def bundle_fingerprint(pem: bytes) -> str:
-    """SHA-256 over the set of certificates in `pem`: order and repetition do not count."""
+    """Return the SHA-256 of the certificates in `pem`, ignoring order and duplicates."""
     each = sorted({fingerprint(block) for block in split(pem)})
     return hashlib.sha256("\n".join(each).encode()).hexdigest()
 
 
 def normalize_sans(sans: Iterable[str]) -> tuple[str, ...]:
-    """`sans` without repetition, addresses in canonical form, host names lower-case, sorted."""
-    return tuple(sorted({_normal(san) for san in sans if san}))
+    """Return the distinct SANs, sorted, with canonical IP addresses and lower-case host names."""
+    return tuple(sorted({_normalize_san(san) for san in sans if san}))
 
 
-def _normal(san: str) -> str:
+def _normalize_san(san: str) -> str:
     try:
         return str(ipaddress.ip_address(san.strip("[]")))
     except ValueError:
@@ -209,7 +210,7 @@ def _normal(san: str) -> str:
 
 
 def parse(cert: bytes, ca: bytes) -> Facts:
-    """Read `cert` (a certificate, with its intermediates if any) against the authorities `ca`.
+    """Return the facts of `cert`, which may include intermediates, verified against `ca`.
 
     Raises:
         CertificateError: either is not PEM, or the certificate does not chain to `ca`.
@@ -217,9 +218,9 @@ def parse(cert: bytes, ca: bytes) -> Facts:
     from cryptography.hazmat.primitives import hashes
 
     chain = load_all(cert, "the certificate")
-    roots = load_all(ca, "the certificate authority's certificate")
-    leaf, above = chain[0], _authorities_of(chain, roots)
-    verified = [*above, *_to_root(above[-1], roots)]
+    roots = load_all(ca, "the CA certificate")
+    leaf, above = chain[0], _issuers_of(chain, roots)
+    verified = [*above, *_issuers_above(above[-1], roots)]
     first = min(verified, key=lambda each: each.not_valid_after_utc)
     with parse_errors("the certificate"):
         sans, uris = alternative_names(leaf)
@@ -247,24 +248,24 @@ def check_pair(
     sans: Iterable[str],
     now: float | None = None,
 ) -> Facts:
-    """Refuse a certificate that etcd could not serve with, or that was meant for another.
+    """Check that etcd can serve with a certificate and that it was issued for this unit.
 
     Args:
-        cert: PEM certificate, intermediates after it.
-        key: PEM private key, not encrypted.
-        ca: PEM of the authorities it must chain to.
-        common_name: who it must be for.
-        sans: addresses and host names that it must cover; more are accepted.
-        now: Unix seconds, by default the clock.
+        cert: the PEM certificate, followed by any intermediates.
+        key: its unencrypted PEM private key.
+        ca: the PEM bundle of CAs that it must chain to.
+        common_name: the CN that it must have.
+        sans: the addresses and host names that it must cover. It may cover more.
+        now: Unix seconds; the current time by default.
 
     Raises:
-        CertificateError: what is wrong with it, in one sentence.
+        CertificateError: a check failed.
     """
-    if len(cert) > MAX_PEM_BYTES or len(key) > _LARGEST_KEY:
-        raise CertificateError("the certificate or its private key is too long to be one")
+    if len(cert) > MAX_PEM_BYTES or len(key) > _MAX_KEY_BYTES:
+        raise CertificateError("the certificate or its private key is too long")
     facts = parse(cert, ca)
     with parse_errors("the certificate"):
-        _refuse_unusable(load_all(cert, "the certificate")[0])
+        _check_usable(load_all(cert, "the certificate")[0])
     now = time.time() if now is None else now
     if facts.common_name != common_name:
         raise CertificateError(
@@ -273,22 +274,22 @@ def check_pair(
     missing = [san for san in normalize_sans(sans) if san not in facts.sans]
     if missing:
         raise CertificateError(f"the certificate does not cover {', '.join(missing)}")
-    if not _matches(cert, key):
+    if not _key_matches(cert, key):
         raise CertificateError("the private key does not belong to the certificate")
     if facts.not_after <= now:
         raise CertificateError(f"the certificate expired {-facts.days_left(now):.0f} days ago")
     if facts.not_before > now + DAY:
         raise CertificateError(
             f"the certificate is not valid for another {(facts.not_before - now) / DAY:.0f} days"
-            " (compare the clocks)"
+            " (check the clocks)"
         )
-    if not _serves(cert):
-        raise CertificateError("the certificate may not be used by a server")
+    if not _allows_server(cert):
+        raise CertificateError("the certificate's extended key usage does not allow a server")
     return facts
 
 
 def valid_from(cert: bytes) -> float:
-    """From when on a certificate is valid, Unix seconds.
+    """Return a certificate's `not_before` in Unix seconds.
 
     Raises:
         CertificateError: it is not a PEM certificate.
@@ -298,7 +299,7 @@ def valid_from(cert: bytes) -> float:
 
 
 def is_valid_at(cert: bytes, now: float) -> bool:
-    """Whether the dates of a certificate include `now`, Unix seconds.
+    """Return whether a certificate's validity period includes `now`, in Unix seconds.
 
     Raises:
         CertificateError: it is not a PEM certificate.
@@ -309,7 +310,7 @@ def is_valid_at(cert: bytes, now: float) -> bool:
 
 @contextlib.contextmanager
 def parse_errors(what: str) -> Generator[None]:
-    """Parsing is lazy: a damaged certificate can fail at any of its fields."""
+    """Convert parsing errors to `CertificateError`. Any field access can fail: parsing is lazy."""
     from cryptography import exceptions, x509
 
     try:
@@ -327,14 +328,10 @@ def parse_errors(what: str) -> Generator[None]:
 
 
 def load_all(pem: bytes, what: str) -> list[x509.Certificate]:
-    """Each certificate of a PEM text, in order.
-
-    Args:
-        pem: one at least.
-        what: it is, as a refusal says.
+    """Parse every certificate in `pem`, in order. `what` names the input in error messages.
 
     Raises:
-        CertificateError: one cannot be read, or there is none.
+        CertificateError: a certificate is malformed, or there is none.
     """
     from cryptography import x509
 
@@ -346,7 +343,7 @@ def load_all(pem: bytes, what: str) -> list[x509.Certificate]:
 
 
 def common_name_of(name: x509.Name) -> str:
-    """The common name of a subject or an issuer, "" without one."""
+    """Return the CN of a subject or an issuer, or "" if it has none."""
     from cryptography.x509 import oid
 
     values = name.get_attributes_for_oid(oid.NameOID.COMMON_NAME)
@@ -354,7 +351,7 @@ def common_name_of(name: x509.Name) -> str:
 
 
 def alternative_names(cert: x509.Certificate) -> tuple[list[str], tuple[str, ...]]:
-    """Addresses and host names of a certificate, then its URIs, each in their order."""
+    """Return a certificate's addresses and host names, and separately its URIs, each in order."""
     from cryptography import x509
 
     try:
@@ -366,17 +363,17 @@ def alternative_names(cert: x509.Certificate) -> tuple[list[str], tuple[str, ...
     return [str(name.value) for name in others], uris
 
 
-def _authorities_of(
+def _issuers_of(
     chain: list[x509.Certificate], roots: list[x509.Certificate]
 ) -> list[x509.Certificate]:
-    """The authorities above a leaf, in order, the root that its `chain` ends at last.
+    """Return the issuers of `chain[0]` in order, ending with a trusted CA from `roots`.
 
-    Of several roots that signed, as after one was renewed with its key, it is the one that ends
-    last: clients need no more.
+    Several roots match after a CA was renewed with the same key. The one that expires last is
+    chosen, because clients need only one valid root.
     """
     at = chain[0]
     found: list[x509.Certificate] = []
-    for _ in range(_LONGEST_CHAIN):
+    for _ in range(_MAX_CHAIN_LENGTH):
         if signers := [root for root in roots if is_issued_by(at, root)]:
             return [*found, max(signers, key=lambda each: each.not_valid_after_utc)]
         above = next((c for c in chain[1:] if c is not at and is_issued_by(at, c)), None)
@@ -384,15 +381,13 @@ def _authorities_of(
             break
         found.append(above)
         at = above
-    raise CertificateError(
-        "the certificate is not signed by the certificate authority that came with it"
-    )
+    raise CertificateError("the certificate is not signed by the CA that came with it")
 
 
-def _to_root(at: x509.Certificate, roots: list[x509.Certificate]) -> list[x509.Certificate]:
-    """What stands above an authority that is believed itself: many clients look at that, too."""
+def _issuers_above(at: x509.Certificate, roots: list[x509.Certificate]) -> list[x509.Certificate]:
+    """Return the issuers above a trusted intermediate CA, which many clients verify as well."""
     found: list[x509.Certificate] = []
-    while len(found) < _LONGEST_CHAIN and not is_issued_by(at, at):
+    while len(found) < _MAX_CHAIN_LENGTH and not is_issued_by(at, at):
         signers = [each for each in roots if each not in found and is_issued_by(at, each)]
         if not signers:
             break
@@ -402,7 +397,7 @@ def _to_root(at: x509.Certificate, roots: list[x509.Certificate]) -> list[x509.C
 
 
 def is_issued_by(cert: x509.Certificate, authority: x509.Certificate) -> bool:
-    """Whether `authority` signed `cert`, by name and by key."""
+    """Return whether `authority` issued `cert`, checking both the name and the signature."""
     from cryptography import exceptions
 
     try:
@@ -417,14 +412,14 @@ def is_issued_by(cert: x509.Certificate, authority: x509.Certificate) -> bool:
     return True
 
 
-def _matches(cert: bytes, key: bytes) -> bool:
+def _key_matches(cert: bytes, key: bytes) -> bool:
     from cryptography import exceptions
     from cryptography.hazmat.primitives import serialization
 
     try:
         private = serialization.load_pem_private_key(key, password=None)
     except (ValueError, TypeError, exceptions.UnsupportedAlgorithm) as error:
-        raise CertificateError("the private key is not a PEM key without password") from error
+        raise CertificateError("the private key is not an unencrypted PEM key") from error
     leaf = load_all(cert, "the certificate")[0]
     form = (
         serialization.Encoding.DER,
@@ -435,13 +430,13 @@ def _matches(cert: bytes, key: bytes) -> bool:
     return private.public_key().public_bytes(*form) == public
 
 
-def _serves(cert: bytes) -> bool:
+def _allows_server(cert: bytes) -> bool:
     from cryptography import x509
     from cryptography.x509 import oid
 
     leaf = load_all(cert, "the certificate")[0]
     try:
-        # `parse` has read the extensions before.
+        # This cannot fail on malformed extensions: `parse` has already read them.
         usages = leaf.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
     except x509.ExtensionNotFound:
         return True

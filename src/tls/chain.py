@@ -1,8 +1,8 @@
-"""A certificate's way up to the authority that clients verify it by.
+"""Order and check the chain from a certificate to its root CA.
 
-Providers send what stands between in any order, with the certificate itself or its root among it.
-A server sends the certificate and what stands between, each signed by the next (RFC 8446, 4.4.2):
-whoever believes the root verifies it then, also when the intermediate is a new one.
+Providers send intermediates in any order, sometimes mixed with the leaf or the root. A server must
+present the leaf followed by the intermediates, each signed by the next (RFC 8446, 4.4.2). Any
+client that trusts the root can then verify it, even after an intermediate is replaced.
 """
 
 from __future__ import annotations
@@ -16,17 +16,17 @@ from tls import certificate
 if TYPE_CHECKING:
     from cryptography import x509
 
-_LONGEST = 8  # authorities above one certificate
+_MAX_ISSUERS = 8  # CAs above one certificate
 
 
 @dataclasses.dataclass(frozen=True)
 class Chain:
-    """One certificate with the authorities above it.
+    """A certificate and its issuers.
 
     Attributes:
-        sent: PEM of what a server sends: the certificate, then each that signed the one before it,
-            without a root that signed itself.
-        above: PEM of all authorities above it, the one that it ends at last.
+        presented: the PEM that a server sends: the leaf, then each issuer in order, without a
+            self-signed root.
+        issuers: the PEM of all issuers in order. The topmost CA is last.
     """
 
     presented: bytes
@@ -34,80 +34,78 @@ class Chain:
 
     @functools.cached_property
     def root(self) -> str:
-        """SHA-256 of the authority that it ends at, hexadecimal: whoever believes it verifies."""
+        """The SHA-256 of the topmost CA, in hexadecimal. Trusting that CA verifies the chain."""
         return certificate.fingerprint(certificate.split(self.issuers)[-1])
 
 
 def build(cert: bytes, authorities: bytes) -> Chain:
-    """Put an answer in order; what does not belong to the certificate is left out.
+    """Return the ordered chain of a certificate, without any unrelated certificates.
 
     Args:
-        cert: PEM certificate, others behind it or not.
-        authorities: PEM of others, in any order.
+        cert: the PEM leaf certificate, optionally followed by others.
+        authorities: further PEM certificates, in any order.
 
     Raises:
-        CertificateError: one cannot be read, there is too much, or none of them signed the
-            certificate.
+        CertificateError: the input is malformed or too large, or nothing in it signed the leaf.
     """
     if len(cert) > certificate.MAX_PEM_BYTES:
         raise certificate.CertificateError(
-            f"the certificate has more than {certificate.MAX_PEM_BYTES >> 10} KiB"
+            f"the certificate is larger than {certificate.MAX_PEM_BYTES >> 10} KiB"
         )
-    leaf, *behind = certificate.load_all(cert, "the certificate")
-    others = certificate.load_all(authorities, "the certificate authority's certificate")
-    # As they were sent: bundles are compared as texts.
+    leaf, *attached = certificate.load_all(cert, "the certificate")
+    others = certificate.load_all(authorities, "the CA certificate")
+    # Keep the original PEM text, because bundles are compared as text.
     texts = dict(
         zip(
-            reversed((leaf, *behind, *others)),
+            reversed((leaf, *attached, *others)),
             reversed((*certificate.split(cert), *certificate.split(authorities))),
             strict=True,
         )
     )
-    above = _above(leaf, [*behind, *others])
-    if not above:
+    issuers = _find_issuers(leaf, [*attached, *others])
+    if not issuers:
         raise certificate.CertificateError(
-            "the certificate is not signed by the certificate authority that came with it"
+            "the certificate is not signed by the CA that came with it"
         )
-    between = [each for each in above if not _is_root(each)]
-    sent = b"".join(texts[each] for each in (leaf, *between))
-    return Chain(sent, b"".join(texts[each] for each in above))
+    intermediates = [each for each in issuers if not _is_root(each)]
+    presented = b"".join(texts[each] for each in (leaf, *intermediates))
+    return Chain(presented, b"".join(texts[each] for each in issuers))
 
 
 def check(chain: Chain, now: float) -> None:
-    """Refuse authorities that clients refuse; `now` in Unix seconds.
+    """Check that clients would accept every CA in the chain at `now`, in Unix seconds.
 
     Raises:
-        CertificateError: which one, and why.
+        CertificateError: a CA is expired, is not valid yet, or is not marked as a CA.
     """
     from cryptography import x509
 
-    for each in certificate.load_all(chain.issuers, "the certificate authority's certificate"):
+    for each in certificate.load_all(chain.issuers, "the CA certificate"):
         name = certificate.common_name_of(each.subject)
         begins, ends = each.not_valid_before_utc.timestamp(), each.not_valid_after_utc.timestamp()
         if ends <= now:
             days = (now - ends) / certificate.DAY
-            raise certificate.CertificateError(
-                f"the certificate authority '{name}' expired {days:.0f} days ago"
-            )
+            raise certificate.CertificateError(f"the CA '{name}' expired {days:.0f} days ago")
         if begins > now + certificate.DAY:
             days = (begins - now) / certificate.DAY
             raise certificate.CertificateError(
-                f"the certificate authority '{name}' is not valid for another {days:.0f} days"
-                " (compare the clocks)"
+                f"the CA '{name}' is not valid for another {days:.0f} days (check the clocks)"
             )
         try:
-            signs = each.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
+            is_ca = each.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
         except x509.ExtensionNotFound:
-            signs = each.version is x509.Version.v1
-        if not signs:
-            raise certificate.CertificateError(f"'{name}' signed, but is no certificate authority")
+            is_ca = each.version is x509.Version.v1
+        if not is_ca:
+            raise certificate.CertificateError(f"the issuer '{name}' is not a CA")
 
 
-def _above(leaf: x509.Certificate, others: list[x509.Certificate]) -> list[x509.Certificate]:
-    """Who signed it, who signed that, and so on; of several that did, the one that ends last."""
+def _find_issuers(
+    leaf: x509.Certificate, others: list[x509.Certificate]
+) -> list[x509.Certificate]:
+    """Return the leaf's issuers in order. Prefer a root, then the issuer that expires last."""
     found: list[x509.Certificate] = []
     at = leaf
-    while len(found) < _LONGEST and not (found and _is_root(at)):
+    while len(found) < _MAX_ISSUERS and not (found and _is_root(at)):
         signers = [
             each for each in others if each not in found and certificate.is_issued_by(at, each)
         ]

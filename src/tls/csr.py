@@ -1,12 +1,12 @@
-"""A signing request whose key never leaves the unit, kept until another one is wanted."""
+"""The unit's certificate signing request. Its private key never leaves the unit."""
 
 from __future__ import annotations
 
 import dataclasses
 import json
-import os
 from typing import TYPE_CHECKING, Any
 
+from machine import files
 from tls import ca, certificate, store
 from tls.ca import KeyType
 
@@ -46,11 +46,7 @@ class _Stored:
 
 
 class Requests:
-    """The unit's one request, in a file that only root reads.
-
-    Args:
-        path: the file.
-    """
+    """The unit's single signing request, kept in a file that only root can read."""
 
     def __init__(self, path: pathlib.Path = PATH):
         self._path = path
@@ -68,38 +64,31 @@ class Requests:
         Args:
             common_name: CN, at most 64 characters.
             sans: addresses and host names.
-            spent: PEM of the key of a certificate that is due for renewal: a request of this key
-                was answered and is made anew. (An authority answers each request once.)
+            spent: the PEM key of a certificate that is due for renewal. A request with this key is
+                replaced, because a CA signs each request only once.
             key_type: the type of a new key.
             is_signed: returns whether the CA has signed a request. A signed request from an
                 earlier revision is kept until its renewal, so a refresh replaces no certificate.
         """
         wanted = [common_name, list(certificate.normalize_sans(sans))]
-        present = self._read()
-        if present is not None and present.names == wanted and present.request.key != spent:
-            if (present.key_type or KeyType.EC.value) == key_type.value:
-                return present.request
-            if not present.key_type and is_signed(present.request):
-                return present.request
-        made = make(common_name, sans, key_type)
+        stored = self._read()
+        if stored is not None and stored.names == wanted and stored.request.key != spent:
+            if (stored.key_type or KeyType.EC.value) == key_type.value:
+                return stored.request
+            if not stored.key_type and is_signed(stored.request):
+                return stored.request
+        request = make(common_name, sans, key_type)
         text = json.dumps(
             {
                 "for": wanted,
-                "csr": made.csr.decode(),
-                "key": made.key.decode(),
+                "csr": request.csr.decode(),
+                "key": request.key.decode(),
                 "key_type": key_type.value,
             }
         )
         self._path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
-        temporary = self._path.with_suffix(".new")
-        temporary.unlink(missing_ok=True)
-        descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-        with os.fdopen(descriptor, "w") as file:
-            file.write(text)
-            file.flush()
-            os.fsync(descriptor)
-        temporary.replace(self._path)
-        return made
+        files.write(self._path, text, 0o600)
+        return request
 
     def _read(self) -> _Stored | None:
         try:

@@ -1,9 +1,10 @@
-"""Which generation a peer serves: a URI in its certificate, read by whoever dials its peer port.
+"""The URI in a peer certificate that names the generation which the member serves.
 
-The peer authority signs it and the handshake proves it. etcd compares addresses and host names
-only, and reads its certificate again at every handshake: saying something new needs no restart.
+Anyone who connects to the peer port can read it. The peer CA signs it, and the handshake proves
+that the member holds the key. etcd checks only addresses and host names, and reloads its
+certificate on every handshake, so changing the URI needs no restart.
 
-A machine that missed a CA rotation verifies the peer through link certificates (`tls.authority`),
+A machine that missed a CA rotation verifies the peer through link certificates (`tls.ca`),
 but the peer rejects that machine's own certificate. This does not matter: the CA's signature on
 the peer's certificate is proof that the generation was committed. A certificate that cannot be
 verified proves nothing, and is ignored.
@@ -24,20 +25,20 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Iterable
 
-TIMEOUT = 1.5  # seconds for one peer; a dead machine takes all of them
+TIMEOUT = 1.5  # seconds per peer; an unreachable machine takes the full time
 _PREFIX = "urn:etcd-charm:generation"
-_TOKEN = 8  # characters of a token that tell it from others, as in the names of kept data
-_MOST = 32  # peers asked at the same time
+_TOKEN_LENGTH = 8  # enough to tell tokens apart; the names of retained data use the same length
+_MAX_PARALLEL_PROBES = 32
 _REQUEST = b"GET /version HTTP/1.1\r\nHost: peer\r\nConnection: close\r\n\r\n"
 
 
 @dataclasses.dataclass(frozen=True)
 class GenerationId:
-    """A generation, as a certificate names it.
+    """A generation as named in a certificate.
 
     Attributes:
-        number: its number; 0 for a certificate that names none.
-        token: the beginning of its token.
+        number: the generation's number, or 0 if the certificate names none.
+        token: the first characters of its token.
     """
 
     number: int = 0
@@ -45,12 +46,12 @@ class GenerationId:
 
     @classmethod
     def of(cls, number: int, token: str) -> GenerationId:
-        """The generation with this number and this whole token."""
-        return cls(number, token[:_TOKEN])
+        """Return the ID for a generation's number and full token."""
+        return cls(number, token[:_TOKEN_LENGTH])
 
     @classmethod
     def read(cls, uris: Iterable[str]) -> GenerationId:
-        """What the URIs of a certificate say."""
+        """Return the ID in a certificate's URIs, or the empty ID if there is none."""
         for uri in uris:
             prefix, _, rest = uri.rpartition(f"{_PREFIX}:")
             number, _, token = rest.partition(":")
@@ -60,13 +61,13 @@ class GenerationId:
 
     @property
     def uri(self) -> str:
-        """What a certificate says."""
+        """The URI to put into a certificate."""
         return f"{_PREFIX}:{self.number}:{self.token}"
 
     def replaces(self, other: GenerationId) -> bool:
-        """Whether this is a later generation with other data.
+        """Return whether this is a later generation with different data.
 
-        A rollback is a later number with the same token: the same data.
+        A rollback has a higher number but the same token, and so the same data.
         """
         return self.number > other.number and self.token != other.token
 
@@ -74,37 +75,37 @@ class GenerationId:
 def probe_peers(
     urls: Iterable[str], folder: pathlib.Path, timeout: float = TIMEOUT
 ) -> dict[str, GenerationId]:
-    """Ask peers at the same time; those that do not answer are left out.
+    """Return the generation of each peer that responds. Peers are probed in parallel.
 
     Args:
         urls: peer URLs.
-        folder: this unit's peer certificate, as `store.Store` publishes it.
-        timeout: seconds for each.
+        folder: the directory of this unit's peer certificate in `store.Store`.
+        timeout: seconds per peer.
 
     Raises:
-        OSError: the certificate cannot be used.
+        OSError: this unit's certificate cannot be loaded.
     """
     wanted = tuple(dict.fromkeys(urls))
     if not wanted:
         return {}
     context = _context(folder)
-    with futures.ThreadPoolExecutor(min(len(wanted), _MOST)) as pool:
-        asked = {url: pool.submit(_ask, url, context, timeout) for url in wanted}
-        found = {url: answer.result() for url, answer in asked.items()}
-    return {url: answer for url, answer in found.items() if answer is not None}
+    with futures.ThreadPoolExecutor(min(len(wanted), _MAX_PARALLEL_PROBES)) as pool:
+        probes = {url: pool.submit(_probe, url, context, timeout) for url in wanted}
+        found = {url: result.result() for url, result in probes.items()}
+    return {url: result for url, result in found.items() if result is not None}
 
 
 def _context(folder: pathlib.Path) -> ssl.SSLContext:
-    at = folder.resolve(strict=True)  # the three files of one publication
+    at = folder.resolve(strict=True)  # so that all three files are from the same version
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False  # its authority signs for this cluster's units alone
+    context.check_hostname = False  # The peer CA signs only for this cluster's units.
     context.load_verify_locations(str(at / "ca.pem"))
     context.load_cert_chain(str(at / "cert.pem"), str(at / "key.pem"))
     return context
 
 
-def _ask(url: str, context: ssl.SSLContext, timeout: float) -> GenerationId | None:
-    """What the peer at `url` serves, None when none of this cluster answers there."""
+def _probe(url: str, context: ssl.SSLContext, timeout: float) -> GenerationId | None:
+    """Return the generation of the peer at `url`, or None if no member of the cluster is there."""
     try:
         parts = urllib.parse.urlsplit(url)
         with (
@@ -138,7 +139,7 @@ def _verified_certificate(peer: ssl.SSLSocket) -> dict[str, Any]:
             raise
         return chain[0].get_info()
     verified = peer.getpeercert() or {}
-    with contextlib.suppress(OSError):  # etcd logs connections that ask for nothing
+    with contextlib.suppress(OSError):  # etcd would log a connection without a request.
         peer.sendall(_REQUEST)
         peer.recv(4096)
     return verified

@@ -1,4 +1,4 @@
-"""What certificates and authorities a unit has, and what each is for."""
+"""List a unit's certificates and trusted CAs, with the purpose of each."""
 
 from __future__ import annotations
 
@@ -15,30 +15,28 @@ if TYPE_CHECKING:
 
 
 NAMES = ("server", "peer", "client", "founder", "gateway")
-"""Every certificate of a unit by its name in the store; those that it has not are left out."""
+"""The names of all certificates in the store. A unit may have only some of them."""
 _NEEDED_BY = {
-    "server": "clients, who verify the members by it",
-    "peer": "the members among each other",
+    "server": "clients, to verify this member",
+    "peer": "members, to verify each other",
     "client": "the charm, the keeper and etcd-admin",
-    "founder": "the charm, while a restored cluster is closed to clients",
+    "founder": "the charm, while a restored cluster blocks clients",
     "gateway": "etcd's own HTTP gateway",
 }
 
 
 @dataclasses.dataclass(frozen=True)
 class Details:
-    """What one certificate or authority says of itself.
+    """The fields of one certificate. Times are Unix seconds.
 
     Attributes:
-        subject: CN, "" without one.
-        issuer: CN of the issuer, "" without one.
-        serial: hexadecimal.
-        sans: subject alternative names, the URIs last.
-        usages: `server`, `client`, `sign` for an authority, other extended usages by their number;
-            none where any is allowed.
-        not_before: Unix seconds.
-        not_after: Unix seconds.
-        fingerprint: SHA-256, hexadecimal.
+        subject: the CN, or "".
+        issuer: the issuer's CN, or "".
+        serial: in hexadecimal.
+        sans: the subject alternative names, with URIs last.
+        usages: `server`, `client`, `sign` for a CA, or the OID of another extended key usage.
+            Empty if every usage is allowed.
+        fingerprint: the hexadecimal SHA-256.
     """
 
     subject: str
@@ -52,10 +50,10 @@ class Details:
 
 
 def details(pem: bytes) -> list[Details]:
-    """Each certificate of a PEM bundle, in order.
+    """Return the fields of each certificate in a PEM bundle, in order.
 
     Raises:
-        CertificateError: one cannot be read, or there is none.
+        CertificateError: a certificate is malformed, or there is none.
     """
     from cryptography.hazmat.primitives import hashes
 
@@ -97,13 +95,12 @@ def _usages(cert: x509.Certificate) -> tuple[str, ...]:
 
 @dataclasses.dataclass(frozen=True)
 class Entry:
-    """One certificate, or one authority that certificates are verified by.
+    """One certificate or CA in the listing.
 
     Attributes:
-        name: of the certificate in the store; `authority` for one.
-        details: what it says of itself.
-        needed_by: in words: who shows a certificate, or which are verified by an authority.
-        renewed: when the charm renews it, Unix seconds; None where it does not.
+        name: the certificate's name in the store, or `authority` for a CA.
+        needed_by: a description of who uses it.
+        renewed: when the charm will renew it, in Unix seconds; None if the charm does not.
     """
 
     name: str
@@ -112,21 +109,21 @@ class Entry:
     renewed: float | None = None
 
     def days(self, now: float) -> int:
-        """Whole days until it ends, negative afterwards; `now` in Unix seconds."""
+        """Return the whole days from `now` until expiry; negative if it has expired."""
         return int((self.details.not_after - now) // certificate.DAY)
 
 
-def read(held: store.Store) -> list[Entry]:
-    """All of a unit's certificates, then all authorities that it knows, each once.
+def read(certificates: store.Store) -> list[Entry]:
+    """Return the unit's certificates, followed by each distinct CA that they use or trust.
 
     Raises:
-        CertificateError: one cannot be read.
+        CertificateError: a certificate is malformed.
     """
     found: list[Entry] = []
     verifies: dict[str, list[str]] = {}
     known: dict[str, Details] = {}
     for name in NAMES:
-        published, facts = held.read(name), held.load(name)
+        published, facts = certificates.read(name), certificates.load(name)
         if published is None or facts is None:
             continue
         own, *chain = details(published[0])
@@ -140,13 +137,13 @@ def read(held: store.Store) -> list[Entry]:
             names = verifies.setdefault(authority.fingerprint, [])
             names += [name] if name not in names else []
     return found + [
-        Entry("authority", each, f"whoever reads the bundle of {', '.join(verifies[mark])}")
-        for mark, each in known.items()
+        Entry("authority", each, f"users of the CA bundle of {', '.join(verifies[fingerprint])}")
+        for fingerprint, each in known.items()
     ]
 
 
 def records(entries: Iterable[Entry], now: float) -> list[dict[str, Any]]:
-    """The same for programs: texts, lists and numbers; `now` in Unix seconds."""
+    """Return the entries as objects for JSON output. `now` is in Unix seconds."""
     return [
         {
             "name": each.name,
@@ -170,7 +167,7 @@ COLUMNS = ("NAME", "SUBJECT", "ISSUER", "USAGES", "ENDS", "DAYS", "RENEWED", "NE
 
 
 def rows(entries: Iterable[Entry], now: float) -> list[list[str]]:
-    """The same for people, in the order of `COLUMNS`."""
+    """Return the entries as table rows, in the order of `COLUMNS`."""
     return [
         [
             each["name"],
@@ -188,5 +185,5 @@ def rows(entries: Iterable[Entry], now: float) -> list[list[str]]:
 
 
 def date(at: float) -> str:
-    """A moment as people read it, UTC; Unix seconds."""
+    """Format Unix seconds as a date and time in UTC."""
     return time.strftime("%Y-%m-%d %H:%M", time.gmtime(at))

@@ -1,4 +1,4 @@
-"""Where the PEM files of a connection are."""
+"""The paths of the PEM files for a TLS connection."""
 
 from __future__ import annotations
 

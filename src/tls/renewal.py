@@ -1,4 +1,4 @@
-"""When a certificate of ours is due for another, and why."""
+"""Decide when a certificate is due for renewal, and why."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 FRACTION = 1 / 3
-"""A certificate is due when less than this part of its lifetime is left."""
+"""A certificate is due when less than this fraction of its lifetime is left."""
 
 
 def reason(
@@ -23,15 +23,15 @@ def reason(
     common_name: str | None = None,
     uris: tuple[str, ...] | None = None,
 ) -> str:
-    """Why a certificate of ours is due, "" when it is not.
+    """Return why a certificate must be renewed, or "" if it need not be.
 
     Args:
-        facts: of the present one, None when there is none.
-        sans: what it should cover, no more and no less.
+        facts: the current certificate, or None if there is none.
+        sans: the exact names that it should cover.
         now: Unix seconds.
-        signer: fingerprint of the authority that should have signed it, None for any.
-        common_name: who it should be for, None for any.
-        uris: the URIs that it should have, None for any.
+        signer: the fingerprint of the CA that should have signed it; None for any.
+        common_name: the CN that it should have; None for any.
+        uris: the URIs that it should have; None for any.
     """
     if facts is None:
         return "there is none"
@@ -42,30 +42,31 @@ def reason(
     if uris is not None and facts.uris != uris:
         return "the generation changed"
     if signer is not None and facts.signer != signer:
-        return "the certificate authority changed"
+        return "the CA changed"
     if facts.chain_ends and not facts.chain_begins <= now <= facts.chain_ends:
-        return ""  # by this clock, no certificate of the authority is valid
+        return ""  # By this clock the CA itself is not valid, so renewing would not help.
     if facts.not_before > now:
-        return "it is not valid yet: the clock was ahead when it was made"
+        return "it is not valid yet, because the clock was ahead when it was issued"
     if is_due(facts, now):
         return f"it has {max(0.0, facts.days_left(now)):.0f} days left"
     return ""
 
 
 def is_due(facts: certificate.Facts, now: float) -> bool:
-    """Whether less than `FRACTION` of its lifetime is left; `now` in Unix seconds."""
+    """Return whether less than `FRACTION` of the lifetime is left at `now`, in Unix seconds."""
     return now > due_at(facts)
 
 
 def due_at(facts: certificate.Facts) -> float:
-    """When less than `FRACTION` of its lifetime is left, in Unix seconds."""
+    """Return the time at which only `FRACTION` of the lifetime is left, in Unix seconds."""
     return facts.not_after - (facts.not_after - facts.not_before) * FRACTION
 
 
-def next_due(many: Iterable[certificate.Facts], since: float) -> float:
-    """When the first of these is due that was not at `since`; Unix seconds, infinite for none.
+def next_due(certificates: Iterable[certificate.Facts], since: float) -> float:
+    """Return the first renewal time from `since` on, in Unix seconds; infinity if there is none.
 
-    One that nobody renewed is due once more: when any that clients believe takes its place.
+    A certificate that was not renewed is due a second time shortly before it expires. Any
+    certificate that clients trust may then replace it.
     """
-    moments = (at for each in many for at in (due_at(each), migration.replace_at(each)))
-    return min((at for at in moments if at >= since), default=math.inf)
+    times = (at for each in certificates for at in (due_at(each), migration.replace_at(each)))
+    return min((at for at in times if at >= since), default=math.inf)

@@ -1,12 +1,11 @@
-"""Certificates on disk: a versioned directory for each name, published by one rename.
+"""Certificates on disk: one versioned directory per name, published by replacing a symlink.
 
-etcd reads certificate and key again on every handshake, as two reads (etcd client/pkg/transport,
-`baseConfig`), so a pair must never be seen half replaced: the directory is swapped, not the files.
+etcd reads the certificate and the key separately on every handshake (`baseConfig` in
+client/pkg/transport). To keep them matched, the whole directory is swapped instead of each file.
 """
 
 from __future__ import annotations
 
-import contextlib
 import errno
 import hashlib
 import json
@@ -18,7 +17,7 @@ import shutil
 import stat
 from typing import TYPE_CHECKING
 
-from machine import codec, untrusted
+from machine import codec, files, untrusted
 from tls import certificate
 
 if TYPE_CHECKING:
@@ -26,18 +25,19 @@ if TYPE_CHECKING:
 
 ROOT = pathlib.Path("/etc/etcd/tls")
 ADMINISTRATORS = ("client", "founder")
-"""Names of pairs that make whoever holds them etcd's administrator."""
+"""The names of the certificates that give administrator access to etcd."""
 _NAME = re.compile(r"[a-z]+")
 
 
 class Store:
-    """The certificates under one root.
+    """The certificates in one directory.
 
-    All of them are the caller's: who could change them could lead root elsewhere with a link.
+    The calling user owns all files, because anyone who could change them could redirect root with
+    a symlink.
 
     Args:
-        root: holds `<name>` (a symbolic link) and `<name>-<n>` (what it points to).
-        owner: user whose group may read them, but the administrator's; None for nobody.
+        root: holds the symlink `<name>` and the directories `<name>-<n>`.
+        owner: the user whose group may read all but `ADMINISTRATORS`; None for no group access.
     """
 
     def __init__(self, root: pathlib.Path = ROOT, owner: str | None = "etcd"):
@@ -45,66 +45,67 @@ class Store:
         self._owner = owner
 
     def path(self, name: str) -> pathlib.Path:
-        """The directory to name in a configuration: `cert.pem`, `key.pem` and `ca.pem` in it."""
+        """Return the directory that holds `cert.pem`, `key.pem` and `ca.pem` for this name."""
         if not _NAME.fullmatch(name):
-            raise ValueError(f"a name of lower-case letters is wanted, not {name!r}")
+            raise ValueError(f"a certificate name must be lower-case letters, not {name!r}")
         return self._root / name
 
     def read(self, name: str) -> tuple[bytes, bytes, bytes] | None:
-        """What is published: certificate, key, authorities; None when nothing is."""
+        """Return the published certificate, key and CA bundle, or None if there are none."""
         try:
-            # Resolved once, so that the three files are of one publication.
+            # Resolve the symlink once, so that all three files are from the same version.
             at = self.path(name).resolve(strict=True)
             return (_read(at / "cert.pem"), _read(at / "key.pem"), _read(at / "ca.pem"))
         except FileNotFoundError:
             return None
         except OSError as error:
-            if error.errno == errno.ELOOP:  # of an earlier revision, which gave them away
+            if error.errno == errno.ELOOP:  # An earlier revision let etcd's user plant symlinks.
                 return None
             raise
 
     def has_pair(self, name: str, cert: bytes, key: bytes) -> bool:
-        """Whether exactly this certificate and key are published."""
-        present = self.read(name)
-        return present is not None and present[:2] == (cert, key)
+        """Return whether exactly this certificate and key are published."""
+        published = self.read(name)
+        return published is not None and published[:2] == (cert, key)
 
     def load(self, name: str) -> certificate.Facts | None:
-        """What the published certificate says; None when nothing usable is published.
+        """Return the facts of the published certificate, or None if there is no usable one.
 
-        The facts were parsed when it was published and are believed as long as they belong to
-        the files beside them.
+        The facts are cached at publication. The cache is used while its digest matches the files.
         """
-        present = self.read(name)
-        if present is None:
+        published = self.read(name)
+        if published is None:
             return None
-        noted = self._noted(name, present)
-        if noted is not None and noted.chain_ends:
-            return noted
+        cached = self._cached_facts(name, published)
+        if cached is not None and cached.chain_ends:
+            return cached
         try:
-            return certificate.parse(present[0], present[2])
+            return certificate.parse(published[0], published[2])
         except certificate.CertificateError:
             return None
 
-    def _noted(self, name: str, present: tuple[bytes, bytes, bytes]) -> certificate.Facts | None:
-        """What was noted of these files, None where nothing was that can be read."""
+    def _cached_facts(
+        self, name: str, published: tuple[bytes, bytes, bytes]
+    ) -> certificate.Facts | None:
+        """Return the cached facts of these files, or None if the cache is missing or stale."""
         try:
             text = (self.path(name) / "facts.json").read_text()
             raw = untrusted.json_object(text)
-            if raw.get("digest") == _digest(*present):
+            if raw.get("digest") == _digest(*published):
                 return _FACTS.read(raw)
         except (FileNotFoundError, ValueError):
             pass
         return None
 
     def publish(self, name: str, cert: bytes, key: bytes, ca: bytes) -> bool:
-        """Make this the published pair; answers whether anything changed.
+        """Publish a certificate with its key and CA bundle, and return whether anything changed.
 
         Raises:
-            CertificateError: it is not a certificate, or it does not chain to `ca`.
+            CertificateError: `cert` is not a certificate, or does not chain to `ca`.
         """
         path = self.path(name)
         given = (cert, key, ca)
-        if self.read(name) == given and self._is_kept(name) and self._is_noted(name, given):
+        if self.read(name) == given and self._is_secure(name) and self._is_cached(name, given):
             return False
         facts = certificate.parse(cert, ca)
         self._root.mkdir(mode=0o755, parents=True, exist_ok=True)
@@ -112,20 +113,15 @@ class Store:
         target = self._root / f"{name}-{number}"
         target.mkdir(mode=0o700)
         record = {**_FACTS.to_object(facts), "digest": _digest(cert, key, ca)}
-        _write(target / "cert.pem", cert)
-        _write(target / "ca.pem", ca)
-        _write(target / "key.pem", key)
-        _write(target / "facts.json", json.dumps(record, sort_keys=True).encode())
+        files.write(target / "cert.pem", cert, 0o600)
+        files.write(target / "ca.pem", ca, 0o600)
+        files.write(target / "key.pem", key, 0o600)
+        files.write(target / "facts.json", json.dumps(record, sort_keys=True), 0o600)
         if (readers := self._readers(name)) is not None:
-            self._show(target, readers)
-        _sync(target)
-        link = self._root / f".{name}.new"
-        with contextlib.suppress(FileNotFoundError):
-            link.unlink()
-        link.symlink_to(target.name)
+            self._grant_read(target, readers)
+        files.fsync(target)
         previous = os.readlink(path) if path.is_symlink() else ""
-        link.replace(path)
-        _sync(self._root)
+        files.replace_symlink(path, pathlib.Path(target.name))
         self._prune(name, keep={target.name, previous})
         return True
 
@@ -139,22 +135,22 @@ class Store:
         sans: Iterable[str],
         trust: bytes = b"",
     ) -> bool:
-        """Publish what an authority answered, if it is new and fits; answers what changed.
+        """Check and publish a certificate from an external CA; return whether anything changed.
 
-        The same bytes as published are not judged again: a changed `sans` is then something the
-        authority has not answered yet, which `renewal.reason` tells.
+        A pair that is already published is not checked again. If `sans` has changed since, the CA
+        has not responded to the new request yet, and `renewal.reason` reports that.
 
         Args:
-            name: under which name.
-            cert: PEM certificate as answered.
-            key: PEM private key.
-            ca: PEM of the answering authority.
-            common_name: who was asked for.
-            sans: what was asked for.
-            trust: PEM of further authorities to publish in `ca.pem`.
+            name: the name to publish under.
+            cert: the PEM certificate from the CA.
+            key: its PEM private key.
+            ca: the CA's own PEM certificates.
+            common_name: the requested CN.
+            sans: the requested SANs.
+            trust: further PEM CA certificates to include in `ca.pem`.
 
         Raises:
-            CertificateError: see `certificate.check_pair`; what was published stays.
+            CertificateError: see `certificate.check_pair`. The published files stay unchanged.
         """
         if not self.has_pair(name, cert, key):
             certificate.check_pair(cert, key, ca, common_name, sans)
@@ -174,29 +170,29 @@ class Store:
                 shutil.rmtree(path)
 
     def _readers(self, name: str) -> int | None:
-        """The group that may read a published pair, None for nobody.
+        """Return the ID of the group that may read these files, or None if no group may.
 
-        etcd needs what it serves with; the administrator's key would make its user etcd's root.
+        etcd must read the keys that it serves with, but not an administrator's key.
         """
         if self._owner is None or name in ADMINISTRATORS:
             return None
         return pwd.getpwnam(self._owner).pw_gid
 
-    def _is_kept(self, name: str) -> bool:
-        """Whether the published directory is ours alone, and its readers those that need it."""
+    def _is_secure(self, name: str) -> bool:
+        """Return whether the published directory has the expected owner, group and mode."""
         details, readers = self.path(name).stat(), self._readers(name)
         mode = stat.S_IMODE(details.st_mode)
         expected = (os.geteuid(), 0o700 if readers is None else 0o750)
         return (details.st_uid, mode) == expected and readers in (None, details.st_gid)
 
-    def _is_noted(self, name: str, present: tuple[bytes, bytes, bytes]) -> bool:
-        """Whether the published facts are all that a certificate says today."""
-        facts = self._noted(name, present)
+    def _is_cached(self, name: str, published: tuple[bytes, bytes, bytes]) -> bool:
+        """Return whether the cached facts are current and have the fields of this revision."""
+        facts = self._cached_facts(name, published)
         return facts is not None and facts.serial != "" and facts.chain_ends > 0
 
     @staticmethod
-    def _show(directory: pathlib.Path, readers: int) -> None:
-        """Let a group read a directory of ours and its files."""
+    def _grant_read(directory: pathlib.Path, readers: int) -> None:
+        """Let a group read a directory and its files."""
         for path in (*directory.iterdir(), directory):
             os.chown(path, -1, readers)
             path.chmod(0o750 if path == directory else 0o640)
@@ -209,8 +205,8 @@ _FACTS = codec.Codec(
         "not_before": codec.Form(minimum=-1e12),
         "chain_begins": codec.Form(minimum=-1e12),
     },
-    otherwise=codec.Form(sanitize=True),  # an authority may put anything into a name
-    # Under its own name, earlier revisions left out what stands above a believed intermediate.
+    otherwise=codec.Form(sanitize=True),  # A CA can put any characters into a name.
+    # Values that earlier revisions stored as `chain_ends` ignore CAs above a trusted intermediate.
     names={"chain_ends": "ends_to_root"},
 )
 
@@ -222,20 +218,3 @@ def _digest(cert: bytes, key: bytes, ca: bytes) -> str:
 def _read(path: pathlib.Path) -> bytes:
     with os.fdopen(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
         return file.read()
-
-
-def _write(path: pathlib.Path, content: bytes) -> None:
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-    with os.fdopen(descriptor, "wb") as file:
-        os.fchmod(descriptor, 0o600)
-        file.write(content)
-        file.flush()
-        os.fsync(descriptor)
-
-
-def _sync(directory: pathlib.Path) -> None:
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

@@ -1,4 +1,4 @@
-"""The databags of the peer relation, and who may write the leader's."""
+"""Raw access to the peer databags, and the check that only an unbroken leader writes records."""
 
 from __future__ import annotations
 
@@ -18,48 +18,47 @@ if TYPE_CHECKING:
 
 
 class LeadershipLostError(Exception):
-    """What this hook would write may come after what another leader wrote."""
+    """This hook's writes could overwrite newer records of another leader."""
 
 
-class PeerBag:
-    """The application's bag and this unit's own.
+class Databags:
+    """The application's databag and this unit's. Each `set_` method returns whether it wrote.
 
-    Args:
-        charm: the charm.
-        endpoint: name of the peer relation.
+    Attributes:
+        read_at: when the application databag was first read, or earlier; `time.monotonic()`.
+        wrote_record: this hook changed something that must not overwrite another leader's work.
     """
 
     def __init__(self, charm: ops.CharmBase, endpoint: str):
         self._charm = charm
         self._endpoint = endpoint
-        self._lead = Leadership()
-        self._recorded = False
+        self._leadership = Leadership()
+        self.wrote_record = False
         self.read_at = time.monotonic()
-        """When Juju's records were read, or before that; seconds of the monotonic clock."""
 
     def is_leader(self) -> bool:
-        """Whether this unit is Juju's leader, and has been since this hook read its records.
+        """Return whether this unit has been the Juju leader ever since this hook read the records.
 
-        One that did not lead in between may have read records that another has replaced.
+        If its leadership was interrupted, another leader may have replaced those records.
         """
         now = time.monotonic()
-        known = self._lead.cached(now)
-        if known is not None:
-            return known
-        first = not self._lead.checked
-        said = self._charm.unit.is_leader() if first else goal_state.is_leader()
-        return self._lead.record_check(said, now)
+        cached = self._leadership.cached(now)
+        if cached is not None:
+            return cached
+        first = not self._leadership.checked
+        leader = self._charm.unit.is_leader() if first else goal_state.is_leader()
+        return self._leadership.record_check(leader, now)
 
     @contextlib.contextmanager
     def tracking_leadership(self) -> Generator[None]:
-        """Ask for the lead all the while: what takes long may end in a record of its leader."""
+        """Check leadership in the background, so that a slow step can still write a record."""
         done = threading.Event()
 
-        def ask() -> None:
+        def poll() -> None:
             while not done.wait(leadership.LEASE / 3):
                 self.is_leader()
 
-        thread = threading.Thread(target=ask, daemon=True)
+        thread = threading.Thread(target=poll, daemon=True)
         thread.start()
         try:
             yield
@@ -68,52 +67,56 @@ class PeerBag:
             thread.join()
 
     def check_leadership(self) -> None:
-        """Fail the hook where its records may come after another leader's: Juju runs it again.
+        """Fail the hook if its records could overwrite those of another leader.
 
-        What Juju gets from a hook that failed is nothing.
+        Juju discards the writes of a failed hook, and runs the hook again.
 
         Raises:
-            LeadLostError: this unit wrote records, and may not have led all the while.
+            LeadershipLostError: this unit wrote a record, and may have lost leadership meanwhile.
         """
-        if self._recorded and not self.is_leader():
+        if self.wrote_record and not self.is_leader():
             raise LeadershipLostError(
-                "another unit may have led while this hook stood still: its records are not "
-                "written, and Juju runs it again"
+                "Another unit may have been the leader while this hook was stalled. The hook's "
+                "changes to relation data are discarded, and Juju will run it again"
             )
 
     @property
-    def _relation(self) -> ops.Relation | None:
+    def relation(self) -> ops.Relation | None:
+        """The peer relation, or None before Juju has created it."""
         return self._charm.model.get_relation(self._endpoint)
 
-    def _app_bag(self) -> Mapping[str, str]:
-        relation = self._relation
+    def get_app(self, key: str) -> str:
+        """Return a value of the application databag, or "" if it is not set."""
+        relation = self.relation
         if relation is None:
-            return {}
-        if not self._lead.checked:
-            self.is_leader()  # before it is read
+            return ""
+        if not self._leadership.checked:
+            self.is_leader()  # Leadership must be known from before the first read.
             self.read_at = time.monotonic()
-        return relation.data[self._charm.app]
+        return relation.data[self._charm.app].get(key, "")
 
-    def _unit_bag(self) -> Mapping[str, str]:
-        relation = self._relation
+    def unit(self) -> Mapping[str, str]:
+        """Return this unit's databag."""
+        relation = self.relation
         return relation.data[self._charm.unit] if relation else {}
 
-    def _set_app(self, key: str, value: str) -> bool:
-        relation = self._relation
-        return relation is not None and _set(relation.data[self._charm.app], key, value)
+    def set_app(self, key: str, value: str) -> bool:
+        """Set a value of the application databag. Leader only."""
+        return self._set(self._charm.app, key, value)
 
-    def _set_record(self, key: str, value: str) -> bool:
-        written = self._set_app(key, value)
-        self._recorded = self._recorded or written
+    def set_record(self, key: str, value: str) -> bool:
+        """Do the same as `set_app`, and make `check_leadership` guard the write."""
+        written = self.set_app(key, value)
+        self.wrote_record |= written
         return written
 
-    def _set_unit(self, key: str, value: str) -> bool:
-        relation = self._relation
-        return relation is not None and _set(relation.data[self._charm.unit], key, value)
+    def set_unit(self, key: str, value: str) -> bool:
+        """Set a value of this unit's databag."""
+        return self._set(self._charm.unit, key, value)
 
-
-def _set(bag: ops.RelationDataContent, key: str, value: str) -> bool:
-    if bag.get(key, "") == value:
-        return False
-    bag[key] = value
-    return True
+    def _set(self, owner: ops.Application | ops.Unit, key: str, value: str) -> bool:
+        relation = self.relation
+        if relation is None or relation.data[owner].get(key, "") == value:
+            return False
+        relation.data[owner][key] = value
+        return True

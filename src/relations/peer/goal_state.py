@@ -1,4 +1,4 @@
-"""Which units Juju has, and what those tell whom no hook has announced yet."""
+"""Hook tools that list the application's units, including those that no hook has announced yet."""
 
 from __future__ import annotations
 
@@ -13,36 +13,36 @@ from relations.peer import schema
 from relations.peer.schema import PeerError
 
 _GOAL_STATE_TIMEOUT = 60.0
-_REMOVAL = tuple(
+_REMOVAL_HOOKS = tuple(
     f"hooks/{name}"
     for name in ("data-storage-detaching", "cluster-relation-broken", "stop", "remove")
 )
 
 
 class DanglingError(PeerError):
-    """Juju 3.6 lists no unit while it has a remote application that is half removed.
+    """`goal-state` fails because a remote application is half removed.
 
-    It does so until that is mended in the controller (juju/juju#23212).
+    Juju 3.6 keeps failing until the controller is repaired (juju/juju#23212).
     """
 
 
 def goal_state() -> dict[str, str]:
-    """Every unit of the application that Juju still has, with its goal status.
+    """Return the goal status of every unit of the application.
 
-    A unit that Juju is removing has the status `dying`; a removed one is not there.
+    A unit that Juju is removing has the status `dying`. A removed unit is not listed.
 
     Raises:
-        DanglingError: Juju cannot say it, and will not for long.
-        PeerError: Juju did not answer.
+        DanglingError: see that class. The failure is likely to last.
+        PeerError: any other failure.
     """
     try:
-        answer = processes.hook_tool(["goal-state", "--format=json"], _GOAL_STATE_TIMEOUT)
-        if answer.returncode:
-            reason = " ".join(answer.stderr.split())
+        result = processes.hook_tool(["goal-state", "--format=json"], _GOAL_STATE_TIMEOUT)
+        if result.returncode:
+            reason = " ".join(result.stderr.split())
             dangling = "saas application" in reason and "not found" in reason
             kind = DanglingError if dangling else PeerError
-            raise kind(f"Juju does not say which units there are: {reason}")
-        found = untrusted.json_object(answer.stdout, schema.MAX_GOAL_STATE_BYTES)
+            raise kind(f"Juju cannot list the application's units: {reason}")
+        found = untrusted.json_object(result.stdout, schema.MAX_GOAL_STATE_BYTES)
         goals = cast("dict[str, dict[str, str]]", found.get("units") or {})
         return {name: str(goal["status"]) for name, goal in goals.items()}
     except (
@@ -53,33 +53,33 @@ def goal_state() -> dict[str, str]:
         TypeError,
         AttributeError,
     ) as error:
-        raise PeerError(f"Juju does not say which units there are: {error!r}") from error
+        raise PeerError(f"Juju cannot list the application's units: {error!r}") from error
 
 
 def units_from_status() -> frozenset[str]:
-    """Every unit of the application that Juju still has, as it tells its leader; else nothing."""
-    asked = ["status-get", "--application", "--include-data", "--format=json"]
+    """Return the units in `status-get`; none on failure, or if this unit is not the leader."""
+    command = ["status-get", "--application", "--include-data", "--format=json"]
     try:
-        answer = processes.hook_tool(asked, _GOAL_STATE_TIMEOUT)
-        if answer.returncode:
+        result = processes.hook_tool(command, _GOAL_STATE_TIMEOUT)
+        if result.returncode:
             return frozenset()
-        found = untrusted.json_object(answer.stdout, schema.MAX_GOAL_STATE_BYTES)
+        found = untrusted.json_object(result.stdout, schema.MAX_GOAL_STATE_BYTES)
         return frozenset(map(str, found["application-status"]["units"]))
     except (OSError, subprocess.SubprocessError, ValueError, KeyError, TypeError):
         return frozenset()
 
 
 def is_being_removed(unit: str) -> bool:
-    """Whether this hook is one of the removal of `unit`, which runs it.
+    """Return whether the current hook is part of the removal of `unit`, which must be this unit.
 
-    That of its storage alone is taken for one, too: the others have to spare its member then.
+    Detaching only the storage counts too, because the cluster then loses this member as well.
     """
-    removal = os.environ.get("JUJU_DISPATCH_PATH") in _REMOVAL
+    removal = os.environ.get("JUJU_DISPATCH_PATH") in _REMOVAL_HOOKS
     return removal or os.environ.get("JUJU_DEPARTING_UNIT") == unit
 
 
 def is_leader() -> bool:
-    """Whether Juju says now that this unit leads: for 30 s from here on. No answer is no."""
+    """Ask Juju, bypassing the cache of ops. True holds for 30 s. A failure counts as False."""
     try:
         return hookcmds.is_leader()
     except hookcmds.Error:
@@ -87,16 +87,10 @@ def is_leader() -> bool:
 
 
 def read_unjoined_databag(relation: int, unit: str) -> dict[str, str]:
-    """The databag of a unit that is in scope and whose `joined` hook is still to run here.
+    """Return the databag of a unit whose `relation-joined` hook has not run here yet.
 
-    Juju reads it afresh for each hook, for as long as the unit is not in `relation-list`.
-
-    Args:
-        relation: its number.
-        unit: a unit that the goal state names.
-
-    Returns:
-        Its databag, {} while it has not entered the relation.
+    Juju fetches it again in every hook until the unit appears in `relation-list`. The result is {}
+    if the unit has not entered the relation with the ID `relation`.
     """
     try:
         return hookcmds.relation_get(relation, unit=unit)

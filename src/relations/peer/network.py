@@ -1,4 +1,4 @@
-"""Where a unit is reached, and where it listens, as Juju's bindings tell."""
+"""The addresses that a unit advertises and listens on, from Juju's network bindings."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ if TYPE_CHECKING:
 
 @dataclasses.dataclass(frozen=True)
 class Addresses:
-    """Where this unit is reached, by the network spaces of the endpoints `cluster` and `db`.
+    """This unit's addresses in the network spaces of the `cluster` and `db` endpoints.
 
     Attributes:
-        peer: the address for other members, IPv6 without brackets.
+        peer: the address for other members. An IPv6 address has no brackets.
         client: the address for clients.
-        peer_bind: the address of this machine to listen on for `peer`: another one where
-            addresses are translated on the way, or where `peer` is a host name.
+        peer_bind: the local address to listen on for `peer`. It differs from `peer` behind NAT,
+            or if `peer` is a host name.
         client_bind: the same for `client`.
         peer_sans: every address of the `cluster` binding, and loopback.
         client_sans: every address of the `db` binding, loopback and `localhost`.
@@ -41,7 +41,7 @@ class Addresses:
 
 
 def _is_address(host: str) -> bool:
-    """Whether that is an IP address and no name: nothing else can be listened on."""
+    """Return whether `host` is an IP address. etcd cannot listen on a host name."""
     try:
         return bool(ipaddress.ip_address(host))
     except ValueError:
@@ -49,9 +49,9 @@ def _is_address(host: str) -> bool:
 
 
 def source_address(host: str) -> str | None:
-    """The address of this machine that connections to `host` come from; nothing is sent.
+    """Return the local address that connections to `host` would use, without sending anything.
 
-    None where there is no way to it, or where it is a name.
+    Return None if there is no route, or if `host` is not an IP address.
     """
     if not _is_address(host):
         return None
@@ -62,20 +62,20 @@ def source_address(host: str) -> str | None:
     return None
 
 
-def unit_addresses(model: ops.Model, endpoint: str, told: Unit) -> Addresses:
-    """The addresses of this unit; members reach it by `endpoint`.
+def unit_addresses(model: ops.Model, endpoint: str, published: Unit) -> Addresses:
+    """Return this unit's addresses.
 
     Args:
-        model: Juju's.
-        endpoint: of the peer relation.
-        told: this unit as it last described itself. It stays where it was for as long as its
-            machine has that address: a network that came to it later may be listed first.
+        model: the Juju model.
+        endpoint: the name of the peer relation.
+        published: the state that this unit last published. The unit keeps those addresses while
+            its machine has them, even if Juju lists a newly added network first.
 
     Raises:
         PeerError: Juju has no address for this unit yet.
     """
-    peer, peer_bind, peer_sans = _binding(model, endpoint, told.peer_url)
-    client, client_bind, client_sans = _binding(model, "db", told.client_url)
+    peer, peer_bind, peer_sans = _binding(model, endpoint, published.peer_url)
+    client, client_bind, client_sans = _binding(model, "db", published.client_url)
     loopback = ("127.0.0.1", "::1", "localhost")
     return Addresses(
         peer=peer,
@@ -87,44 +87,45 @@ def unit_addresses(model: ops.Model, endpoint: str, told: Unit) -> Addresses:
     )
 
 
-def _binding(model: ops.Model, endpoint: str, told: str | None) -> tuple[str, str, set[str]]:
-    """An endpoint's ingress address, where to listen for it, and every address of both."""
+def _binding(model: ops.Model, endpoint: str, published: str | None) -> tuple[str, str, set[str]]:
+    """Return an endpoint's ingress address, its bind address, and all of its addresses."""
     binding = model.get_binding(endpoint)
     try:
         found = binding.network if binding else None
     except ops.ModelError as error:
         raise PeerError(
-            f"Juju has no address for this unit on endpoint {endpoint}: see `juju show-machine` "
-            f"and the endpoint's space ({' '.join(str(error).split())})"
+            f"Juju has no address for this unit on endpoint {endpoint} "
+            f"({' '.join(str(error).split())}). Check `juju show-machine` and the endpoint's space"
         ) from error
     ingress = [str(address) for address in found.ingress_addresses] if found else []
     bound = [str(each.address) for each in found.interfaces if each.address] if found else []
     floating = _floating(found.interfaces) if found else set[str]()
-    before = urllib.parse.urlsplit(told or "").hostname or ""
-    stays = before if source_address(before) == before else ""  # Juju may list one that is gone
+    previous = urllib.parse.urlsplit(published or "").hostname or ""
+    # Juju may still list an address that the machine has lost.
+    preferred = previous if source_address(previous) == previous else ""
     ingress, bound = (
-        sorted(each, key=lambda address: (address in floating, address != stays))
+        sorted(each, key=lambda address: (address in floating, address != preferred))
         for each in (ingress, bound)
     )
     if not ingress and not bound:
         raise PeerError(f"Juju has no address for this unit on endpoint {endpoint} yet")
-    reached = (ingress or bound)[0]
+    advertised = (ingress or bound)[0]
     own = [each for each in bound or ingress if _is_address(each)]
     if not own:
         raise PeerError(
-            f"Juju names {reached} for endpoint {endpoint}, and no address of this unit that "
-            "etcd could listen on: nothing was changed; see `juju show-machine`"
+            f"Juju gives {advertised} for endpoint {endpoint}, but no IP address that etcd can "
+            "listen on. Nothing was changed. See `juju show-machine`"
         )
-    six = ":" in reached  # what is translated on the way stays of its kind
-    listens = min(own, key=lambda address: (address != reached, (":" in address) is not six))
-    return reached, listens, {*ingress, *bound}
+    ipv6 = ":" in advertised  # NAT keeps the address family.
+    bind = min(own, key=lambda address: (address != advertised, (":" in address) is not ipv6))
+    return advertised, bind, {*ingress, *bound}
 
 
 def _floating(interfaces: Iterable[ops.NetworkInterface]) -> set[str]:
-    """Addresses that go from machine to machine, as the virtual ones of keepalived do.
+    """Return the addresses that move between machines, such as the virtual IPs of keepalived.
 
-    Juju names them among the others, often first: alone in their subnet, and within that of an
-    address that stays.
+    Juju lists them with the others, often first. They are recognized by having a single-address
+    subnet that lies inside the subnet of another address.
     """
     known = [(str(each.address), each.subnet) for each in interfaces if each.subnet]
     return {

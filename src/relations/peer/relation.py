@@ -1,7 +1,8 @@
-"""The `cluster` peer relation: what units tell each other, and what the leader commits.
+"""Typed access to the `cluster` peer relation and to the application's secrets.
 
-Application databag: `generation` and `proposal` (see `cluster.generation`), and free keys under
-`state`. Unit databag: `unit` (see `databag`) and free keys under `extras`.
+The application databag holds the leader's records, such as `generation` and `proposal`, and a JSON
+object of other values under `state`. Each unit's databag holds its state under `unit`, and a JSON
+object of other values under `extras`. `schema` defines the formats.
 """
 
 from __future__ import annotations
@@ -9,19 +10,25 @@ from __future__ import annotations
 import dataclasses
 import json
 import logging
+import time
 import urllib.parse
 from typing import TYPE_CHECKING
 
-from cluster.model import generation
-from cluster.model.generation import Generation
+from backup.catalog import signing
+from backup.catalog.signing import Keys
+from cluster.model.generation import Generation, Source
 from cluster.model.overlap import Overlap
+from cluster.model.rotation_record import Rotation, Stage
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import RestartLock, Unit
 from machine.untrusted import InputError
-from relations.peer import app_secrets, goal_state, network, schema
-from relations.peer.app_secrets import PeerSecrets
+from relations.peer import goal_state, network, schema
+from relations.peer.app_secrets import AUTHORITIES, AppSecrets
+from relations.peer.databags import Databags
 from relations.peer.goal_state import DanglingError
 from relations.peer.schema import PeerError
+from tls import ca
+from tls.ca import Authorities
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -30,31 +37,47 @@ if TYPE_CHECKING:
 
 
 log = logging.getLogger(__name__)
+
+# Keys in a unit's `extras`.
 _CERTIFICATES = "certificates"
-_HANDED_OUT = "handed-out"
+_CLIENT_CERTIFICATES = "handed-out"  # also a key of the application databag
 _CHAIN = "serves-with"
-_PUBLISHES = "publishes"
+_ADVERTISED_CAS = "publishes"
+_CROSS_MODEL_ADDRESSES = "reached"
+# Keys in the application's `state`.
 _OVERLAP_ENDED = "overlap-ended"
-_REACHED = "reached"
+_CAS_FINGERPRINT = "authorities-mark"
+_ROTATIONS = "rotations"
+_KEYS_FINGERPRINT = "backup-keys-mark"
 
 
-class Peers(PeerSecrets):
-    """What the peer relation tells, typed; one instance lives for one hook."""
+class Peers:
+    """The peer relation during one hook.
+
+    A method that reads raises `PeerError` if the value is malformed or Juju cannot provide it. A
+    method that writes returns whether it changed anything.
+    """
 
     def __init__(self, charm: ops.CharmBase, endpoint: str = "cluster"):
-        super().__init__(charm, endpoint)
+        self._charm = charm
+        self._endpoint = endpoint
+        self._bags = Databags(charm, endpoint)
         self._goals: dict[str, str] | None = None
-        self._ahead: dict[str, dict[str, str]] = {}
+        self._unjoined: dict[str, dict[str, str]] = {}
+        secrets = AppSecrets(charm)
+        self.secret = secrets.get
+        self.set_secret = secrets.set
+        self.tracking_leadership = self._bags.tracking_leadership
 
     @property
     def related(self) -> bool:
-        """Whether the relation is there: not yet in the hooks before `install`."""
-        return self._relation is not None
+        """Whether the relation exists. It does not in the hooks before `install`."""
+        return self._bags.relation is not None
 
     @property
     def has_published(self) -> bool:
-        """Whether this unit ever described itself to the others."""
-        return "unit" in self._unit_bag()
+        """Whether this unit has ever published its state."""
+        return "unit" in self._bags.unit()
 
     @property
     def identity(self) -> tuple[str, str, str]:
@@ -66,68 +89,136 @@ class Peers(PeerSecrets):
         """This unit's name."""
         return self._charm.unit.name
 
+    @property
+    def read_at(self) -> float:
+        """When the leader's records were read, or earlier; `time.monotonic()`."""
+        return self._bags.read_at
+
+    def is_leader(self) -> bool:
+        """Return whether this unit has been the Juju leader since it read the records."""
+        return self._bags.is_leader()
+
+    def check_leadership(self) -> None:
+        """Raise `LeadershipLostError` if this hook could overwrite another leader's records."""
+        self._bags.check_leadership()
+
     # The leader's records.
 
     def generation(self) -> Generation | None:
-        """The committed record.
-
-        Raises:
-            PeerError: it cannot be read.
-        """
-        return self._record("generation")
+        """Return the committed generation."""
+        return self._read_generation("generation")
 
     def proposal(self) -> Generation | None:
-        """The proposed record.
-
-        Raises:
-            PeerError: it cannot be read.
-        """
-        return self._record("proposal")
+        """Return the proposed generation."""
+        return self._read_generation("proposal")
 
     def restored(self) -> Generation | None:
-        """The last restore that was confirmed: what was served since goes on from it.
-
-        Raises:
-            PeerError: it cannot be read.
-        """
-        return self._record("restored")
+        """Return the last confirmed restore, from which all later data descends."""
+        return self._read_generation("restored")
 
     def set_generation(self, record: Generation) -> bool:
-        """Commit a record; leader only; answers whether that changed anything."""
-        if record.confirmed and record.source is generation.Source.BACKUP:
-            self._set_record("restored", schema.encode_generation(record))
-        return self._set_record("generation", schema.encode_generation(record))
+        """Commit a generation. Leader only."""
+        if record.confirmed and record.source is Source.BACKUP:
+            self._bags.set_record("restored", schema.encode_generation(record))
+        return self._bags.set_record("generation", schema.encode_generation(record))
 
     def set_proposal(self, record: Generation | None) -> bool:
-        """Propose a record, or withdraw the proposal; leader only."""
-        return self._set_record("proposal", schema.encode_generation(record) if record else "")
+        """Propose a generation, or withdraw the proposal with None. Leader only."""
+        text = schema.encode_generation(record) if record else ""
+        return self._bags.set_record("proposal", text)
 
     def restart_lock(self) -> RestartLock:
-        """Which unit may restart now.
+        """Return the restart lock, which names the unit that may restart etcd now."""
+        return schema.decode_restart_lock(self._bags.get_app("turn"))
 
-        Raises:
-            PeerError: it cannot be read.
-        """
-        return schema.decode_restart_lock(self._app_bag().get("turn", ""))
-
-    def set_restart_lock(self, turn: RestartLock) -> bool:
-        """Give the turn to a unit; leader only."""
-        return self._set_record("turn", schema.encode_restart_lock(turn))
+    def set_restart_lock(self, lock: RestartLock) -> bool:
+        """Grant the restart lock. Leader only."""
+        return self._bags.set_record("turn", schema.encode_restart_lock(lock))
 
     def upgrade(self) -> Upgrade | None:
-        """How far the last upgrade is, None before the first.
-
-        Raises:
-            PeerError: it cannot be read.
-        """
-        return schema.decode_upgrade(self._app_bag().get("upgrade", ""))
+        """Return the record of the latest etcd upgrade, or None before the first."""
+        return schema.decode_upgrade(self._bags.get_app("upgrade"))
 
     def set_upgrade(self, record: Upgrade) -> bool:
-        """Say how far it is; leader only."""
-        return self._set_record("upgrade", schema.encode_upgrade(record))
+        """Record the progress of an upgrade. Leader only."""
+        return self._bags.set_record("upgrade", schema.encode_upgrade(record))
+
+    def state(self) -> dict[str, str]:
+        """Return the application's values that have no databag key of their own."""
+        return schema.decode_strings(self._bags.get_app("state"), "The application's state")
+
+    def set_state(self, key: str, value: str) -> bool:
+        """Set a value in `state`, or remove it with "". Leader only."""
+        return self._bags.set_app("state", _with_value(self.state(), key, value))
+
+    def _read_generation(self, key: str) -> Generation | None:
+        text = self._bags.get_app(key)
+        try:
+            return schema.decode_generation(text) if text else None
+        except InputError as error:
+            raise PeerError(
+                f"The {key} record in the databag of relation {self._endpoint} cannot be read"
+                f" ({error}). Nothing was changed"
+            ) from error
+
+    # The CAs and the backup signing keys. They are kept in secrets, and `state` holds their
+    # fingerprints, so that a unit reads a secret only after it has changed.
+
+    def authorities(self) -> Authorities | None:
+        """Return the cluster's CAs, or None until the leader has created them."""
+        content = self.secret(AUTHORITIES)
+        try:
+            return None if content is None else Authorities.from_secret(content)
+        except ValueError as error:
+            raise PeerError(str(error)) from error
+
+    def authorities_fingerprint(self) -> str:
+        """Return the fingerprint of the CAs without reading the secret; "" before they exist."""
+        return self.state().get(_CAS_FINGERPRINT, "")
+
+    def ensure_authorities(self) -> Authorities | None:
+        """Return the CAs. On the leader, create them if needed and publish their fingerprint.
+
+        Raises:
+            PeerError: the secret of the CAs in use is missing. They are not created again,
+                because members would then stop trusting each other.
+        """
+        leader = self.is_leader()
+        authorities = self.authorities()
+        if authorities is None and self.authorities_fingerprint():
+            raise PeerError(
+                f"Juju cannot find the secret {AUTHORITIES!r}, which holds the cluster's CAs. "
+                "Nothing was changed. See `juju secrets`"
+            )
+        if not leader:
+            return authorities
+        if authorities is None:
+            authorities = Authorities.create(self._charm.app.name)
+            self.set_secret(AUTHORITIES, authorities.to_secret())
+        self._publish_ca_state(authorities)
+        return authorities
+
+    def _publish_ca_state(self, authorities: Authorities) -> None:
+        self.set_state(_CAS_FINGERPRINT, authorities.fingerprint)
+        self.set_state(_ROTATIONS, ca.encode_rotations(authorities.rotations))
+
+    def rotations(self) -> tuple[Rotation, ...]:
+        """Return the CA rotations in progress, as the leader published them."""
+        try:
+            return ca.decode_rotations(self.state().get(_ROTATIONS, ""))
+        except ValueError as error:
+            raise PeerError(f"The record of CA rotations cannot be read ({error})") from error
+
+    def rotate(self, domain: str, done: Stage | None = None, *, again: bool = False) -> None:
+        """Start or advance the rotation of a CA; see `Authority.rotated`. Leader only."""
+        current = self.authorities()
+        if current is not None:
+            after = current.rotated(domain, done, self._charm.app.name, time.time(), again=again)
+            self._bags.wrote_record |= self.set_secret(AUTHORITIES, after.to_secret())
+            self._publish_ca_state(after)
 
     def overlap(self, lasts: float) -> Overlap:
-        """How long replaced authorities stay believed; `lasts` is the option, in seconds."""
+        """Return how long replaced CAs stay trusted. `lasts` is `authority-overlap` in seconds."""
         try:
             ended = float(self.state().get(_OVERLAP_ENDED, "0"))
         except ValueError:
@@ -135,207 +226,224 @@ class Peers(PeerSecrets):
         return Overlap(lasts, ended)
 
     def end_overlap(self, now: float) -> bool:
-        """End every overlap that began until now, Unix seconds; leader only."""
+        """End every overlap that began before `now`, in Unix seconds. Leader only."""
         return self.set_state(_OVERLAP_ENDED, f"{now:.0f}")
 
-    # What units say of themselves.
+    def ensure_backup_keys(self, known: Keys) -> Keys:
+        """Return the keys that sign backups. On the leader, create or rotate them when due.
+
+        Args:
+            known: this unit's copy. If it is current, the secret is not read.
+        """
+        fingerprint, keys = self.state().get(_KEYS_FINGERPRINT, ""), known
+        leader = self.is_leader()
+        if not fingerprint and not leader:
+            return Keys()  # The leader has not created them yet.
+        if not fingerprint or known.fingerprint != fingerprint:
+            content = self.secret(signing.SECRET)
+            if fingerprint and content is None:
+                return known  # The secret is missing, and new keys would verify no backup.
+            try:
+                keys = Keys.from_json((content or {}).get("keys", "[]"))
+            except ValueError as error:
+                raise PeerError(str(error)) from error
+        if leader:
+            previous, keys = keys, keys.rotated(time.time())
+            if keys is not previous:
+                self.set_secret(signing.SECRET, {"keys": keys.to_json()})
+            self.set_state(_KEYS_FINGERPRINT, keys.fingerprint)
+        return keys
+
+    # The state that each unit publishes.
 
     def units(self) -> tuple[Unit, ...]:
-        """Every unit that Juju has by its goal state, this one included, by number.
+        """Return every unit in Juju's goal state, including this one, sorted by number.
 
-        Another unit whose databag cannot be read is as one that told nothing yet: that is its
-        own problem, which it says in its own status.
-
-        Raises:
-            PeerError: this unit's databag cannot be read, or Juju does not answer.
+        If another unit's databag is malformed, that unit counts as having published nothing. It
+        reports the problem in its own status.
         """
         goals = self._goal_state()
-        relation = self._relation
+        relation = self._bags.relation
         bags: dict[str, Mapping[str, str]] = {}
         if relation is not None:
             bags = {unit.name: relation.data[unit] for unit in relation.units}
             bags[self.name] = relation.data[self._charm.unit]
-            bags |= self._told_ahead(relation, goals.keys() - bags.keys())
-        names = {*goals, self.name}  # `relation-list` may keep one that is gone (juju#23326)
+            bags |= self._unjoined_databags(relation, goals.keys() - bags.keys())
+        names = {*goals, self.name}  # `relation-list` may include a removed unit (juju#23326).
         return tuple(
-            self._told(name, bags.get(name, {}))
+            self._read_unit_or_default(name, bags.get(name, {}))
             for name in sorted(names, key=schema.unit_sort_key)
         )
 
-    def _told(self, name: str, bag: Mapping[str, str]) -> Unit:
-        try:
-            return self._unit(name, bag)
-        except PeerError as error:
-            if name == self.name:
-                raise
-            log.warning("%s: it counts as a unit that told nothing yet", error)
-            return Unit(name, alive=_alive(self._goal_state().get(name)))
-
     def refresh_units(self) -> None:
-        """Ask Juju anew which units there are, in a hook that goes on for long."""
+        """Discard the cached list of units, so that a long hook sees changes."""
         self._goals = None
-        self._ahead = {}
-
-    def _told_ahead(
-        self, relation: ops.Relation, coming: Iterable[str]
-    ) -> dict[str, dict[str, str]]:
-        for name in coming:
-            if name not in self._ahead and _alive(self._goal_state().get(name)):
-                self._ahead[name] = goal_state.read_unjoined_databag(relation.id, name)
-        return self._ahead
+        self._unjoined = {}
 
     def me(self) -> Unit:
-        """This unit as it last described itself.
+        """Return the state that this unit last published.
 
         Raises:
-            PeerError: it cannot be read. It is not passed over: what a unit once began is in it.
+            PeerError: it is malformed. Defaults would be unsafe here, because the state records
+                which generation this unit has already started.
         """
-        return self._unit(self.name, self._unit_bag())
+        return self._read_unit(self.name, self._bags.unit())
 
     def publish(self, unit: Unit) -> bool:
-        """Describe this unit to the others; answers whether that changed anything.
-
-        `unit.name` and `unit.alive` are Juju's to tell and are not written.
-        """
-        return self._set_unit("unit", schema.encode_unit(unit))
+        """Publish this unit's state, except for `name` and `alive`, which come from Juju."""
+        return self._bags.set_unit("unit", schema.encode_unit(unit))
 
     def extras(self, unit: str) -> dict[str, str]:
-        """The free keys of a unit, {} when Juju does not have it (any more).
-
-        Raises:
-            PeerError: they cannot be read.
-        """
-        relation = self._relation
+        """Return a unit's values that are not part of its state; {} if the unit does not exist."""
+        relation = self._bags.relation
         if relation is None:
             return {}
-        known = {each.name: each for each in (*relation.units, self._charm.unit)}
-        bag: Mapping[str, str] = {}
-        if unit in known:
-            bag = relation.data[known[unit]]
+        joined = {each.name: each for each in (*relation.units, self._charm.unit)}
+        if unit in joined:
+            text = relation.data[joined[unit]].get("extras", "")
         else:
-            bag = self._told_ahead(relation, [unit]).get(unit, {})
-        text = bag.get("extras", "")
-        return schema.decode_strings(text, f"the databag of {unit}") if text else {}
+            text = self._unjoined_databags(relation, [unit]).get(unit, {}).get("extras", "")
+        return schema.decode_strings(text, f"The peer databag of {unit}")
 
     def set_extra(self, key: str, value: str) -> bool:
-        """Set a free key of this unit, "" removes it; answers whether that changed anything."""
-        return self._set_unit("extras", app_secrets.updated(self.extras(self.name), key, value))
+        """Set a value in this unit's `extras`, or remove it with ""."""
+        return self._bags.set_unit("extras", _with_value(self.extras(self.name), key, value))
 
     def cross_model_addresses(self, unit: str) -> dict[str, str]:
-        """Where consumers in other models reach a unit, see `db.Db.reached`."""
-        text = self._extra_of(unit, _REACHED)
+        """Return the addresses at which clients in other models reach a unit."""
+        text = self._extra_of(unit, _CROSS_MODEL_ADDRESSES)
         try:
-            return schema.decode_strings(text, f"the databag of {unit}") if text else {}
+            return schema.decode_strings(text, f"The peer databag of {unit}")
         except PeerError as error:
-            log.warning("%s: consumers in other models are told its address in this one", error)
+            log.warning("%s. Clients in other models get the unit's address in this model", error)
             return {}
 
     def publish_cross_model_addresses(self, hosts: Mapping[str, str]) -> bool:
-        """Say where they reach this unit."""
-        return self.set_extra(_REACHED, json.dumps(hosts, sort_keys=True) if hosts else "")
+        """Publish the addresses at which clients in other models reach this unit."""
+        text = json.dumps(hosts, sort_keys=True) if hosts else ""
+        return self.set_extra(_CROSS_MODEL_ADDRESSES, text)
 
-    # Whose certificates are believed.
+    def _read_unit(self, name: str, bag: Mapping[str, str]) -> Unit:
+        try:
+            unit = schema.decode_unit(name, bag)
+        except PeerError as error:
+            relation = self._bags.relation
+            at = f"{self._endpoint}:{relation.id}" if relation else self._endpoint
+            clear = f"juju exec --unit {name} -- relation-set -r {at} unit="
+            raise PeerError(f"{error}. To clear it, run `{clear}`") from error
+        return dataclasses.replace(unit, alive=_alive(self._goal_state().get(name)))
 
-    def certificates(self) -> dict[str, str]:
-        """What each unit says of its certificates, as `tls.revocation` reads it."""
-        return {name: self._extra_of(name, _CERTIFICATES) for name in self._goal_state()}
+    def _read_unit_or_default(self, name: str, bag: Mapping[str, str]) -> Unit:
+        try:
+            return self._read_unit(name, bag)
+        except PeerError as error:
+            if name == self.name:
+                raise
+            log.warning("%s. Until then, the unit counts as having published nothing", error)
+            return Unit(name, alive=_alive(self._goal_state().get(name)))
 
-    def publish_certificates(self, text: str) -> bool:
-        """Say which certificates this unit has."""
-        return self.set_extra(_CERTIFICATES, text)
-
-    def client_certificates(self) -> tuple[str, ...]:
-        """Client certificates that people were handed, as `tls.handed_out` reads them.
-
-        What the application remembers, then what each unit tells of.
-        """
-        told = (self._extra_of(name, _HANDED_OUT) for name in self._goal_state())
-        return tuple(filter(None, (self._app_bag().get("handed-out", ""), *told)))
-
-    def publish_client_certificates(self, text: str) -> bool:
-        """Say which ones this unit made."""
-        return self.set_extra(_HANDED_OUT, text)
-
-    def record_client_certificates(self, text: str) -> bool:
-        """Keep them for when their units are gone; leader only."""
-        return self._set_record("handed-out", text)
-
-    def client_access(self) -> str:
-        """Return the leader's record of client access. See `hook.access.record`."""
-        return self._app_bag().get("client-access", "")
-
-    def set_client_access(self, text: str) -> bool:
-        """Store the record of client access. Only the leader may do so."""
-        return self._set_record("client-access", text)
-
-    def chains(self) -> dict[str, str]:
-        """PEM of the authorities that each unit's server certificate hangs on.
-
-        "" where that is the cluster's own, or the unit has not told.
-        """
-        return {name: self._extra_of(name, _CHAIN) for name in self._goal_state()}
-
-    def publish_chain(self, pem: str) -> bool:
-        """Say which authorities this unit's server certificate hangs on, "" for our own."""
-        return self.set_extra(_CHAIN, pem)
-
-    def external_cas(self) -> str:
-        """What the leader noted of the authorities beside our own, see `hook.changeover`."""
-        return self._app_bag().get("authorities", "")
-
-    def set_external_cas(self, text: str) -> bool:
-        """Note it; leader only."""
-        return self._set_app("authorities", text)
-
-    def advertised_cas(self, unit: str) -> str:
-        """Which authorities a unit says that it publishes, "" where it has not said."""
-        return self._extra_of(unit, _PUBLISHES)
-
-    def publish_advertised_cas(self, marks: str) -> bool:
-        """Say which ones this unit publishes."""
-        return self.set_extra(_PUBLISHES, marks)
+    def _unjoined_databags(
+        self, relation: ops.Relation, names: Iterable[str]
+    ) -> dict[str, dict[str, str]]:
+        """Return the databags of units whose `relation-joined` hook has not run here yet."""
+        for name in names:
+            if name not in self._unjoined and _alive(self._goal_state().get(name)):
+                self._unjoined[name] = goal_state.read_unjoined_databag(relation.id, name)
+        return self._unjoined
 
     def _extra_of(self, unit: str, key: str) -> str:
         try:
             return self.extras(unit).get(key, "")
         except PeerError as error:
-            log.warning("%s: its %s are not known", error, key)
+            log.warning("%s. Its value %r is treated as empty", error, key)
             return ""
 
-    def issued(self) -> dict[str, str]:
-        """What the leader remembers of each unit's certificates.
+    # Issued and revoked certificates.
 
-        Raises:
-            PeerError: it cannot be read.
+    def certificates(self) -> dict[str, str]:
+        """Return the serial numbers of each unit's certificates, in `tls.revocation`'s format."""
+        return {name: self._extra_of(name, _CERTIFICATES) for name in self._goal_state()}
+
+    def publish_certificates(self, text: str) -> bool:
+        """Publish the serial numbers of this unit's certificates."""
+        return self.set_extra(_CERTIFICATES, text)
+
+    def client_certificates(self) -> tuple[str, ...]:
+        """Return the lists of certificates issued to operators, in `tls.issued`'s format.
+
+        The leader's record comes first, then the list of each unit.
         """
-        text = self._app_bag().get("issued", "")
-        return schema.decode_strings(text, "the record of certificates") if text else {}
+        published = (self._extra_of(name, _CLIENT_CERTIFICATES) for name in self._goal_state())
+        return tuple(filter(None, (self._bags.get_app(_CLIENT_CERTIFICATES), *published)))
+
+    def publish_client_certificates(self, text: str) -> bool:
+        """Publish the list of certificates that this unit issued to operators."""
+        return self.set_extra(_CLIENT_CERTIFICATES, text)
+
+    def record_client_certificates(self, text: str) -> bool:
+        """Record the operators' certificates, so that they outlive the units. Leader only."""
+        return self._bags.set_record(_CLIENT_CERTIFICATES, text)
+
+    def client_access(self) -> str:
+        """Return the leader's record of client access. See `hook.access.record`."""
+        return self._bags.get_app("client-access")
+
+    def set_client_access(self, text: str) -> bool:
+        """Write the record of client access. Leader only."""
+        return self._bags.set_record("client-access", text)
+
+    def chains(self) -> dict[str, str]:
+        """Return the CA chain of each unit's server certificate, as PEM.
+
+        It is "" if the cluster's own CA signed the certificate, or the unit has published nothing.
+        """
+        return {name: self._extra_of(name, _CHAIN) for name in self._goal_state()}
+
+    def publish_chain(self, pem: str) -> bool:
+        """Publish the CA chain of this unit's server certificate; "" for the cluster's own CA."""
+        return self.set_extra(_CHAIN, pem)
+
+    def external_cas(self) -> str:
+        """Return the leader's record of external CAs; see `hook.certificates.ca_migration`."""
+        return self._bags.get_app("authorities")
+
+    def set_external_cas(self, text: str) -> bool:
+        """Write the record of external CAs. Leader only."""
+        return self._bags.set_app("authorities", text)
+
+    def advertised_cas(self, unit: str) -> str:
+        """Return the fingerprints of the CAs that a unit gives to clients, or "" if unknown."""
+        return self._extra_of(unit, _ADVERTISED_CAS)
+
+    def publish_advertised_cas(self, fingerprints: str) -> bool:
+        """Publish the fingerprints of the CAs that this unit gives to clients."""
+        return self.set_extra(_ADVERTISED_CAS, fingerprints)
+
+    def issued(self) -> dict[str, str]:
+        """Return the leader's record of each unit's certificates."""
+        return schema.decode_strings(self._bags.get_app("issued"), "The record of certificates")
 
     def set_issued(self, issued: Mapping[str, str]) -> bool:
-        """Remember them; leader only."""
-        return self._set_record("issued", json.dumps(dict(issued), sort_keys=True))
+        """Write the record of each unit's certificates. Leader only."""
+        return self._bags.set_record("issued", json.dumps(dict(issued), sort_keys=True))
 
     def revoked(self) -> str:
-        """Certificates that nobody is to believe any more, as `tls.revocation` reads it."""
-        return self._app_bag().get("revoked", "")
+        """Return the revoked serial numbers, in `tls.revocation`'s format."""
+        return self._bags.get_app("revoked")
 
     def set_revoked(self, text: str) -> bool:
-        """Say so; leader only."""
-        return self._set_record("revoked", text)
+        """Write the revoked serial numbers. Leader only."""
+        return self._bags.set_record("revoked", text)
 
-    # What Juju says.
+    # Units and addresses according to Juju.
 
     def goals(self) -> Mapping[str, bool]:
-        """Every unit that Juju has, and whether it stays.
-
-        Raises:
-            PeerError: Juju did not answer.
-        """
+        """Map every unit to True if it stays, or to False if Juju is removing it."""
         return {name: _alive(status) for name, status in self._goal_state().items()}
 
     def joined(self) -> frozenset[str]:
-        """The other units in the relation: each leaves it shortly before its end."""
-        relation = self._relation
+        """Return the other units in the relation. A unit departs shortly before it is removed."""
+        relation = self._bags.relation
         return frozenset(unit.name for unit in relation.units) if relation else frozenset()
 
     @property
@@ -344,23 +452,23 @@ class Peers(PeerSecrets):
         return not _alive(self._goal_state().get(self.name))
 
     def planned(self) -> int:
-        """How many units Juju plans: those that are not being removed."""
+        """Return the number of units that are not being removed."""
         return sum(_alive(status) for status in self._goal_state().values())
 
     def addresses(self) -> network.Addresses:
-        """Where this unit is reached.
+        """Return this unit's addresses.
 
         Raises:
-            PeerError: Juju has no address for this unit yet, or its databag cannot be read.
+            PeerError: Juju has no address for this unit yet, or its databag is malformed.
         """
-        told = schema.decode_unit(self.name, self._unit_bag())
-        return network.unit_addresses(self._charm.model, self._endpoint, told)
+        published = schema.decode_unit(self.name, self._bags.unit())
+        return network.unit_addresses(self._charm.model, self._endpoint, published)
 
     def source_addresses(self) -> tuple[str, ...]:
-        """Where this unit's connections to the other members come from.
+        """Return the source addresses of this unit's connections to the other members.
 
-        Etcd compares that with the certificate that it is shown. Where a machine has several
-        networks, it can be an address that Juju does not know for any endpoint.
+        etcd checks the source address against the peer's certificate. On a machine with several
+        networks, it can be an address that is in none of Juju's bindings.
         """
         hosts = {
             urllib.parse.urlsplit(unit.peer_url).hostname or ""
@@ -369,42 +477,20 @@ class Peers(PeerSecrets):
         }
         return tuple(sorted(filter(None, map(network.source_address, hosts))))
 
-    def _unit(self, name: str, bag: Mapping[str, str]) -> Unit:
-        try:
-            unit = schema.decode_unit(name, bag)
-        except PeerError as error:
-            relation = self._relation
-            at = f"{self._endpoint}:{relation.id}" if relation else self._endpoint
-            clear = f"juju exec --unit {name} -- relation-set -r {at} unit="
-            raise PeerError(f"{error}; `{clear}` clears it") from error
-        return dataclasses.replace(unit, alive=_alive(self._goal_state().get(name)))
-
-    def _record(self, key: str) -> Generation | None:
-        text = self._app_bag().get(key, "")
-        if not text:
-            return None
-        try:
-            return schema.decode_generation(text)
-        except InputError as error:
-            raise PeerError(
-                f"the {key} record in the databag of relation {self._endpoint} cannot be read"
-                f" ({error}); nothing was changed"
-            ) from error
-
     def _goal_state(self) -> dict[str, str]:
         if self._goals is None:
             try:
                 self._goals = goal_state.goal_state()
             except DanglingError as error:
-                log.warning("%s: known by other ways", error)
-                self._goals = self._known_units()
+                log.warning("%s. Using other sources for the list", error)
+                self._goals = self._fallback_goal_state()
         return self._goals
 
-    def _known_units(self) -> dict[str, str]:
-        """The units where Juju fails to list them.
+    def _fallback_goal_state(self) -> dict[str, str]:
+        """List the units without `goal-state`.
 
-        Rather one too many than one too few: a member whose unit is gone is removed. Juju tells
-        its leader of all by another way; to others, whoever has certificates is still there.
+        Listing too many is safer than too few, because a member without a unit gets removed. The
+        leader can ask `status-get`. Other units assume that every unit with certificates exists.
         """
         names = goal_state.units_from_status() or {*self.issued(), *self.joined()}
         goals = dict.fromkeys(names, "active")
@@ -414,3 +500,11 @@ class Peers(PeerSecrets):
 
 def _alive(status: str | None) -> bool:
     return status is not None and status not in ("dying", "dead")
+
+
+def _with_value(values: dict[str, str], key: str, value: str) -> str:
+    """Return `values` as JSON, with `key` set to `value`, or removed if that is ""."""
+    updated = {**values, key: value}
+    if not value:
+        del updated[key]
+    return json.dumps(updated, sort_keys=True) if updated else ""

@@ -1,4 +1,4 @@
-"""Use an etcd cluster from another charm, by the interface `etcd`.
+"""Use an etcd cluster from another charm through the `etcd` interface.
 
 In `metadata.yaml`:
 
@@ -6,7 +6,7 @@ In `metadata.yaml`:
       etcd:
         interface: etcd
 
-In the charm, in whichever hook it settles its workload:
+In any hook that configures the charm's workload:
 
     from charms.etcd.v0 import etcd
 
@@ -15,7 +15,7 @@ In the charm, in whichever hook it settles its workload:
         restart_my_app()
     credentials = cluster.credentials()   # None until the cluster is ready
 
-It works with any provider of the interface: this charm, and the classic etcd charm.
+It works with any provider of the interface, including the classic etcd charm.
 """
 
 from __future__ import annotations
@@ -32,21 +32,21 @@ if TYPE_CHECKING:
 
 LIBID = "0f08006877854638a6e873735b0bda94"
 LIBAPI = 0
-LIBPATCH = 2
+LIBPATCH = 3
 
 FILES = ("ca.crt", "client.crt", "client.key")
 
 
 @dataclasses.dataclass(frozen=True)
 class Credentials:
-    """All that a client of the cluster needs.
+    """Everything that a client needs to connect to the cluster.
 
     Attributes:
-        endpoints: client URLs, `https://198.18.0.10:2379`.
-        client_cert: PEM certificate to show.
-        client_key: its PEM key.
-        client_ca: PEM of what verifies the servers.
-        version: of etcd, "" when the provider does not say.
+        endpoints: client URLs, such as `https://198.18.0.10:2379`.
+        client_cert: the PEM client certificate.
+        client_key: its PEM private key.
+        client_ca: the PEM bundle of CAs that verifies the servers.
+        version: etcd's version, or "" if the provider does not publish it.
     """
 
     endpoints: tuple[str, ...]
@@ -57,16 +57,16 @@ class Credentials:
 
     @property
     def connection_string(self) -> str:
-        """The endpoints with commas, as etcdctl and most clients take them."""
+        """The endpoints joined by commas, as etcdctl and most clients expect."""
         return ",".join(self.endpoints)
 
 
 class EtcdRequirer:
-    """The relation to a cluster; make one wherever it is wanted, it keeps nothing.
+    """The relation to an etcd cluster. It holds no state, so create one wherever you need it.
 
     Args:
-        charm: the charm.
-        endpoint: name of the endpoint with the interface `etcd`.
+        charm: the requiring charm.
+        endpoint: the name of its endpoint with the `etcd` interface.
     """
 
     def __init__(self, charm: ops.CharmBase, endpoint: str = "etcd"):
@@ -75,11 +75,11 @@ class EtcdRequirer:
 
     @property
     def related(self) -> bool:
-        """Whether there is a cluster to wait for."""
+        """Whether a cluster is related, even if it is not ready yet."""
         return self._relation is not None
 
     def credentials(self) -> Credentials | None:
-        """What the cluster says, None until it has said all of it."""
+        """Return the credentials, or None until the cluster has published all of them."""
         relation = self._relation
         if relation is None:
             return None
@@ -92,13 +92,10 @@ class EtcdRequirer:
         return None
 
     def write(self, directory: pathlib.Path) -> bool:
-        """Keep `ca.crt`, `client.crt` and `client.key` in `directory` as the cluster says.
+        """Write `ca.crt`, `client.crt` and `client.key` to `directory`; return True on a change.
 
-        Each file is replaced by a rename, the key is readable by its owner only, and what was
-        there stays while the cluster says nothing.
-
-        Returns:
-            Whether anything changed.
+        Each file is replaced atomically, and only the owner can read the key. Existing files are
+        kept while the cluster publishes no credentials.
         """
         found = self.credentials()
         if found is None:
