@@ -174,7 +174,7 @@ def remove_directory(directory: pathlib.Path) -> None:
         files.open_directory(etcd_directory) as made,
     ):
         command = ["rm", "-rf", "--", f"/proc/self/fd/{made}/data"]
-        processes.run(command, _REMOVE_TIMEOUT, descriptors=(made,), outside=True)
+        processes.run(command, _REMOVE_TIMEOUT, descriptors=(made,), unprivileged=True)
     shutil.rmtree(directory, ignore_errors=True)
 
 
@@ -256,5 +256,7 @@ def _allocated(pid: int) -> int:
     """
     command = ["grep", "RssAnon:", f"/proc/{pid}/status"]
     with contextlib.suppress(OSError, subprocess.SubprocessError, ValueError, IndexError):
-        return int(processes.run(command, _POLL_TIMEOUT, outside=True).stdout.split()[1]) * 1024
+        return (
+            int(processes.run(command, _POLL_TIMEOUT, unprivileged=True).stdout.split()[1]) * 1024
+        )
     return 0

@@ -169,7 +169,7 @@ def test_late_mounted_storage_changes_nothing(context, monkeypatch, tmp_path, be
     [
         (errors.ToolError("systemctl show failed"), [60]),
         (errors.UnreadableError("a file cannot be read now"), [60]),
-        (PeerError("Juju does not say which units there are"), [60]),
+        (PeerError("Juju cannot list the application's units"), [60]),
         (SettingsError("port is no number"), []),  # config-changed will follow
         (ForeignEtcdError("the etcd here is another's"), []),  # permanent
     ],

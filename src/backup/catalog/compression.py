@@ -160,7 +160,7 @@ def _pipe_through(
         )
     with source.open("rb") as stdin:
         process = processes.start(
-            [str(path), *options], stdin=stdin.fileno(), stdout=processes.PIPE, outside=True
+            [str(path), *options], stdin=stdin.fileno(), stdout=processes.PIPE, unprivileged=True
         )
     assert process.stdout is not None  # noqa: S101
     try:

@@ -137,7 +137,7 @@ class Process:
                 stderr=stderr,
                 environment=environment,
                 descriptors=inherited,
-                outside=self._runs_unprivileged,
+                unprivileged=self._runs_unprivileged,
             )
         except OSError as error:
             raise RemoteError(

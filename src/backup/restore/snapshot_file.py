@@ -151,7 +151,7 @@ def _run_unpacker(
                 Reason.LIMIT, f"{path} was not unpacked within {timeout:.0f} s"
             ) from error
         finally:
-            processes.kill_session(process, patience=0)
+            processes.kill_session(process, grace=0)
     try:
         return untrusted.json_object(printed)
     except InputError as error:

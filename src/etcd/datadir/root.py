@@ -391,8 +391,7 @@ class DataRoot:
 
     def free_bytes(self) -> int:
         """Return the free space available to the etcd user, in bytes."""
-        details = os.statvfs(self.path if self.path.exists() else self.path.parent)
-        return details.f_bavail * details.f_frsize
+        return files.free_bytes(self.path)
 
     def used_bytes(self) -> int:
         """Return the disk space that the current data uses, in bytes."""

@@ -27,7 +27,7 @@ def run(
     size: int,
     *,
     descriptors: tuple[int, ...] = (),
-    outside: bool = False,
+    unprivileged: bool = False,
 ) -> subprocess.CompletedProcess[str]:
     """Run the tool with a timeout that allows for a slow disk.
 
@@ -36,7 +36,7 @@ def run(
         failure: the start of the error message.
         size: the size of the file that the tool works on, in bytes.
         descriptors: as for `processes.run`.
-        outside: as for `processes.run`.
+        unprivileged: as for `processes.run`.
 
     Raises:
         errors.ToolError: the tool failed. `output` is empty if it was killed or never ran.
@@ -48,7 +48,7 @@ def run(
             timeout,
             environment={"ETCDCTL_API": "3"},
             descriptors=descriptors,
-            outside=outside,
+            unprivileged=unprivileged,
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         raise errors.ToolError(f"{failure}: {command[0]} could not be run: {error}") from error

@@ -288,7 +288,9 @@ def restore_untrusted(
         failure = f"{snapshot.name} cannot be restored"
         database = files.descriptor_path(folder) / "data/member/snap/db"
         with progress.file_phase("Restoring into a temporary etcd", database, size):
-            etcdutl.run(command, failure, size, descriptors=(folder, file.fileno()), outside=True)
+            etcdutl.run(
+                command, failure, size, descriptors=(folder, file.fileno()), unprivileged=True
+            )
 
 
 @dataclasses.dataclass(frozen=True)

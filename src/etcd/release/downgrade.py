@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 import errors
 from cluster.model import versions
 from etcd.client.api import Client
+from machine import waiting
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -52,11 +53,10 @@ def downgrade_storage(connect: Connect, version: str, wait: float) -> bool:
             try:
                 for _ in range(_WRITERS):
                     pool.submit(_generate_entries, connect, stop)
-                while not (done := _is_downgraded(online, version)) and time.monotonic() < until:
-                    time.sleep(1)
+                left = until - time.monotonic()
+                return waiting.wait_until(lambda: _is_downgraded(online, version), left, 1)
             finally:
                 stop.set()
-    return done
 
 
 def cancel(online: Client) -> None:

@@ -95,7 +95,7 @@ def _bind_problem(urls: Iterable[str]) -> str:
         process = processes.start(
             processes.python("etcd.server.bind_check", *wanted),
             stdout=processes.PIPE,
-            outside=True,
+            unprivileged=True,
         )
         with process:
             received, _ = process.communicate(timeout=_BIND_TIMEOUT)

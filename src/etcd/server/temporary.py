@@ -205,7 +205,7 @@ def start(
             stderr=processes.STDOUT,
             environment=environment,
             descriptors=() if folder is None else (folder,),
-            outside=folder is not None,
+            unprivileged=folder is not None,
         )
     return Member(config, process, log)
 

@@ -182,7 +182,7 @@ def _parsable(pem: bytes) -> Iterable[bytes]:
 
 def _common_name(pem: bytes) -> str:
     try:
-        (found,) = certificate.load_all(pem, "the certificate authority's certificate")
+        (found,) = certificate.load_all(pem, "the CA certificate")
     except (certificate.CertificateError, ValueError):
         return "(unknown name)"
     return certificate.common_name_of(found.subject)

@@ -13,7 +13,6 @@ import logging
 import os
 import pathlib
 import shutil
-import time
 from typing import TYPE_CHECKING
 
 import errors
@@ -22,7 +21,7 @@ from etcd.server import config as etcd_config
 from etcd.server import service
 from hook.context import local_state
 from keeper import systemd_unit
-from machine import codec, files, systemd
+from machine import codec, files, systemd, waiting
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -122,9 +121,8 @@ def claim(me: Owner, began: Callable[[], bool]) -> bool:
 
 def _await_cleanup() -> None:
     """Wait up to `_CLEANUP_TIMEOUT` for systemd to finish cleaning up after a removed unit."""
-    until = time.monotonic() + _CLEANUP_TIMEOUT
-    while systemd.service_active(systemd_unit.ORPHANED_UNIT) and time.monotonic() < until:
-        time.sleep(0.5)
+    unit = systemd_unit.ORPHANED_UNIT
+    waiting.wait_until(lambda: not systemd.service_active(unit), _CLEANUP_TIMEOUT, interval=0.5)
 
 
 def check(me: Owner, began: Callable[[], bool]) -> None:

@@ -26,6 +26,7 @@ from backup.remote.error_map import RemoteError
 from backup.secondary import ArchiveDiff
 from keeper.backups import retention
 from keeper.backups.retention import UnreadableManifests
+from machine import files
 
 if TYPE_CHECKING:
     import pathlib
@@ -35,7 +36,6 @@ if TYPE_CHECKING:
 log = logging.getLogger("etcd-keeper")
 
 _LOOK = 600.0  # seconds between listings of the secondary remote
-_MARGIN = 64 << 20  # bytes to leave free on the disk
 _DAMAGED_RETRY = 21600.0  # seconds before a damaged backup is tried again
 _STOP_TIMEOUT = 5.0  # seconds to wait for a running round when the keeper stops
 
@@ -277,7 +277,7 @@ def _copy_segments(
 
 def _check_space(folder: pathlib.Path, size: int, what: str) -> None:
     """Raise an error if the disk has no space for `size` more bytes."""
-    if shutil.disk_usage(folder).free < size + _MARGIN:
+    if files.space_problem(folder, size):
         raise RemoteError(
             error_map.Kind.FULL, f"not enough disk space on this unit to copy {what}"
         )

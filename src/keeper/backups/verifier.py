@@ -24,6 +24,7 @@ from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
 from backup.verify import InconclusiveError, VerificationError
+from machine import files
 
 if TYPE_CHECKING:
     import subprocess
@@ -35,7 +36,6 @@ log = logging.getLogger("etcd-keeper")
 _BACKOFF = (60.0, 21600.0)  # seconds before retrying if verification cannot run: first, maximum
 _STOP_TIMEOUT = 5.0  # seconds that a cancelled verification has to remove its files
 _COPIES = 4  # of the database on disk at once: two for a verification and two for a backup
-_MARGIN = 64 << 20  # bytes to leave free on the disk
 _NO_ROOM = "not enough disk space on this unit to verify one backup while taking the next"
 
 
@@ -142,8 +142,8 @@ class Verifier:
     ) -> None:
         try:
             config.own_workdir.mkdir(mode=0o700, parents=True, exist_ok=True)
-            free = shutil.disk_usage(config.own_workdir).free
-            self._disk_tight = free < _COPIES * (manifest.full_size or manifest.size) + _MARGIN
+            needed = _COPIES * (manifest.full_size or manifest.size)
+            self._disk_tight = bool(files.space_problem(config.own_workdir, needed))
             root = config.root()
             catalog = config.catalog(root)
             proven = verify_backup(config, catalog, manifest, self._track_child)

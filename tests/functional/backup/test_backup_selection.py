@@ -71,7 +71,7 @@ def fails(tmp_path: pathlib.Path) -> Choice:
     return Choice(selection.State.READY, remote_settings.from_config(str(tmp_path / "file"), ""))
 
 
-WAITING = Choice(selection.State.WAITING, message="Waiting for s3 to give S3 credentials")
+WAITING = Choice(selection.State.WAITING, message="Waiting for s3 to provide S3 credentials")
 
 
 def test_secondary_is_configured_or_reported(unit, works):

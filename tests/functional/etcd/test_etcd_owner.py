@@ -320,12 +320,15 @@ def test_only_root_owned_links_are_followed(at, secret):
     os.chown(users, other_user.UID, other_user.UID)
     (users / "link").symlink_to(secret.parent)
     with (
-        pytest.raises(OSError, match="not root's"),
+        pytest.raises(OSError, match="not controlled by root"),
         files.open_directory_safely(users / "link" / "x", create=True),
     ):
         pass
     (at / "loop").symlink_to("loop")
-    with pytest.raises(OSError, match="not root's"), files.open_directory_safely(at / "loop"):
+    with (
+        pytest.raises(OSError, match="not controlled by root"),
+        files.open_directory_safely(at / "loop"),
+    ):
         pass
 
 
@@ -334,7 +337,7 @@ def test_untrusted_work_runs_unprivileged(secret, monkeypatch):
     process = processes.start(
         ["sh", "-c", f"id -u; id -G; grep NoNewPrivs /proc/self/status; cat {secret} 2>&1"],
         stdout=processes.PIPE,
-        outside=True,
+        unprivileged=True,
     )
     out, _ = process.communicate(timeout=10)
     uid, groups, bound, refused = out.decode().splitlines()
@@ -349,8 +352,8 @@ from machine import processes
 processes.WORKER = {other_user.NAME!r}
 forked = ctypes.CFUNCTYPE(None)(lambda: print("forked", flush=True))
 assert not ctypes.CDLL(None).__register_atfork(forked, None, None, None)
-print(processes.run(["id", "-u"], 10, outside=True).stdout.strip())
-print(processes.start(["true"], outside=True).wait())
+print(processes.run(["id", "-u"], 10, unprivileged=True).stdout.strip())
+print(processes.start(["true"], unprivileged=True).wait())
 """
 
 

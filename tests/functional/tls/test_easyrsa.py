@@ -181,7 +181,7 @@ def test_given_a_unit_that_does_not_lead_when_asked_then_it_does_not_answer(easy
     [
         ("wrong-name", f"the certificate is for 'not-{NAME}', not for '{NAME}'"),
         ("wrong-key", "the private key does not belong to the certificate"),
-        ("wrong-ca", "the certificate is not signed by the certificate authority that came with"),
+        ("wrong-ca", "the certificate is not signed by the CA that came with"),
     ],
 )
 @pytest.mark.slow

@@ -136,7 +136,7 @@ def test_revoked_certificates_keep_serving(cluster: Cluster, tmp_path: pathlib.P
     cluster.juju.config("authority", {"answers": "nothing"})
     with cluster.writing(tmp_path) as load:
         cluster.juju.run("authority/0", "revoke")
-        said = waits(cluster, "active", "Healthy with 3", "another certificate from authority")
+        said = waits(cluster, "active", "Healthy with 3", "a new certificate from authority")
         assert all("is valid until 20" in s for s in said.values())
         assert not any("remove-relation" in s for s in said.values())
         before = len(load.writes)

@@ -94,7 +94,7 @@ def test_units_wait_for_s3_credentials(
     cluster.juju.wait(
         lambda status: all(
             unit.workload_status.current == "waiting"
-            and "Waiting for s3 to give S3 credentials" in unit.workload_status.message
+            and "Waiting for s3 to provide S3 credentials" in unit.workload_status.message
             for unit in status.apps["etcd"].units.values()
         ),
     )

@@ -48,7 +48,7 @@ def archive(monkeypatch: pytest.MonkeyPatch) -> Archive:
     monkeypatch.setattr(apt, "_installed", lambda name: name in made.installed)
     monkeypatch.setattr(apt, "is_available", lambda _: True)
     monkeypatch.setattr(apt, "_LOCKS", ())
-    monkeypatch.setattr(apt, "_finish", lambda: None)
+    monkeypatch.setattr(apt, "_finish_interrupted_run", lambda: None)
     apt.update.cache_clear()
     return made
 

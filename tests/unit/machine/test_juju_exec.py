@@ -30,6 +30,6 @@ def test_given_a_hook_that_takes_long_when_the_charm_is_asked_then_nobody_hears_
         raise subprocess.TimeoutExpired(command, timeout)
 
     monkeypatch.setattr(processes, "run", late)
-    with pytest.raises(errors.ToolError, match="may still have it do what was asked") as caught:
+    with pytest.raises(errors.ToolError, match="may still run the request") as caught:
         juju_exec.run_hook("etcd/0", tmp_path, {})
     assert "could not be run" not in str(caught.value)

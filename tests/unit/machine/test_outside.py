@@ -42,12 +42,12 @@ def test_given_any_text_when_read_then_a_value_or_our_error(text):
 @pytest.mark.parametrize(
     ("text", "sentence"),
     [
-        ("[" * 100_000, "brackets"),
-        ('{"a":' * 17 + "1" + "}" * 17, "brackets"),
+        ("[" * 100_000, "nested"),
+        ('{"a":' * 17 + "1" + "}" * 17, "nested"),
         ("1" * 30, "too large"),
         ("1e999", "too large"),
-        ("NaN", "no number"),
-        ("[1, -Infinity]", "no number"),
+        ("NaN", "not a finite number"),
+        ("[1, -Infinity]", "not a finite number"),
         (" " * (1 << 21), "bytes"),
         (b"\xff\xfe", "not JSON"),
         ('"' + "\\" * 200_001, "not JSON"),

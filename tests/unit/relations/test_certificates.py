@@ -165,7 +165,7 @@ def test_given_a_chain_when_asked_then_it_is_believed_too(juju):
     [
         ("etcd_0.server.cert", "the certificate is not PEM"),
         ("etcd_0.server.key", "the private key is not PEM"),
-        ("ca", "the certificate authority is not PEM"),
+        ("ca", "the CA certificate is not PEM"),
     ],
 )
 @pytest.mark.parametrize("garbage", ["nonsense", "-----BEGIN"])
@@ -176,7 +176,7 @@ def test_given_garbage_when_asked_then_wrong_and_the_command_that_ends_it(
     assert found.state is State.FAILED
     assert what in found.message
     assert (found.remedy, found.remove_command) == (
-        "mend easyrsa",
+        "fix easyrsa",
         "`juju remove-relation etcd easyrsa`",
     )
 

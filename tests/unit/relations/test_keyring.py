@@ -289,7 +289,7 @@ def test_given_a_provider_with_garbage_for_an_authority_when_settled_then_what_s
     assert time.process_time() - began < 5
     assert found.ready
     if "END" in ca or field == "ca":
-        assert found.blocked and "easyrsa answered with a certificate that cannot" in found.message
+        assert found.blocked and "easyrsa issued a certificate that cannot" in found.message
     assert unit.facts("server") == served
     assert set(unit.believed("client")) >= set(believed) - {easyrsa().cert}
 
@@ -436,7 +436,7 @@ def test_given_a_certificate_in_use_when_a_wrong_one_comes_then_blocked_and_it_g
     served = unit.disk.read("server")
     found = unit.ensure(kind)
     assert (found.ready, found.blocked) == (True, True)
-    assert found.message.endswith(": mend easyrsa")  # no word of taking the good one away
+    assert found.message.endswith(": fix easyrsa")  # no word of taking the good one away
     assert ("is valid until 20" in found.message) == bool(before)
     assert served is not None
     assert unit.disk.has_pair("server", *served[:2])
@@ -588,7 +588,7 @@ def test_given_an_authority_that_renews_nothing_when_its_certificate_ends_then_o
     for _ in range(3):
         found = unit.ensure("answer")
         assert (found.ready, found.blocked) == (True, True)
-        assert "UTC, and no replacement has arrived: mend easyrsa" in found.message
+        assert "UTC, and no replacement has arrived: fix easyrsa" in found.message
         assert unit.facts("server").signer == cluster().client.fingerprint
 
 

@@ -126,7 +126,7 @@ def test_given_a_revoked_answer_when_asked_then_another_is_waited_for(juju):
     found = ask(juju, relation(revoked))
     assert found == certificates.Response(
         State.WAITING,
-        "Waiting for another certificate from vault, which revoked the one of before",
+        "Waiting for a new certificate from vault, which revoked the previous one",
     )
     assert ask(juju, relation(revoked, AUTHORITY.answer(ASKED.csr))).state is State.READY
 

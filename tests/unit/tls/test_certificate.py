@@ -128,10 +128,10 @@ def test_given_a_damaged_certificate_when_checked_then_refused_or_equal(where, v
         ({"common_name": "etcd-1"}, "the certificate is for 'etcd-0', not for 'etcd-1'"),
         ({"sans": ["198.18.0.10", "b.example", "::2"]}, "does not cover ::2, b.example"),
         ({"key": lambda: key_pem(new_key())}, "the private key does not belong"),
-        ({"key": lambda: b"x"}, "the private key is not a PEM key without password"),
-        ({"ca": lambda: others().client.ca}, "is not signed by the certificate authority"),
-        ({"ca": lambda: ours().peer.ca}, "is not signed by the certificate authority"),
-        ({"ca": lambda: b""}, "authority's certificate is not a PEM certificate"),
+        ({"key": lambda: b"x"}, "the private key is not an unencrypted PEM key"),
+        ({"ca": lambda: others().client.ca}, "is not signed by the CA"),
+        ({"ca": lambda: ours().peer.ca}, "is not signed by the CA"),
+        ({"ca": lambda: b""}, "CA certificate is not a PEM certificate"),
         ({"cert": lambda: b"hello"}, "the certificate is not a PEM certificate"),
         ({"now": 1e12}, "the certificate expired"),
         ({"now": 1e6}, "the certificate is not valid for another"),
@@ -153,7 +153,7 @@ def test_given_something_that_does_not_fit_when_checked_then_it_says_what(change
 
 def test_given_a_client_certificate_when_checked_for_a_server_then_refused():
     leaf = ours().client.sign("root", (), Usage.CLIENT)
-    with pytest.raises(certificate.CertificateError, match="may not be used by a server"):
+    with pytest.raises(certificate.CertificateError, match="does not allow a server"):
         certificate.check_pair(leaf.cert, leaf.key, ours().client.ca, "root", ())
 
 
@@ -247,7 +247,9 @@ def test_given_an_authority_on_a_curve_that_go_lacks_when_united_then_it_is_left
     key = ec.generate_private_key(curve)
     other = made(key, key, subject="other", issuer="other", ca=True)
     assert certificate.union(ours().client.cert, other) == ours().client.cert
-    with pytest.raises(certificate.CertificateError, match="its key is of no kind or size in use"):
+    with pytest.raises(
+        certificate.CertificateError, match="its key type or size is not supported"
+    ):
         certificate.checked_ca_bundle(other)
 
 

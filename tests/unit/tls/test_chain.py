@@ -95,11 +95,11 @@ def test_given_a_root_that_another_one_signed_too_when_arranged_then_it_ends_at_
 @pytest.mark.parametrize(
     ("cert", "others", "words"),
     [
-        (LEAF.pem, OTHER.pem, "not signed by the certificate authority that came with it"),
-        (LEAF.pem, ROOT.pem, "not signed by the certificate authority that came with it"),
+        (LEAF.pem, OTHER.pem, "not signed by the CA that came with it"),
+        (LEAF.pem, ROOT.pem, "not signed by the CA that came with it"),
         (b"garbage", ROOT.pem, "the certificate is not a PEM certificate"),
-        (LEAF.pem, b"", "the certificate authority's certificate is not a PEM certificate"),
-        (LEAF.pem + LOWER.pem * 5000, ROOT.pem, "the certificate has more than 256 KiB"),
+        (LEAF.pem, b"", "the CA certificate is not a PEM certificate"),
+        (LEAF.pem + LOWER.pem * 5000, ROOT.pem, "the certificate is larger than 256 KiB"),
     ],
 )
 def test_given_an_answer_that_does_not_hang_together_when_arranged_then_one_sentence(
@@ -112,10 +112,10 @@ def test_given_an_answer_that_does_not_hang_together_when_arranged_then_one_sent
 @pytest.mark.parametrize(
     ("signer", "words"),
     [
-        (made("old", ends=-3, begins=-9), "the certificate authority 'old' expired 3 days ago"),
-        (made("new", begins=5), "'new' is not valid for another 5 days .compare the clocks."),
-        (made("server", ca=False), "'server' signed, but is no certificate authority"),
-        (made("bare", ca=None), "'bare' signed, but is no certificate authority"),
+        (made("old", ends=-3, begins=-9), "the CA 'old' expired 3 days ago"),
+        (made("new", begins=5), "'new' is not valid for another 5 days .check the clocks."),
+        (made("server", ca=False), "the issuer 'server' is not a CA"),
+        (made("bare", ca=None), "the issuer 'bare' is not a CA"),
     ],
 )
 def test_given_an_authority_that_clients_refuse_when_checked_then_it_is_named(signer, words):

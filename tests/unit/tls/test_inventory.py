@@ -35,8 +35,8 @@ def test_given_a_units_certificates_when_listed_then_each_and_each_authority_onc
     names = [each.details.subject for each in found]
     assert names[:3] == ["etcd-0"] * 3
     assert "client CA" in names[3] and "peer CA" in names[4]
-    assert found[3].needed_by == "whoever reads the bundle of server, client"
-    assert found[4].needed_by == "whoever reads the bundle of peer, client"
+    assert found[3].needed_by == "users of the CA bundle of server, client"
+    assert found[4].needed_by == "users of the CA bundle of peer, client"
 
 
 def test_given_a_certificate_when_listed_then_its_usages_names_and_renewal_are_told(held):

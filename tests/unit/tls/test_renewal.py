@@ -28,10 +28,10 @@ def test_given_any_age_when_judged_then_due_in_the_last_third(left, lifetime):
         ({"uris": ()}, ""),
         ({"uris": ("urn:one",)}, "the generation changed"),
         ({"sans": ["a", "b", "c"]}, "the addresses changed"),
-        ({"signer": "other"}, "the certificate authority changed"),
+        ({"signer": "other"}, "the CA changed"),
         ({"common_name": "etcd-1"}, "it is for etcd-0"),
         ({"facts": None}, "there is none"),
-        ({"now": -1.0}, "it is not valid yet: the clock was ahead when it was made"),
+        ({"now": -1.0}, "it is not valid yet, because the clock was ahead when it was issued"),
     ],
 )
 def test_given_a_fresh_certificate_when_judged_then_due_for_one_reason(wanted, reason):

@@ -183,7 +183,7 @@ def test_staging_waits_for_dpkg(machine, monkeypatch):
     """The tools are a separate package, so staging too early would mix two versions."""
     updates = machine / "updates"
     updates.mkdir()
-    monkeypatch.setattr(apt, "_UNFINISHED", updates)
+    monkeypatch.setattr(apt, "_DPKG_JOURNAL", updates)
     package(machine, "3.5.16")
     install.install_etcd()
     package(machine, "3.5.30")
@@ -679,7 +679,7 @@ def test_interrupted_dpkg_is_finished_first(tmp_path, monkeypatch):
     (bin_ / "dpkg").write_text(f'#!/bin/sh\necho "$@" >>{tmp_path}/said\nrm {updates}/*\n')
     (bin_ / "dpkg").chmod(0o755)
     monkeypatch.setattr(processes, "PATH", f"{bin_}:/usr/bin:/bin")
-    monkeypatch.setattr(apt, "_UNFINISHED", updates, raising=False)
+    monkeypatch.setattr(apt, "_DPKG_JOURNAL", updates, raising=False)
     monkeypatch.setattr(apt, "is_available", lambda _: True)
 
     class Interrupted(_Archive):

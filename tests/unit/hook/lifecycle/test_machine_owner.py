@@ -10,6 +10,7 @@ import pathlib
 import re
 import shlex
 import subprocess
+import time
 from typing import TYPE_CHECKING
 
 import charm_context
@@ -154,8 +155,8 @@ def test_claim_waits_for_cleanup(machine: Machine, monkeypatch: pytest.MonkeyPat
         "service_active",
         lambda name: name == systemd_unit.ORPHANED_UNIT and now[0] < ends,
     )
-    monkeypatch.setattr(machine_owner.time, "monotonic", lambda: now[0])
-    monkeypatch.setattr(machine_owner.time, "sleep", sleep)
+    monkeypatch.setattr(time, "monotonic", lambda: now[0])
+    monkeypatch.setattr(time, "sleep", sleep)
     assert machine_owner.claim(dataclasses.replace(FIRST, unit="etcd/1"), new)
     assert now[0] >= ends
 

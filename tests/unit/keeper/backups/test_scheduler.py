@@ -6,7 +6,6 @@ import contextlib
 import dataclasses
 import errno
 import pathlib
-import shutil
 import tempfile
 import threading
 import time
@@ -271,7 +270,7 @@ def test_lost_election_cancels_verification(unit, caplog):
 
 def test_verification_yields_disk_to_backup(unit, monkeypatch):
     """The disk is the one that etcd writes to."""
-    monkeypatch.setattr(shutil, "disk_usage", lambda _: types.SimpleNamespace(free=1 << 20))
+    monkeypatch.setattr("machine.files.free_bytes", lambda _: 1 << 20)
     unit.endless = True
     write(unit, 1)
     unit.go_on(1200)
