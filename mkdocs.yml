@@ -54,6 +54,8 @@ nav:
       - how-to/full-database.md
       - Clients and certificates:
           - how-to/client-certificates.md
+          - how-to/authentication.md
+          - how-to/relate-application.md
           - how-to/kubernetes.md
           - how-to/patroni.md
           - how-to/external-ca.md
