@@ -453,9 +453,8 @@ def _age(now: float, at: float) -> str:
     return listing.format_duration(max(now - at, 0.0))
 
 
-_MESSAGE = codec.Form(
-    sanitize=True, max_items=100_000
-)  # there may be a problem for each object on a remote
+# There may be a problem for each object on a remote.
+_MESSAGE = codec.Form(sanitize=True, max_items=100_000)
 _DATES = codec.Form(minimum=-1e12)  # an external CA may be valid from the year 1
 _CONFIG = codec.Codec(
     Config, {"certificates": _DATES, "certificates_from": _DATES, "refusal": _MESSAGE}

@@ -89,9 +89,8 @@ def main() -> int:
                 return 0
     finally:
         keeper.close()
-    return (
-        systemd_unit.ORPHANED_EXIT_CODE
-    )  # only the fence guard ends the loop, when the unit is removed
+    # Only the fence guard ends the loop, when the unit is removed.
+    return systemd_unit.ORPHANED_EXIT_CODE
 
 
 if __name__ == "__main__":

@@ -117,9 +117,8 @@ def read_file(
             error.args = (str(error).replace(str(copy.path), str(path)),)
             raise
         if not info.hashed:
-            bbolt_writer.append_hash(
-                copy.path
-            )  # the restore into the temporary etcd requires a hash
+            # The restore into the temporary etcd requires a hash.
+            bbolt_writer.append_hash(copy.path)
         with verify.serve_snapshot(copy.path, folder / "past") as client:
             yield info.revision, client.iter_prefix(prefix, info.revision)
 

@@ -237,9 +237,8 @@ def _from_backup(view: View, detail: SourceDetail) -> Generation:
         queries.ready_founders(view),
         detail,
     )
-    known = revision_bump.highest_known(
-        proposal
-    )  # covers this backup and all others on the remote
+    # Covers this backup and all others on the remote.
+    known = revision_bump.highest_known(proposal)
     detail = dataclasses.replace(
         detail, high=revision_bump.first_revision_from_view(view, backups=known)
     )

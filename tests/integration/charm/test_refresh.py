@@ -18,7 +18,12 @@ FIRST, SECOND = released_charms.RELEASED[:2]
 OPTIONS = {
     # Each release accepted these spellings, so they must keep working.
     FIRST: {"backup-interval": "20 S"},
-    SECOND: {"backup-interval": "30s", "archive-interval": "1s", "archive-retention": "7200"},
+    SECOND: {
+        "backup-interval": "30s",
+        "archive": True,
+        "archive-interval": "1s",
+        "archive-retention": "7200",
+    },
 }
 
 
