@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 ROOT = pathlib.Path(__file__).resolve().parents[1]
 CALLED_BY_OTHERS = {
     "build_backups": "the hook.run.Charm protocol",
+    "write_config_command": "templates/etcd.service.j2",
     "do_GET": "http.server",
     "do_HEAD": "http.server",
     "handle_error": "socketserver",

@@ -77,13 +77,14 @@ def test_given_a_command_in_results_when_juju_prints_it_then_it_is_pasted_as_one
     """
     given = [f"juju run etcd/0 undelete prefix=/{'x' * length} confirm=true", "juju scp a ."]
     found: list[dict] = []
-    event = types.SimpleNamespace(set_results=found.append)
+    event = types.SimpleNamespace(set_results=found.append, log=None)
+    group = types.SimpleNamespace(model=types.SimpleNamespace(unit=None))
     results = {
         "run": given[0],
         "copy": {"cmd": given[1]},
         "message": f"{'x' * length}: run `{given[1]}`",
     }
-    action_base.action_handler(lambda *_: results)(None, event)
+    action_base.action_handler(lambda *_: results)(group, event)
     lines = [
         line.removeprefix("run: ").strip() for line in formats.yaml_text(found[0]).split("\n")
     ]

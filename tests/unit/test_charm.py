@@ -347,6 +347,7 @@ def test_full_disk_does_not_fail_hook(context: testing.Context, monkeypatch: pyt
     monkeypatch.setattr(EtcdConfigurator, "configure", full)
     monkeypatch.setattr(install, "await_install", lambda: None)
     monkeypatch.setattr(DataRoot, "stamp", lambda _: Stamp("one", 1, None, "etcd-0"))
+    monkeypatch.setattr(DataRoot, "reclaim_ownership", lambda _: False)
     after = context.run(context.on.config_changed(), state())
     assert after.unit_status == testing.WaitingStatus("no certificates")
 

@@ -14,6 +14,8 @@ from functional import minors
 from tls import ca
 from tls.ca import Authority
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def site(cluster, monkeypatch):

@@ -14,6 +14,8 @@ from ops import testing
 
 from etcd.client import auth, https
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def site(cluster, monkeypatch):

@@ -58,10 +58,10 @@ def charm(tmp_path, monkeypatch):
     made = types.SimpleNamespace(build_node=lambda: node, peers=node.peers, model=None)
     made.unit = types.SimpleNamespace()
     made.detail = RemoteBackup(id=BACKUP_ID, revision=7, size=MIB)
-    made.backups = lambda _: types.SimpleNamespace(
-        chosen=lambda *_: (None, made.detail),
-        moment=lambda *_: (made.detail, "revision 7"),
-        high=lambda: 9,
+    made.build_backups = lambda _: types.SimpleNamespace(
+        select_backup=lambda *_: (None, made.detail),
+        select_point_in_time=lambda *_: (made.detail, "revision 7"),
+        highest_revision=lambda: 9,
     )
     made.file = tmp_path / "given.db"
     made.file.write_bytes(SNAPSHOT)

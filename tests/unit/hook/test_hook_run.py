@@ -99,7 +99,7 @@ def test_cos_waits_for_cluster_and_keeper(leader, monkeypatch, tmp_path, founded
 
 def test_slow_reconcile_keeps_leadership(wait, leader, monkeypatch):
     """Otherwise a cluster that is slow to observe could never be bootstrapped or recovered."""
-    keyring = types.SimpleNamespace(configure_keeper=lambda: CertificateStatus(True))
+    keyring = types.SimpleNamespace(ensure=lambda: CertificateStatus(True))
     monkeypatch.setattr(run, "_build_keyring", lambda *_: keyring)
     monkeypatch.setattr(install, "await_packages", lambda: True)
     monkeypatch.setattr(config_rollout, "apply_options", lambda *_, **__: None)
@@ -130,12 +130,17 @@ def test_only_transient_problem_schedules_retry(monkeypatch: pytest.MonkeyPatch,
     monkeypatch.setattr(Reconciler, "reconcile", lambda *_, **__: healthy)
     problem = Problem("Backups are not taken: why", transient=passing)
     monkeypatch.setattr(run, "_configure_tools", lambda *_: problem)
+    balancer = types.SimpleNamespace(
+        drain_for_removal=lambda _: False, publish_address=lambda: None, update=bool, notice=""
+    )
+    monkeypatch.setattr(run, "LoadBalancer", lambda *_: balancer)
     peers: Any = fake_unit.Peers()
     peers.is_leader, peers.tracking_leadership = lambda: False, contextlib.nullcontext
     unit = node(peers)
     unit.schedule_reconcile = woken.append
     host: Any = types.SimpleNamespace(peers=peers, unit=None, build_backups=lambda _: None)
-    host.haproxy = types.SimpleNamespace(related=False)
+    host.haproxy = None
+    host.db = host.etcd_clients = types.SimpleNamespace(related=False)
     tick = ops.UpdateStatusEvent(None)  # type: ignore[arg-type]
     found = run.run(host, unit, event=tick)
     assert found.message == problem.message

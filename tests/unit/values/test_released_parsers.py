@@ -118,10 +118,12 @@ STRINGS = {
     "upgrade-policy": one_of("patch", "minor", "none"),
     "s3-encryption": one_of("", "AES256", " aws:kms "),
 }
+ADDED_SINCE = ("auto-defrag-free-percent", "auto-defrag-free-bytes")
+"""Integer options that no released commit has."""
 INTEGERS = {
     key: st.integers(0, 70_000) | st.integers(0, 2**37)
     for key, option in OPTIONS.items()
-    if option["type"] == "int"
+    if option["type"] == "int" and key not in ADDED_SINCE
 }
 
 

@@ -117,5 +117,5 @@ def test_verify_keeps_the_archive_verification(tmp_path, monkeypatch):
     monkeypatch.setattr(fetch, "fetch", lambda *_: fetch.Fetched(tmp_path, 1, ""))
     monkeypatch.setattr(verify, "verify_snapshot", prove)
     asked.verify("latest")
-    (found,) = memory_store.folder(store, keys).list_segments().manifests
+    (found,) = memory_store.folder(store, keys).read().manifests
     assert found.archive_proven_at and found.proven_at and found.hash == 7

@@ -284,7 +284,7 @@ def second(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> testing.Context
         (etcd_config, ("ensure_config",)),
         (removal, ("clean_up_machine", "ensure_services")),
         (fast_path, ("status_if_unchanged", "invalidate")),
-        (lifecycle_install, ("ensure", "remove")),
+        (lifecycle_install, ("ensure", "uninstall")),
         (goal_state, ("goal_state",)),
     ):
         for name in names:
@@ -445,6 +445,8 @@ def test_removal_covers_every_path():
         "/var/lib/apt/lists/lock": "apt's",
         "/var/lib/juju": "Juju's",
         "/var/log/juju": "Juju's",
+        "/etc/os-release": "only read, for the report",
+        "/etc/kubernetes/pki/etcd": "only printed, in the flags of kube-apiserver",
     }
     gone = [str(path) for path in removal.paths_to_remove()] + [str(files.MEMORY)]
     assert str(libraries.NEEDRESTART_CONFIG) in gone  # redirected to a temporary folder here

@@ -215,7 +215,7 @@ def test_lost_election_clears_verify_error(
     unit.etcd.written += 1
     unit.take()
     unit.refusal = VerificationError("it is no true copy")
-    assert "is not proven: it is no true copy" in unit.go_on(HOUR).problem_message(unit.now)
+    assert "failed verification: it is no true copy" in unit.go_on(HOUR).problem_message(unit.now)
     unit.etcd.held = False
     assert unit.go_on(60).problem_message(unit.now) == ""
 
