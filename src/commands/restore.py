@@ -156,9 +156,8 @@ def authentication_warning(node: Node, detail: Snapshot) -> str:
     enabled = _is_authentication_on(node)
     if enabled is None:
         return _AUTH_OFF.format("authentication may have been on (etcd does not respond)")
-    return (
-        _AUTH_OFF.format("this restore turns authentication off: it is on now") if enabled else ""
-    )
+    cause = "this restore turns authentication off. It is on in the running cluster"
+    return _AUTH_OFF.format(cause) if enabled else ""
 
 
 def _is_authentication_on(node: Node) -> bool | None:

@@ -59,12 +59,12 @@ def iter_fields(data: Buffer) -> Iterator[tuple[int, int | Buffer]]:
         elif kind == _LENGTH_DELIMITED:
             size, at = decode_varint(data, at)
             if at + size > end:
-                raise ValueError("a field is longer than its message")
+                raise ValueError("a protobuf field is truncated")
             value, at = data[at : at + size], at + size
         elif kind in (_FIXED64, _FIXED32):
             size = 8 if kind == _FIXED64 else 4
             if at + size > end:
-                raise ValueError("a field is longer than its message")
+                raise ValueError("a protobuf field is truncated")
             value = struct.unpack_from("<Q" if kind == _FIXED64 else "<I", data, at)[0]
             at += size
         else:

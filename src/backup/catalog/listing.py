@@ -348,8 +348,9 @@ def _complete_manifest(
     """
     if name not in texts and objects[name].archive_class:
         raise _UnreadableError(
-            f"its manifest is in the storage class {objects[name].archive_class}. Retrieve it in "
-            "the store, and exclude this folder from the bucket's lifecycle transitions"
+            f"its manifest is in the storage class {objects[name].archive_class}, which "
+            "cannot be read directly. Restore the object with your storage provider, and exclude "
+            "this folder from the bucket's lifecycle transitions"
         )
     if name not in texts:
         raise _UnreadableError("its manifest cannot be read")

@@ -67,19 +67,19 @@ def url_problem(path: str, remotes: Mapping[str, str]) -> str:
         return ""
     scheme, rest = url[1].lower(), url[2]
     if scheme == "file":
-        return f"backup-remote is a URL. For a local folder, write /{rest.lstrip('/')}"
+        return f"backup-remote cannot be a URL. For a local folder, write /{rest.lstrip('/')}"
     wanted_type = _SCHEME_TYPES.get(scheme)
     # Do not repeat a URL that may hold a password or a signature.
     if wanted_type is None or re.search("[@?]", rest):
         return (
-            "backup-remote is a URL. Write NAME:FOLDER, and put the server and its credentials "
+            "backup-remote cannot be a URL. Write NAME:FOLDER, and put the server and its "
+            "credentials "
             "in a section [NAME] of rclone-config"
         )
     if fitting := [each for each, kind in remotes.items() if kind == wanted_type]:
-        return (
-            f"backup-remote is a URL. Write {fitting[0]}:{rest} to use the remote [{fitting[0]}]"
-        )
+        name = fitting[0]
+        return f"backup-remote cannot be a URL. Write {name}:{rest} to use the remote [{name}]"
     return (
-        f"backup-remote is a URL. Write NAME:{rest}, and add a section [NAME] with "
+        f"backup-remote cannot be a URL. Write NAME:{rest}, and add a section [NAME] with "
         f"`type = {wanted_type}` to rclone-config"
     )

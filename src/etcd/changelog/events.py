@@ -202,7 +202,7 @@ class Splitter:
             end += value
         if end > len(self._buffer):
             if last:
-                raise ValueError("a field is longer than its message")
+                raise ValueError("a protobuf field is truncated")
             return b""
         field = bytes(self._buffer[:end])
         del self._buffer[:end]

@@ -315,7 +315,7 @@ class Peers:
         try:
             return schema.decode_strings(text, f"The peer databag of {unit}")
         except PeerError as error:
-            log.warning("%s. Clients in other models get the unit's address in this model", error)
+            log.warning("%s. Cross-model clients get an address that they may not reach", error)
             return {}
 
     def publish_cross_model_addresses(self, hosts: Mapping[str, str]) -> bool:
