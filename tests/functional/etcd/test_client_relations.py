@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
 
 import access_site
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
+from ops import testing
 
 from cluster.access.model import Refusal
 from functional import minors
@@ -123,3 +125,38 @@ def test_certificate_that_go_rejects_is_refused(site):
     assert (site.codes(bad), username(site, good)) == ([Refusal.CERTIFICATE], "good")
     assert site.status.problem.reason == "client-access"
     assert site.users() == {"root", "good"}
+
+
+def request_v1(site, prefixes):
+    """Relate with one version 1 request for each prefix, and return the ID and certificates."""
+    clients = {prefix: site.certificate(prefix.strip("/")) for prefix in prefixes}
+    secrets = [testing.Secret({"mtls-cert": tls.cert.read_text()}) for tls in clients.values()]
+    requests = [
+        {"resource": prefix, "request-id": f"{n:016x}", "salt": "s" * 16, "secret-mtls": secret.id}
+        for n, (prefix, secret) in enumerate(zip(prefixes, secrets, strict=True))
+    ]
+    data = {"version": "v1", "requests": json.dumps(requests)}
+    return site.relate(testing.Relation("etcd-client", remote_app_data=data), *secrets), clients
+
+
+def test_version_1_answers_each_request(site):
+    relation, clients = request_v1(site, ["/a/", "/b/"])
+    site.settle()
+    bag = site.databag(relation)
+    answers = {each["resource"]: each for each in json.loads(bag["requests"])}
+    assert set(json.loads(bag["data"])) == {each["request-id"] for each in answers.values()}
+    for prefix, other in (("/a/", "/b/"), ("/b/", "/a/")):
+        assert site.secret(answers[prefix]["secret-user"])["username"] == prefix.strip("/")
+        assert "CERTIFICATE" in site.secret(answers[prefix]["secret-tls"])["tls-ca"]
+        assert [site.access(clients[prefix], key) for key in (prefix, other)] == ["rw", "denied"]
+
+
+def test_taken_name_or_prefix_is_rejected(site):
+    site.request("/app/", site.certificate("app"))
+    site.settle()
+    requests = (("/x/", "root"), ("/y/", "app"), ("/app/inner/", "other"), ("/", "third"))
+    relations = [site.request(prefix, site.certificate(name)) for prefix, name in requests]
+    site.hook()
+    taken, overlaps = [Refusal.USER_TAKEN], [Refusal.PREFIX]
+    assert [site.codes(each) for each in relations] == [taken, taken, overlaps, overlaps]
+    assert site.users() == {"root", "app"}
