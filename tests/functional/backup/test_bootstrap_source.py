@@ -214,7 +214,7 @@ def test_backup_of_a_newer_etcd_is_rejected(ready, tmp_path, monkeypatch):
     node = fake_unit.made(tmp_path, PEERS, settings=wanted)
     asked = Backups(node, ready, "old")
     with pytest.raises(
-        operations.BackupError, match=r"of etcd 3\.5\.16, and 3\.4\.23 is installed"
+        operations.BackupError, match=r"from etcd 3\.5\.16, but 3\.4\.23 is installed"
     ):
         asked.select_backup("latest")
     monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 5, 0))

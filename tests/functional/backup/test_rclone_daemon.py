@@ -67,45 +67,45 @@ def proxied(
 
 @pytest.mark.slow
 def test_daemon_sends_all_but_the_first_file(spooled):
-    stays = spooled.upload_waiting("1")
+    stays = spooled.send("1")
     assert bool(stays) == (not spooled.remote.settings.local_folders)
-    assert spooled.upload_waiting("2", "3", "4") == stays
-    assert spooled.uploaded_revision() == ["1", "2", "3", "4"]
+    assert spooled.send("2", "3", "4") == stays
+    assert spooled.stored() == ["1", "2", "3", "4"]
 
 
 def test_daemon_reuses_one_connection(proxied):
-    stays = proxied.upload_waiting("1", "2")
+    stays = proxied.send("1", "2")
     line = proxied.uploader._daemon._online.sock
-    proxied.upload_waiting("3")
+    proxied.send("3")
     assert line and proxied.uploader._daemon._online.sock is line
     with socket.socket(fileno=os.dup(line.fileno())) as below_tls:
         below_tls.shutdown(socket.SHUT_RDWR)
-    assert proxied.upload_waiting("4", "5") == stays
-    assert proxied.uploaded_revision() == ["1", "2", "3", "4", "5"]
+    assert proxied.send("4", "5") == stays
+    assert proxied.stored() == ["1", "2", "3", "4", "5"]
 
 
 def test_upload_survives_a_killed_daemon(proxied):
-    os.kill(proxied.upload_waiting("1", "2"), signal.SIGKILL)
-    assert proxied.upload_waiting("3", "4") == 0  # the daemon is not restarted at once
-    assert proxied.uploaded_revision() == ["1", "2", "3", "4"]
+    os.kill(proxied.send("1", "2"), signal.SIGKILL)
+    assert proxied.send("3", "4") == 0  # the daemon is not restarted at once
+    assert proxied.stored() == ["1", "2", "3", "4"]
 
 
 def test_unreachable_remote_gives_the_usual_error(proxied, proxy):
-    assert proxied.upload_waiting("1", "2")
+    assert proxied.send("1", "2")
     proxy.fault = "refuse"
     proxy.drop_all()
     with pytest.raises(RemoteError) as caught:
-        proxied.upload_waiting("3")
+        proxied.send("3")
     with pytest.raises(RemoteError) as plain:
         proxied.remote.put(proxied.folder / "3", "7/3")
     assert caught.value.kind is plain.value.kind
     proxy.fault = ""
-    proxied.upload_waiting("3", "4")
-    assert proxied.uploaded_revision() == ["1", "2", "3", "4"]
+    proxied.send("3", "4")
+    assert proxied.stored() == ["1", "2", "3", "4"]
 
 
 def test_daemon_requires_mutual_tls(proxied, authority):
-    proxied.upload_waiting("1")
+    proxied.send("1")
     daemon = proxied.uploader._daemon
     anybody = ssl.create_default_context()
     anybody.check_hostname, anybody.verify_mode = False, ssl.CERT_NONE
@@ -126,6 +126,6 @@ def test_daemon_requires_mutual_tls(proxied, authority):
 
         poses = threading.Thread(target=pose)
         poses.start()
-        proxied.upload_waiting("2")
+        proxied.send("2")
         poses.join(10)
-    assert proxied.uploaded_revision() == ["1", "2"]
+    assert proxied.stored() == ["1", "2"]
