@@ -174,7 +174,8 @@ def _records() -> list[bytes]:
 
 def _read_record(raw: bytes, _: pathlib.Path) -> None:
     bag = {"generation": _text(raw)}
-    Peers._record(types.SimpleNamespace(_app_bag=lambda: bag, _endpoint="x"), "generation")
+    peers = types.SimpleNamespace(_bags=types.SimpleNamespace(get_app=bag.get), _endpoint="x")
+    Peers._read_generation(peers, "generation")
 
 
 def _goals() -> list[bytes]:

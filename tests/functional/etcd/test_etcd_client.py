@@ -44,8 +44,8 @@ def test_key_operations_and_compaction(cluster):
     assert not online.create("a", "2")
     found = online.get("a")
     assert found is not None and found.value == b"1"
-    assert online.replace("a", "3", found.mod_revision)
-    assert not online.replace("a", "4", found.mod_revision)
+    assert online.put_if_unchanged("a", "3", found.mod_revision)
+    assert not online.put_if_unchanged("a", "4", found.mod_revision)
     revision = online.put("b", "x")
     assert revision == online.revision()
     assert [kv.key for kv in online.get_prefix("")] == [b"a", b"b"]

@@ -40,22 +40,24 @@ def members(cluster):
 
 
 class Unit:
-    """A unit whose etcd was restarted in the turn that it has."""
+    """A unit whose etcd was restarted under the restart lock."""
 
     unit = "etcd/2"
-    restarted_in = 1
 
     def __init__(self, node, tls) -> None:
-        self.local_url, self.tls_now = node.client_url, lambda: tls
+        self.local_url, self.current_admin_tls = node.client_url, lambda: tls
         self.me = view.Unit("etcd/2")
-        self.peers = self
+        self.peers = self.state = self.local_state = self
         self.others: tuple[view.Unit, ...] = ()
 
     def units(self) -> tuple[view.Unit, ...]:
         return (self.me, *self.others)
 
-    def turn(self) -> RestartLock:
-        return RestartLock(self.unit, self.restarted_in)
+    def restart_lock(self) -> RestartLock:
+        return RestartLock(self.unit, 1)
+
+    def read_counters(self) -> dict[str, int]:
+        return {"restarted": 1}
 
 
 def look(members, unit: Unit) -> bool:
@@ -63,7 +65,7 @@ def look(members, unit: Unit) -> bool:
     local = online.status(members.nodes[2].client_url)
     seen = online.observe(local)
     etcd = Etcd(members=seen.members, local_id=local.member_id)
-    return publish._cut_off(unit, etcd)  # type: ignore[arg-type]
+    return publish._is_cut_off(unit, etcd)  # type: ignore[arg-type]
 
 
 def test_proxied_member_keeps_the_restart_lock(members, monkeypatch):
@@ -127,5 +129,5 @@ def test_moved_member_joins_once_registered(
     time.sleep(5)
     with pytest.raises(errors.EtcdError):
         members.client(lost, timeout=2.0).revision()
-    online.update(ids[lost.name], [lost.peer_url])
+    online.update_peer_urls(ids[lost.name], [lost.peer_url])
     members.await_healthy(nodes=[lost])

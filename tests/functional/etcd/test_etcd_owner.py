@@ -248,7 +248,7 @@ def test_etcd_on_a_copy_runs_unprivileged(at, root, what, monkeypatch):
     ends = f"etcd exited with code {len(str(other_user.UID)) + 1}"
     begun(root)
     if what == "salvage":
-        monkeypatch.setattr(service, "find_binary", lambda _: program)
+        monkeypatch.setattr(service, "binary", lambda _: program)
         monkeypatch.setattr(inspection, "has_data", lambda _: True)
         monkeypatch.setattr(salvage.wal, "commit_tail", lambda _: 0)
         with pytest.raises(errors.DataError, match=ends):

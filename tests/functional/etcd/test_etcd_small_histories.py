@@ -143,7 +143,7 @@ def test_altered_archive_is_rejected(member, name):
 
     def restore(events: list[list[bytes]], **told: Any) -> None:
         played.roll(played.last, events, **told)
-        rebuild._compare(played.path, base, played.last, [played.hashed(played.last)])
+        rebuild._check_hash(played.path, base, played.last, [played.hashed(played.last)])
 
     restore(played.events)
     alter, told, words = ALTERED[name]

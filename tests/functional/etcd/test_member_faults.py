@@ -23,7 +23,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture(autouse=True)
 def _reports(tmp_path, monkeypatch):
-    monkeypatch.setattr(fault_reports, "STALL_TIMEOUT", tmp_path / "stall.json")
+    monkeypatch.setattr(fault_reports, "STALL", tmp_path / "stall.json")
     monkeypatch.setattr(fault_reports, "DATA", tmp_path / "divergence.json")
 
 
