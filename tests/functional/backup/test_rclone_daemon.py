@@ -75,9 +75,9 @@ def test_daemon_sends_all_but_the_first_file(spooled):
 
 def test_daemon_reuses_one_connection(proxied):
     stays = proxied.send("1", "2")
-    line = proxied.uploader._daemon._online.sock
+    line = proxied.uploader._daemon._connection.sock
     proxied.send("3")
-    assert line and proxied.uploader._daemon._online.sock is line
+    assert line and proxied.uploader._daemon._connection.sock is line
     with socket.socket(fileno=os.dup(line.fileno())) as below_tls:
         below_tls.shutdown(socket.SHUT_RDWR)
     assert proxied.send("4", "5") == stays

@@ -139,7 +139,7 @@ ALTERED = {
 @pytest.mark.parametrize("name", ALTERED)
 def test_altered_archive_is_rejected(member, name):
     played = Played(member, [{b"a": 1}, {b"a": 2, b"b": 2}, {b"ccc": 3}])
-    base: Any = types.SimpleNamespace(revision=played.first, first=played.first - 1)
+    base: Any = types.SimpleNamespace(revision=played.first, oldest_revision=played.first - 1)
 
     def restore(events: list[list[bytes]], **told: Any) -> None:
         played.roll(played.last, events, **told)

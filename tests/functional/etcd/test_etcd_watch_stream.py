@@ -152,5 +152,5 @@ def test_only_root_can_watch_with_auth(cluster):
     with watched(online, node) as responses:
         assert next(filter(None, map(chain.decode_next, responses)))[0].key == b"key"
     stranger = Client([node.client_url], cluster.authority.issue("stranger"))
-    with watched(stranger, node) as responses, pytest.raises(errors.GapError, match="ended"):
+    with watched(stranger, node) as responses, pytest.raises(errors.GapError, match="cancelled"):
         chain.decode_next(next(responses))

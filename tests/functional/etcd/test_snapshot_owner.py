@@ -105,7 +105,7 @@ def test_damaged_stream_leaves_no_file(node, home, monkeypatch):
 
 def test_move_target_follows_no_user_link(home):
     assert other_user.run(*other_user.LINK, home.parent / "roots", home / "kept") == ""
-    with pytest.raises(errors.TargetError, match="nothing was changed"):
+    with pytest.raises(errors.TargetError, match="Nothing was changed"):
         restore.check_retention_dir(types.SimpleNamespace(root=ROOT), str(home / "kept" / "x"))
 
 
