@@ -59,8 +59,8 @@ def read_settings(
         own: a rejection by this unit's etcd that is not yet published.
 
     Raises:
-        configs.SettingsError: the options are unusable, and there are no previous ones.
-        peers.PeerError: the peer relation cannot be read.
+        SettingsError: the options are unusable, and there are no previous ones.
+        PeerError: the peer relation cannot be read.
     """
     state = peers.state()
     fingerprint, _, reason = state.get(REFUSED, "").partition(" ")
@@ -88,7 +88,7 @@ def apply_options(node: Node, *, options_only: bool) -> None:
         options_only: no other part of the configuration can have changed.
 
     Raises:
-        configs.SettingsError: etcd rejects the options, and there are no previous ones.
+        SettingsError: etcd rejects the options, and there are no previous ones.
     """
     if node.state.me.refused and node.state.me.refused.of != node.settings.requested_fingerprint:
         node.state.update_me(refused=None)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pathlib
+import zipfile
 
 import jubilant
 import released_charms
@@ -22,9 +23,25 @@ def refresh_unit(cluster: Cluster, unit: str, charm: pathlib.Path) -> None:
     )
 
 
-def test_restore_works_with_either_leader(juju: jubilant.Juju, etcd_charm: pathlib.Path):
-    released = released_charms.pack(released_charms.RELEASED[-1], etcd_charm)
-    juju.deploy(released, "etcd", num_units=UNITS)
+def released_with_current_options(current: pathlib.Path, folder: pathlib.Path) -> pathlib.Path:
+    """Return the last release with today's `config.yaml`, which `refresh_unit` cannot replace."""
+    released = released_charms.pack(released_charms.RELEASED[-1], current)
+    target = folder / "released.charm"
+    with (
+        zipfile.ZipFile(released) as old,
+        zipfile.ZipFile(current) as new,
+        zipfile.ZipFile(target, "w") as mixed,
+    ):
+        for entry in old.infolist():
+            source = new if entry.filename == "config.yaml" else old
+            mixed.writestr(entry, source.read(entry.filename), compresslevel=1)
+    return target
+
+
+def test_restore_works_with_either_leader(
+    juju: jubilant.Juju, etcd_charm: pathlib.Path, tmp_path: pathlib.Path
+):
+    juju.deploy(released_with_current_options(etcd_charm, tmp_path), "etcd", num_units=UNITS)
     cluster = Cluster(juju).wait_healthy(UNITS)
     leader = cluster.leader()
     follower = next(unit for unit in cluster.units() if unit != leader)
