@@ -23,7 +23,7 @@ VALUE = "VALUE"
 MOMENT = {"revision", "time"}
 SOURCES = {
     "restore": {"backup-id", "path", *MOMENT}, "member-remove": {"member"}, "preview": MOMENT,
-    "diff-backup": MOMENT, "undelete": MOMENT,
+    "diff-backup": MOMENT, "undelete": {"namespace", *MOMENT},
 }  # fmt: skip
 """Action to the parameters of which it takes one: no schema says so."""
 OTHERS = {"s3-integrator/leader": "sync-s3-credentials", "old-etcd/0": "snapshot"}

@@ -130,13 +130,15 @@ class FakeTransport:
         self.endpoints = tuple(m.client_urls[0] for m in found.members if m.client_urls) or URLS
         self.preferred = self.endpoints[0]
 
-    def send(self, endpoint: str, method: str, *_: Any, require_leader: bool = False) -> Any:
+    def send(self, endpoint: str, method: str, *args: Any, require_leader: bool = False) -> Any:
         found, rpc = self._found, grpc_channel.messages()
         self._reach(require_leader)
         here = next((m for m in found.members if endpoint in m.client_urls), None)
         header = {"cluster_id": 7, "member_id": here.id if here else 0, "revision": 9}
         if method == "KV/Range":
-            return rpc.RangeResponse(header=header)
+            response = rpc.RangeResponse(header=header)
+            raw = args and isinstance(args[0], bytes)
+            return response.SerializeToString() if raw else response
         if method == "Maintenance/Status" and here and here.healthy:
             leader = found.members[0].id if found.answers else 0
             return rpc.StatusResponse(header=header, version="3.5.16", leader=leader, dbSize=20480)

@@ -35,6 +35,7 @@ from tls import store
 ROOT = pathlib.Path(__file__).parents[3]
 # These write what an operator fetches from outside, or need to know all units' disks.
 JUJU_ONLY = {
+    "check-authentication",
     "downgrade",
     "finish-rotation",
     "generate-client-certificates",

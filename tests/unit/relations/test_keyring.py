@@ -617,7 +617,7 @@ def test_given_an_authority_that_ends_before_its_certificate_when_it_does_then_o
     assert unit.ensure("nothing", says=says) == CertificateStatus(True)
     facts = unit.facts("server")
     assert facts.signer == short.fingerprint
-    for seconds, words in ((-600, "its CA expires at 20"), (600, "authority 'easyrsa' expired")):
+    for seconds, words in ((-600, "its CA expires at 20"), (600, "CA 'easyrsa' expired")):
         now = facts.chain_ends + seconds
         monkeypatch.setattr(certificate_manager.time, "time", lambda now=now: now)
         found = unit.ensure("nothing", says=says)
