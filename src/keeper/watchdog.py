@@ -151,7 +151,8 @@ class DataWatchdog:
     def check(self) -> float:
         """Check once, and return the seconds until the next check."""
         if config := _read_config(self._config):
-            with contextlib.suppress(errors.EtcdError):  # The last report stays in force.
+            # If etcd does not respond, keep the previous fault report.
+            with contextlib.suppress(errors.EtcdError):
                 self._compare(config)
         self._notifier.update(fault_reports.read(fault_reports.DATA).fault)
         return _REVISION_INTERVAL

@@ -89,7 +89,8 @@ class Remote(Process):
             # Do not wait for the same failure again. A later check removes what stays behind.
             if error.kind not in _NO_ACCESS:
                 with contextlib.suppress(RemoteError):
-                    self._run(["delete", *self._select(name)])  # needs no right to read it
+                    # This form of delete works without permission to read the object.
+                    self._run(["delete", *self._select(name)])
             raise
         try:
             self.delete(name)

@@ -263,7 +263,7 @@ REASONS: Mapping[str, Reason] = {
         ("Stopped etcd: newer generation … is running…",),
         "A restore or recovery has replaced the cluster, and this unit has not received the new "
         "generation's record from Juju yet.",
-        "It keeps etcd stopped. The unit rejoins when the record arrives.",
+        "It keeps etcd stopped. It rejoins once Juju reports the new cluster.",
     ),
     "stuck": Reason(
         "blocked",
