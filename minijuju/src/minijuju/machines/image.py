@@ -103,11 +103,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
     runner.add_argument("command", nargs="+")
     options = parser.parse_args(arguments)
     try:
-        if options.command == "path":
+        if options.verb == "path":
             print(image_recipe.path(image_recipe.read()))
             return 0
         root = ensure(progress=lambda text: print(text, file=sys.stderr, flush=True))
-        if options.command == "ensure":
+        if options.verb == "ensure":
             print(root)
             return 0
         binds: dict[str, str | os.PathLike[str]] = {}
