@@ -25,7 +25,7 @@ demo: ## Deploy three units of etcd on this machine and show how to use them
 demo-down: ## Remove the demo
 	@$(AS_ROOT) tests/demo/demo down
 
-test: ## Run the checks that every change must pass (about ten minutes)
+test: ## Run the checks that every change must pass (about 15 minutes)
 	@$(AS_ROOT) scripts/setup machines
 	@$(AS_ROOT) scripts/test
 

@@ -316,7 +316,7 @@ usage:
 
 report:
   description: |
-    Save a tarball on this unit for whoever gives support: statuses, health, members, recent logs,
+    Save a tarball on this unit for a support request: statuses, health, members, recent logs,
     configuration and metrics. It holds no etcd keys or values, and no secrets. It also works while
     etcd is down. Returns path, size (in bytes), message, command, which downloads the file, and
     missing, if some parts could not be collected.

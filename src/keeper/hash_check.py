@@ -1,8 +1,7 @@
 """Compare the hash of this unit's member with the others, and print the verdict.
 
-This runs as a child of the keeper, because HashKV needs gRPC, which would double the keeper's
-memory for the rest of its life. The output is a `Fault` value or `unknown`, and the seconds that
-hashing took.
+This runs as a child of the keeper, which kills it if it takes too long. The output is a `Fault`
+value or `unknown`, and the seconds that hashing took.
 """
 
 from __future__ import annotations

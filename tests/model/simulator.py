@@ -750,7 +750,7 @@ class World:
             ),
             committed=generation,
             proposal=hook.proposal,
-            patience=self.policy.quorum_wait,
+            quorum_wait=self.policy.quorum_wait,
         )
 
     def recent_restarts(self, machine: Machine) -> int:

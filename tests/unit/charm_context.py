@@ -1,4 +1,4 @@
-"""Builds an `ops.testing.Context` from the charm's YAML files."""
+"""Builds the `ops.testing` context and state for tests of the whole charm."""
 
 from __future__ import annotations
 
@@ -8,10 +8,15 @@ import pathlib
 from typing import Any
 
 import ops
+import pytest
 import yaml
 from ops import testing
 
 import charm
+from hook.certificates.manager import CertificateStatus, Keyring
+from hook.lifecycle import admin_command
+from machine import juju_exec
+from relations.peer import goal_state
 
 ROOT = pathlib.Path(__file__).parents[2]
 ACTIONS: dict[str, Any] = yaml.safe_load((ROOT / "actions.yaml").read_text())
@@ -58,3 +63,22 @@ def context(**names: Any) -> testing.Context[charm.EtcdCharm]:
     """Return a context for the charm. `names` are passed on to `testing.Context`."""
     meta, config, actions = _files()
     return testing.Context(charm.EtcdCharm, meta=meta, actions=actions, config=config, **names)
+
+
+def fake_three_units(monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
+    """Fake three active units without certificates, and return their goal state."""
+    goals = {f"etcd/{number}": "active" for number in range(3)}
+    no_certificates = CertificateStatus(ready=False, message="no certificates")
+    monkeypatch.setattr(goal_state, "goal_state", lambda: goals)
+    monkeypatch.setattr(goal_state, "read_unjoined_databag", lambda *_: {})
+    monkeypatch.setattr(juju_exec, "schedule_hook", lambda *_: None)
+    monkeypatch.setattr(admin_command, "ensure", lambda *_: False)
+    monkeypatch.setattr(Keyring, "ensure", lambda _: no_certificates)
+    return goals
+
+
+def state(**changes: Any) -> testing.State:
+    """Return the state of a unit with two peers. `bags` sets the peer relation's databags."""
+    bags = changes.pop("bags", {})
+    relation = testing.PeerRelation("cluster", peers_data={1: {}, 2: {}}, **bags)
+    return testing.State(relations={relation}, **changes)

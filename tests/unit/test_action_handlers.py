@@ -10,6 +10,7 @@ import types
 import charm_context
 import pytest
 import yaml
+from charm_context import state
 from ops import testing
 
 import errors
@@ -23,44 +24,22 @@ from etcd.admin.compact_defrag import DefragResult
 from etcd.datadir.root import DataRoot
 from etcd.server import service
 from hook.backups import restore as backups_restore
-from hook.certificates.manager import CertificateStatus, Keyring
 from hook.context.unit import Node
-from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import AdminConfig
 from hook.reconcile import fast_path
-from machine import juju_exec
 from minijuju.model import formats
-from relations.peer import goal_state, schema
+from relations.peer import schema
 
 
 @pytest.fixture(autouse=True)
 def juju(monkeypatch: pytest.MonkeyPatch):
-    """Juju's goal state: three units, none of them leaving."""
-    goals = {f"etcd/{number}": "active" for number in range(3)}
-    monkeypatch.setattr(goal_state, "goal_state", lambda: goals)
-    monkeypatch.setattr(goal_state, "read_unjoined_databag", lambda *_: {})
-    monkeypatch.setattr(juju_exec, "schedule_hook", lambda *_: None)
-    monkeypatch.setattr(admin_command, "ensure", lambda *_: False)
-    monkeypatch.setattr(
-        Keyring,
-        "ensure",
-        lambda _: CertificateStatus(ready=False, message="no certificates"),
-    )
-    return goals
+    return charm_context.fake_three_units(monkeypatch)
 
 
 @pytest.fixture
 def context() -> testing.Context:
     """The charm."""
     return charm_context.context()
-
-
-def state(**changes) -> testing.State:
-    """A unit with its peers."""
-    relation = testing.PeerRelation(
-        "cluster", peers_data={1: {}, 2: {}}, **changes.pop("bags", {})
-    )
-    return testing.State(relations={relation}, **changes)
 
 
 def test_given_results_and_refusals_when_an_action_answers_then_they_steer_no_terminal():

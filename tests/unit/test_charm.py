@@ -9,6 +9,7 @@ import pathlib
 
 import charm_context
 import pytest
+from charm_context import state
 from ops import testing
 
 import errors
@@ -28,12 +29,10 @@ from hook.context import local_state
 from hook.context.configurator import EtcdConfigurator
 from hook.context.settings import SettingsError
 from hook.context.unit import Node
-from hook.lifecycle import admin_command
 from hook.lifecycle import install as lifecycle_install
 from hook.lifecycle.machine_owner import ForeignEtcdError
 from hook.reconcile.driver import Reconciler
 from machine import files, juju_exec
-from relations.peer import goal_state
 from relations.peer.databags import LeadershipLostError
 from relations.peer.relation import Peers
 from relations.peer.schema import PeerError
@@ -41,32 +40,13 @@ from relations.peer.schema import PeerError
 
 @pytest.fixture(autouse=True)
 def juju(monkeypatch: pytest.MonkeyPatch):
-    """Juju's goal state: three units, none of them leaving."""
-    goals = {f"etcd/{number}": "active" for number in range(3)}
-    monkeypatch.setattr(goal_state, "goal_state", lambda: goals)
-    monkeypatch.setattr(goal_state, "read_unjoined_databag", lambda *_: {})
-    monkeypatch.setattr(juju_exec, "schedule_hook", lambda *_: None)
-    monkeypatch.setattr(admin_command, "ensure", lambda *_: False)
-    monkeypatch.setattr(
-        Keyring,
-        "ensure",
-        lambda _: CertificateStatus(ready=False, message="no certificates"),
-    )
-    return goals
+    return charm_context.fake_three_units(monkeypatch)
 
 
 @pytest.fixture
 def context() -> testing.Context:
     """The charm."""
     return charm_context.context()
-
-
-def state(**changes) -> testing.State:
-    """A unit with its peers."""
-    relation = testing.PeerRelation(
-        "cluster", peers_data={1: {}, 2: {}}, **changes.pop("bags", {})
-    )
-    return testing.State(relations={relation}, **changes)
 
 
 def run(context: testing.Context, before: testing.State) -> testing.State:

@@ -58,7 +58,7 @@ def describe_unit(
     *,
     committed: Generation | None,
     proposal: Generation | None,
-    patience: float,
+    quorum_wait: float,
 ) -> Unit:
     """Return this unit's record, updated with what it has just observed.
 
@@ -72,7 +72,7 @@ def describe_unit(
         known: the remaining local facts.
         committed: the committed generation.
         proposal: the proposed generation.
-        patience: seconds without quorum before that is reported (`Policy.quorum_wait`).
+        quorum_wait: seconds without quorum before that is reported (`Policy.quorum_wait`).
     """
     answered = etcd.members is not None and committed is not None
     told = queries.voters_to_publish(
@@ -103,7 +103,7 @@ def describe_unit(
         "member_id": etcd.local_id,
         "started": etcd.local_id is not None,
         "heard": committed.token if committed else "",
-        "unanswered": not answered and committed is not None and known.waited > patience,
+        "unanswered": not answered and committed is not None and known.waited > quorum_wait,
         "stale": etcd.stale,
         "voters": told.voters,
         "voters_of": told.token,

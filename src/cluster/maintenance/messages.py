@@ -58,7 +58,7 @@ def _describe_obstacle(report: Report, application: str) -> str:
         )
     return (
         "Its history is not archived yet. Fix the backups, "
-        f"give up that history with `juju run {application}/leader compact`"
+        f"discard that history with `juju run {application}/leader compact`"
     )
 
 

@@ -1,4 +1,4 @@
-"""The `report` command: one tarball about this unit, for whoever gives support.
+"""The `report` command: one tarball about this unit, for a support request.
 
 A report is needed most when things are broken. A section that cannot be collected is therefore
 only noted in the tarball, and the others are still written.

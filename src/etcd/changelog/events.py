@@ -34,7 +34,7 @@ _CONTINUATION_BYTES = bytes(range(0x80, 0x100))  # any byte of a varint except i
 
 
 class OversizedError(errors.GapError):
-    """One revision is larger than `LARGEST_REVISION`. Only a backup can hold it."""
+    """One revision is larger than `MAX_REVISION_SIZE`. Only a backup can hold it."""
 
 
 class Change(NamedTuple):
@@ -120,7 +120,7 @@ class ContinuityChecker:
 
 
 class Packer:
-    """Packs events into watch responses of about `PART` bytes. A revision is never divided.
+    """Packs events into watch responses of about `SPLIT_SIZE` bytes, in whole revisions.
 
     Attributes:
         head: the serialized fields that precede the events in each response.

@@ -147,8 +147,8 @@ class CaMigration:
         ]
         refused = revocation.parse_revoked_serials(cluster.revoked())
         client_certs = issued.unexpired(cluster.client_certificates(), now)
-        believed = (each for each in client_certs if not each.signer or each.signer in self._ours)
-        made = tuple(float(each.made) for each in believed if each.serial not in refused)
+        trusted = (each for each in client_certs if not each.signer or each.signer in self._ours)
+        made = tuple(float(each.made) for each in trusted if each.serial not in refused)
         overlap = cluster.overlap(self._lasts)
         return Context(tuple(told), self._applications, made, overlap, now)
 

@@ -297,8 +297,8 @@ class Keyring:
         self._sign("client", clients, ADMIN, (), trust)
         # The gateway certificate has no common name. For an HTTP request without an Accept header,
         # etcd would take that name as the user.
-        believed = trust if self._trust_clients and self._relation.related else None
-        client_cas = (believed or authorities.client.ca) + self._pinned
+        external_trust = trust if self._trust_clients and self._relation.related else None
+        client_cas = (external_trust or authorities.client.ca) + self._pinned
         self._sign(etcd_config.GATEWAY, clients, "", (), client_cas)
         self._publish_serials()
         ours = authorities.client
@@ -405,8 +405,8 @@ class Keyring:
         """Publish this unit's external CA chain, and stop trusting CAs that no unit uses."""
         chain, client = self._external_cas(ours) or b"", self._disk.read("client")
         if self._peers.publish_chain(chain.decode()) and client is not None:
-            believed = self._server_ca_bundle(ours, b"")
-            self._disk.publish("client", client[0], client[1], believed)
+            server_cas = self._server_ca_bundle(ours, b"")
+            self._disk.publish("client", client[0], client[1], server_cas)
 
     def _chains_digest(self) -> str:
         """Return a digest of the CAs that units use and publish, the migration record and pins."""

@@ -69,7 +69,7 @@ class Observer:
         units = node.peers.units()
         lost = disk.token is None and not any(unit.token for unit in units)
         started = leader and _founders_started(node, disk)
-        beside = _old_members_still_serving(node, etcd, started) if leader else ()
+        old_members = _old_members_still_serving(node, etcd, started) if leader else ()
         newest, held = (
             self._backups.find_recovery_source()
             if leader and lost and node.state.ready
@@ -94,7 +94,7 @@ class Observer:
             restart_lock=node.peers.restart_lock(),
             newest_backup=newest,
             bootstrap_blocker=held,
-            old_members_serving=beside,
+            old_members_serving=old_members,
             published_no_quorum=node.state.me_at_start.unanswered,
             upgrade=node.peers.upgrade(),
             releases=releases,

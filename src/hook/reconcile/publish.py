@@ -58,7 +58,7 @@ def publish_unit_state(node: Node, etcd: Etcd, disk: Disk, releases: Releases) -
         ),
         committed=committed,
         proposal=proposal,
-        patience=node.settings.policy.quorum_wait,
+        quorum_wait=node.settings.policy.quorum_wait,
     )
     node.peers.publish(node.state.me)
 

@@ -4,8 +4,8 @@ It watches all keys from the last archived revision and writes the events to seg
 (`etcd.changelog.segment`) in a local spool, from which they are uploaded. When another unit takes
 over, its archiver continues from the last segment on the remote.
 
-The archiver is a child process of the elected unit's keeper. That way only one unit pays for the
-memory of gRPC, and changes never wait for a backup to finish.
+The archiver is a child process of the elected unit's keeper. That way changes never wait for a
+backup to finish.
 
 The watch cannot continue if etcd has compacted the next revision. It should not continue if it is
 far behind, because catching up costs etcd more than a snapshot. In both cases the archiver skips

@@ -67,6 +67,7 @@ def test_refresh_keeps_everything_running(
         old_backup = cluster.run("create-backup").results["backup"]["id"]
         if commit == SECOND:
             eventually(lambda: archives.writers(cluster), timeout=180)
+        cluster.put("/shop/apples", "12")
         members, keepers = pids(cluster, "etcd"), pids(cluster, "etcd-keeper")
         old_revision = cluster.status(cluster.leader())["header"]["revision"]
         before = consumer_counts(cluster)
@@ -91,3 +92,6 @@ def test_refresh_keeps_everything_running(
             cluster.says(cluster.leader(), "archive-retention=7200 means 7200 seconds")
             planned = cluster.run("restore", revision=old_revision, dry_run=True).results
             assert planned["revision"] == str(old_revision)
+            cluster.etcdctl(cluster.leader(), "del /shop/apples")
+            cluster.run("undelete", revision=old_revision, prefix="/shop/", confirm=True)
+            assert cluster.get("/shop/apples") == "12"
