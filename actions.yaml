@@ -1,15 +1,15 @@
 health:
   description: |
     Report the cluster's health: members, raft leader, latency of each endpoint, alarms, raft term
-    and index, database size and quota, days until certificates expire, age of the backups, and
-    etcd versions. The result summary is written for people, and the other results for scripts. The
-    result reason is one of the keys in docs/reference/statuses.md.
+    and index, database size and quota, days until certificates expire, age of the backups, and etcd
+    versions. The result key summary is written for people, and the other keys are for scripts. The
+    result key reason names the cause of the unit's status, as listed in docs/reference/statuses.md.
   additionalProperties: false
 
 snapshot:
   description: |
     Save a snapshot on this unit and verify its hash. Returns snapshot.path, snapshot.size (in
-    bytes), snapshot.sha256, snapshot.revision, and copy.cmd, a command that downloads the file.
+    bytes), snapshot.sha256, snapshot.revision and copy.cmd (a command that downloads the file).
   params:
     target:
       type: string
@@ -19,84 +19,96 @@ snapshot:
     keys-version:
       type: [string, integer]
       default: v3
-      description: Accepted for scripts written for the classic etcd charm. Only v3 is supported.
+      description: |
+        The etcd API version of the keys to save. Only v3 is supported. The parameter exists so that
+        scripts written for the classic etcd charm keep working.
   additionalProperties: false
 
 restore:
   description: |
-    Replace the data of every member with a backup, a point in time or a snapshot file. Run it on
-    the leader. The source is verified, and checked against quota-backend-bytes, before etcd is
-    stopped. If the restore fails, the previous data is put back. The action returns once the
-    restore has started: follow it with juju status. Returns generation, revision, units,
-    authentication (on or off after the restore), backup-id and backup-time (unless the source is a
-    file), and a warning if the restore turns authentication off.
+    Replace the data of every member with the data from a backup, a point in time or a snapshot
+    file. Run it on the leader. Before it stops etcd, the charm verifies the new data and checks
+    that it fits in quota-backend-bytes. If the restore fails, the previous data is put back. The
+    action returns once the restore has started: follow the restore with juju status. The result key
+    generation is the number of the new cluster, which rises with every restore or recovery. The key
+    authentication says whether etcd's authentication will be on or off afterwards, and warning is
+    set if the restore turns it off. Also returns revision and units. Unless you restore a file, it
+    returns backup-id and backup-time too.
   params:
     path:
       type: string
       description: |
-        Absolute path of a file or folder on this unit that holds one etcd database: a snapshot, plain or
-        packed with gzip, zstd, xz, bzip2, tar or zip, or a copied data directory. The format is recognised
-        by content. If path, backup-id, time and revision are all missing, the snapshot resource is
-        restored. An empty path or backup-id counts as missing.
+        Absolute path of a file or folder on this unit that holds one etcd database. This can be a
+        snapshot or a copied data directory. It may be packed with gzip, zstd, xz, bzip2, tar or
+        zip; the charm recognises the format by the file's content. If you give none of path,
+        backup-id, time and revision, the charm restores the file that is attached as the Juju
+        resource named snapshot. An empty path or backup-id counts as not given.
     backup-id:
       type: string
       description: |
-        A backup's ID as shown by list-backups, latest for the newest backup, or proven for the
-        newest verified backup.
+        The backup to restore. Give an ID from list-backups, "latest" for the newest backup, or
+        "proven" for the newest verified backup.
     time:
       type: [string, number]
       minimum: 1
       description: |
-        The point in time, with a time zone (2026-12-18T19:00:00Z), as Unix time, or as an age such
-        as 10m or "2 hours ago". Requires archive=true. list-backups shows which times can be
-        restored.
+        The point in time. Give a date and time with a time zone (2026-12-18T19:00:00Z), a Unix
+        time, or an age such as 10m or "2 hours ago". Requires the charm option archive=true.
+        list-backups shows which times can be restored.
     revision:
       type: integer
       minimum: 1
-      description: The last etcd revision to keep. Use preview to find it.
+      description: |
+        The last etcd revision to keep. Use the preview action to find that revision.
     cluster-name:
       type: string
       default: ""
       description: |
-        The folder of another cluster on the same remote, for backup-id, time and revision. If
+        To restore from another cluster's backups, give the name of that cluster's folder in the
+        same backup storage. The parameter applies together with backup-id, time or revision. If
         empty, this cluster's folder is used.
     target:
       type: string
       default: ""
       description: |
-        Absolute path of a directory on each unit in which the replaced data is kept. If empty, it
-        is kept in the folder kept/ next to the data directory.
+        Absolute path of the directory in which each unit keeps the data that the restore replaces.
+        If empty, the replaced data goes to the folder kept/ next to the data directory.
     skip-backup:
       type: boolean
       default: false
-      description: Delete the replaced data once the restored cluster is healthy.
+      description: |
+        Delete the data that the restore replaces, once the restored cluster is healthy. By default,
+        each unit keeps that data.
     allow-missing-hash:
       type: boolean
       default: false
       description: |
-        Accept a single file without etcd's hash at its end, such as a copied member/snap/db. A database
-        in an archive or a folder, such as the classic charm's tarball, does not need this.
+        Accept a database file that lacks the hash which etcd appends to snapshots, such as a copy
+        of member/snap/db. You do not need this parameter for a database inside a folder or a packed
+        file, such as the classic etcd charm's tarball.
     dry-run:
       type: boolean
       default: false
-      description: Check the source and return the results, with any warning, but do not restore.
+      description: |
+        Check the backup or file and return the results, including any warning, but do not restore.
   additionalProperties: false
 
 generate-client-certificates:
   description: |
-    Create a private key and a client certificate signed by the cluster's client CA, and pack them
-    with the server CA certificate and a README into /home/ubuntu/etcd_client_credentials.tar.gz.
-    Returns common-name, serial, expires, and copy.cmd, a command that downloads the file. With
-    prefix, read-only or json-gateway, it also creates the etcd user and returns its access.
+    Create a private key and a client certificate signed by the cluster's client CA. The action
+    packs them into /home/ubuntu/etcd_client_credentials.tar.gz, together with the server CA
+    certificate and a README. Returns common-name, serial, expires and copy.cmd (a command that
+    downloads the file). If you give prefix, read-only or json-gateway, the action also creates the
+    etcd user and reports what that user may do.
   params:
     common-name:
       type: [string, number, boolean]
       description: |
-        Common name of the certificate, which is the etcd user when authentication is on: 1 to 64
-        characters, without a slash. CN=alice and /CN=alice both mean alice. Quote a name that YAML
-        would read as a number: 'common-name="123"'. The default is operator. On a cluster first
-        deployed with an early charm revision, the default remains client, the name that
-        applications on the db relation also use.
+        Common name of the certificate: 1 to 64 characters, without a slash. When authentication is
+        on, this name is the client's etcd user. CN=alice and /CN=alice both mean alice. Quote a
+        name that YAML would read as a number: 'common-name="123"'. The default name is "operator".
+        If the cluster was first deployed with an early revision of this charm, the default name is
+        "client". Applications on the db relation also use the name "client".
     validity-days:
       type: integer
       minimum: 1
@@ -123,17 +135,19 @@ generate-client-certificates:
       type: boolean
       default: false
       description: |
-        Issue credentials for a client of etcd's JSON gateway, such as Patroni, APISIX or curl: a
-        certificate without a common name, and a password for the user in common-name. The password
-        is only in the archive. Run this on the leader.
+        Issue credentials for a client of etcd's JSON gateway, such as Patroni, APISIX or curl. The
+        client gets a certificate without a common name, and a password for the etcd user that the
+        common-name parameter names. The password appears only in the tarball, not in the action's
+        results. With this parameter, run the action on the leader.
   additionalProperties: false
 
 package-client-credentials:
   description: |
-    Create client credentials in the layout of the classic etcd charm:
-    /home/ubuntu/etcd_credentials.tar.gz holds the folder etcd_credentials with client.crt, client.key,
-    ca.crt and README.txt. Each run issues a new certificate with the common name client and an RSA key.
-    Returns the same results as generate-client-certificates, which lets you choose the name.
+    Create client credentials in the file layout of the classic etcd charm. The tarball
+    /home/ubuntu/etcd_credentials.tar.gz holds the folder etcd_credentials with client.crt,
+    client.key, ca.crt and README.txt. Each run issues a new certificate with the common name
+    "client" and an RSA key. To choose another name, use generate-client-certificates. Both actions
+    return the same result keys.
   params:
     validity-days:
       type: integer
@@ -157,10 +171,11 @@ certificates:
 
 list-client-certificates:
   description: |
-    List the unexpired client certificates issued by generate-client-certificates and
-    package-client-credentials, with serial number, common name, issue and expiry dates, issuing
-    unit and state. The state is believed (etcd accepts it), revoked, or replaced (its CA was
-    rotated).
+    List the unexpired client certificates that generate-client-certificates and
+    package-client-credentials have issued. Each row has the serial number, common name, issue and
+    expiry dates, issuing unit and state. The state "believed" means that etcd accepts the
+    certificate. The other states are "revoked", and "replaced" for a certificate whose CA has been
+    rotated.
   params:
     format:
       type: string
@@ -171,8 +186,9 @@ list-client-certificates:
 
 revoke-client-certificate:
   description: |
-    Revoke a certificate that list-client-certificates shows. All members reject it from its next
-    connection on. This cannot be undone: issue a new certificate instead. Run it on the leader.
+    Revoke a certificate that list-client-certificates shows. All members then reject new
+    connections that use the certificate. A revocation cannot be undone; to give the client access
+    again, issue a new certificate. Run it on the leader.
   params:
     serial:
       type: string
@@ -187,9 +203,11 @@ revoke-client-certificate:
 
 check-authentication:
   description: |
-    Show whether authentication is on, and what each issued certificate and related application may
-    do while it is. Run it before you turn authentication on. Returns authentication, clients, and
-    affected, the users whose certificates the JSON gateway then rejects. It changes nothing.
+    Show whether etcd's authentication is on. Also show which permissions each issued certificate
+    and each related application has when authentication is on. Run this action before you turn
+    authentication on; it changes nothing. Returns the keys authentication, clients and affected.
+    The key affected lists the users whose certificates stop working with etcd's JSON gateway once
+    authentication is on.
   params:
     format:
       type: string
@@ -200,10 +218,10 @@ check-authentication:
 
 rotate-ca:
   description: |
-    Replace one of the cluster's own CAs while the cluster keeps serving. Without confirm=true,
-    only show which certificates are replaced, how many restarts are needed, and which clients need
-    new certificates. Run it on the leader. A CA is also rotated automatically when less than a
-    fifth of its lifetime remains.
+    Replace one of the cluster's own CAs while the cluster keeps serving. Without confirm=true, the
+    action only shows which certificates are replaced, how many restarts are needed, and which
+    clients need new certificates. Run it on the leader. A CA is also rotated automatically when
+    less than a fifth of its lifetime remains.
   params:
     domain:
       type: string
@@ -220,15 +238,17 @@ rotate-ca:
 
 finish-rotation:
   description: |
-    End the waiting period of a CA change (see authority-overlap) now. Use it once every client
-    trusts the new CA and has a new certificate. Members switch to the new CA and stop trusting the
-    old CA, restarting one at a time. Run it on the leader.
+    End the waiting period of a CA change now. The option authority-overlap sets this period, which
+    gives clients time to switch to the new CA. Use the action once every client trusts the new CA
+    and has a new certificate. Members then switch to the new CA and stop trusting the old CA,
+    restarting one at a time. Run it on the leader.
   additionalProperties: false
 
 member-list:
   description: |
-    List etcd's members, with ID, name, URLs, availability zone, and whether each is a learner.
-    Also returns a warning if the members are in several zones but quorum depends on one of them.
+    List etcd's members, with ID, name, URLs, availability zone, and whether each is a learner. Also
+    returns a warning if the members are in several zones, but losing one zone would cost the
+    cluster its quorum.
   params:
     format:
       type: string
@@ -239,23 +259,30 @@ member-list:
 
 endpoints:
   description: |
-    Print the endpoints that clients should use: the stable address if there is one, or else the
-    voting members. It works without quorum. Returns endpoints.
+    Print the endpoints that clients should use. If the cluster has a stable address, from a load
+    balancer or the client-address option, the action prints that address. Otherwise it prints the
+    addresses of the voting members. The action works without quorum. The output is in the result
+    key endpoints.
   params:
     format:
       type: string
       default: text
       description: |
-        text (URLs separated by commas), json, shell (a variable for etcdctl), srv (DNS records for
-        a zone file), or kube-apiserver (its command-line flags).
+        Output format: text (URLs separated by commas), json, shell (a variable for etcdctl), srv
+        (DNS records for a zone file), or kube-apiserver (command-line flags for the Kubernetes API
+        server).
     domain:
       type: string
       default: ""
-      description: The domain for format=srv. If empty, the names are relative to the zone.
+      description: |
+        The DNS domain of the records that format=srv prints. If empty, the records have names that
+        are relative to the DNS zone.
     members:
       type: boolean
       default: false
-      description: Print the members even if there is a stable address.
+      description: |
+        Print the members' own addresses, even if the cluster has a load balancer or a
+        client-address.
   additionalProperties: false
 
 endpoint-status:
@@ -273,24 +300,28 @@ endpoint-status:
 
 usage:
   description: |
-    Show what fills the database: keys, current size, history, write rate and leases by prefix, and
-    a forecast of when quota-backend-bytes is reached. It reads this unit's database file, so it
-    also works under a NOSPACE alarm and without quorum. Returns usage (the table), revision, keys,
-    forecast, seconds-to-quota (if that is less than a year), and in bytes db-size, db-in-use,
-    quota, live-bytes and history-bytes.
+    Show what fills the database. For each key prefix, a table gives the number of keys, their
+    current size, the size of their history, the write rate and the number of leases. The action
+    also forecasts when the database will reach quota-backend-bytes. It reads this unit's database
+    file, so it works even under a NOSPACE alarm and without quorum. Returns usage (the table),
+    revision, keys and forecast. The results db-size, db-in-use, quota, live-bytes and history-bytes
+    are in bytes. If the database will reach its quota within a year, the action also returns
+    seconds-to-quota.
   params:
     prefix:
       type: [string, integer]
       default: ""
-      description: Show only keys with this prefix. The depth is counted from its end.
+      description: |
+        Show only keys with this prefix. The depth parameter then counts only the parts of a key
+        that follow the prefix.
     depth:
       type: integer
       minimum: 1
       maximum: 20
       default: 2
       description: |
-        The number of slash-separated parts to group keys by. With 2, /registry/pods/default/web
-        counts towards /registry/pods/.
+        The number of slash-separated parts to group keys by. With depth=2, the key
+        /registry/pods/default/web counts towards /registry/pods/.
     top:
       type: integer
       minimum: 1
@@ -300,7 +331,9 @@ usage:
     sort:
       type: string
       default: size
-      description: Rank the prefixes by size (including history), keys, history, writes or leases.
+      description: |
+        What to rank the prefixes by: size, keys, history, writes or leases. The size of a prefix
+        includes its history.
     sample:
       type: [string, integer]
       default: 5s
@@ -318,8 +351,8 @@ report:
   description: |
     Save a tarball on this unit for a support request: statuses, health, members, recent logs,
     configuration and metrics. It holds no etcd keys or values, and no secrets. It also works while
-    etcd is down. Returns path, size (in bytes), message, command, which downloads the file, and
-    missing, if some parts could not be collected.
+    etcd is down. Returns path, size (in bytes), message and command (a command that downloads the
+    file). If some parts of the report could not be collected, the result key missing lists them.
   params:
     target:
       type: string
@@ -329,11 +362,14 @@ report:
     since:
       type: [string, integer]
       default: 1d
-      description: How far back the logs go, such as 2h or 7d. Each has at most 20000 lines.
+      description: |
+        How far back the logs go, such as 2h or 7d. The report holds at most 20000 lines of each
+        log.
   additionalProperties: false
 
 debug:
-  description: Another name for report, for users of the classic etcd charm.
+  description: |
+    Another name for the report action, for users of the classic etcd charm.
   params:
     target:
       type: string
@@ -343,7 +379,9 @@ debug:
     since:
       type: [string, integer]
       default: 1d
-      description: How far back the logs go, such as 2h or 7d. Each has at most 20000 lines.
+      description: |
+        How far back the logs go, such as 2h or 7d. The report holds at most 20000 lines of each
+        log.
   additionalProperties: false
 
 member-remove:
@@ -372,10 +410,11 @@ recover:
   description: |
     Rebuild the cluster from one surviving unit's data after a majority of the members is
     permanently lost. Run it on the leader. First remove the lost units with juju remove-unit
-    --force, because the recovery waits for them. Without confirm=true, only show what would be
-    lost and which other members can be reached. Make sure that unreachable members are off: a
-    majority that is still running keeps accepting writes until it reaches the new cluster, and
-    those writes are lost. If the unit's write-ahead log is damaged, its database file is used.
+    --force, or else the recovery waits for those units to stop their members. Without confirm=true,
+    the action only shows what would be lost and which other members can be reached. Make sure that
+    the unreachable members are powered off. If a majority of the old members is still running, it
+    keeps accepting writes until it makes contact with the new cluster. Those writes are lost. If
+    the surviving unit's write-ahead log is damaged, the recovery uses only its database file.
   params:
     unit:
       type: string
@@ -396,15 +435,16 @@ alarm-list:
 alarm-disarm:
   description: |
     Disarm all alarms. etcd rejects writes while a NOSPACE alarm is active. The charm clears that
-    alarm by itself, unless recover-nospace is false. This action fails while a database is still
-    full, so free space with compact and defrag first.
+    alarm by itself, unless the option recover-nospace is false. This action fails while a database
+    is still full, so free space with the compact and defrag actions first.
   additionalProperties: false
 
 compact:
   description: |
-    Discard the history of all keys before a revision, in the whole cluster. This cannot be undone,
-    and watchers that are further behind get a compaction error. The space becomes reusable inside
-    the database. auto-defrag or the defrag action returns it to the file system.
+    Discard the history of all keys before a revision, in the whole cluster. This cannot be undone.
+    A watcher that has not yet reached that revision gets a compaction error. etcd can reuse the
+    freed space, but the database file does not shrink until it is defragmented, either
+    automatically (auto-defrag) or by the defrag action.
   params:
     revision:
       type: integer
@@ -421,10 +461,10 @@ compact:
 
 defrag:
   description: |
-    Defragment the members' databases one at a time, the raft leader last, and return the sizes
-    before and after in bytes. A member serves no requests while it is defragmented. Fails if a
-    member is unhealthy, is a learner or is sending a snapshot, or if this unit's disk has no room
-    for a second copy of the data in use.
+    Defragment the members' databases one at a time, with the raft leader last. Returns the size of
+    each database before and after, in bytes. A member serves no requests while it is defragmented.
+    The action fails if a member is unhealthy, is a learner or is sending a snapshot. It also fails
+    if this unit's disk has no room for a second copy of the data in use.
   params:
     member:
       type: [string, integer]
@@ -441,10 +481,11 @@ defrag:
 
 upgrade:
   description: |
-    Upgrade all units to the staged etcd release, which comes from the etcd resource or from the
-    distribution. Run it on the leader. Without confirm=true, only run the pre-upgrade checks. Each
-    unit first takes a snapshot and tests the release on a copy of its data. The members then
-    restart one at a time, the raft leader last. If the release fails, it is rolled back
+    Upgrade all units to the staged etcd release. A staged release is installed but not yet running;
+    it comes from the etcd resource or from the distribution's package. Run the action on the
+    leader. Without confirm=true, it only runs the pre-upgrade checks. Each unit first takes a
+    snapshot and tests the release on a copy of its data. The members then restart one at a time,
+    with the raft leader last. If the new release fails, all units return to the previous release
     automatically.
   params:
     confirm:
@@ -455,9 +496,10 @@ upgrade:
 
 downgrade:
   description: |
-    Downgrade all units to the staged release of the previous minor version: from 3.7 to 3.6, or
-    from 3.6 to 3.5. Run it on the leader. etcd first converts its data to the earlier storage
-    version. The remaining steps are those of the upgrade action.
+    Downgrade all units to the previous minor version of etcd: from 3.7 to 3.6, or from 3.6 to 3.5.
+    First attach the older release as the etcd resource. Run the action on the leader. etcd converts
+    its data to the older storage version before any member restarts. Otherwise a downgrade has the
+    same steps as the upgrade action.
   params:
     confirm:
       type: boolean
@@ -488,23 +530,24 @@ create-backup:
       type: boolean
       default: false
       description: |
-        Take ownership of a backup folder that belongs to another application. backup-retention
-        then applies to that application's backups too, and may delete them. Use it only if the
-        other application is permanently gone.
+        Take ownership of a backup folder that belongs to another application. This application's
+        backup-retention option then applies to the other application's backups too, and may delete
+        them. Use take-over only if the other application is permanently gone.
   additionalProperties: false
 
 list-backups:
   description: |
     List the backups on the remote, with ID, time, revision, database size and backup size (in
     bytes), etcd version and cluster ID. Also shows whether each backup is verified, signed by this
-    application, copied to backup-copy-remote, or pinned. With archive=true, also shows which times
-    can be restored.
+    application, copied to backup-copy-remote, or pinned (protected from deletion). With the option
+    archive=true, the action also shows which times can be restored.
   params:
     cluster-name:
       type: string
       default: ""
       description: |
-        The folder of another cluster on the same remote. If empty, this cluster's folder is used.
+        To read another cluster's backups, give the name of that cluster's folder in the same backup
+        storage. If empty, this cluster's folder is used.
     format:
       type: string
       enum: [table, json]
@@ -514,7 +557,8 @@ list-backups:
 
 preview:
   description: |
-    Show the archived changes around a point in time, with revision, time and key. Use it to find
+    Show the changes to keys just before and after a point in time, with revision, time and key. The
+    changes come from the archive, which the option archive=true turns on. Use this action to find
     the last revision before a mistake, then pass that revision to restore or undelete. Nothing is
     changed.
   params:
@@ -522,8 +566,8 @@ preview:
       type: [string, number]
       minimum: 1
       description: |
-        The point in time, with a time zone (2026-12-18T19:00:00Z), as Unix time, or as an age such
-        as 10m or "2 hours ago".
+        The point in time. Give a date and time with a time zone (2026-12-18T19:00:00Z), a Unix
+        time, or an age such as 10m or "2 hours ago".
     revision:
       type: integer
       minimum: 1
@@ -538,7 +582,8 @@ preview:
       type: string
       default: ""
       description: |
-        The folder of another cluster on the same remote. If empty, this cluster's folder is used.
+        To read another cluster's backups, give the name of that cluster's folder in the same backup
+        storage. If empty, this cluster's folder is used.
     format:
       type: string
       enum: [table, json]
@@ -548,8 +593,10 @@ preview:
 
 history:
   description: |
-    Show the most recent archived changes, with revision, time and key. The result truncated says
-    whether earlier changes were left out because of count. Nothing is changed.
+    Show the most recent changes to keys, with revision, time and key. The changes come from the
+    archive, which the option archive=true turns on. The result key truncated says whether earlier
+    changes were left out because there were more than the count parameter allows. Nothing is
+    changed.
   params:
     prefix:
       type: string
@@ -572,7 +619,8 @@ history:
       type: string
       default: ""
       description: |
-        The folder of another cluster on the same remote. If empty, this cluster's folder is used.
+        To read another cluster's backups, give the name of that cluster's folder in the same backup
+        storage. If empty, this cluster's folder is used.
     format:
       type: string
       enum: [table, json]
@@ -583,14 +631,15 @@ history:
 diff-backup:
   description: |
     Show which keys were added, changed and deleted since a point in time, or since a snapshot file
-    was taken. The old data is restored into a temporary etcd on this unit. Nothing is changed.
+    was taken. For the comparison, the old data is restored into a temporary etcd on this unit. The
+    cluster is not changed.
   params:
     time:
       type: [string, number]
       minimum: 1
       description: |
-        The point in time, with a time zone (2026-12-18T19:00:00Z), as Unix time, or as an age such
-        as 10m or "2 hours ago".
+        The point in time. Give a date and time with a time zone (2026-12-18T19:00:00Z), a Unix
+        time, or an age such as 10m or "2 hours ago".
     revision:
       type: integer
       minimum: 1
@@ -609,8 +658,9 @@ diff-backup:
       type: string
       default: ""
       description: |
-        Without time and revision, the snapshot on this unit to compare, in any form that restore accepts.
-        With time or revision, the same as save-to.
+        The path of a snapshot on this unit to compare the cluster with, in any format that the
+        restore action accepts. If you also give time or revision, path instead names the output
+        file, as save-to does.
     save-to:
       type: string
       default: ""
@@ -626,16 +676,17 @@ diff-backup:
 
 undelete:
   description: |
-    Restore the keys that existed at a point in time and have been deleted since. Select them with
-    prefix, namespace or include. Keys that exist now are never overwritten, and a key whose lease
-    has expired is not restored. Without confirm=true, only show what would be restored and skipped.
+    Restore the keys that existed at a point in time and have been deleted since. Select the keys
+    with the parameter prefix, namespace or include. Keys that exist now are never overwritten, and
+    a key whose lease has expired is not restored. Without confirm=true, the action only shows which
+    keys would be restored and which would be skipped.
   params:
     time:
       type: [string, number]
       minimum: 1
       description: |
-        The point in time, with a time zone (2026-12-18T19:00:00Z), as Unix time, or as an age such
-        as 10m or "2 hours ago".
+        The point in time. Give a date and time with a time zone (2026-12-18T19:00:00Z), a Unix
+        time, or an age such as 10m or "2 hours ago".
     revision:
       type: integer
       minimum: 1
@@ -646,23 +697,28 @@ undelete:
     namespace:
       type: [string, integer]
       description: |
-        Restore a Kubernetes namespace and everything in it. Without time or revision, it is
-        restored as it was just before its deletion began. If the API server's --etcd-prefix is not
-        /registry, give that as the prefix.
+        Restore a Kubernetes namespace and everything in it. If you give no time or revision, the
+        namespace is restored as it was just before its deletion began. If the API server's
+        --etcd-prefix is not /registry, also set the prefix parameter to the value of that flag.
     include:
       type: [string, array]
       items: {type: string}
       description: |
-        Restore only keys that match one of these shell-style patterns, separated by commas, such
-        as /registry/secrets/*. A * also matches slashes. Kubernetes events and leader-election
-        leases are restored only if the prefix or a pattern names them.
+        Restore only keys that match one of these shell-style patterns, such as /registry/secrets/*.
+        Separate the patterns with commas. A * also matches slashes. Kubernetes events and
+        leader-election leases are skipped, unless the prefix parameter or one of these patterns
+        names their path, such as /registry/events/.
     exclude:
       type: [string, array]
       items: {type: string}
-      description: Skip keys that match one of these patterns. They are written as for include.
+      description: |
+        Skip keys that match one of these patterns. The patterns have the same syntax as in the
+        include parameter.
     save-to:
       type: string
-      description: The absolute path of a new file on the unit, to list all restored and skipped keys.
+      description: |
+        Absolute path of a new file on the unit. The action lists all restored and skipped keys in
+        that file.
     confirm:
       type: boolean
       default: false
@@ -677,14 +733,15 @@ verify-backup:
       type: string
       default: latest
       description: |
-        A backup's ID as shown by list-backups, latest for the newest backup, or proven for the
-        newest verified backup. An empty value means latest.
+        The backup to verify. Give an ID from list-backups, "latest" for the newest backup, or
+        "proven" for the newest verified backup. An empty value means "latest".
   additionalProperties: false
 
 delete-backup:
   description: |
-    Delete a backup from the remote, and its copy from backup-copy-remote. Fails for the newest
-    verified backup, a pinned backup, and a backup that the archive needs.
+    Delete a backup from the remote, and its copy from backup-copy-remote. The action refuses to
+    delete the newest verified backup, a pinned backup, or a backup that point-in-time restore
+    depends on.
   params:
     backup-id:
       type: string
@@ -695,8 +752,8 @@ delete-backup:
 
 pin-backup:
   description: |
-    Keep a backup until you run unpin-backup. backup-retention neither counts nor deletes a pinned
-    backup.
+    Protect a backup from deletion until you run unpin-backup. The rules in the backup-retention
+    option never delete a pinned backup, and do not count it towards their limits.
   params:
     backup-id:
       type: string
@@ -709,7 +766,8 @@ pin-backup:
   additionalProperties: false
 
 unpin-backup:
-  description: Remove a backup's pin, so that backup-retention applies to it again.
+  description: |
+    Undo pin-backup, so that the rules in the backup-retention option may delete the backup again.
   params:
     backup-id:
       type: string

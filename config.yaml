@@ -34,9 +34,10 @@ options:
     default: 8589934592
     description: |
       Database size at which etcd rejects writes, in bytes, 67108864 (64 MiB) to 68719476736 (64
-      GiB). The default is 8 GiB, the most that etcd recommends. A quota below the current database
-      size is not applied until you shrink the database with the compact and defrag actions.
-      Raising the quota of a full database clears its NOSPACE alarm. See also recover-nospace.
+      GiB). The default is 8 GiB, the most that etcd recommends. If you set a quota below the
+      current database size, the charm does not apply it until you shrink the database with the
+      compact and defrag actions. If the database is full and you raise the quota, the charm clears
+      the NOSPACE alarm. See also recover-nospace.
   auto-compaction-mode:
     type: string
     default: periodic
@@ -48,24 +49,26 @@ options:
     default: "0"
     description: |
       How much key history etcd keeps before it compacts old revisions. In periodic mode, give a
-      duration such as 30m, 1h30m or 7d; a number without a unit means hours. In revision mode,
-      give a number of revisions. 0 or off disables automatic compaction. Leave it off for
-      Kubernetes, whose API server does its own compaction. With 0, recover-nospace may discard all
-      history of a full database; with any other value, it keeps this much.
+      duration such as 30m, 1h30m or 7d; a number without a unit means hours. In revision mode, give
+      a number of revisions. 0 or off disables automatic compaction. Leave it off for Kubernetes,
+      whose API server does its own compaction. This option also limits how much history the charm
+      discards when the database is full (see recover-nospace). With 0, the charm may then discard
+      all history. With any other value, the charm keeps the history that the value covers.
   auto-defrag:
     type: boolean
     default: true
     description: |
-      Whether to defragment a member automatically when the unused part of its database file passes
-      both auto-defrag-free-percent and auto-defrag-free-bytes. Members take turns, followers
-      first, and only while the cluster is healthy and no other operation is in progress. A member
-      serves no requests during its turn.
+      Whether to defragment a member automatically. A member is defragmented when the unused space
+      in its database file exceeds both auto-defrag-free-percent and auto-defrag-free-bytes. Members
+      are defragmented one at a time, followers first. This happens only while the cluster is
+      healthy and no other operation is in progress. A member serves no requests while it is
+      defragmented.
   auto-defrag-free-percent:
     type: int
     default: 50
     description: |
-      Share of the database file that must be unused before an automatic defragmentation, as a
-      number of percent, 10 to 99.
+      Percentage of the database file that must be unused before an automatic defragmentation. Give
+      a number from 10 to 99.
   auto-defrag-free-bytes:
     type: int
     default: 104857600
@@ -77,8 +80,9 @@ options:
     default: ""
     description: |
       When an automatic defragmentation may start, in UTC. Give times, days or both, such as
-      01:00-05:00, Sat,Sun or "Mon-Fri 22:00-04:00". If empty, it may start at any time. Recovery
-      from NOSPACE does not wait for the window.
+      01:00-05:00, Sat,Sun or "Mon-Fri 22:00-04:00". If empty, a defragmentation may start at any
+      time. When a full database raises the NOSPACE alarm, the charm defragments it without waiting
+      for this window.
   auto-defrag-single-member:
     type: boolean
     default: false
@@ -113,16 +117,16 @@ options:
     type: boolean
     default: false
     description: |
-      Record the remaining time of each long lease every 5 minutes. Without this, every change of
-      the raft leader gives all leases their full time again, so keys with a long lease may never
-      expire. Leases of 5 minutes or less are not affected. Changing this option restarts the
-      members one at a time.
+      Whether etcd records the remaining time of each long lease every 5 minutes. Without these
+      records, every change of the raft leader resets all leases to their full time to live, so keys
+      with a long lease may never expire. Leases of 5 minutes or less are not affected. Changing
+      this option restarts the members one at a time.
   log-level:
     type: string
     default: info
     description: |
-      etcd's log level, one of debug, info and warn. Higher levels are not allowed, because the
-      charm detects some faults from etcd's warnings.
+      etcd's log level, one of debug, info and warn. Levels that hide warnings, such as error, are
+      not allowed, because the charm detects some faults from etcd's warnings.
   tls-min-version:
     type: string
     default: TLS1.2
@@ -134,16 +138,17 @@ options:
     type: string
     default: ""
     description: |
-      Where backups are stored, as an rclone path: the name of a remote in rclone-config, a colon
-      and a path, such as vault:etcd/production. Use either this option or the s3-credentials
-      relation, not both. With neither, no backups are taken.
+      Where backups are stored, as an rclone path of the form REMOTE:PATH, such as
+      vault:etcd/production. REMOTE must be defined in rclone-config. Use either this option or the
+      s3-credentials relation, not both. If you use neither, no backups are taken.
   rclone-config:
     type: secret
     description: |
-      A Juju user secret that you have granted to this application. Its rclone-conf field holds an
-      rclone configuration file that defines the remotes in backup-remote and backup-copy-remote.
-      Its optional environment field holds environment variables for rclone, one NAME=value per
-      line, such as AWS_ROLE_ARN and AWS_WEB_IDENTITY_TOKEN_FILE.
+      A Juju user secret that you have granted to this application. The secret's field rclone-conf
+      holds an rclone configuration file. That file defines the remotes that backup-remote and
+      backup-copy-remote refer to. The secret's optional field environment holds environment
+      variables for rclone, one NAME=value per line, such as AWS_ROLE_ARN and
+      AWS_WEB_IDENTITY_TOKEN_FILE.
   backup-interval:
     type: string
     default: 1h
@@ -156,31 +161,33 @@ options:
     default: last=24 hourly=24 daily=7 weekly=4 monthly=12
     description: |
       Which backups are kept, as rules separated by spaces or commas. last=24 keeps the 24 newest
-      backups. hourly=24, daily=7, weekly=4, monthly=12 and yearly=3 each keep the newest backup
-      from that many hours, days, weeks, months or years. age=90d deletes older backups even if
-      another rule would keep them; a number without a unit means days. The value none keeps every
-      backup. The newest backup, the newest verified backup and pinned backups are always kept.
+      backups. hourly=24 keeps the newest backup from each of the last 24 hours that have a backup.
+      daily=7, weekly=4, monthly=12 and yearly=3 do the same for days, weeks, months and years.
+      age=90d deletes backups older than 90 days, even if another rule would keep them; an age
+      without a unit means days. The value "none" keeps every backup. The newest backup, the newest
+      verified backup and pinned backups are always kept.
   archive:
     type: boolean
     default: false
     description: |
-      Whether to archive every change to the backup remote, so that the restore action can go to
-      any point in time with its time or revision parameter. Scheduled backups must be on (see
-      backup-interval).
+      Whether to upload every change in etcd to the backup storage. With this archive of changes,
+      the restore action can return the cluster to any time or revision, and not only to a backup.
+      Scheduled backups must be on (see backup-interval).
   archive-interval:
     type: string
     default: 10s
     description: |
       Time between uploads of archived changes, as a duration from 1s to 365d. If every machine is
-      lost, you lose about this much of the latest writes. A number without a unit means seconds. 0
-      or off disables the archive.
+      lost, you lose roughly the writes of the last interval. A number without a unit means seconds.
+      0 or off disables the archive.
   archive-retention:
     type: string
     default: 7d
     description: |
-      How far back a point-in-time restore can go, as a duration from 1s to 365d, such as 36h, 7d
-      or 4w. Include the unit. Older changes are deleted. The backup that the oldest point in time
-      needs is kept regardless of backup-retention. 0 keeps archived changes forever.
+      How far back a point-in-time restore can go, as a duration from 1s to 365d, such as 36h, 7d or
+      4w. Include the unit. Older changes are deleted from the archive. A point-in-time restore
+      starts from a backup, so the backup that the oldest restorable time needs is kept regardless
+      of backup-retention. With the value 0, archived changes are kept forever.
   backup-bandwidth:
     type: int
     default: 0
@@ -191,21 +198,22 @@ options:
     type: string
     default: ""
     description: |
-      A second location for backups, as an rclone path with a remote from rclone-config, such as
-      far:etcd. Every verified backup is copied there. If empty, no copies are made.
+      A second location for backups, as an rclone path such as far:etcd. The remote must be defined
+      in rclone-config. Every verified backup is copied there. If empty, no copies are made.
   backup-compact:
     type: boolean
     default: false
     description: |
-      Whether to leave the database's free pages out of backups, which makes them smaller after a
+      Whether to leave the database's free pages out of backups, which makes backups smaller after a
       compaction. Only the backup is affected: the member is not defragmented.
   s3-encryption:
     type: string
     default: ""
     description: |
       Server-side encryption for the bucket on the s3-credentials relation: AES256 or aws:kms. If
-      empty, the relation's attributes apply, or else the bucket's default. With backup-remote, set
-      server_side_encryption in rclone-config instead.
+      empty, the charm uses the encryption headers in the relation's attributes. Without such
+      headers, the bucket's default encryption applies. If you use backup-remote instead of the
+      relation, set server_side_encryption in the rclone configuration.
   s3-kms-key-id:
     type: string
     default: ""
@@ -216,91 +224,99 @@ options:
     type: string
     default: ""
     description: |
-      Folder for this cluster's backups on the remote. If empty, it is derived from the model and
-      the application name. To continue from another deployment's backups, set this option to that
+      Folder for this cluster's backups on the remote. If empty, the folder is named after the model
+      and the application. To continue from another deployment's backups, set this option to that
       deployment's folder and run the restore action. Only one application can write to a folder,
       but others can read it.
   certificate-extra-sans:
     type: string
     default: ""
     description: |
-      Additional host names and IP addresses for the server certificates, such as a load balancer,
-      a DNS alias or a NAT address. Give up to 32, separated by spaces or commas, or as a YAML
-      list. The prefixes DNS: and IP: are optional, and *.example.com is a wildcard. {unit} is
-      replaced by the unit's name in the form etcd-0, and {hostname} by the machine's host name.
-      The names are also requested from the CA on the certificates relation.
+      Additional host names and IP addresses for the server certificates, such as a load balancer, a
+      DNS alias or a NAT address. Give up to 32, separated by spaces or commas, or as a YAML list.
+      The prefixes DNS: and IP: are optional, and *.example.com is a wildcard. {unit} is replaced by
+      the unit's name in the form etcd-0, and {hostname} by the machine's host name. If an external
+      CA is on the certificates relation, the charm includes these names in its requests to that CA.
   client-address:
     type: string
     default: ""
     description: |
-      The address that clients are given instead of the members' addresses, for a load balancer or
-      a DNS name that Juju does not manage. Give a host name or an IP address, such as
-      etcd.example.com or 10.0.0.5:443, or up to 16 of them separated by commas. Without a port,
-      the port option applies. The address is first added to the server certificates, without a
-      restart. If empty, clients get the address of the load balancer on the haproxy-route-tcp
-      relation, or else the members' addresses.
+      The address that clients are given instead of the members' addresses. Use it for a load
+      balancer or a DNS name that Juju does not manage. Give a host name or an IP address, such as
+      etcd.example.com or 10.0.0.5:443, or up to 16 of them separated by commas. An address without
+      a port gets the value of the port option. The charm adds the address to the server
+      certificates before it gives the address to clients; this needs no restart. If this option is
+      empty, clients get the address of the load balancer on the haproxy-route-tcp relation. Without
+      that relation, they get the members' addresses.
   authority-overlap:
     type: string
     default: 1d
     description: |
       How long the old CA stays trusted after a new CA starts signing, which gives clients time to
       switch. Give a duration from 30s to 365d, such as 6h or 2w, and include the unit. With 0, the
-      old CA is dropped as soon as no member presents a certificate from it. If client certificates
-      were issued with generate-client-certificates, members also wait this long before they
-      present certificates from a new CA on the certificates relation. The finish-rotation action
-      ends both waits early.
+      old CA is dropped as soon as no member presents a certificate from it. This option also sets a
+      second wait, which applies when the certificates relation brings a new external CA. If you
+      have issued certificates with generate-client-certificates, their holders need time to trust
+      that CA. Members therefore keep presenting their old server certificates for this long. The
+      finish-rotation action ends either wait early.
   certificate-key-type:
     type: string
     default: rsa
     description: |
       Key type of the signing requests sent on the certificates relation: rsa (2048 bits) or ec
-      (P-256). Vault signs only rsa. Changing it requests new server certificates, without a restart.
-      It does not affect the cluster's own CAs, or EasyRSA, which generates the keys itself.
+      (P-256). The Vault charm signs only rsa keys. When you change this option, the charm requests
+      new server certificates; this needs no restart. The option has no effect on certificates from
+      the cluster's own CAs. It has no effect with EasyRSA either, because EasyRSA generates the
+      keys itself.
   authentication:
     type: boolean
     description: |
-      Whether etcd's authentication is on. With true, the charm creates a user for the db relation
-      and for every certificate that it has issued, and then turns it on. Clients of the JSON
-      gateway, such as Patroni, need other credentials first: run the action check-authentication.
-      With false, the charm turns it off and rejects new requests on etcd-client. While this option
-      is unset, the first etcd-client relation turns it on, and the charm never turns it off.
+      Whether etcd's authentication is on. With true, the charm creates etcd users for the db
+      relation and for every certificate that it has issued, and then turns authentication on.
+      Clients of etcd's JSON gateway, such as Patroni, need new credentials before that; the
+      check-authentication action shows which certificates are affected. With false, the charm turns
+      authentication off and rejects new requests for access on the etcd-client relation. If this
+      option is unset, the charm turns authentication on when the first application relates to
+      etcd-client, and never turns it off.
   trust-client-authority:
     type: boolean
     description: |
       Whether etcd also accepts client certificates signed by the CA on the certificates relation,
       such as EasyRSA's global client certificate. That CA, and every application related to it, can
-      then act as any etcd user, including root. Unset means false, with one exception: a cluster
-      refreshed from a revision without this option keeps trusting the CA that was related at that
-      time, until you set this option to false or remove the relation.
+      then act as any etcd user, including root. Unset means false, except in a cluster that was
+      refreshed from a charm revision without this option. Such a cluster keeps accepting client
+      certificates from the CA that was related at the time of the refresh. To end that trust, set
+      this option to false or remove the relation.
   upgrade-policy:
     type: string
     default: patch
     description: |
       Which etcd releases are installed automatically once they are attached as a resource or
-      offered by the distribution. patch allows releases of the running minor version, minor also
-      allows the next minor version, and none allows no release. Any other release waits for the
-      upgrade action.
+      offered by the distribution. The value "patch" allows later releases of the running minor
+      version. The value "minor" also allows the next minor version, and "none" turns automatic
+      upgrades off. A release that the policy does not allow waits until you run the upgrade action.
   recover-nospace:
     type: boolean
     default: true
     description: |
-      Whether to recover automatically when the database reaches its quota. The charm discards the
-      history that auto-compaction-retention does not keep, once the change archive has it. It then
-      defragments the members and disarms the NOSPACE alarm, even on a single member or with
-      auto-defrag off. If false, writes stay blocked until you run the compact, defrag and
+      Whether to recover automatically when the database reaches its quota. The charm first discards
+      the history that auto-compaction-retention does not keep. With archive=true, it discards only
+      history that has already been archived. The charm then defragments the members and disarms the
+      NOSPACE alarm. It does so even in a cluster of one member, and even if auto-defrag is false.
+      If this option is false, writes stay blocked until you run the compact, defrag and
       alarm-disarm actions.
   recover-quorum-loss:
     type: boolean
     default: false
     description: |
-      Whether to recover automatically when Juju reports that a majority of the units is
-      permanently gone. The cluster is rebuilt from the surviving unit with the newest data. If
-      false, the units stay blocked until you run the recover action.
+      Whether to recover automatically when a majority of the units has been removed from Juju and
+      the cluster has lost its quorum. The cluster is rebuilt from the surviving unit with the
+      newest data. If this option is false, the units stay blocked until you run the recover action.
   recover-total-loss:
     type: boolean
     default: false
     description: |
       Whether to recover automatically when no unit has the cluster's data any more. The cluster is
       restored from the newest backup that this application signed and verified, plus the changes
-      archived since. If false, or if there is no such backup, the units stay blocked until you run
-      the restore action.
+      archived since. If this option is false, or if there is no such backup, the units stay blocked
+      until you run the restore action.

@@ -40,11 +40,15 @@ provides:
   db:
     interface: etcd
     optional: true
-    description: Endpoints and a client certificate, for charms such as kubernetes-control-plane and calico.
+    description: |
+      Gives the endpoints and a client certificate to charms such as kubernetes-control-plane and
+      calico.
   etcd-client:
     interface: etcd_client
     optional: true
-    description: Endpoints, and a user that is limited to a key prefix, for each request of an application.
+    description: |
+      Gives a related application the endpoints, and an etcd user for each key prefix that it
+      requests. Each user can access only its prefix.
   cos-agent:
     interface: cos_agent
     optional: true
@@ -53,7 +57,9 @@ provides:
 storage:
   data:
     type: filesystem
-    description: A volume for etcd's data. Without it, the data is on the root disk; it moves when the volume is added.
+    description: |
+      A volume for etcd's data. Without a volume, the data is on the root disk. If you add the
+      volume later, the charm moves the data to it.
     multiple:
       range: 0-1
 
