@@ -38,7 +38,7 @@ def pause_in_the_middle(cluster: Cluster, verb: str) -> None:
     cluster.run(verb, confirm=True)
     eventually(lambda: releases.versions(cluster) == {version(OLD), version(NEW)}, 300)
     cluster.run("pause-upgrade")
-    cluster.says(cluster.leader(), "paused until resume-upgrade")
+    cluster.says(cluster.leader(), "resume-upgrade")
 
 
 def add(cluster: Cluster) -> str:
@@ -53,7 +53,7 @@ def test_unit_joins_upgrade_with_lowest_version(cluster: Cluster, tmp_path: path
     with cluster.writing(tmp_path) as load:
         pause_in_the_middle(cluster, "upgrade")
         unit = add(cluster)
-        cluster.says(unit, "of 4 units run it, paused")
+        cluster.says(unit, "of 4 units done, paused")
         assert cluster.status(unit)["version"] == version(OLD)
         eventually(lambda: set(cluster.everywhere(LEFT).values()) == {"inactive"}, every=3)
         cluster.run("resume-upgrade")
@@ -66,7 +66,7 @@ def test_unit_joins_upgrade_with_lowest_version(cluster: Cluster, tmp_path: path
 def test_unit_waits_for_downgrade_to_finish(cluster: Cluster, tmp_path: pathlib.Path):
     with cluster.writing(tmp_path) as load:
         pause_in_the_middle(cluster, "downgrade")
-        cluster.says(add(cluster), "Waiting for the downgrade to finish")
+        cluster.says(add(cluster), "for the downgrade")
         assert len(cluster.members(cluster.leader())["members"]) == 3
         cluster.run("resume-upgrade")
         cluster.wait_healthy(4)

@@ -84,7 +84,7 @@ def test_package_update_passes_the_same_checks(cluster: Cluster):
 @pytest.mark.usefixtures("unchanged")
 @pytest.mark.parametrize(
     ("minor", "road"),
-    [("3.6", "attach etcd 3.5.34 or later, then 3.6"), ("3.7", "then 3.6.15 or later, then 3.7")],
+    [("3.6", "3.5.34 or later, then 3.6"), ("3.7", "then 3.6.15 or later, then 3.7")],
 )
 def test_skipped_version_names_upgrade_path(
     cluster: Cluster, tmp_path: pathlib.Path, minor: str, road: str

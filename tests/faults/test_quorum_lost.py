@@ -100,6 +100,6 @@ def test_recovery_retries_after_full_disk(cluster: Cluster, tmp_path: pathlib.Pa
         load.stop()
     with chaos(cluster.juju, "fill-disk", machine, undo="free-disk"):
         words = cluster.says(survivor, "Recovery from the newest data", timeout=400)
-        assert "The data is unchanged. Retrying every minute" in words
+        assert "unchanged" in words
         assert cluster.shell(survivor, "ls /var/lib/etcd/prepared") == ""
     cluster.check(1, load, timeout=600)

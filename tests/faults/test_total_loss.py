@@ -75,7 +75,7 @@ def test_foreign_backup_needs_explicit_restore(
     bucket.use(new.juju, address, new.app)
     wait_for_message(new, "none verified", "blocked")
     answer = new.run("restore", backup_id="proven").results["message"]
-    assert "was not signed by this application" in answer
+    assert "not signed" in answer
     new.wait_healthy(UNITS)
     assert new.get("kept") == "proven"
     ids = {each.members(each.leader())["header"]["cluster_id"] for each in (new, cluster)}

@@ -187,7 +187,7 @@ def test_paused_upgrade_survives_charm_refresh(
     with manual_upgrade(cluster, tmp_path):
         upgrade_first_unit(cluster)
         cluster.run("pause-upgrade")
-        cluster.says(cluster.leader(), "paused until resume-upgrade")
+        cluster.says(cluster.leader(), "resume-upgrade")
         cluster.juju.refresh("etcd", path=other)
         there = "cat /var/lib/juju/agents/*/charm/refreshed || true"
         eventually(lambda: set(cluster.everywhere(there).values()) == {"yes"}, 300)

@@ -242,7 +242,7 @@ def no_data_left(lab: labs.Lab) -> None:
 
     def wait() -> bool:
         units = lab.cluster.units()
-        told = all("install" not in u.workload_status.message for u in units.values())
+        told = all("install" not in u.workload_status.message.lower() for u in units.values())
         return (
             len(units) == 3
             and told

@@ -284,9 +284,8 @@ class Lab:
     def _announce(self, at: float, action: str, unit: str, results: dict[str, Any]) -> None:
         text = json.dumps(results)
         if action == "recover":
-            of = (results.get("message") or "").partition(";")[0].removeprefix("recovering from ")
-            held = results.get("disks", {}).get(of.strip().replace("/", "-"), "revision 0,")
-            revision = int(held.split(",")[0].removeprefix("revision "))
+            disk = results["disks"][unit.replace("/", "-")]  # `recover` runs on the chosen unit.
+            revision = int(disk.split(",")[0].removeprefix("revision "))
         else:
             revision = int(results.get("revision", 0))
         number = int(results.get("generation", 0) or 0)

@@ -198,7 +198,7 @@ def _rotate(it: Round, domain: str) -> None:
 
 def _await_peers(it: Round) -> None:
     words = f"the authority of the peers is not replaced within {SETTLES:g} s"
-    it.lab.expect(words, lambda: not _says(it, "replacing the peer authority"), SETTLES)
+    it.lab.expect(words, lambda: not _says(it, "the peer CA"), SETTLES)
     consumer.check(it.lab, it.counts)
 
 
