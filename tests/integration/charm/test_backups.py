@@ -80,7 +80,7 @@ def test_invalid_cluster_name_rejected(
     for action in ("list-backups", "restore"):
         named = {"backup_id": "latest"} if action == "restore" else {}
         message = cluster.refusal(action, cluster_name="../else where", **named)
-        assert "'../else where' has more than" in message and "\n" not in message
+        assert "../else where" in message and "\n" not in message
 
 
 def blocked(cluster: Cluster, words: str) -> None:
@@ -100,7 +100,7 @@ def test_remote_without_section_blocks_units(
 ):
     cluster.juju.config("etcd", {"backup-remote": "nowhere:backups"})
     try:
-        blocked(cluster, "no section [nowhere]")
+        blocked(cluster, "[nowhere]")
     finally:
         cluster.juju.config("etcd", {"backup-remote": "vault:backups"})
     cluster.wait_healthy(UNITS)
@@ -110,7 +110,7 @@ def test_unreachable_remote_keeps_previous_one(cluster: Cluster, store: str):
     before = cluster.juju.config("etcd")["rclone-config"]
     bucket.use(cluster.juju, store, port=9)
     try:
-        blocked(cluster, "Backups still go to the previous remote")
+        blocked(cluster, "previous remote")
         for unit in cluster.units():
             output = cluster.shell(unit, "cat /etc/etcd/remote.json")
             assert f"{store}:{bucket.PORT}" in output

@@ -36,7 +36,7 @@ def test_peer_ca_rotation_keeps_clients_writing(cluster: Cluster, tmp_path: path
     with cluster.writing(tmp_path) as load:
         cluster.run("rotate-ca", domain="peer", confirm=True)
         assert "replaced already" in cluster.refusal("rotate-ca", domain="peer", confirm=True)
-        await_stage(cluster, "replacing the peer authority")
+        await_stage(cluster, "the peer CA")
         cluster.juju.add_unit("etcd")
         eventually(lambda: len(cluster.units()) == 4)
         cluster.await_rotation("peer")

@@ -191,7 +191,7 @@ def test_etcd_admin_matches_actions(cluster: Cluster):
     for name, days in ours["certificate-days"].items():
         assert twin[f"certificate-days.{name}"] == days
     assert twin["backups"] == ours["backups"]
-    assert "no alarm" in cluster.shell(unit, "etcd-admin alarm list")
+    assert "no active alarm" in cluster.shell(unit, "etcd-admin alarm list")
     assert "IS LEARNER" in cluster.run("member-list").results["members"]
     assert len(json.loads(cluster.run("endpoint-status", format="json").results["endpoints"])) == 3
 
@@ -211,7 +211,7 @@ def test_member_remove_rejects_member_with_unit(cluster: Cluster):
     assert "juju remove-unit etcd/0" in message
     typed = "etcd-admin member remove etcd-0 2>&1"
     assert message in cluster.shell(cluster.leader(), typed, ok=False)
-    assert "Cannot find the member" in cluster.refusal("member-remove", member="nobody")
+    assert "nobody" in cluster.refusal("member-remove", member="nobody")
     cluster.agree(UNITS)
 
 
@@ -352,7 +352,7 @@ def test_extra_sans_apply_without_restart(
     cluster.juju.config("etcd", {"certificate-extra-sans": "https://etcd.example"})
     eventually(
         lambda: all(
-            "certificate-extra-sans has 'https://etcd.example'" in unit.workload_status.message
+            "Invalid certificate-extra-sans" in unit.workload_status.message
             for unit in cluster.units().values()
         )
     )

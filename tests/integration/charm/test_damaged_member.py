@@ -38,7 +38,7 @@ def test_single_unit_recovers_from_damaged_wal(cluster: Cluster):
 
     cluster.says(unit, "juju run etcd/leader recover", timeout=420)
     preview = cluster.run("recover").results["message"]
-    assert f"database file, which is at revision {revision}" in preview
+    assert "write-ahead log" in preview and f"revision {revision}" in preview
     assert cluster.recover() == revision
 
     cluster.wait_healthy(1)

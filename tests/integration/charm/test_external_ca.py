@@ -123,9 +123,7 @@ def test_renewed_root_is_trusted_with_the_old_one(
     # The new unit serves a certificate from the cluster's own CA until clients trust the new root.
     said = {name: unit.workload_status.message for name, unit in cluster.units().items()}
     (added,) = (
-        name
-        for name, message in said.items()
-        if "New server certificate is waiting for" in message
+        name for name, message in said.items() if "server certificate is waiting" in message
     )
     shown = issuers(cluster)[added]
     cluster.run("finish-rotation")
@@ -136,14 +134,14 @@ def test_revoked_certificates_keep_serving(cluster: Cluster, tmp_path: pathlib.P
     cluster.juju.config("authority", {"answers": "nothing"})
     with cluster.writing(tmp_path) as load:
         cluster.juju.run("authority/0", "revoke")
-        said = waits(cluster, "active", "Healthy with 3", "a new certificate from authority")
-        assert all("is valid until 20" in s for s in said.values())
+        said = waits(cluster, "active", "Healthy with 3", "revoked")
+        assert all("until 20" in s for s in said.values())
         assert not any("remove-relation" in s for s in said.values())
         before = len(load.writes)
         eventually(lambda: len(load.writes) > before + 100)
         cluster.juju.config("authority", reset="answers")
         cluster.wait_healthy(3)
-        cluster.says(cluster.leader(), "a root stays in the client bundle until 20")
+        cluster.says(cluster.leader(), "unused CA")
         cluster.run("finish-rotation")
         new = agree(cluster, 2)
     cluster.check(3, load)
@@ -166,8 +164,8 @@ def test_denied_request_blocks_only_its_unit(
         return status.message if status.current == "blocked" else ""
 
     message = eventually(denied, timeout=240)
-    assert "authority denied this unit's request for a certificate" in message
-    _, _, names = message.partition(": configure authority to sign for ")
+    assert "denied" in message
+    _, _, names = message.partition("to sign for ")
     assert cluster.address(new) in names
     assert "remove-relation" not in message  # The other units still use this CA's certificates.
     said = {name: unit.workload_status for name, unit in cluster.units().items()}

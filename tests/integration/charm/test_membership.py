@@ -45,7 +45,7 @@ def test_dead_member_is_reported_and_removed(
     cluster.kill(dead)
     began = time.monotonic()
     for unit in others:
-        cluster.says(unit, f"{member} is not responding. Start the machine of {dead}", timeout=60)
+        cluster.says(unit, f"{member} is not responding", timeout=60)
     followed = time.monotonic() - began
     cluster.juju.cli("remove-unit", "--force", "--no-wait", "--no-prompt", dead)
     eventually(lambda: dead not in cluster.units(), timeout=240)

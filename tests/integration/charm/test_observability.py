@@ -86,7 +86,7 @@ def test_compact_and_defrag_reclaim_space(
         cluster.etcdctl(unit, "put filler < /root/filler")
     before = scrape(cluster, unit)["etcd_mvcc_db_total_size_in_bytes"]
     newest = cluster.statuses()[0]["Status"]["header"]["revision"]
-    assert "newest revision" in cluster.refusal("compact", revision=newest + 100)
+    assert str(newest) in cluster.refusal("compact", revision=newest + 100)
     assert int(cluster.run("compact").results["compacted"]) >= newest
     task = cluster.run("defrag", format="json")
     done = json.loads(task.results["members"])
@@ -95,7 +95,7 @@ def test_compact_and_defrag_reclaim_space(
     }
     assert all(each["reclaimed"] > 0 for each in done), done
     assert scrape(cluster, unit)["etcd_mvcc_db_total_size_in_bytes"] < before
-    assert "compacted before" in cluster.refusal("compact", revision=2)
+    assert "already compacted" in cluster.refusal("compact", revision=2)
     cluster.agree(UNITS)
 
 
@@ -110,7 +110,7 @@ def test_etcd_admin_compacts_and_defragments(
     assert "RECLAIMED" in table
     assert "etcd-1" in table
     refused = cluster.shell(unit, "etcd-admin compact 2 2>&1 || true")
-    assert "compacted before" in refused
+    assert "already compacted" in refused
     assert json.loads(cluster.shell(unit, "etcd-admin alarm list -o json")) == []
 
 

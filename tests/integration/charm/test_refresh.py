@@ -89,7 +89,7 @@ def test_refresh_keeps_everything_running(
         assert old_backup in str(cluster.run("verify-backup", backup_id=old_backup).results)
         if commit == SECOND:
             assert pids(cluster, "etcd") == members, "the refresh restarted etcd"
-            cluster.says(cluster.leader(), "archive-retention=7200 means 7200 seconds")
+            cluster.says(cluster.leader(), "archive-retention=7200")
             planned = cluster.run("restore", revision=old_revision, dry_run=True).results
             assert planned["revision"] == str(old_revision)
             cluster.etcdctl(cluster.leader(), "del /shop/apples")

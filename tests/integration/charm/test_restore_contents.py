@@ -16,6 +16,7 @@ LOOPBACK = "--endpoints=https://127.0.0.1:2379"
 def cluster(juju, etcd_charm) -> Cluster:
     """Three units with a small quota, a backup bucket, and no backup schedule."""
     config = {"backup-interval": "0", "quota-backend-bytes": 64 * 1024**2}
+    config["recover-nospace"] = False  # The alarm must stay active until the restore.
     _, address = bucket.serve(juju)
     juju.deploy(etcd_charm, "etcd", num_units=UNITS, config=config)
     bucket.use(juju, address)

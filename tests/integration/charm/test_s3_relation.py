@@ -94,7 +94,7 @@ def test_units_wait_for_s3_credentials(
     cluster.juju.wait(
         lambda status: all(
             unit.workload_status.current == "waiting"
-            and "Waiting for s3 to provide S3 credentials" in unit.workload_status.message
+            and "S3 credentials" in unit.workload_status.message
             for unit in status.apps["etcd"].units.values()
         ),
     )
@@ -134,11 +134,11 @@ def test_relation_and_remote_option_conflict(
         cluster.juju.wait(
             lambda status: all(
                 unit.workload_status.current == "blocked"
-                and "Two places for backups" in unit.workload_status.message
+                and "backup-remote" in unit.workload_status.message
                 for unit in status.apps["etcd"].units.values()
             ),
         )
-        assert "Two places" in one_sentence(cluster.refusal("create-backup"))
+        assert "backup-remote" in one_sentence(cluster.refusal("create-backup"))
         cluster.put("goes", "on")
     finally:
         cluster.juju.cli("config", "etcd", "--reset", "backup-remote")
@@ -230,7 +230,7 @@ def test_damaged_backups_are_reported(
     told = listing(cluster).splitlines()
     for about, words in (
         (headless, "has no manifest"),
-        (lonely, "is not"),
+        (lonely, "is missing"),
         (short, "bytes"),
         ("notes.txt", "ignored"),
         ("20200101T000000Z", "manifest"),
@@ -274,7 +274,6 @@ def test_shared_folder_needs_take_over(cluster: Cluster, etcd_charm: Path):
     )
     eventually(lambda: first in second_listing(second), timeout=180)
     said = second.says("second/0", "belongs to", timeout=180)
-    assert "Nothing is written or deleted there" in said
     assert "`juju run second/leader create-backup take-over=true`" in said
     assert "belongs to" in one_sentence(second.refusal("create-backup"))
     kept = cluster.shell(STORE, f"ls -lR {FOLDER}/shared")

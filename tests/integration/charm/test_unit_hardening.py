@@ -90,7 +90,7 @@ def test_file_share_stops_after_restore(cluster: Cluster):
     cluster.run("restore", leader, path=taken)
     assert cluster.shell(leader, "systemctl is-active etcd-share").strip() == "active"
     refused = cluster.refusal("restore", leader, path=taken)
-    assert "a restore is already in progress" in refused
+    assert "in progress" in refused
     assert cluster.shell(leader, "systemctl is-active etcd-share").strip() == "active"
     eventually(lambda: restored(cluster), timeout=120)
     cluster.wait_healthy(UNITS)

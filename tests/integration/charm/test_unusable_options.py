@@ -56,7 +56,8 @@ def test_port_in_use_rejected_before_restart(
     eventually(
         lambda: all_blocked(
             cluster,
-            "cannot start with peer-port=2390: another program listens on port 2390",
+            "peer-port=2390",
+            "another program listens",
             f"({unit})",
             "`juju config etcd peer-port=2380`",
         ),
@@ -85,7 +86,8 @@ def test_port_taken_after_check_rolls_back(cluster: Cluster, tmp_path: pathlib.P
         eventually(
             lambda: all_blocked(
                 cluster,
-                "cannot start with peer-port=2391: another program listens on",
+                "peer-port=2391",
+                "another program listens",
                 "`juju config etcd peer-port=2380`",
             ),
             timeout=240,
