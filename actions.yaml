@@ -30,9 +30,9 @@ restore:
     file. Run it on the leader. Before it stops etcd, the charm verifies the new data and checks
     that it fits in quota-backend-bytes. If the restore fails, the previous data is put back. The
     action returns once the restore has started: follow the restore with juju status. The result key
-    generation is the number of the new cluster, which rises with every restore or recovery. The key
-    authentication says whether etcd's authentication will be on or off afterwards, and warning is
-    set if the restore turns it off. Also returns revision and units. Unless you restore a file, it
+    generation is a counter that rises with every restore or recovery. The key authentication says
+    whether etcd's authentication will be on or off afterwards, and warning is set if the restore
+    turns it off. The action also returns the keys revision and units. Unless you restore a file, it
     returns backup-id and backup-time too.
   params:
     path:
@@ -498,8 +498,8 @@ downgrade:
   description: |
     Downgrade all units to the previous minor version of etcd: from 3.7 to 3.6, or from 3.6 to 3.5.
     First attach the older release as the etcd resource. Run the action on the leader. etcd converts
-    its data to the older storage version before any member restarts. Otherwise a downgrade has the
-    same steps as the upgrade action.
+    its data to the older storage version before any member restarts. Apart from that, a downgrade
+    has the same steps as the upgrade action.
   params:
     confirm:
       type: boolean
