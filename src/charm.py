@@ -17,9 +17,10 @@ if __name__ == "__main__":
     ):
         sys.exit()
 
-    from hook import early_open
+    gc.disable()  # Importing creates no garbage, so a collection would only cost time.
+    from hook import early_open, prepare_wait
 
-    if early_open.release_if_confirmed():
+    if early_open.release_if_confirmed() or prepare_wait.can_skip_hook():
         sys.exit()
     os.nice(5)  # A hook can wait for the CPU; etcd's heartbeats cannot.
 
@@ -27,11 +28,10 @@ import ops
 
 import errors
 from cluster.model.view import Service
-from commands import actions
 from etcd.datadir import root as data_root
 from etcd.datadir.root import DataRoot
 from etcd.server import service
-from hook import run, unit_status
+from hook import prepare_wait, run, unit_status
 from hook.backups.manager import Backups
 from hook.context import config_rollout, deployment
 from hook.context import unit as unit_context
@@ -103,11 +103,14 @@ class EtcdCharm(ops.CharmBase):
         framework.observe(self.on.collect_unit_status, self._on_collect_unit_status)
         framework.observe(framework.on.pre_commit, self._on_pre_commit)
         if "JUJU_ACTION_NAME" in os.environ or admin_command.REQUEST_VARIABLE in os.environ:
+            from commands import actions  # Hooks need none of its many imports.
+
             self.actions = actions.Actions(self, self)
 
     # Events
 
     def _on_event(self, event: ops.EventBase) -> None:
+        prepare_wait.clear()
         if isinstance(event, ops.StorageAttachedEvent) and not self.peers.related:
             return  # This event comes before `install`.
         try:
@@ -270,6 +273,7 @@ class EtcdCharm(ops.CharmBase):
 
 if __name__ == "__main__":
     gc.freeze()  # The imported modules stay alive, so the collector need not scan them.
+    gc.enable()
     # Keep the ops state database in memory. The charm stores nothing in it, and on a full disk it
     # would fail every hook.
     name = f"{os.environ['JUJU_UNIT_NAME'].replace('/', '-')}.db"

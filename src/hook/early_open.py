@@ -33,7 +33,7 @@ def release_if_confirmed() -> bool:
         return False
     unit = os.environ["JUJU_UNIT_NAME"]
     with contextlib.suppress(errors.Error, OSError):  # The rest of the hook reports any problem.
-        record = direct_read.read_generation(unit.partition("/")[0])
+        record = direct_read.read_record(unit.partition("/")[0], "generation")
         if record.token != token:
             return False
         if record.confirmed:

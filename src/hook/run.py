@@ -13,10 +13,11 @@ import ops
 import errors
 from backup import keeper_files
 from cluster import loop
+from cluster.model import steps
 from cluster.status import messages
 from etcd.datadir.root import DataRoot
 from etcd.release import install
-from hook import maintenance, unit_status
+from hook import maintenance, prepare_wait, unit_status
 from hook.access import manager as access_manager
 from hook.access import record as access_record
 from hook.backups.manager import Backups, Problem
@@ -36,6 +37,7 @@ from hook.reconcile.observe import Observer
 from hook.unit_status import UnitStatus
 
 if TYPE_CHECKING:
+    from cluster.plan import Plan
     from hook.context.unit import Node
     from relations import certificates, cos, db, etcd_client, haproxy
     from relations.peer.relation import Peers
@@ -112,6 +114,7 @@ def run(
         event: the event of this hook, or None in an action.
     """
     fast_path.invalidate()
+    prepare_wait.clear()
     balancer = LoadBalancer(node, charm.haproxy)
     if balancer.drain_for_removal(event):
         return UnitStatus("leaving", "maintenance", "Leaving the load balancer")
@@ -145,6 +148,7 @@ def run(
     if loop.commits_restore(plan) and state.seen is not None and state.seen[0].held:
         # Clients get in only after this hook has ended. The next one follows and does the rest.
         return unit_status.choose_status(plan, certs, None, node.settings.notice)
+    _note_if_waiting(node, plan)
     if node.settings is not settings:  # A failed restart has reverted the options.
         backups = charm.build_backups(node)
 
@@ -181,6 +185,14 @@ def run(
         upgrade.clean_up(node)
         fast_path.record_idle_state(node, status.message)
     return maintenance.amend_status(node, status)
+
+
+def _note_if_waiting(node: Node, plan: Plan) -> None:
+    """Let the next hooks end early if this unit has prepared a restore and now only polls."""
+    proposal = node.peers.proposal()
+    polls = [type(step) for step in plan.steps] == [steps.ScheduleReconcile]
+    if polls and proposal is not None and node.state.me.prepared == proposal.token:
+        prepare_wait.record(proposal.token)
 
 
 def _build_keyring(charm: Charm, node: Node, balancer: LoadBalancer, pinned: bytes) -> Keyring:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from backup import keeper_files
+from hook import prepare_wait
 from hook.context import local_state
 from hook.lifecycle import machine_owner
 from machine import libraries
@@ -18,6 +19,7 @@ def _own_machine(
     monkeypatch.setattr(
         local_state, "MISSING_MOUNT_FILE", tmp_path_factory.getbasetemp() / "missed"
     )
+    monkeypatch.setattr(prepare_wait, "MARKER", tmp_path_factory.getbasetemp() / "prepared")
     needrestart = tmp_path_factory.getbasetemp() / "needrestart" / "conf.d" / "etcd-charm.conf"
     monkeypatch.setattr(libraries, "NEEDRESTART_CONFIG", needrestart)
     monkeypatch.setattr(machine_owner, "claim", lambda *_: False)

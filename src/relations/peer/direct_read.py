@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal
 
 from machine import processes
 from relations.peer import schema
@@ -12,22 +13,33 @@ from relations.peer.schema import PeerError
 
 if TYPE_CHECKING:
     from cluster.model.generation import Generation
+    from cluster.model.view import Unit
 
 _TIMEOUT = 10.0  # seconds
 
 
-def read_generation(application: str) -> Generation:
-    """Return the committed generation.
+def read_record(application: str, key: Literal["generation", "proposal"]) -> Generation:
+    """Return the committed generation or the proposed one.
 
     Raises:
         PeerError: there is none, or it cannot be read.
     """
     try:
-        (relation,) = _call("relation-ids", "cluster")
-        databag = _call("relation-get", "-r", relation, "--app", "-", application)
-        return schema.decode_generation(databag["generation"])
+        return schema.decode_generation(_read_databag("--app", "-", application)[key])
     except (KeyError, TypeError, ValueError) as error:
-        raise PeerError(f"Cannot read the committed generation: {error!r}") from error
+        raise PeerError(f"Cannot read the {key} record: {error!r}") from error
+
+
+def read_unit(name: str) -> Unit:
+    """Return the state that another unit has published.
+
+    Raises:
+        PeerError: it cannot be read.
+    """
+    try:
+        return schema.decode_unit(name, _read_databag("-", name) or {})
+    except (AttributeError, TypeError, ValueError) as error:
+        raise PeerError(f"Cannot read the state of {name}: {error!r}") from error
 
 
 def is_leader() -> bool:
@@ -37,6 +49,15 @@ def is_leader() -> bool:
         PeerError: Juju does not say.
     """
     return _call("is-leader") is True
+
+
+def _read_databag(*arguments: str) -> Any:
+    # Juju names the relation in its hooks, which saves a call.
+    if os.environ.get("JUJU_RELATION") == "cluster":
+        relation = os.environ["JUJU_RELATION_ID"]
+    else:
+        (relation,) = _call("relation-ids", "cluster")
+    return _call("relation-get", "-r", relation, *arguments)
 
 
 def _call(tool: str, *arguments: str) -> Any:
