@@ -81,7 +81,7 @@ bench: setup
 else
 bench: pack ## Compare the charm with the same work by hand (BENCH=list, BENCH="restore add-unit")
 	$(if $(BENCH_NEEDS_RELEASES),@$(AS_ROOT) $(PYTHON) scripts/releases.py)
-	@$(AS_ROOT) env "PATH=$(CURDIR)/build/bin:$$PATH:$(CURDIR)/build/etcd-3.5" $(PYTHON) -m benchmarks $(BENCH)
+	@$(AS_ROOT) env "PATH=$(CURDIR)/build/bin:$$PATH:$(CURDIR)/.venv/bin:$(CURDIR)/build/etcd-3.5" $(PYTHON) -m benchmarks $(BENCH)
 endif
 
 docs: setup ## Build the manual in build/docs; warnings and broken links are errors

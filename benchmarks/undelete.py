@@ -35,7 +35,7 @@ _DELETE_TIMEOUT = 300.0  # seconds
 
 def measure() -> Iterator[Figure]:
     """Delete and undelete the keys twice: before and after etcd has compacted its history."""
-    processes.PATH = os.environ["PATH"]  # `make bench` puts the tests' etcd there
+    processes.PATH = os.environ["PATH"]  # `make bench` puts the tests' etcd and rclone there
     with _archived_member() as site:
         log(f"Writing {_KEYS:,} keys")
         for first in range(0, _KEYS, _BATCH):
