@@ -36,6 +36,10 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 
+_QUICK_QUORUM_CHECK = 1.0  # seconds
+_HAS_QUORUM = "The cluster has quorum, so there is nothing to recover"
+
+
 class Actions(action_base.ActionGroup):
     """Handles the cluster actions, and creates the backup and certificate handlers."""
 
@@ -225,11 +229,13 @@ class Actions(action_base.ActionGroup):
         node = self._charm.build_node()
         try:
             with node.client() as client:
+                if params["confirm"]:  # The planner checks again, and waits for an election.
+                    client.transport.timeout = _QUICK_QUORUM_CHECK
                 client.health()
         except errors.EtcdError:
             pass
         else:
-            raise RefusedError("The cluster has quorum, so there is nothing to recover")
+            raise RefusedError(_HAS_QUORUM)
         if (proposal := node.peers.proposal()) is not None:
             raise RefusedError(
                 "A restore or a recovery is already in progress on "
@@ -271,6 +277,8 @@ class Actions(action_base.ActionGroup):
             message = ". ".join(filter(None, (message, advice)))
             return {"disks": summaries, "members": members, "message": message, "run": command}
         self._charm.reconcile(node, recover=unit)
+        if node.peers.proposal() is None and node.state.members is not None:
+            raise RefusedError(_HAS_QUORUM)
         if node.peers.proposal() is None:  # the planner had a more urgent step
             raise RefusedError(
                 f"The recovery from {unit} did not start. See juju status for the cause, then "

@@ -145,8 +145,7 @@ def run(
         executor = Executor(node, EtcdConfigurator(node), backups, keyring)
         reconciler = Reconciler(node, Observer(node, backups), executor, charm.unit)
         plan = reconciler.reconcile(leader=leader, recover=recover)
-    if loop.commits_restore(plan) and state.seen is not None and state.seen[0].held:
-        # Clients get in only after this hook has ended. The next one follows and does the rest.
+    if _restore_awaits_hook_end(node, plan):  # The next hook follows at once and does the rest.
         return unit_status.choose_status(plan, certs, None, node.settings.notice)
     _note_if_waiting(node, plan)
     if node.settings is not settings:  # A failed restart has reverted the options.
@@ -185,6 +184,17 @@ def run(
         upgrade.clean_up(node)
         fast_path.record_idle_state(node, status.message)
     return maintenance.amend_status(node, status)
+
+
+def _restore_awaits_hook_end(node: Node, plan: Plan) -> bool:
+    """Return whether the plan commits a restore, or confirms one whose members are on hold.
+
+    The other units see such a record only after this hook has ended.
+    """
+    if not loop.commits_restore(plan):
+        return False
+    record, seen = node.peers.generation(), node.state.seen
+    return (record is not None and record.closed) or (seen is not None and seen[0].held)
 
 
 def _note_if_waiting(node: Node, plan: Plan) -> None:

@@ -16,9 +16,10 @@ from ops import testing
 
 from backup import keeper_files
 from cluster import leadership, plan
-from cluster.model.view import RestartLock
+from cluster.model import steps
+from cluster.model.view import RestartLock, Unit
 from etcd.release import install
-from hook import run
+from hook import prepare_wait, run
 from hook.backups.manager import Problem
 from hook.certificates import operator_clients
 from hook.certificates.manager import CertificateStatus
@@ -145,3 +146,21 @@ def test_only_transient_problem_schedules_retry(monkeypatch: pytest.MonkeyPatch,
     found = run.run(host, unit, event=tick)
     assert found.message == problem.message
     assert bool(woken) is passing
+
+
+@pytest.mark.parametrize(
+    ("prepared", "step", "waits"),
+    [
+        ("new", steps.ScheduleReconcile(15), True),
+        ("other", steps.ScheduleReconcile(15), False),
+        ("new", steps.Discard("other"), False),
+    ],
+)
+def test_only_polling_prepared_unit_skips_hooks(prepared, step, waits):
+    """A skipped hook is harmless only if a full reconcile is scheduled."""
+    prepare_wait.clear()
+    peers = types.SimpleNamespace(proposal=lambda: types.SimpleNamespace(token="new"))
+    state = types.SimpleNamespace(me=Unit("etcd/0", prepared=prepared))
+    unit = types.SimpleNamespace(peers=peers, state=state)
+    run._note_if_waiting(unit, plan.Plan((step,), plan.State.HEALTHY, ""))
+    assert prepare_wait.MARKER.exists() is waits
