@@ -17,8 +17,8 @@ ROOT = pathlib.Path(__file__).resolve().parents[1]
 LAYERS = {
     "": "charm, launch > commands > hook > keeper > relations > backup > etcd > tls > cluster"
     " > machine > progress > values > errors",
-    "hook": "run > early_open, prepare_wait > maintenance > reconcile, unit_status > access > backups"
-    " > certificates, lifecycle > context",
+    "hook": "run > early_open, prepare_wait > maintenance > reconcile, unit_status"
+    " > access > backups > certificates, lifecycle > context",
     "keeper": "service > metrics > archiver, backups, auth_watch, fencing, hash_check, monitor,"
     " maintenance, size_recorder, systemd_unit, watchdog",
     "backup": "admin > create > source > worker > restore, secondary"
